@@ -17,7 +17,8 @@ pub const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Chunks of one stream that are in memory at once, being read or sent.
 pub const STREAM_CHUNKS_IN_FLIGHT: usize = 4;
 
-/// How long the upload of a stream outlives a killed command. It counts against the quota until then.
+/// How long the upload of a stream stays open after its command was killed. It counts against the quota
+/// until then.
 pub const STREAM_UPLOAD_TTL: Duration = Duration::from_secs(3_600);
 
 /// Interval at which the upload of an idle stream is renewed. Well below [`STREAM_UPLOAD_TTL`].

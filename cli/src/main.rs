@@ -1,7 +1,7 @@
 //! The `hay` binary.
 //!
-//! It uses the system allocator on purpose: with mimalloc, the server used two to four times as much memory for
-//! the same work and was no faster.
+//! It uses the system allocator on purpose: with mimalloc, the server used two to four times as much memory
+//! for the same work and was no faster.
 
 use std::process::ExitCode;
 

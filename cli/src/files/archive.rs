@@ -40,44 +40,45 @@ pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, Comman
         None => copy(&mut download, &mut io::stdout().lock(), &Progress::hidden()).await?,
         Some(output) => {
             let (directory, name) = split_target(output)?;
-            let failed =
+            let output_error =
                 |error: &dyn std::fmt::Display| CommandError::local(format!("{}: {error}", output.display()));
             let root = open_root(&directory)?;
-            let mut part =
-                root.create(&name, context.client.random().as_ref()).map_err(|error| failed(&error))?;
+            let mut part_file =
+                root.create(&name, context.client.random().as_ref()).map_err(|error| output_error(&error))?;
             let progress = Progress::unknown_size("downloading");
-            let is_temporary = !part.is_direct();
+            let is_temporary = !part_file.is_direct();
             let copied = tokio::select! {
-                copied = copy(&mut download, &mut part, &progress) => copied,
-                // A partial archive is useless and may be large. Dropping `part` deletes it.
+                copied = copy(&mut download, &mut part_file, &progress) => copied,
+                // A partial archive is useless and may be large. Dropping `part_file` deletes it.
                 Ok(()) = tokio::signal::ctrl_c(), if is_temporary => {
                     Err(CommandError { code: "interrupted".into(), ..CommandError::local("interrupted") })
                 }
             };
             progress.finish();
             let copied = copied.map_err(|error| error.about(&output.display().to_string()))?;
-            part.publish().map_err(|error| failed(&error))?;
+            part_file.publish().map_err(|error| output_error(&error))?;
             sync_directories(&root, &directory).await?;
             copied
         }
     };
-    let left_out = match download.left_out() {
-        // The count is in an HTTP trailer, which proxies may drop. Without it, the last entry shows only
-        // whether files are missing.
+    let missing_count = match download.left_out() {
+        // The count is in an HTTP trailer, which proxies may drop. Without it, the archive's last entry
+        // shows whether files are missing, but not how many.
         None if !ends_with_missing_list(format, &tail) => Some(0),
         reported => reported,
     };
     if context.out.json() {
         context.out.value(&serde_json::json!({
-            "path": format!("/{}", source.as_str()), "target": output, "bytes": bytes, "left_out": left_out,
+            "path": format!("/{}", source.as_str()), "target": output, "bytes": bytes, "left_out": missing_count,
         }))?;
     } else if let Some(output) = output {
         context.out.line(format_args!("{}  {}", output.display(), format_bytes(bytes)))?;
     }
-    if left_out == Some(0) {
+    if missing_count == Some(0) {
         return Ok(Exit::Ok);
     }
-    let files = left_out.map_or_else(|| "some files".to_owned(), |count| pluralize(count, "file", "files"));
+    let files =
+        missing_count.map_or_else(|| "some files".to_owned(), |count| pluralize(count, "file", "files"));
     context.out.note(format_args!("hay: {files} could not be read; the archive's last entry lists them"));
     Ok(Exit::Partial)
 }
@@ -130,7 +131,7 @@ fn ends_with_missing_list(format: ArchiveFormat, tail: &[u8]) -> bool {
         // followed by the name.
         ArchiveFormat::Zip => {
             let last = tail.windows(4).rposition(|bytes| bytes == b"PK\x01\x02");
-            last.and_then(|at| tail.get(at + 46..)).is_some_and(is_missing_list)
+            last.and_then(|header_offset| tail.get(header_offset + 46..)).is_some_and(is_missing_list)
         }
     }
 }

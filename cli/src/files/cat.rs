@@ -44,13 +44,13 @@ pub async fn copy_to_stdout(
     path: &RemotePath,
     progress: &Progress,
 ) -> Result<Fetched, DownloadError> {
-    let fetched = download(&context.client, path, progress, |mut incoming| {
+    let fetched = download(&context.client, path, progress, |mut stream| {
         let mut stdout = io::stdout().lock();
-        while let Some(piece) = incoming.next() {
+        while let Some(piece) = stream.next() {
             stdout.write_all(&piece)?;
         }
         stdout.flush()?;
-        incoming.verify()
+        stream.verify()
     })
     .await;
     progress.finish();

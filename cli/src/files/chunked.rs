@@ -28,7 +28,7 @@ use super::source::{self, OpenFile, Source, SourceError};
 use crate::admin::display::{optional, optional_size, print, table_of, text};
 use crate::admin::paging::all_pages;
 
-const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 /// Number of chunks of one file that are read or sent concurrently.
 const CONCURRENCY: usize = 4;
 /// Limits the chunks in flight across all files, since each holds 8 MiB of memory.
@@ -41,21 +41,22 @@ static PERMITS: Semaphore = Semaphore::const_new(2 * CONCURRENCY);
 /// Received chunks stay on the server after a failure, unless the upload cannot be resumed.
 pub async fn upload(
     client: &Client,
-    opened: OpenFile,
+    open_file: OpenFile,
     to: &Destination<'_>,
     id: Option<&str>,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
-    let opened = Arc::new(opened);
+    let open_file = Arc::new(open_file);
     let (id, received) = match id {
         Some(id) => (id.to_owned(), client.received_chunks(id).await?),
-        None => resume_or_start(client, &opened, to).await?,
+        None => resume_or_start(client, &open_file, to).await?,
     };
     let is_new = received.is_empty();
-    let sent = send_all(client, &opened, (&id, received), progress).await;
+    let sent = send_all(client, &open_file, (&id, received), progress).await;
     let should_abort = match &sent {
         Err(error) if !is_resumable(error) => true,
-        // An upload that received nothing is not worth resuming, and the server limits their number.
+        // An upload that received nothing is not worth resuming, and it counts towards the limit on open
+        // uploads.
         Err(UploadError::Api(ApiError::Server { .. }) | UploadError::Source(_)) if is_new => {
             client.upload(&id).await.is_ok_and(|upload| upload.received_bytes == 0)
         }
@@ -81,16 +82,17 @@ fn is_resumable(error: &UploadError) -> bool {
 /// Returns the id and the received chunks of an interrupted upload of this file, or else of a new upload.
 async fn resume_or_start(
     client: &Client,
-    opened: &Arc<OpenFile>,
+    open_file: &Arc<OpenFile>,
     to: &Destination<'_>,
 ) -> Result<(String, BTreeMap<usize, String>), UploadError> {
     let mut superseded = Vec::new();
-    if let Some(found) = find_interrupted(client, to.path, opened, &mut superseded).await? {
-        return Ok(found);
+    if let Some(interrupted) = find_interrupted(client, to.path, open_file, &mut superseded).await? {
+        return Ok(interrupted);
     }
-    let begin = || client.begin_upload(to.path, (opened.len(), CHUNK), to.content_type);
+    let begin = || client.begin_upload(to.path, (open_file.len(), CHUNK_BYTES), to.content_type);
     let id = match begin().await {
-        // Another command may still be sending them, so they are aborted only when their space is needed.
+        // Another command may still be sending the superseded uploads, so they are aborted only when the
+        // quota leaves no space for this one.
         Err(error) if error.code() == Some(ErrorCode::QuotaExceeded) && !superseded.is_empty() => {
             for id in &superseded {
                 let _ = client.abort_upload(id).await;
@@ -105,35 +107,35 @@ async fn resume_or_start(
 /// Sends the chunks that the upload is missing and completes it. Returns the file's size.
 async fn send_all(
     client: &Client,
-    opened: &Arc<OpenFile>,
+    open_file: &Arc<OpenFile>,
     (id, received): (&str, BTreeMap<usize, String>),
     progress: &Progress,
 ) -> Result<u64, UploadError> {
-    let size = opened.len();
+    let size = open_file.len();
     let received = Arc::new(received);
-    let count = usize::try_from(size.div_ceil(CHUNK)).unwrap_or(usize::MAX);
+    let count = usize::try_from(size.div_ceil(CHUNK_BYTES)).unwrap_or(usize::MAX);
     let mut chunks: Vec<Option<Chunk>> = vec![None; count];
-    let mut sending = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let mut numbers = 0..count;
     loop {
-        while sending.len() < CONCURRENCY
+        while in_flight.len() < CONCURRENCY
             && let Some(number) = numbers.next()
         {
-            let (client, opened, received, id) =
-                (client.clone(), opened.clone(), received.clone(), id.to_owned());
+            let (client, open_file, received, id) =
+                (client.clone(), open_file.clone(), received.clone(), id.to_owned());
             let progress = progress.clone();
-            sending.spawn(async move {
-                let chunk = send(&client, &id, (&opened, number), &received, &progress).await?;
+            in_flight.spawn(async move {
+                let chunk = send(&client, &id, (&open_file, number), &received, &progress).await?;
                 Ok::<_, UploadError>((number, chunk))
             });
         }
-        let Some(sent) = sending.join_next().await else { break };
+        let Some(sent) = in_flight.join_next().await else { break };
         let (number, chunk) = sent.map_err(|error| SourceError::Io(std::io::Error::other(error)))??;
         if let Some(slot) = chunks.get_mut(number) {
             *slot = Some(chunk);
         }
     }
-    if opened.has_changed().map_err(SourceError::Io)? {
+    if open_file.has_changed().map_err(SourceError::Io)? {
         return Err(SourceError::Changed.into());
     }
     let chunks: Vec<Chunk> = chunks.into_iter().flatten().collect();
@@ -142,22 +144,23 @@ async fn send_all(
     Ok(size)
 }
 
-fn extent(size: u64, number: usize) -> (u64, usize) {
-    let offset = number as u64 * CHUNK;
-    (offset, CHUNK.min(size.saturating_sub(offset)) as usize)
+/// The offset and length of chunk `number` in a file of `size` bytes.
+fn chunk_extent(size: u64, number: usize) -> (u64, usize) {
+    let offset = number as u64 * CHUNK_BYTES;
+    (offset, CHUNK_BYTES.min(size.saturating_sub(offset)) as usize)
 }
 
 /// Reads a chunk and sends it, unless the server already has it.
 async fn send(
     client: &Client,
     id: &str,
-    (opened, number): (&Arc<OpenFile>, usize),
+    (open_file, number): (&Arc<OpenFile>, usize),
     received: &BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<Chunk, UploadError> {
     // The semaphore is never closed, so this cannot fail.
     let _permit = PERMITS.acquire().await;
-    let (bytes, hash) = read(opened, number).await?;
+    let (bytes, hash) = read(open_file, number).await?;
     let chunk = Chunk { hash, size: bytes.len() as u32 };
     if received.get(&number) == Some(&hash.to_string()) {
         progress.skip(u64::from(chunk.size));
@@ -168,12 +171,12 @@ async fn send(
     Ok(chunk)
 }
 
-async fn read(opened: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes, ContentHash), UploadError> {
-    let opened = opened.clone();
+async fn read(open_file: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes, ContentHash), UploadError> {
+    let open_file = open_file.clone();
     let read = move || {
-        let (offset, length) = extent(opened.len(), number);
-        let bytes = opened.read_at(offset, length)?;
-        if opened.has_changed()? {
+        let (offset, length) = chunk_extent(open_file.len(), number);
+        let bytes = open_file.read_at(offset, length)?;
+        if open_file.has_changed()? {
             return Err(SourceError::Changed);
         }
         let hash = ContentHash(Sha256::digest(&bytes).into());
@@ -187,19 +190,21 @@ async fn read(opened: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes, Co
 async fn find_interrupted(
     client: &Client,
     path: &RemotePath,
-    opened: &Arc<OpenFile>,
+    open_file: &Arc<OpenFile>,
     superseded: &mut Vec<String>,
 ) -> Result<Option<(String, BTreeMap<usize, String>)>, UploadError> {
     let mut after = String::new();
     loop {
         let page = client.uploads(path.as_str(), false, &after).await?;
         for upload in page.uploads {
-            if upload.path != path.as_str() || upload.chunk_size != Some(CHUNK) || upload.received_bytes == 0
+            if upload.path != path.as_str()
+                || upload.chunk_size != Some(CHUNK_BYTES)
+                || upload.received_bytes == 0
             {
                 continue;
             }
             superseded.push(upload.upload_id.clone());
-            if upload.total_size != Some(opened.len()) {
+            if upload.total_size != Some(open_file.len()) {
                 continue;
             }
             let received = match client.received_chunks(&upload.upload_id).await {
@@ -209,7 +214,7 @@ async fn find_interrupted(
                 Err(error) => return Err(error.into()),
             };
             if let Some((number, hash)) = received.first_key_value()
-                && read(opened, *number).await?.1.to_string() == *hash
+                && read(open_file, *number).await?.1.to_string() == *hash
             {
                 return Ok(Some((upload.upload_id, received)));
             }
@@ -229,8 +234,8 @@ pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, Com
         .await
         .map_err(|error| CommandError::from(error).about(&escape_controls(id)))?;
     let name = escape_controls(&file.display().to_string());
-    let opened = match source::open(file, true) {
-        Ok(Source::Stream(opened)) if upload.total_size == Some(opened.len()) => opened,
+    let open_file = match source::open(file, true) {
+        Ok(Source::Stream(open_file)) if upload.total_size == Some(open_file.len()) => open_file,
         Ok(_) => {
             let size = upload.total_size.map_or_else(|| "unknown".to_owned(), format_bytes);
             return Err(CommandError::usage(format!(
@@ -239,16 +244,16 @@ pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, Com
         }
         Err(error) => return Err(CommandError::local(format!("{name}: {error}"))),
     };
-    if upload.chunk_size != Some(CHUNK) {
+    if upload.chunk_size != Some(CHUNK_BYTES) {
         return Err(CommandError::usage(
             "the upload was started by another client with a different chunk size; resume it with that client",
         ));
     }
     let path = RemotePath::parse(&upload.path)?;
     let progress = Progress::new("uploading");
-    progress.expect(opened.len());
+    progress.expect(open_file.len());
     let to = Destination { path: &path, content_type: None, appends: false, clock: &context.clock };
-    let sent = self::upload(&context.client, opened, &to, Some(id), &progress).await;
+    let sent = self::upload(&context.client, open_file, &to, Some(id), &progress).await;
     progress.finish();
     let bytes = sent.map_err(|error| CommandError::from(error).about(&name))?;
     if context.out.json() {
@@ -308,7 +313,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, vec![1; source::IN_MEMORY_BYTES_MAX as usize + 1]).unwrap();
-        let Ok(Source::Stream(opened)) = source::open(&file, false) else {
+        let Ok(Source::Stream(open_file)) = source::open(&file, false) else {
             panic!("expected a streamed source")
         };
         let rejection = br#"{"error":{"code":"quota_exceeded","message":"quota exceeded"}}"#;
@@ -323,7 +328,7 @@ mod tests {
         .await;
         let (path, clock) = (RemotePath::parse("/x").unwrap(), SystemClock::shared());
         let to = Destination { path: &path, content_type: None, appends: false, clock: &clock };
-        let sent = upload(&client, opened, &to, None, &Progress::hidden()).await;
+        let sent = upload(&client, open_file, &to, None, &Progress::hidden()).await;
         assert!(matches!(sent, Err(UploadError::Api(ApiError::Server { status: 413, .. }))), "{sent:?}");
         let log = log.lock().clone();
         assert!(log.last().unwrap().head.starts_with("DELETE /api/nfs/upload/ab "), "{log:?}");
@@ -331,8 +336,8 @@ mod tests {
 
     #[test]
     fn chunk_extents_cover_file() {
-        assert_eq!(extent(CHUNK + 5, 0), (0, CHUNK_BYTES_MAX));
-        assert_eq!(extent(CHUNK + 5, 1), (CHUNK, 5));
-        assert_eq!(extent(CHUNK, 0), (0, CHUNK_BYTES_MAX));
+        assert_eq!(chunk_extent(CHUNK_BYTES + 5, 0), (0, CHUNK_BYTES_MAX));
+        assert_eq!(chunk_extent(CHUNK_BYTES + 5, 1), (CHUNK_BYTES, 5));
+        assert_eq!(chunk_extent(CHUNK_BYTES, 0), (0, CHUNK_BYTES_MAX));
     }
 }

@@ -87,9 +87,9 @@ async fn copy_directory(
     let started = context.clock.monotonic();
     let (totals, running) = (Totals::default(), JoinSet::new());
     let mut copy = DirectoryCopy { context, from, to, totals, running, fatal_error: None };
-    let listed = copy.run(args.jobs.get().min(JOBS_MAX)).await;
+    let list_result = copy.run(args.jobs.get().min(JOBS_MAX)).await;
     let DirectoryCopy { totals, fatal_error, .. } = copy;
-    let fatal_error = fatal_error.or(listed.err());
+    let fatal_error = fatal_error.or(list_result.err());
     let seconds = (context.clock.monotonic() - started).as_secs_f64();
     let paths = [("from", format!("/{}", from.as_str())), ("to", format!("/{}", to.as_str()))];
     let summary = Summary { paths: &paths, to: to.display(), verb: "copied", seconds, fatal_error };
@@ -100,7 +100,7 @@ impl DirectoryCopy<'_> {
     /// Copies one listing page at a time, because the full listing may not fit in memory.
     async fn run(&mut self, jobs: usize) -> Result<(), CommandError> {
         let mut after: Option<String> = None;
-        let listed = loop {
+        let list_result = loop {
             let page = match self.context.client.list(self.from, true, after.as_deref()).await {
                 Ok(page) => page,
                 Err(error) => break Err(CommandError::from(error).about(&self.from.display())),
@@ -122,7 +122,7 @@ impl DirectoryCopy<'_> {
         while !self.running.is_empty() {
             self.join_one().await;
         }
-        listed
+        list_result
     }
 
     fn start(&mut self, entry: &Entry) {

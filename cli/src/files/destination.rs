@@ -1,4 +1,4 @@
-//! What all kinds of upload share: the destination, the idempotency of retries, and the error type.
+//! Types used by all kinds of upload: the destination, the idempotency state of retries, and the error.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

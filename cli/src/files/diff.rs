@@ -12,7 +12,7 @@ use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use super::download::{DownloadError, Incoming, download};
+use super::download::{DownloadError, DownloadStream, download};
 use super::get::relative_to;
 use super::local::LocalRoot;
 use super::local_error::LocalError;
@@ -40,7 +40,7 @@ enum Difference {
 }
 
 #[derive(Debug, Serialize)]
-struct Line {
+struct ListedDifference {
     path: String,
     difference: Difference,
 }
@@ -54,7 +54,7 @@ pub async fn diff(args: DiffArgs, context: Context) -> Result<Exit, CommandError
         progress: Progress::new("comparing"),
         totals: Totals::default(),
         differences: Vec::new(),
-        different: 0,
+        difference_count: 0,
         running: JoinSet::new(),
         jobs: args.jobs.get().min(JOBS_MAX),
         fatal_error: None,
@@ -75,8 +75,8 @@ struct Diff<'a> {
     remote: RemotePath,
     progress: Progress,
     totals: Totals,
-    differences: Vec<Line>,
-    different: u64,
+    differences: Vec<ListedDifference>,
+    difference_count: u64,
     running: JoinSet<(String, Result<Option<u64>, CommandError>)>,
     jobs: usize,
     fatal_error: Option<CommandError>,
@@ -84,19 +84,19 @@ struct Diff<'a> {
 
 impl Diff<'_> {
     async fn compare_directories(&mut self, args: &DiffArgs) -> Result<(), CommandError> {
-        let mut found = walk_in_background(args.local.clone(), args.follow, self.progress.clone());
+        let mut walk_entries = walk_in_background(args.local.clone(), args.follow, self.progress.clone());
         while self.fatal_error.is_none() {
-            let Some(next) = found.recv().await else { break };
+            let Some(next) = walk_entries.recv().await else { break };
             match next {
                 WalkEntry::File { local, relative, .. } => match self.remote.join(&relative) {
                     Ok(path) => self.compare(local, path),
                     Err(error) => self.fail(&relative, &error.into()),
                 },
-                WalkEntry::EmptyDirectory { relative } => self.directory(&relative).await?,
+                WalkEntry::EmptyDirectory { relative } => self.compare_empty_directory(&relative).await?,
                 WalkEntry::Symlink => self.totals.skipped.symlinks += 1,
                 WalkEntry::Special => self.totals.skipped.special += 1,
-                WalkEntry::Part => self.totals.skipped.parts += 1,
-                WalkEntry::Problem { local, cause } => {
+                WalkEntry::PartialDownload => self.totals.skipped.partial_downloads += 1,
+                WalkEntry::Error { local, cause } => {
                     self.fail(&local.display().to_string(), &CommandError::local(cause.to_string()));
                 }
             }
@@ -104,14 +104,14 @@ impl Diff<'_> {
                 self.join_one().await;
             }
         }
-        drop(found);
+        drop(walk_entries);
         while !self.running.is_empty() {
             self.join_one().await;
         }
         if self.fatal_error.is_none() { self.report_remote_only(&args.local).await } else { Ok(()) }
     }
 
-    async fn directory(&mut self, relative: &str) -> Result<(), CommandError> {
+    async fn compare_empty_directory(&mut self, relative: &str) -> Result<(), CommandError> {
         let path = self.remote.join(relative)?;
         if path.is_root() {
             return Ok(());
@@ -151,8 +151,8 @@ impl Diff<'_> {
                     }
                     EntryKind::File | EntryKind::Directory => {}
                 }
-                let local_side = relative_to(&self.remote, entry).map(|relative| root.exists(relative));
-                match local_side {
+                let exists_locally = relative_to(&self.remote, entry).map(|relative| root.exists(relative));
+                match exists_locally {
                     Some(Ok(true)) => {}
                     Some(Ok(false) | Err(LocalError::UnsafeName)) | None => {
                         self.report_difference(
@@ -173,14 +173,14 @@ impl Diff<'_> {
     fn compare(&mut self, local: PathBuf, path: RemotePath) {
         let (client, progress) = (self.context.client.clone(), self.progress.clone());
         self.running.spawn(async move {
-            let same = download(&client, &path, &progress, move |incoming| {
+            let comparison = download(&client, &path, &progress, move |stream| {
                 let file = File::open(&local)?;
                 if file.metadata()?.is_dir() {
                     return Err(io::Error::from(io::ErrorKind::IsADirectory).into());
                 }
-                same_bytes(file, incoming)
+                compare_bytes(file, stream)
             });
-            (path.display(), same.await.map_err(CommandError::from))
+            (path.display(), comparison.await.map_err(CommandError::from))
         });
     }
 
@@ -204,7 +204,7 @@ impl Diff<'_> {
     }
 
     fn report_difference(&mut self, path: &str, difference: Difference) {
-        self.different += 1;
+        self.difference_count += 1;
         if !self.context.out.json() {
             let description = match difference {
                 Difference::OnlyLocal => "only local",
@@ -218,7 +218,7 @@ impl Diff<'_> {
             });
         }
         if self.differences.len() < DIFFERENCES_LISTED_MAX {
-            self.differences.push(Line { path: path.to_owned(), difference });
+            self.differences.push(ListedDifference { path: path.to_owned(), difference });
         }
     }
 
@@ -229,11 +229,12 @@ impl Diff<'_> {
     fn finish(self) -> Result<Exit, CommandError> {
         self.progress.finish();
         let out = self.context.out;
-        let same = self.different == 0 && self.totals.failed == 0 && self.fatal_error.is_none();
+        let is_identical =
+            self.difference_count == 0 && self.totals.failed == 0 && self.fatal_error.is_none();
         if out.json() {
             out.value(&serde_json::json!({
-                "same": same, "files": self.totals.files, "bytes": self.totals.bytes,
-                "different": self.different, "differences": self.differences,
+                "same": is_identical, "files": self.totals.files, "bytes": self.totals.bytes,
+                "different": self.difference_count, "differences": self.differences,
                 "skipped": self.totals.skipped, "failed": self.totals.failed, "failures": self.totals.failures,
             }))?;
         } else {
@@ -241,13 +242,17 @@ impl Diff<'_> {
                 "{}, {} identical{}{}",
                 pluralize(self.totals.files, "file", "files"),
                 format_bytes(self.totals.bytes),
-                if self.different == 0 { String::new() } else { format!(", {} different", self.different) },
+                if self.difference_count == 0 {
+                    String::new()
+                } else {
+                    format!(", {} different", self.difference_count)
+                },
                 self.totals.summary_suffix()
             ))?;
         }
         match self.fatal_error {
             Some(error) => Err(error),
-            None if same => Ok(Exit::Ok),
+            None if is_identical => Ok(Exit::Ok),
             None => Ok(Exit::Failed),
         }
     }
@@ -255,17 +260,17 @@ impl Diff<'_> {
 
 /// Returns the size if both sides are identical, or `None` if they differ. Fails if the stored bytes do not
 /// match their content hash.
-fn same_bytes(mut local: impl Read, mut incoming: Incoming) -> Result<Option<u64>, DownloadError> {
-    let mut same = true;
-    while let Some(piece) = incoming.next() {
+fn compare_bytes(mut local: impl Read, mut stream: DownloadStream) -> Result<Option<u64>, DownloadError> {
+    let mut is_identical = true;
+    while let Some(piece) = stream.next() {
         let mut stored = &piece[..];
-        while same && !stored.is_empty() {
-            let local_side = read_piece(&mut local, stored.len() as u64)?;
-            same = !local_side.is_empty() && stored.starts_with(&local_side);
-            stored = stored.get(local_side.len()..).unwrap_or_default();
+        while is_identical && !stored.is_empty() {
+            let local_bytes = read_piece(&mut local, stored.len() as u64)?;
+            is_identical = !local_bytes.is_empty() && stored.starts_with(&local_bytes);
+            stored = stored.get(local_bytes.len()..).unwrap_or_default();
         }
     }
-    same = same && read_piece(&mut local, 1)?.is_empty();
-    let fetched = incoming.verify()?;
-    Ok(same.then_some(fetched.size))
+    is_identical = is_identical && read_piece(&mut local, 1)?.is_empty();
+    let fetched = stream.verify()?;
+    Ok(is_identical.then_some(fetched.size))
 }

@@ -1,4 +1,6 @@
 //! Streams a stored file to a consumer and verifies its content hash.
+//!
+//! A piece is one buffer as it arrives from the network. Pieces are not aligned with the file's chunks.
 
 use std::io;
 
@@ -54,14 +56,14 @@ impl From<DownloadError> for CommandError {
 }
 
 /// The receiving end of a download, for use on a blocking thread.
-pub struct Incoming {
+pub struct DownloadStream {
     pieces: mpsc::Receiver<DownloadEvent>,
     end: oneshot::Receiver<Fetched>,
     progress: Progress,
     hasher: ContentHasher,
 }
 
-impl Incoming {
+impl DownloadStream {
     /// Returns the next bytes, or `None` at the end of the stream.
     pub fn next(&mut self) -> Option<Bytes> {
         let piece = loop {
@@ -78,8 +80,8 @@ impl Incoming {
     /// Drains the stream and checks that it was complete and has the expected hash.
     ///
     /// # Errors
-    /// Returns `Cancelled` if the stream broke (the fetching task has the cause), or `HashMismatch` if the hash
-    /// differs.
+    /// Returns `Cancelled` if the stream broke (the fetching task has the cause), or `HashMismatch` if the
+    /// hash differs.
     pub fn verify(mut self) -> Result<Fetched, DownloadError> {
         while self.next().is_some() {}
         let fetched = self.end.blocking_recv().map_err(|_| ApiError::Cancelled)?;
@@ -103,12 +105,12 @@ pub async fn download<T: Send + 'static>(
     client: &Client,
     path: &RemotePath,
     progress: &Progress,
-    consume: impl FnOnce(Incoming) -> Result<T, DownloadError> + Send + 'static,
+    consume: impl FnOnce(DownloadStream) -> Result<T, DownloadError> + Send + 'static,
 ) -> Result<T, DownloadError> {
     let (tx, pieces) = mpsc::channel(DOWNLOAD_QUEUE_PIECES);
     let (end_tx, end) = oneshot::channel();
-    let incoming = Incoming { pieces, end, progress: progress.clone(), hasher: ContentHasher::new() };
-    let consumer = tokio::task::spawn_blocking(move || consume(incoming));
+    let stream = DownloadStream { pieces, end, progress: progress.clone(), hasher: ContentHasher::new() };
+    let consumer = tokio::task::spawn_blocking(move || consume(stream));
     let fetched = client.fetch(path, &tx).await;
     drop(tx);
     if let Ok(fetched) = &fetched {
@@ -120,7 +122,8 @@ pub async fn download<T: Send + 'static>(
     combine_results(consumer.await, fetched)
 }
 
-/// Combines both results. The consumer's wins, unless it only saw the stream break.
+/// Returns the consumer's result. If the consumer failed only because the stream broke, returns the fetch
+/// error instead, which has the cause.
 pub fn combine_results<T, F>(
     consumed: Result<Result<T, DownloadError>, JoinError>,
     fetched: Result<F, ApiError>,
@@ -138,32 +141,34 @@ mod tests {
     use hay_common::manifest;
     use hay_common::model::Chunk;
 
-    fn incoming(pieces: &[&'static [u8]], end: Option<Fetched>) -> Incoming {
-        from_messages(
-            pieces.iter().map(|piece| DownloadEvent::Bytes(Bytes::from_static(piece))).collect(),
-            end,
-        )
+    fn stream(pieces: &[&'static [u8]], end: Option<Fetched>) -> DownloadStream {
+        from_events(pieces.iter().map(|piece| DownloadEvent::Bytes(Bytes::from_static(piece))).collect(), end)
     }
 
-    fn from_messages(all: Vec<DownloadEvent>, end: Option<Fetched>) -> Incoming {
-        let (tx, rx) = mpsc::channel(all.len().max(1));
-        for message in all {
+    fn from_events(events: Vec<DownloadEvent>, end: Option<Fetched>) -> DownloadStream {
+        let (tx, rx) = mpsc::channel(events.len().max(1));
+        for message in events {
             tx.try_send(message).unwrap();
         }
         let (end_tx, end_rx) = oneshot::channel();
         if let Some(end) = end {
             end_tx.send(end).unwrap();
         }
-        Incoming { pieces: rx, end: end_rx, progress: Progress::new("test"), hasher: ContentHasher::new() }
+        DownloadStream {
+            pieces: rx,
+            end: end_rx,
+            progress: Progress::new("test"),
+            hasher: ContentHasher::new(),
+        }
     }
 
     #[test]
     fn verify_rejects_wrong_or_truncated_data() {
         let fetched = Fetched { etag: content_hash(b"hello"), size: 5 };
-        assert_eq!(incoming(&[b"hel", b"lo"], Some(fetched)).verify().unwrap(), fetched);
-        let damaged = incoming(&[b"hel", b"l0"], Some(fetched)).verify();
+        assert_eq!(stream(&[b"hel", b"lo"], Some(fetched)).verify().unwrap(), fetched);
+        let damaged = stream(&[b"hel", b"l0"], Some(fetched)).verify();
         assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })));
-        let truncated = incoming(&[b"hel"], Some(fetched)).verify();
+        let truncated = stream(&[b"hel"], Some(fetched)).verify();
         assert!(matches!(truncated, Err(DownloadError::HashMismatch { .. })));
     }
 
@@ -172,11 +177,11 @@ mod tests {
         let chunk = |bytes: &[u8]| Chunk { hash: content_hash(bytes), size: bytes.len() as u32 };
         let etag = manifest::content_hash(&[chunk(b"hel"), chunk(b"lo, you")]);
         let verify = |sizes: &[u32], bytes: &'static [u8]| {
-            let all = vec![
+            let events = vec![
                 DownloadEvent::ChunkSizes(sizes.to_vec()),
                 DownloadEvent::Bytes(Bytes::from_static(bytes)),
             ];
-            from_messages(all, Some(Fetched { etag, size: 10 })).verify()
+            from_events(events, Some(Fetched { etag, size: 10 })).verify()
         };
         assert!(verify(&[3, 7], b"hello, you").is_ok());
         for (sizes, bytes) in [([3, 7], b"hello, yov"), ([3, 7], b"Hello, you"), ([4, 6], b"hello, you")] {
@@ -186,7 +191,7 @@ mod tests {
 
     #[test]
     fn broken_stream_fails_verification() {
-        let broken = incoming(&[b"hello"], None).verify();
+        let broken = stream(&[b"hello"], None).verify();
         assert!(matches!(broken, Err(DownloadError::Api(ApiError::Cancelled))));
     }
 }

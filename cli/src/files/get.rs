@@ -17,7 +17,7 @@ use hay_http_client::{ApiError, Client, Fetched};
 use tokio::task::JoinSet;
 
 use super::cat::copy_to_stdout;
-use super::download::{DownloadError, Incoming, download};
+use super::download::{DownloadError, DownloadStream, download};
 use super::local::{LocalRoot, PartFile, local_segments};
 use super::local_error::LocalError;
 use super::put::jobs;
@@ -155,27 +155,27 @@ async fn fetch_into(
         }
     }
     let random = Arc::clone(client.random());
-    download(client, path, progress, move |incoming| {
+    download(client, path, progress, move |stream| {
         let part = root.create(&relative, random.as_ref())?;
-        write_and_publish(part, incoming)
+        write_and_publish(part, stream)
     })
     .await
 }
 
 /// Whether a small local file already has the expected content. Blocks.
 fn has_content(root: &LocalRoot, relative: &str, expected: Fetched) -> bool {
-    let file = root.existing(relative);
+    let file = root.open_existing(relative);
     let file = file.filter(|file| file.metadata().is_ok_and(|metadata| metadata.len() == expected.size));
     let mut bytes = Vec::new();
     let read = file.map(|file| file.take(expected.size + 1).read_to_end(&mut bytes));
     matches!(read, Some(Ok(_))) && content_hash(&bytes) == expected.etag
 }
 
-fn write_and_publish(mut part: PartFile, mut incoming: Incoming) -> Result<Fetched, DownloadError> {
-    while let Some(piece) = incoming.next() {
+fn write_and_publish(mut part: PartFile, mut stream: DownloadStream) -> Result<Fetched, DownloadError> {
+    while let Some(piece) = stream.next() {
         part.write_all(&piece)?;
     }
-    let fetched = incoming.verify()?;
+    let fetched = stream.verify()?;
     part.publish()?;
     Ok(fetched)
 }
@@ -213,11 +213,11 @@ async fn get_directory(args: &GetArgs, source: &RemotePath, context: &Context) -
         running: JoinSet::new(),
         fatal_error: None,
     };
-    let listed = get.run(first).await;
+    let list_result = get.run(first).await;
     get.progress.finish();
     let DirectoryGet { totals, fatal_error, root, .. } = get;
     let synced = sync_directories(&root, &args.target).await;
-    let fatal_error = fatal_error.or(listed.err()).or(synced.err());
+    let fatal_error = fatal_error.or(list_result.err()).or(synced.err());
     let seconds = (context.clock.monotonic() - started).as_secs_f64();
     let paths = [("source", format!("/{}", source.as_str())), ("target", args.target.display().to_string())];
     let summary = Summary {
@@ -251,17 +251,17 @@ impl DirectoryGet<'_> {
                 }
             }
             let next = page.next.take().filter(|_| self.fatal_error.is_none());
-            let listed = match next {
+            let next_page = match next {
                 Some(after) => Some(self.context.client.list(self.source, true, Some(&after)).await),
                 None => None,
             };
-            match listed {
-                Some(Ok(listed)) => page = listed,
+            match next_page {
+                Some(Ok(next_page)) => page = next_page,
                 result => {
                     while !self.running.is_empty() {
                         self.join_one().await;
                     }
-                    return result.map_or(Ok(()), |failed| failed.map(drop).map_err(CommandError::from));
+                    return result.map_or(Ok(()), |page| page.map(drop).map_err(CommandError::from));
                 }
             }
         }

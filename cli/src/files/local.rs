@@ -45,39 +45,40 @@ pub struct LocalRoot {
 /// Suffix of partially downloaded files.
 const PART_SUFFIX: &str = ".hay-part";
 
-const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-const PART: OFlags = OFlags::RDWR.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
-const NEW_PART: OFlags = PART.union(OFlags::CREATE).union(OFlags::EXCL);
+const DIRECTORY_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+const PART_FLAGS: OFlags =
+    OFlags::RDWR.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+const NEW_PART_FLAGS: OFlags = PART_FLAGS.union(OFlags::CREATE).union(OFlags::EXCL);
 
 impl LocalRoot {
     /// Opens an existing directory. It may be a symlink, because the user named it.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let directory = Arc::new(open(path, DIRECTORY, Mode::empty())?);
+        let directory = Arc::new(open(path, DIRECTORY_FLAGS, Mode::empty())?);
         Ok(Self { directory, unsynced: Arc::default() })
     }
 
     /// Creates a directory and its missing parents.
     pub fn make_directory(&self, relative: &str) -> Result<(), LocalError> {
-        self.descend(&local_segments(relative)?).map(drop)
+        self.open_or_create_directory(&local_segments(relative)?).map(drop)
     }
 
     /// Opens the directory at `segments`, creating missing ones on the way.
-    fn descend(&self, segments: &[&str]) -> Result<Arc<OwnedFd>, LocalError> {
+    fn open_or_create_directory(&self, segments: &[&str]) -> Result<Arc<OwnedFd>, LocalError> {
         let mut current = self.directory.clone();
         for segment in segments {
-            let entered = openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
-            let entered = match entered {
+            let opened = openat(&current, *segment, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty());
+            let opened = match opened {
                 Err(Errno::NOENT) => {
                     match mkdirat(&current, *segment, Mode::from_raw_mode(0o777)) {
                         // A concurrent transfer may have just created it.
                         Ok(()) | Err(Errno::EXIST) => {}
                         Err(error) => return Err(LocalError::Io(error.into())),
                     }
-                    openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())
+                    openat(&current, *segment, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty())
                 }
                 other => other,
             };
-            current = match entered {
+            current = match opened {
                 Ok(fd) => Arc::new(fd),
                 Err(Errno::NOTDIR | Errno::LOOP) => {
                     return Err(LocalError::NotADirectory((*segment).to_owned()));
@@ -96,14 +97,14 @@ impl LocalRoot {
         overwrite::check(&target.directory, &target.name)?;
         if target.existing == Existing::Special {
             let special = overwrite::open(&target.directory, &target.name)?;
-            return Ok(self.part_file(&target, String::new(), special.into(), OnDrop::Direct));
+            return Ok(self.part_file(&target, String::new(), special.into(), PartState::Direct));
         }
         let mut part = self.resume_at(&target, random)?;
         if part.file.metadata()?.len() > CHUNK_BYTES_MAX as u64 {
             return self.create_unique(&target, random);
         }
-        if part.on_drop == OnDrop::Keep {
-            part.on_drop = OnDrop::Remove;
+        if part.state == PartState::Resumable {
+            part.state = PartState::Disposable;
         }
         part.file.set_len(0)?;
         Ok(part)
@@ -111,27 +112,27 @@ impl LocalRoot {
 
     /// Creates an empty temporary file with a random name.
     fn create_unique(&self, target: &Target, random: &dyn Random) -> Result<PartFile, LocalError> {
-        let unique = format!(".hay-{:016x}.part", random.u64());
-        match target.open(&unique, NEW_PART) {
-            Ok(fd) => Ok(self.part_file(target, unique, fd, OnDrop::Remove)),
+        let unique_name = format!(".hay-{:016x}.part", random.u64());
+        match target.open(&unique_name, NEW_PART_FLAGS) {
+            Ok(fd) => Ok(self.part_file(target, unique_name, fd, PartState::Disposable)),
             // A file may be writable although its directory is not.
             Err(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::NOENT)
                 if target.existing == Existing::File =>
             {
-                Ok(self.part_file(target, unique, unnamed_file(random)?.into(), OnDrop::Unnamed))
+                Ok(self.part_file(target, unique_name, unnamed_file(random)?.into(), PartState::Unnamed))
             }
             Err(error) => Err(LocalError::Io(error.into())),
         }
     }
 
-    fn part_file(&self, target: &Target, part: String, fd: OwnedFd, on_drop: OnDrop) -> PartFile {
+    fn part_file(&self, target: &Target, part: String, fd: OwnedFd, state: PartState) -> PartFile {
         let Target { directory, parent, name, .. } = target.clone();
         PartFile {
             directory,
-            part,
-            name,
+            temporary_name: part,
+            final_name: name,
             file: File::from(fd),
-            on_drop,
+            state,
             parent,
             unsynced: self.unsynced.clone(),
         }
@@ -148,21 +149,21 @@ impl LocalRoot {
         let part = part_name(&target.name);
         // The creator owns the file unless another process locked it first. On file systems without locks, an
         // existing file is never reused.
-        if let Ok(fd) = target.open(&part, NEW_PART)
+        if let Ok(fd) = target.open(&part, NEW_PART_FLAGS)
             && lock(&fd) != Err(Errno::WOULDBLOCK)
             && is_only_link(&target.directory, &part, &fd)
         {
-            return Ok(self.part_file(target, part, fd, OnDrop::Keep));
+            return Ok(self.part_file(target, part, fd, PartState::Resumable));
         }
-        let own = self.create_unique(target, random)?;
-        if let Ok(fd) = target.open(&part, PART)
+        let unique_part = self.create_unique(target, random)?;
+        if let Ok(fd) = target.open(&part, PART_FLAGS)
             && lock(&fd).is_ok()
             && is_only_link(&target.directory, &part, &fd)
-            && have_same_owner(&fd, &own.file)
+            && have_same_owner(&fd, &unique_part.file)
         {
-            return Ok(self.part_file(target, part, fd, OnDrop::Keep));
+            return Ok(self.part_file(target, part, fd, PartState::Resumable));
         }
-        Ok(own)
+        Ok(unique_part)
     }
 
     /// Marks the directory of an already existing file for syncing, since an interrupted command may not have
@@ -183,7 +184,7 @@ impl LocalRoot {
         }
         for directory in directories {
             let path = if directory.is_empty() { "." } else { &directory };
-            let synced = openat(&self.directory, path, DIRECTORY, Mode::empty()).and_then(fsync);
+            let synced = openat(&self.directory, path, DIRECTORY_FLAGS, Mode::empty()).and_then(fsync);
             match synced {
                 // Some file systems cannot sync directories, and a directory may have been removed since.
                 Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
@@ -199,12 +200,13 @@ impl LocalRoot {
     }
 
     /// Opens the destination for reading, if it is a regular file or a symlink to one.
-    pub fn existing(&self, relative: &str) -> Option<File> {
+    pub fn open_existing(&self, relative: &str) -> Option<File> {
         let segments = local_segments(relative).ok()?;
         let (name, parent) = segments.split_last()?;
         let mut current = self.directory.clone();
         for segment in parent {
-            current = Arc::new(openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?);
+            current =
+                Arc::new(openat(&current, *segment, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty()).ok()?);
         }
         // Opening a FIFO or device has side effects.
         overwrite::examine(&current, name).ok().filter(|existing| *existing == Existing::File)?;
@@ -238,7 +240,7 @@ impl Target {
     fn resolve(root: &LocalRoot, relative: &str) -> Result<Self, LocalError> {
         let segments = local_segments(relative)?;
         let (name, parent) = segments.split_last().ok_or(LocalError::UnsafeName)?;
-        let directory = root.descend(parent)?;
+        let directory = root.open_or_create_directory(parent)?;
         let existing = overwrite::examine(&directory, name)?;
         Ok(Self { directory, parent: parent.join("/"), name: (*name).to_owned(), existing })
     }
@@ -277,11 +279,14 @@ fn part_name(name: &str) -> String {
 /// Whether `file` is a regular file whose only link is `name`. This prevents writing through a planted link,
 /// or to a file that another command has just published.
 fn is_only_link(directory: &OwnedFd, name: &str, file: impl AsFd) -> bool {
-    let (Ok(open), Ok(named)) = (fstat(file), statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)) else {
+    let (Ok(by_handle), Ok(by_name)) = (fstat(file), statat(directory, name, AtFlags::SYMLINK_NOFOLLOW))
+    else {
         return false;
     };
-    let is_file = FileType::from_raw_mode(open.st_mode) == FileType::RegularFile;
-    is_file && open.st_nlink == 1 && (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino)
+    let is_file = FileType::from_raw_mode(by_handle.st_mode) == FileType::RegularFile;
+    is_file
+        && by_handle.st_nlink == 1
+        && (by_handle.st_dev, by_handle.st_ino) == (by_name.st_dev, by_name.st_ino)
 }
 
 /// Whether two files have the same owner. Another user's partial file is never resumed, because that user
@@ -290,13 +295,13 @@ fn have_same_owner(one: impl AsFd, other: impl AsFd) -> bool {
     matches!((fstat(one), fstat(other)), (Ok(one), Ok(other)) if one.st_uid == other.st_uid)
 }
 
-/// What happens to a temporary file when it is dropped.
+/// The state of a temporary file, which decides what happens when it is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OnDrop {
-    /// It is deleted.
-    Remove,
+enum PartState {
+    /// It is deleted when dropped.
+    Disposable,
     /// It is kept for resuming, unless it is empty.
-    Keep,
+    Resumable,
     /// It has been renamed to its final name.
     Published,
     /// It has no name, and can only be copied to the destination.
@@ -308,10 +313,10 @@ enum OnDrop {
 /// A file under its temporary name. Dropping it deletes it, unless it was published or is resumable.
 pub struct PartFile {
     directory: Arc<OwnedFd>,
-    part: String,
-    name: String,
+    temporary_name: String,
+    final_name: String,
     file: File,
-    on_drop: OnDrop,
+    state: PartState,
     parent: String,
     unsynced: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -328,12 +333,12 @@ impl PartFile {
 
     /// Whether writes go straight to a FIFO or device.
     pub fn is_direct(&self) -> bool {
-        self.on_drop == OnDrop::Direct
+        self.state == PartState::Direct
     }
 
     /// Fails if the destination exists and must not be overwritten.
     pub fn check_destination(&self) -> Result<(), LocalError> {
-        overwrite::check(&self.directory, &self.name)
+        overwrite::check(&self.directory, &self.final_name)
     }
 
     /// Moves the contents to the destination, by a rename if that preserves an existing file's properties and
@@ -346,12 +351,12 @@ impl PartFile {
                 Err(error) => Err(LocalError::Io(error.into())),
             };
         }
-        if overwrite::examine(&self.directory, &self.name)? == Existing::Missing {
+        if overwrite::examine(&self.directory, &self.final_name)? == Existing::Missing {
             return self.rename();
         }
-        let old = overwrite::open(&self.directory, &self.name)?;
-        if self.on_drop != OnDrop::Unnamed
-            && !overwrite::is_symlink(&self.directory, &self.name)
+        let old = overwrite::open(&self.directory, &self.final_name)?;
+        if self.state != PartState::Unnamed
+            && !overwrite::is_symlink(&self.directory, &self.final_name)
             && overwrite::prepare_rename(&self.file, &old)
         {
             match self.rename() {
@@ -361,7 +366,7 @@ impl PartFile {
             }
         }
         overwrite::copy_into(&self.file, &old)?;
-        self.on_drop = OnDrop::Remove;
+        self.state = PartState::Disposable;
         Ok(())
     }
 
@@ -372,14 +377,14 @@ impl PartFile {
         // systems also report a full disk only now.
         if let Err(error) = self.file.sync_data() {
             // The unwritten data may still be in the page cache, where a retry would verify it as correct.
-            self.on_drop = OnDrop::Remove;
+            self.state = PartState::Disposable;
             return Err(LocalError::Io(error));
         }
-        if !is_only_link(&self.directory, &self.part, &self.file) {
-            return Err(LocalError::Moved(self.part.clone()));
+        if !is_only_link(&self.directory, &self.temporary_name, &self.file) {
+            return Err(LocalError::Moved(self.temporary_name.clone()));
         }
-        match renameat(&self.directory, &self.part, &self.directory, &self.name) {
-            Ok(()) => self.on_drop = OnDrop::Published,
+        match renameat(&self.directory, &self.temporary_name, &self.directory, &self.final_name) {
+            Ok(()) => self.state = PartState::Published,
             Err(Errno::ISDIR | Errno::EXIST | Errno::NOTEMPTY) => return Err(LocalError::IsDirectory),
             Err(error) => return Err(LocalError::Io(error.into())),
         }
@@ -405,10 +410,11 @@ impl Write for PartFile {
 impl Drop for PartFile {
     fn drop(&mut self) {
         let is_empty = || self.file.metadata().is_ok_and(|metadata| metadata.len() == 0);
-        let should_remove = self.on_drop == OnDrop::Remove || (self.on_drop == OnDrop::Keep && is_empty());
-        if should_remove && is_only_link(&self.directory, &self.part, &self.file) {
+        let should_remove =
+            self.state == PartState::Disposable || (self.state == PartState::Resumable && is_empty());
+        if should_remove && is_only_link(&self.directory, &self.temporary_name, &self.file) {
             // If this fails, the leftover file is recognisable by its name.
-            let _ = unlinkat(&self.directory, &self.part, AtFlags::empty());
+            let _ = unlinkat(&self.directory, &self.temporary_name, AtFlags::empty());
         }
         // Unlock explicitly, because a freshly forked child would hold the lock until it calls exec.
         let _ = flock(&self.file, FlockOperation::Unlock);
@@ -527,8 +533,12 @@ mod tests {
     fn failed_sync_prevents_publishing() {
         let root = LocalRoot::open(Path::new("/proc/self")).unwrap();
         let file = File::options().write(true).open("/proc/self/comm").unwrap();
-        let part =
-            root.part_file(&Target::resolve(&root, "new").unwrap(), "comm".into(), file.into(), OnDrop::Keep);
+        let part = root.part_file(
+            &Target::resolve(&root, "new").unwrap(),
+            "comm".into(),
+            file.into(),
+            PartState::Resumable,
+        );
         let Err(LocalError::Io(error)) = part.publish() else { panic!("expected the sync to fail") };
         assert_eq!(error.raw_os_error(), Some(Errno::INVAL.raw_os_error()));
     }
@@ -546,19 +556,19 @@ mod tests {
         assert_eq!(second.file.metadata().unwrap().len(), 0, "a concurrent download gets a separate file");
         drop((first, second));
         assert_eq!(names(&dir.path().join("a")), [".large.hay-part"]);
-        let again = root.resume("a/large", random.as_ref()).unwrap();
-        assert_eq!(again.file.metadata().unwrap().len(), 4);
+        let resumed = root.resume("a/large", random.as_ref()).unwrap();
+        assert_eq!(resumed.file.metadata().unwrap().len(), 4);
         // `create`, used when the size is unknown, must not discard a partial large file.
         let large_len = CHUNK_BYTES_MAX as u64 + 1;
-        again.file.set_len(large_len).unwrap();
-        drop(again);
+        resumed.file.set_len(large_len).unwrap();
+        drop(resumed);
         drop(root.create("a/large", random.as_ref()).unwrap());
-        let again = root.resume("a/large", random.as_ref()).unwrap();
-        assert_eq!(again.file.metadata().unwrap().len(), large_len);
-        again.publish().unwrap();
+        let resumed = root.resume("a/large", random.as_ref()).unwrap();
+        assert_eq!(resumed.file.metadata().unwrap().len(), large_len);
+        resumed.publish().unwrap();
         root.sync_directories().unwrap();
         assert_eq!(names(&dir.path().join("a")), ["large"]);
-        assert!(root.existing("a/large").is_some() && root.existing("a").is_none());
+        assert!(root.open_existing("a/large").is_some() && root.open_existing("a").is_none());
         assert!(part_name(&"x".repeat(255)).len() < 60 && part_name("x") == ".x.hay-part");
     }
 

@@ -82,7 +82,7 @@ fn attributes(file: &File) -> rustix::io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut names = vec![0; EXTENDED_ATTRIBUTE_BYTES_MAX];
     let length = match flistxattr(file, &mut names) {
         Err(Errno::NOTSUP) => 0,
-        listed => listed?,
+        result => result?,
     };
     names.truncate(length);
     let read = |name: &[u8]| {

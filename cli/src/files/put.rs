@@ -168,11 +168,11 @@ pub fn check_directory(source: &Path) -> Result<(), CommandError> {
 pub fn walk_in_background(source: PathBuf, follow: bool, progress: Progress) -> mpsc::Receiver<WalkEntry> {
     let (tx, rx) = mpsc::channel(WALK_QUEUE_MAX);
     tokio::task::spawn_blocking(move || {
-        walk(&source, follow, &mut |found| {
-            if let WalkEntry::File { size, .. } = &found {
+        walk(&source, follow, &mut |entry| {
+            if let WalkEntry::File { size, .. } = &entry {
                 progress.expect(*size);
             }
-            tx.blocking_send(found).is_ok()
+            tx.blocking_send(entry).is_ok()
         });
     });
     rx
@@ -180,22 +180,22 @@ pub fn walk_in_background(source: PathBuf, follow: bool, progress: Progress) -> 
 
 impl DirectoryPut<'_> {
     async fn run(&mut self, source: PathBuf) {
-        let mut found = walk_in_background(source, self.follow, self.progress.clone());
+        let mut entries = walk_in_background(source, self.follow, self.progress.clone());
         while self.fatal_error.is_none() {
-            let Some(next) = found.recv().await else { break };
+            let Some(next) = entries.recv().await else { break };
             self.process(next);
             while self.running.len() >= self.jobs {
                 self.join_one().await;
             }
         }
-        drop(found);
+        drop(entries);
         while !self.running.is_empty() {
             self.join_one().await;
         }
     }
 
-    fn process(&mut self, found: WalkEntry) {
-        match found {
+    fn process(&mut self, entry: WalkEntry) {
+        match entry {
             WalkEntry::File { local, relative, .. } => match self.target.join(&relative) {
                 Ok(path) => self.send(local, path),
                 Err(error) => self.fail(&local.display().to_string(), &error.into()),
@@ -207,8 +207,8 @@ impl DirectoryPut<'_> {
             },
             WalkEntry::Symlink => self.totals.skipped.symlinks += 1,
             WalkEntry::Special => self.totals.skipped.special += 1,
-            WalkEntry::Part => self.totals.skipped.parts += 1,
-            WalkEntry::Problem { local, cause } => {
+            WalkEntry::PartialDownload => self.totals.skipped.partial_downloads += 1,
+            WalkEntry::Error { local, cause } => {
                 self.fail(&local.display().to_string(), &CommandError::local(cause.to_string()));
             }
         }

@@ -49,14 +49,14 @@ pub async fn fetch(
 ) -> Result<Fetched, DownloadError> {
     let (random, local, name) = (client.random().clone(), root.clone(), relative.clone());
     let mut part = blocking(move || Ok(local.resume(&name, random.as_ref())?)).await?;
-    let mut versions = 1;
+    let mut versions_tried = 1;
     loop {
         let attempt_progress = progress.child();
         let file = part.handle()?;
         let is_new = file.metadata()?.len() == 0;
-        let version = Version::current(client, path, file, attempt_progress.clone()).await?;
+        let version = FileVersion::current(client, path, file, attempt_progress.clone()).await?;
         let expected = version.expected;
-        let existing_file = root.existing(&relative).filter(|_| is_new);
+        let existing_file = root.open_existing(&relative).filter(|_| is_new);
         match version.download_missing(existing_file, &part).await {
             Ok(true) => {
                 part.file().set_len(expected.size)?;
@@ -66,7 +66,9 @@ pub async fn fetch(
                 root.mark_unsynced(&relative);
                 return Ok(expected);
             }
-            Err(DownloadError::Api(ApiError::Changed { .. })) if versions < VERSIONS_MAX => versions += 1,
+            Err(DownloadError::Api(ApiError::Changed { .. })) if versions_tried < VERSIONS_MAX => {
+                versions_tried += 1
+            }
             Err(error) => return Err(error),
         }
         attempt_progress.rewind();
@@ -74,7 +76,7 @@ pub async fn fetch(
 }
 
 /// One version of a stored file, and the local file that it is downloaded into.
-struct Version {
+struct FileVersion {
     client: Client,
     path: RemotePath,
     expected: Fetched,
@@ -82,7 +84,7 @@ struct Version {
     progress: Progress,
 }
 
-impl Version {
+impl FileVersion {
     /// Looks up the current version at `path`.
     async fn current(
         client: &Client,
@@ -102,39 +104,39 @@ impl Version {
         Ok(Arc::new(Self { client: client.clone(), path: path.clone(), expected, file, progress }))
     }
 
-    /// Downloads the missing chunks. Returns `false` without downloading if `existing_file`, the file already at the
-    /// destination, is identical.
+    /// Downloads the missing chunks. Returns `false` without downloading if `existing_file`, which is already
+    /// at the destination, is identical.
     async fn download_missing(
         self: &Arc<Self>,
         existing_file: Option<File>,
         part: &PartFile,
     ) -> Result<bool, DownloadError> {
         let size = self.expected.size;
-        if let Some(existing_file) = existing_file.filter(|existing_file| {
-            existing_file.metadata().is_ok_and(|existing_file| existing_file.len() == size)
-        }) && self.matches_file(existing_file).await?
+        if let Some(existing_file) = existing_file
+            .filter(|existing_file| existing_file.metadata().is_ok_and(|metadata| metadata.len() == size))
+            && self.matches_file(existing_file).await?
         {
             self.progress.skip(size);
             return Ok(false);
         }
         part.check_destination()?;
         let (mut spans, mut running) = (Spans::new(self), JoinSet::new());
-        let mut failed = None;
-        while failed.is_none() {
+        let mut first_error = None;
+        while first_error.is_none() {
             match spans.next().await {
                 Ok(Some(span)) => drop(running.spawn(Arc::clone(self).fetch(span))),
                 Ok(None) => break,
-                Err(error) => failed = Some(error),
+                Err(error) => first_error = Some(error),
             }
             while running.len() >= CONCURRENCY {
-                failed = failed.or(task_error(running.join_next().await));
+                first_error = first_error.or(task_error(running.join_next().await));
             }
         }
         // Wait for all tasks even after a failure, so that none writes to the file later.
         while !running.is_empty() {
-            failed = failed.or(task_error(running.join_next().await));
+            first_error = first_error.or(task_error(running.join_next().await));
         }
-        failed.map_or(Ok(true), Err)
+        first_error.map_or(Ok(true), Err)
     }
 
     /// Whether a local file contains this entire version.
@@ -179,10 +181,10 @@ impl Version {
         span: &Span,
         mut receiver: mpsc::Receiver<DownloadEvent>,
     ) -> Result<(), DownloadError> {
-        let (mut at, mut piece) = (span.start, Bytes::new());
+        let (mut offset, mut piece) = (span.start, Bytes::new());
         for chunk in &span.chunks {
-            let (mut hasher, end) = (Sha256::new(), at + u64::from(chunk.size));
-            while at < end {
+            let (mut hasher, end) = (Sha256::new(), offset + u64::from(chunk.size));
+            while offset < end {
                 if piece.is_empty() {
                     match receiver.blocking_recv() {
                         Some(DownloadEvent::Bytes(next)) => piece = next,
@@ -190,12 +192,12 @@ impl Version {
                         None => return Err(ApiError::Cancelled.into()),
                     }
                 }
-                let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-                let data = piece.split_to(piece.len().min(left));
-                self.file.write_all_at(&data, at)?;
+                let remaining_bytes = usize::try_from(end - offset).unwrap_or(usize::MAX);
+                let data = piece.split_to(piece.len().min(remaining_bytes));
+                self.file.write_all_at(&data, offset)?;
                 hasher.update(&data);
                 self.progress.advance(data.len() as u64);
-                at += data.len() as u64;
+                offset += data.len() as u64;
             }
             compare(chunk.hash, ContentHash(hasher.finalize().into()))?;
         }
@@ -216,12 +218,12 @@ impl Span {
 
     /// Counts the leading chunks that `file` already has at the right offsets. Blocks.
     fn count_present(&self, file: &File) -> io::Result<usize> {
-        let (mut at, mut buffer) = (self.start, vec![0; READ_BYTES]);
+        let (mut offset, mut buffer) = (self.start, vec![0; READ_BYTES]);
         for (count, chunk) in self.chunks.iter().enumerate() {
-            if !contains_chunk(file, at, chunk, &mut buffer)? {
+            if !contains_chunk(file, offset, chunk, &mut buffer)? {
                 return Ok(count);
             }
-            at += u64::from(chunk.size);
+            offset += u64::from(chunk.size);
         }
         Ok(self.chunks.len())
     }
@@ -236,28 +238,31 @@ impl Span {
 
 /// Pages through a file's chunk list and groups it into spans.
 struct Spans<'v> {
-    version: &'v Version,
+    version: &'v FileVersion,
     page: std::vec::IntoIter<FileChunk>,
     /// Cursor for the next page, or `None` after the last page.
     next: Option<Option<u64>>,
-    at: u64,
+    /// Offset of the next chunk in the file.
+    offset: u64,
+    /// Computes the content hash of a file with several chunks.
     root: RootBuilder,
-    first: Option<ContentHash>,
+    /// The content hash, if the file has only this chunk.
+    first_chunk_hash: Option<ContentHash>,
 }
 
 impl<'v> Spans<'v> {
-    fn new(version: &'v Version) -> Self {
+    fn new(version: &'v FileVersion) -> Self {
         let page = Vec::new().into_iter();
-        Self { version, page, next: Some(None), at: 0, root: RootBuilder::new(), first: None }
+        Self { version, page, next: Some(None), offset: 0, root: RootBuilder::new(), first_chunk_hash: None }
     }
 
     /// Returns the next span. At the end, verifies the chunk list against the file's content hash and returns
     /// `None`.
     async fn next(&mut self) -> Result<Option<Span>, DownloadError> {
         let version = self.version;
-        let Version { client, path, expected, .. } = version;
-        let (start, mut chunks) = (self.at, Vec::new());
-        while self.at - start < SPAN_BYTES {
+        let FileVersion { client, path, expected, .. } = version;
+        let (start, mut chunks) = (self.offset, Vec::new());
+        while self.offset - start < SPAN_BYTES {
             if let Some(chunk) = self.page.next() {
                 chunks.push(self.validate_chunk(&chunk)?);
                 continue;
@@ -273,20 +278,20 @@ impl<'v> Spans<'v> {
             return Ok(Some(Span { start, chunks }));
         }
         let root = std::mem::take(&mut self.root);
-        let actual = if root.chunk_count() > 1 { root.finish() } else { self.first };
+        let actual = if root.chunk_count() > 1 { root.finish() } else { self.first_chunk_hash };
         compare(expected.etag, actual.unwrap_or_else(|| content_hash(b"")))?;
         Ok(None)
     }
 
-    fn validate_chunk(&mut self, listed: &FileChunk) -> Result<Chunk, DownloadError> {
-        let hash = listed.hash.parse::<ContentHash>().ok().filter(|_| listed.offset == self.at);
+    fn validate_chunk(&mut self, file_chunk: &FileChunk) -> Result<Chunk, DownloadError> {
+        let hash = file_chunk.hash.parse::<ContentHash>().ok().filter(|_| file_chunk.offset == self.offset);
         let hash = hash.ok_or_else(|| {
             invalid_response(&self.version.path, "the chunk list has an invalid hash or offset")
         })?;
-        let chunk = Chunk { hash, size: listed.size };
-        self.at += u64::from(listed.size);
+        let chunk = Chunk { hash, size: file_chunk.size };
+        self.offset += u64::from(file_chunk.size);
         self.root.push(chunk);
-        self.first.get_or_insert(hash);
+        self.first_chunk_hash.get_or_insert(hash);
         Ok(chunk)
     }
 }
@@ -295,20 +300,20 @@ fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// Whether `file` contains `chunk` at offset `at`.
-fn contains_chunk(file: &File, mut at: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Result<bool> {
-    let (mut hasher, mut left) = (Sha256::new(), chunk.size as usize);
-    while left > 0 {
-        let length = left.min(buffer.len());
-        let count = match file.read_at(buffer.get_mut(..length).unwrap_or_default(), at) {
+/// Whether `file` contains `chunk` at `offset`.
+fn contains_chunk(file: &File, mut offset: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Result<bool> {
+    let (mut hasher, mut remaining_bytes) = (Sha256::new(), chunk.size as usize);
+    while remaining_bytes > 0 {
+        let length = remaining_bytes.min(buffer.len());
+        let count = match file.read_at(buffer.get_mut(..length).unwrap_or_default(), offset) {
             Ok(0) => return Ok(false),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
         hasher.update(buffer.get(..count).unwrap_or_default());
-        at += count as u64;
-        left -= count;
+        offset += count as u64;
+        remaining_bytes -= count;
     }
     Ok(ContentHash(hasher.finalize().into()) == chunk.hash)
 }
@@ -325,8 +330,8 @@ fn task_error(task: Option<Result<Result<(), DownloadError>, JoinError>>) -> Opt
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DownloadError> + Send + 'static,
 ) -> Result<T, DownloadError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
 }
 
 fn invalid_response(path: &RemotePath, cause: &str) -> DownloadError {
@@ -346,7 +351,7 @@ mod tests {
         parts.iter().map(|bytes| Chunk { hash: content_hash(bytes), size: bytes.len() as u32 }).collect()
     }
 
-    fn head(parts: &[&[u8]]) -> Step {
+    fn head_response(parts: &[&[u8]]) -> Step {
         let etag = format!("etag: \"{}\"\r\n", manifest::content_hash(&chunks(parts)));
         // A HEAD response has the length but no body.
         let mut bytes = response("200 OK", &etag, &parts.concat());
@@ -354,18 +359,19 @@ mod tests {
         Step::Respond(bytes)
     }
 
-    fn list(parts: &[&[u8]]) -> Step {
-        let mut at = 0;
-        let listed = chunks(parts).into_iter().map(|chunk| {
-            at += chunk.size;
-            json!({ "hash": chunk.hash.to_string(), "offset": at - chunk.size, "size": chunk.size })
+    fn chunk_list_response(parts: &[&[u8]]) -> Step {
+        let mut offset = 0;
+        let entries = chunks(parts).into_iter().map(|chunk| {
+            offset += chunk.size;
+            json!({ "hash": chunk.hash.to_string(), "offset": offset - chunk.size, "size": chunk.size })
         });
         let etag = format!("\"{}\"", manifest::content_hash(&chunks(parts)));
-        let page = json!({ "etag": etag, "size": 0, "chunks": listed.collect::<Vec<_>>(), "next": null });
+        let page = json!({ "etag": etag, "size": 0, "chunks": entries.collect::<Vec<_>>(), "next": null });
         Step::Respond(response("200 OK", "", page.to_string().as_bytes()))
     }
 
-    fn rest(parts: &[&[u8]], from: usize, missing_bytes: usize) -> Step {
+    /// A response with the bytes from offset `from` onwards, cut short by `missing_bytes`.
+    fn range_response(parts: &[&[u8]], from: usize, missing_bytes: usize) -> Step {
         let complete = parts.concat();
         let etag = manifest::content_hash(&chunks(parts));
         let range = format!(
@@ -379,7 +385,7 @@ mod tests {
     }
 
     /// Downloads from a scripted server into `dir`. Returns the result and the requested ranges.
-    async fn fetched(
+    async fn fetch_from_script(
         dir: &std::path::Path,
         script: Vec<Step>,
     ) -> (Result<Fetched, DownloadError>, Vec<String>) {
@@ -395,8 +401,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (part, complete) = (dir.path().join(".x.hay-part"), dir.path().join("x"));
         std::fs::write(&part, b"hello, wild").unwrap();
-        let script = vec![head(&CHUNKS), list(&CHUNKS), rest(&CHUNKS, 7, 4), rest(&CHUNKS, 13, 0)];
-        let (fetched, ranges) = fetched(dir.path(), script).await;
+        let script = vec![
+            head_response(&CHUNKS),
+            chunk_list_response(&CHUNKS),
+            range_response(&CHUNKS, 7, 4),
+            range_response(&CHUNKS, 13, 0),
+        ];
+        let (fetched, ranges) = fetch_from_script(dir.path(), script).await;
         assert_eq!(fetched.unwrap().size, 17);
         assert_eq!(
             ranges,
@@ -411,7 +422,8 @@ mod tests {
     async fn identical_file_is_not_downloaded() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("x"), CHUNKS.concat()).unwrap();
-        let (fetched, ranges) = fetched(dir.path(), vec![head(&CHUNKS), list(&CHUNKS)]).await;
+        let (fetched, ranges) =
+            fetch_from_script(dir.path(), vec![head_response(&CHUNKS), chunk_list_response(&CHUNKS)]).await;
         assert_eq!((fetched.unwrap().size, ranges.len()), (17, 0));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
@@ -422,7 +434,7 @@ mod tests {
         let parent = dir.path().join("a");
         std::fs::create_dir(&parent).unwrap();
         std::fs::write(parent.join("x"), CHUNKS.concat()).unwrap();
-        let (client, _) = start_mock(vec![head(&CHUNKS), list(&CHUNKS)]).await;
+        let (client, _) = start_mock(vec![head_response(&CHUNKS), chunk_list_response(&CHUNKS)]).await;
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir.path()).unwrap());
         let target = (root.clone(), "a/x".to_owned());
         fetch(&client, &path, target, &Progress::hidden()).await.unwrap();
@@ -442,15 +454,15 @@ mod tests {
             br#"{"error":{"code":"precondition_failed","message":"m"}}"#,
         );
         let script = vec![
-            head(&CHUNKS),
-            list(&CHUNKS),
-            rest(&CHUNKS, 0, 2),
+            head_response(&CHUNKS),
+            chunk_list_response(&CHUNKS),
+            range_response(&CHUNKS, 0, 2),
             Step::Respond(changed),
-            head(&new),
-            list(&new),
-            rest(&new, 7, 0),
+            head_response(&new),
+            chunk_list_response(&new),
+            range_response(&new, 7, 0),
         ];
-        let (fetched, ranges) = fetched(dir.path(), script).await;
+        let (fetched, ranges) = fetch_from_script(dir.path(), script).await;
         assert_eq!(fetched.unwrap().size, 10);
         assert_eq!(ranges, ["bytes=0-16", "bytes=15-16", "bytes=7-9"], "unchanged chunks are reused");
         assert_eq!(std::fs::read(dir.path().join("x")).unwrap(), b"hello, you");
@@ -460,18 +472,22 @@ mod tests {
     async fn corrupt_data_or_chunk_list_is_not_published() {
         let dir = tempfile::tempdir().unwrap();
         let wrong: [&[u8]; 3] = [b"hello, ", b"wild ", b"world"];
-        let mut bytes = rest(&CHUNKS, 0, 0);
+        let mut bytes = range_response(&CHUNKS, 0, 0);
         if let Step::Respond(bytes) = &mut bytes {
             *bytes.last_mut().unwrap() ^= 1;
         }
-        let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), list(&CHUNKS), bytes]).await;
+        let (damaged, _) =
+            fetch_from_script(dir.path(), vec![head_response(&CHUNKS), chunk_list_response(&CHUNKS), bytes])
+                .await;
         assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })), "{damaged:?}");
         // A chunk list with this file's ETag but another file's chunks.
-        let Step::Respond(list) = list(&wrong) else { panic!("expected a response") };
+        let Step::Respond(list) = chunk_list_response(&wrong) else { panic!("expected a response") };
         let tag = |parts: &[&[u8]]| manifest::content_hash(&chunks(parts)).to_string();
         let list = String::from_utf8(list).unwrap().replace(&tag(&wrong), &tag(&CHUNKS));
         std::fs::write(dir.path().join(".x.hay-part"), wrong.concat()).unwrap();
-        let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), Step::Respond(list.into_bytes())]).await;
+        let (damaged, _) =
+            fetch_from_script(dir.path(), vec![head_response(&CHUNKS), Step::Respond(list.into_bytes())])
+                .await;
         assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })), "{damaged:?}");
         assert!(!dir.path().join("x").exists());
     }

@@ -94,9 +94,9 @@ fn confirm_removal(targets: &[(RemotePath, bool)], yes: bool) -> Result<(), Comm
 async fn dry_run(targets: &[(RemotePath, bool)], context: &Context) -> Result<Exit, CommandError> {
     let mut listing = DryRun { out: io::stdout(), json: context.out.json(), printed: 0 };
     listing.begin()?;
-    let listed = listing.targets(targets, context).await;
-    listing.end(listed.as_ref().err())?;
-    match listed {
+    let list_result = listing.targets(targets, context).await;
+    listing.end(list_result.as_ref().err())?;
+    match list_result {
         Ok(()) if !listing.json => {
             let count = pluralize(listing.printed, "entry", "entries");
             context.out.note(format_args!("{count} would be removed (dry run)"));

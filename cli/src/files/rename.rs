@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    async fn moved(from: &str, kind: &str, to: &str, target_stat: Vec<u8>) -> String {
+    async fn rename_request_paths(from: &str, kind: &str, to: &str, target_stat: Vec<u8>) -> String {
         let stat = response("200 OK", &format!("x-haystore-type: {kind}\r\n"), b"");
         let done = response("200 OK", "", br#"{"from":"","to":"","replaced":false}"#);
         let (client, log) =
@@ -89,7 +89,7 @@ mod tests {
             ("/a", "directory", "/b/", missing(), "a/ b/"),
             ("/a", "directory", "/b", directory(), "a/ b/a/"),
         ] {
-            assert_eq!(moved(from, kind, to, target_stat).await, expected, "{from} {to}");
+            assert_eq!(rename_request_paths(from, kind, to, target_stat).await, expected, "{from} {to}");
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Reads a local file for upload, and detects whether it changed while being read.
+//!
+//! A large file is read in pieces: buffers of `PIECE_BYTES`, which are unrelated to the server's chunks.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Read};
@@ -74,13 +76,13 @@ pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
     if !metadata.is_file() {
         return Err(SourceError::NotAFile);
     }
-    let mut opened = OpenFile { fingerprint: Fingerprint::of(&metadata), file };
-    if opened.fingerprint.len > IN_MEMORY_BYTES_MAX {
-        return Ok(Source::Stream(opened));
+    let mut open_file = OpenFile { fingerprint: Fingerprint::of(&metadata), file };
+    if open_file.fingerprint.len > IN_MEMORY_BYTES_MAX {
+        return Ok(Source::Stream(open_file));
     }
-    let mut bytes = Vec::with_capacity(usize::try_from(opened.fingerprint.len).unwrap_or(0) + 1);
-    (&mut opened.file).take(opened.fingerprint.len + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 != opened.fingerprint.len || opened.has_changed()? {
+    let mut bytes = Vec::with_capacity(usize::try_from(open_file.fingerprint.len).unwrap_or(0) + 1);
+    (&mut open_file.file).take(open_file.fingerprint.len + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 != open_file.fingerprint.len || open_file.has_changed()? {
         return Err(SourceError::Changed);
     }
     let hash = content_hash(&bytes);
@@ -132,18 +134,18 @@ impl OpenFile {
         progress: &Progress,
     ) -> Result<ContentHash, SourceError> {
         let mut hasher = ContentHasher::new();
-        let mut left = self.fingerprint.len;
-        while left > 0 {
+        let mut remaining_bytes = self.fingerprint.len;
+        while remaining_bytes > 0 {
             if stop.load(Ordering::Relaxed) {
                 return Err(SourceError::Closed);
             }
-            let piece = read_piece(&mut self.file, left)?;
+            let piece = read_piece(&mut self.file, remaining_bytes)?;
             if piece.is_empty() {
                 return Err(SourceError::Changed);
             }
-            left -= piece.len() as u64;
+            remaining_bytes -= piece.len() as u64;
             hasher.push(&piece);
-            if left == 0 && (!read_piece(&mut self.file, 1)?.is_empty() || self.has_changed()?) {
+            if remaining_bytes == 0 && (!read_piece(&mut self.file, 1)?.is_empty() || self.has_changed()?) {
                 return Err(SourceError::Changed);
             }
             progress.advance(piece.len() as u64);
@@ -180,28 +182,28 @@ mod tests {
         let path = dir.join("large");
         std::fs::write(&path, vec![3; bytes]).unwrap();
         match open(&path, false).unwrap() {
-            Source::Stream(opened) => (path, opened),
+            Source::Stream(open_file) => (path, open_file),
             Source::InMemory { .. } => panic!("expected a streamed source"),
         }
     }
 
     fn drain(
-        opened: OpenFile,
-        between: impl FnOnce() + Send,
+        open_file: OpenFile,
+        after_first_piece: impl FnOnce() + Send,
     ) -> (Result<ContentHash, SourceError>, u64, bool) {
         let (tx, mut rx) = mpsc::channel(1);
         std::thread::scope(|scope| {
             let sender =
-                scope.spawn(move || opened.send(&tx, &AtomicBool::new(false), &Progress::new("test")));
-            let (mut bytes, mut ended, mut between) = (0, false, Some(between));
+                scope.spawn(move || open_file.send(&tx, &AtomicBool::new(false), &Progress::new("test")));
+            let (mut bytes, mut ended, mut after_first_piece) = (0, false, Some(after_first_piece));
             while let Some(piece) = rx.blocking_recv() {
                 match piece {
                     Ok(Piece::Data(data)) => bytes += data.len() as u64,
                     Ok(Piece::End) => ended = true,
                     Err(_) => {}
                 }
-                if let Some(between) = between.take() {
-                    between();
+                if let Some(after_first_piece) = after_first_piece.take() {
+                    after_first_piece();
                 }
             }
             (sender.join().unwrap(), bytes, ended)
@@ -217,8 +219,8 @@ mod tests {
         };
         assert_eq!((&bytes[..], hash), (&b"abc"[..], content_hash(b"abc")));
         let size = 3 * PIECE_BYTES + IN_MEMORY_BYTES_MAX as usize + 1;
-        let (_, opened) = streamed(dir.path(), size);
-        let (hash, bytes, ended) = drain(opened, || ());
+        let (_, open_file) = streamed(dir.path(), size);
+        let (hash, bytes, ended) = drain(open_file, || ());
         assert_eq!((hash.unwrap(), bytes, ended), (content_hash(&vec![3; size]), size as u64, true));
     }
 
@@ -227,8 +229,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let size = IN_MEMORY_BYTES_MAX as usize * 3;
         for change in ["grow", "shrink", "touch"] {
-            let (path, opened) = streamed(dir.path(), size);
-            let (ended, bytes, end) = drain(opened, || {
+            let (path, open_file) = streamed(dir.path(), size);
+            let (result, bytes, ended) = drain(open_file, || {
                 let mut file = OpenOptions::new().append(true).open(&path).unwrap();
                 match change {
                     "grow" => file.write_all(b"x").unwrap(),
@@ -236,8 +238,8 @@ mod tests {
                     _ => file.set_modified(std::time::UNIX_EPOCH).unwrap(),
                 }
             });
-            assert!(matches!(ended, Err(SourceError::Changed)), "{change}: {ended:?}");
-            assert!(bytes < size as u64 && !end, "{change}");
+            assert!(matches!(result, Err(SourceError::Changed)), "{change}: {result:?}");
+            assert!(bytes < size as u64 && !ended, "{change}");
         }
     }
 

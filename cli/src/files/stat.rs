@@ -24,8 +24,8 @@ pub async fn stat(args: StatArgs, context: Context) -> Result<Exit, CommandError
             return Err(CommandError::usage("only files have chunks").about(&path.display()));
         };
         let mut chunks = Vec::new();
-        let listed = context.client.chunks(&path, etag, |chunk| chunks.push(chunk)).await;
-        listed.map_err(|error| CommandError::from(error).about(&path.display()))?;
+        let list_result = context.client.chunks(&path, etag, |chunk| chunks.push(chunk)).await;
+        list_result.map_err(|error| CommandError::from(error).about(&path.display()))?;
         stat.chunks = Some(chunks);
     }
     if context.out.json() {

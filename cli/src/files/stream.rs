@@ -30,7 +30,7 @@ use crate::limits::{
 };
 
 /// A chunk's bytes and their hash.
-type Hashed = (Bytes, ContentHash);
+type HashedChunk = (Bytes, ContentHash);
 
 /// Uploads `input` and returns its size.
 ///
@@ -71,20 +71,20 @@ pub async fn upload_stream(
 async fn send_all(
     client: &Client,
     id: &str,
-    (input, mut chunk): (&Arc<File>, Hashed),
+    (input, mut chunk): (&Arc<File>, HashedChunk),
     renew_interval: Duration,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
-    let (mut chunks, mut sending) = (Vec::new(), JoinSet::new());
-    let send = |number: usize, chunk: Hashed| {
+    let (mut chunks, mut in_flight) = (Vec::new(), JoinSet::new());
+    let send = |number: usize, chunk: HashedChunk| {
         let (client, id) = (client.clone(), id.to_owned());
         async move { client.send_chunk(&id, number, chunk).await }
     };
-    let panicked = |error| SourceError::Io(io::Error::other(error));
+    let join_error = |error| SourceError::Io(io::Error::other(error));
     while !chunk.0.is_empty() {
         let (number, size) = (chunks.len(), chunk.0.len());
         chunks.push(Chunk { hash: chunk.1, size: size as u32 });
-        sending.spawn(send(number, chunk.clone()));
+        in_flight.spawn(send(number, chunk.clone()));
         progress.advance(size as u64);
         if size < CHUNK_BYTES_MAX {
             break;
@@ -92,17 +92,17 @@ async fn send_all(
         let mut next = std::pin::pin!(next_chunk(input));
         chunk = loop {
             tokio::select! {
-                Some(sent) = sending.join_next() => sent.map_err(panicked)??,
-                read = &mut next, if sending.len() < STREAM_CHUNKS_IN_FLIGHT => break read?,
+                Some(sent) = in_flight.join_next() => sent.map_err(join_error)??,
+                read = &mut next, if in_flight.len() < STREAM_CHUNKS_IN_FLIGHT => break read?,
                 // Only data postpones the upload's expiry, so repeat the last chunk.
-                () = tokio::time::sleep(renew_interval), if sending.is_empty() => {
-                    sending.spawn(send(number, chunk.clone()));
+                () = tokio::time::sleep(renew_interval), if in_flight.is_empty() => {
+                    in_flight.spawn(send(number, chunk.clone()));
                 }
             }
         };
     }
-    while let Some(sent) = sending.join_next().await {
-        sent.map_err(panicked)??;
+    while let Some(sent) = in_flight.join_next().await {
+        sent.map_err(join_error)??;
     }
     let (hash, size) =
         (manifest::content_hash(&chunks), chunks.iter().map(|chunk| u64::from(chunk.size)).sum());
@@ -135,7 +135,7 @@ async fn append(
     upload_file(client, &path, true, to, progress).await
 }
 
-async fn next_chunk(input: &Arc<File>) -> Result<Hashed, UploadError> {
+async fn next_chunk(input: &Arc<File>) -> Result<HashedChunk, UploadError> {
     let input = Arc::clone(input);
     let read = move || read_chunk(&input).map(|bytes| (bytes.clone(), content_hash(&bytes)));
     Ok(blocking(read).await??)

@@ -23,7 +23,8 @@ pub struct Skipped {
     /// Sockets, pipes and devices.
     pub special: u64,
     /// Partial files left by interrupted downloads.
-    pub parts: u64,
+    #[serde(rename = "parts")]
+    pub partial_downloads: u64,
     /// Shared namespaces, which must be downloaded by their own paths.
     pub namespaces: u64,
 }
@@ -118,7 +119,7 @@ impl Totals {
         for (count, one, many) in [
             (self.skipped.symlinks, "symlink skipped", "symlinks skipped"),
             (self.skipped.special, "special file skipped", "special files skipped"),
-            (self.skipped.parts, "partial download skipped", "partial downloads skipped"),
+            (self.skipped.partial_downloads, "partial download skipped", "partial downloads skipped"),
             (self.skipped.namespaces, "shared namespace skipped", "shared namespaces skipped"),
             (self.failed, "failed", "failed"),
         ] {

@@ -44,12 +44,12 @@ pub async fn upload_file(
                 progress.advance(sent);
                 return Ok(sent);
             }
-            Source::Stream(opened) if opened.len() >= RESUMABLE_BYTES_MIN && !to.appends => {
-                let part = progress.child();
-                let sent = chunked::upload(client, opened, to, None, &part).await;
-                sent.inspect_err(|_| part.rewind())
+            Source::Stream(open_file) if open_file.len() >= RESUMABLE_BYTES_MIN && !to.appends => {
+                let attempt_progress = progress.child();
+                let sent = chunked::upload(client, open_file, to, None, &attempt_progress).await;
+                sent.inspect_err(|_| attempt_progress.rewind())
             }
-            Source::Stream(opened) => send_stream(client, to, &idempotency, opened, progress).await,
+            Source::Stream(open_file) => send_stream(client, to, &idempotency, open_file, progress).await,
         };
         let error = match result {
             Err(UploadError::Api(error)) => error,
@@ -78,23 +78,23 @@ async fn send_stream(
     client: &Client,
     to: &Destination<'_>,
     idempotency: &Idempotency,
-    opened: OpenFile,
+    open_file: OpenFile,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
-    let len = opened.len();
+    let len = open_file.len();
     let (tx, rx) = mpsc::channel(UPLOAD_QUEUE_PIECES);
     let stop = Arc::new(AtomicBool::new(false));
     let attempt_progress = progress.child();
     let reader_progress = attempt_progress.clone();
     let stopped = stop.clone();
-    let reader = tokio::task::spawn_blocking(move || opened.send(&tx, &stopped, &reader_progress));
+    let reader = tokio::task::spawn_blocking(move || open_file.send(&tx, &stopped, &reader_progress));
     let put = to.send_attempt(client, idempotency, PutBody::Streamed(PieceBody::new(rx, Some(len)))).await;
-    let read = join(reader, &stop, put.is_err()).await;
+    let read = join_reader(reader, &stop, put.is_err()).await;
     combine_results(to, put, read).map(|()| len).inspect_err(|_| attempt_progress.rewind())
 }
 
 /// Waits for the local reader. If the request failed, stops the reader and waits only briefly.
-async fn join(
+async fn join_reader(
     reader: tokio::task::JoinHandle<Result<ContentHash, SourceError>>,
     stop: &AtomicBool,
     failed: bool,
@@ -110,7 +110,8 @@ async fn join(
     reader.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
 }
 
-/// Combines both results. A local error takes priority, because a changed file also breaks the connection.
+/// Combines the results of the request and of the local reader. A local error takes priority, because a
+/// changed file also breaks the connection.
 fn combine_results(
     to: &Destination<'_>,
     put: Result<Stored, ApiError>,

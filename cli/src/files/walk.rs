@@ -1,6 +1,8 @@
 //! Walks a local directory tree and classifies its entries for upload.
 
+use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hay_common::limits::PATH_DEPTH_MAX;
@@ -29,9 +31,9 @@ pub enum WalkEntry {
     /// A socket, pipe or device.
     Special,
     /// A partial file left by an interrupted download.
-    Part,
+    PartialDownload,
     /// An entry that cannot be uploaded.
-    Problem { local: PathBuf, cause: WalkError },
+    Error { local: PathBuf, cause: WalkError },
 }
 
 /// Why an entry cannot be uploaded.
@@ -43,8 +45,8 @@ pub enum WalkError {
     /// The name is not UTF-8, which stored paths require.
     #[error("the name is not UTF-8, which stored paths require")]
     NotUtf8,
-    /// A followed symlink leads to one of its own ancestors.
-    #[error("the symlink points to one of its parent directories and was not followed")]
+    /// A directory is one of its own ancestors, through a followed symlink or a bind mount.
+    #[error("leads back to one of its parent directories and was not followed")]
     Cycle,
     /// The entry exceeds the maximum depth of a stored path.
     #[error("is more than {PATH_DEPTH_MAX} directories deep")]
@@ -61,60 +63,78 @@ impl From<walkdir::Error> for WalkError {
 /// Walks `root` depth first, in no particular order within a directory. Stops when `sink` returns `false`.
 /// Blocks.
 pub fn walk(root: &Path, follow: bool, sink: &mut dyn FnMut(WalkEntry) -> bool) {
-    let mut entries = WalkDir::new(root).follow_links(follow).into_iter();
+    // Each followed symlink to a directory gets its own walker, stored with the link's depth. `follow_links`
+    // would walk the tree twice if a link points above `root`, and would not name an unreadable link.
+    let mut walkers = vec![(0, WalkDir::new(root).into_iter())];
     // The innermost directory, with its depth, while nothing in it has turned out to be uploadable. Its
     // parents need no tracking, because uploading it creates them.
-    let mut empty: Option<(usize, String)> = None;
-    // The directories from the root to the current entry, indexed by depth.
-    let mut parents: Vec<PathBuf> = Vec::new();
-    while let Some(next) = entries.next() {
-        let depth = next.as_ref().map_or_else(walkdir::Error::depth, DirEntry::depth);
+    let mut empty_directory: Option<(usize, String)> = None;
+    // The path, device and inode of each directory from the root to the current entry, indexed by depth.
+    let mut parents: Vec<(PathBuf, (u64, u64))> = Vec::new();
+    while let Some((start_depth, entries)) = walkers.last_mut() {
+        let Some(next) = entries.next() else {
+            walkers.pop();
+            continue;
+        };
+        let depth = *start_depth + next.as_ref().map_or_else(walkdir::Error::depth, DirEntry::depth);
         let path = next.as_ref().map_or_else(walkdir::Error::path, |entry| Some(entry.path()));
         parents.truncate(depth);
         // An error without a path is attributed to the directory that was being read.
-        let local = path.or(parents.last().map(PathBuf::as_path)).unwrap_or(root).to_owned();
-        if let Some((_, relative)) = empty.take_if(|(parent_depth, _)| depth <= *parent_depth) {
+        let local = path.or(parents.last().map(|(parent, _)| parent.as_path())).unwrap_or(root).to_owned();
+        if let Some((_, relative)) = empty_directory.take_if(|(parent_depth, _)| depth <= *parent_depth) {
             // A directory that cannot be listed is followed by its own error, and is not empty.
             let is_unreadable = local == root.join(&relative);
             if !is_unreadable && !sink(WalkEntry::EmptyDirectory { relative }) {
                 return;
             }
         }
-        let is_directory = next.as_ref().is_ok_and(|entry| depth == 0 || entry.file_type().is_dir());
+        let is_directory = next.as_ref().is_ok_and(|entry| entry.depth() == 0 || entry.file_type().is_dir());
         let relative = local.strip_prefix(root).ok().and_then(Path::to_str).map(str::to_owned);
-        let found = match (next, relative) {
+        let classified = match (next, relative) {
             (_, None) => Err(WalkError::NotUtf8),
             (Err(error), _) => Err(error.into()),
             (Ok(_), _) if is_directory && depth >= PATH_DEPTH_MAX => Err(WalkError::TooDeep),
             (Ok(_), Some(relative)) if is_directory => {
-                empty = Some((depth, relative));
-                parents.push(local);
+                match fs::metadata(&local).map(|metadata| (metadata.dev(), metadata.ino())) {
+                    Err(error) => Err(error.into()),
+                    Ok(id) if parents.iter().any(|(_, parent_id)| *parent_id == id) => Err(WalkError::Cycle),
+                    Ok(id) => {
+                        empty_directory = Some((depth, relative));
+                        parents.push((local, id));
+                        continue;
+                    }
+                }
+            }
+            (Ok(entry), _) if follow && entry.path_is_symlink() && local.is_dir() => {
+                walkers.push((depth, WalkDir::new(local).into_iter()));
                 continue;
             }
-            (Ok(entry), Some(relative)) => classify(entry, relative),
+            (Ok(entry), Some(relative)) => classify(entry, relative, follow),
         };
         if is_directory {
             entries.skip_current_dir();
         }
-        if matches!(found, Ok(WalkEntry::File { .. }) | Err(WalkError::Cycle | WalkError::TooDeep)) {
-            empty = None;
+        let is_subdirectory = is_directory && !matches!(classified, Err(WalkError::NotUtf8));
+        if is_subdirectory || matches!(classified, Ok(WalkEntry::File { .. })) {
+            empty_directory = None;
         }
-        if !sink(found.unwrap_or_else(|cause| WalkEntry::Problem { local, cause })) {
+        if !sink(classified.unwrap_or_else(|cause| WalkEntry::Error { local, cause })) {
             return;
         }
     }
-    if let Some((_, relative)) = empty {
+    if let Some((_, relative)) = empty_directory {
         sink(WalkEntry::EmptyDirectory { relative });
     }
 }
 
 /// Classifies an entry that is not a directory.
-fn classify(entry: DirEntry, relative: String) -> Result<WalkEntry, WalkError> {
-    let kind = entry.file_type();
+fn classify(entry: DirEntry, relative: String, follow: bool) -> Result<WalkEntry, WalkError> {
+    let metadata = if follow { fs::metadata(entry.path())? } else { entry.metadata()? };
+    let kind = metadata.file_type();
     Ok(if kind.is_file() && entry.file_name().to_str().is_some_and(is_partial_download) {
-        WalkEntry::Part
+        WalkEntry::PartialDownload
     } else if kind.is_file() {
-        WalkEntry::File { size: entry.metadata()?.len(), local: entry.into_path(), relative }
+        WalkEntry::File { size: metadata.len(), local: entry.into_path(), relative }
     } else if kind.is_symlink() {
         WalkEntry::Symlink
     } else {
@@ -125,7 +145,6 @@ fn classify(entry: DirEntry, relative: String) -> Result<WalkEntry, WalkError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::fs;
     use std::os::unix::ffi::OsStrExt;
     use std::os::unix::fs::symlink;
 
@@ -135,20 +154,20 @@ mod tests {
         empty: Vec<String>,
         symlinks: u64,
         special: u64,
-        parts: u64,
+        partial_downloads: u64,
         problems: Vec<String>,
     }
 
     fn collect(root: &Path, follow: bool) -> Collected {
         let mut collected = Collected::default();
-        walk(root, follow, &mut |found| {
-            match found {
+        walk(root, follow, &mut |entry| {
+            match entry {
                 WalkEntry::File { relative, size, .. } => collected.files.push((relative, size)),
                 WalkEntry::EmptyDirectory { relative } => collected.empty.push(relative),
                 WalkEntry::Symlink => collected.symlinks += 1,
                 WalkEntry::Special => collected.special += 1,
-                WalkEntry::Part => collected.parts += 1,
-                WalkEntry::Problem { cause, .. } => collected.problems.push(cause.to_string()),
+                WalkEntry::PartialDownload => collected.partial_downloads += 1,
+                WalkEntry::Error { cause, .. } => collected.problems.push(cause.to_string()),
             }
             true
         });
@@ -182,7 +201,7 @@ mod tests {
             fs::write(dir.path().join(name), b"").unwrap();
         }
         let collected = collect(dir.path(), false);
-        assert_eq!((collected.files.len(), collected.parts), (2, 2));
+        assert_eq!((collected.files.len(), collected.partial_downloads), (2, 2));
     }
 
     #[test]
@@ -193,6 +212,19 @@ mod tests {
             [("a/b/one".to_owned(), 1), ("only-links/to-two".to_owned(), 2), ("two".to_owned(), 2)]
         );
         assert_eq!(collected.problems, [WalkError::Cycle.to_string()]);
+    }
+
+    #[test]
+    fn symlink_above_root_does_not_repeat_the_tree() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("root");
+        fs::create_dir(&root).unwrap();
+        fs::write(root.join("file"), b"").unwrap();
+        fs::write(dir.path().join("sibling"), b"").unwrap();
+        symlink("..", root.join("up")).unwrap();
+        let collected = collect(&root, true);
+        assert_eq!(collected.files, [("file".to_owned(), 0), ("up/sibling".to_owned(), 0)]);
+        assert_eq!((collected.empty.len(), collected.problems), (0, vec![WalkError::Cycle.to_string()]));
     }
 
     #[test]

@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(run().await.unwrap_err().code, "changes_gone");
         assert_eq!(run().await.unwrap_err().message, "list the tree again");
         let requests: Vec<String> =
-            log.lock().iter().map(|requests| requests.head.split(' ').nth(1).unwrap().to_owned()).collect();
+            log.lock().iter().map(|request| request.head.split(' ').nth(1).unwrap().to_owned()).collect();
         let at = |rest: &str| format!("/api/nfs/changes?prefix=a%20b%2F&wait={rest}");
         let expected =
             ["0", "30&after=01", "30&after=02", "30&after=02", "30&after=03", "30&after=03"].map(at);

@@ -30,7 +30,7 @@ Examples:
 
 Records form hash chains. An attacker who can write to the filers' disks could still rewrite or truncate
 the end of a chain. To detect that, filers write the chain heads to their server logs every ten minutes
-(`audit chain head`, field `head`). Store those logs elsewhere and pass heads from them with
+(`the audit log ends here`, field `head`). Store those logs elsewhere and pass heads from them with
 --head. The exit code is 1 if verification fails.")]
     Verify {
         /// Verify only this tenant's log, or `cluster` for the cluster's own

@@ -39,7 +39,7 @@ pub use links::LinkArgs;
 pub use namespaces::NamespaceCommand;
 pub use offline::{
     BackupArgs, ConvertArgs, DatabaseArgs, FilerCommand, FindBackupArgs, FsckArgs, InspectArgs, NeedleName,
-    Origin, RestoreArgs, RestoredArgs, SharedContentArgs, SharedContentStep,
+    RestoreArgs, RestoredArgs, SharedContentArgs, SharedContentStep, SourceEngine,
 };
 pub use permissions::{GranteeArgs, PermissionCommand};
 pub use shares::{ImportArgs, ShareArgs, ShareCommand, SharedContentsArgs};
@@ -233,7 +233,7 @@ pub enum Command {
         /// Output directory; created if it does not exist
         dir: PathBuf,
     },
-    /// Run one side of a benchmark's baseline measurement as a child process
+    /// Run a benchmark's baseline as a child process
     #[command(hide = true, alias = "bench-floor")]
     BenchBaseline(BaselineArgs),
 }
@@ -333,8 +333,8 @@ mod tests {
         for piece in text.split("\\\n") {
             lines = format!("{} {}", lines.trim_end_matches(' '), piece.trim_start_matches(' '));
         }
-        for ends in [" | ", " && ", " & ", " > "] {
-            lines = lines.replace(ends, "\n  ");
+        for separator in [" | ", " && ", " & ", " > "] {
+            lines = lines.replace(separator, "\n  ");
         }
         let mut calls = Vec::new();
         for line in lines.lines().filter_map(|line| line.strip_prefix("  ")) {
@@ -374,9 +374,8 @@ mod tests {
 
     #[test]
     fn reflow_joins_paragraphs_but_not_examples() {
-        let text = "Examples:\n  hay a\n  hay b\n\nOne sentence\ngoes on.\n\n  full  a list\n  split stays\nAnother.";
-        let expected =
-            "Examples:\n  hay a\n  hay b\n\nOne sentence goes on.\n\n  full  a list\n  split stays\nAnother.";
+        let text = "Examples:\n  hay a\n  hay b\n\nOne sentence\ncontinues.\n\n  full  a list\n  split stays\nAnother.";
+        let expected = "Examples:\n  hay a\n  hay b\n\nOne sentence continues.\n\n  full  a list\n  split stays\nAnother.";
         assert_eq!(reflow(text), expected);
     }
 

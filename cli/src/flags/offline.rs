@@ -85,20 +85,20 @@ impl Args for FilerCommand {
 
 /// The source engine of a conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum SourceEngine {
     /// Local files of an embedded engine.
     Files(PathIndexMode),
     /// A PostgreSQL database.
     Postgres,
 }
 
-fn parse_engine(text: &str) -> Result<Origin, String> {
+fn parse_engine(text: &str) -> Result<SourceEngine, String> {
     if text == "postgres" {
-        return Ok(Origin::Postgres);
+        return Ok(SourceEngine::Postgres);
     }
     let all = PathIndexMode::ALL.map(PathIndexMode::as_str).join(", ");
     PathIndexMode::parse(text)
-        .map(Origin::Files)
+        .map(SourceEngine::Files)
         .ok_or_else(|| format!("unknown engine {text:?}; expected {all} or postgres"))
 }
 
@@ -128,7 +128,7 @@ pub struct ConvertArgs {
     /// Current engine: memory, leveldb, rocksdb, rocksdb-per-tenant or postgres. Detected automatically,
     /// except for postgres
     #[arg(long, value_name = "ENGINE", value_parser = parse_engine)]
-    pub from: Option<Origin>,
+    pub from: Option<SourceEngine>,
     /// Engine to convert to
     #[arg(long, value_enum)]
     pub to: EngineFlag,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/rows          a consistent snapshot of all metadata rows
-//! DIR/backup.json   the manifest, with their SHA-256; written last, it marks the backup as complete
+//! DIR/backup.json   the manifest, with the SHA-256 of `rows`; written last, it marks the backup as complete
 //! ```
 
 use std::fs::{self, File};

@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use super::errors::local_error;
-use crate::flags::{ConvertArgs, Origin};
+use crate::flags::{ConvertArgs, SourceEngine};
 
 /// The result of a conversion: both engines, the filer's new flags, and a summary of the rows (`None` if
 /// there was nothing to convert).
@@ -53,10 +53,10 @@ pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, CommandError> {
         spinner.inc(rows);
     };
     let from = match args.from {
-        Some(Origin::Files(mode)) => Some(mode),
-        Some(Origin::Postgres) | None => None,
+        Some(SourceEngine::Files(mode)) => Some(mode),
+        Some(SourceEngine::Postgres) | None => None,
     };
-    let result = match (args.from == Some(Origin::Postgres), to) {
+    let result = match (args.from == Some(SourceEngine::Postgres), to) {
         (true, None) => Err(CommandError::usage(
             "--from and --to are both postgres; there is nothing to convert".to_owned(),
         )),

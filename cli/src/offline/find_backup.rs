@@ -1,8 +1,8 @@
 //! `hay filer find-backup`: retrieves a backup from the volumes when no filer is left to locate it.
 //!
-//! Backup parts are recognisable by their needle keys (`hay_common::backup`), so the command scans the keys
-//! of the volumes. It scans each replica separately, because one may have lost needles that another still
-//! has.
+//! A backup is stored as numbered parts, one needle each; part 0 is its manifest. Parts are recognisable by
+//! their needle keys (`hay_common::backup`), so the command scans the keys of the volumes. It scans each
+//! replica separately, because one may have lost needles that another still has.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -27,7 +27,7 @@ use hay_common::model::SizeClass;
 use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
-use hay_gateway::BackupOpener;
+use hay_gateway::BackupDecryptor;
 use hay_http_client::config::is_exposed;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Credentials, Peer, Role};
@@ -53,7 +53,7 @@ struct Location {
 }
 
 /// The locations of each part. Some may be ordinary contents whose keys happen to match.
-type Parts = BTreeMap<BackupPart, Vec<Location>>;
+type PartLocations = BTreeMap<BackupPart, Vec<Location>>;
 
 /// A backup whose manifest (part 0) was found.
 #[derive(Debug, Clone)]
@@ -61,21 +61,21 @@ struct FoundBackup {
     part: BackupPart,
     manifest: Manifest,
     /// Number of parts that were not found.
-    missing: u64,
+    missing_parts: u64,
 }
 
 /// Returns the decryptor for a backup's parts, or `None` if they are not encrypted.
-fn opener(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupOpener>, CommandError> {
-    let Some(master) = &manifest.master_key else { return Ok(None) };
+fn decryptor(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupDecryptor>, CommandError> {
+    let Some(key_name) = &manifest.master_key else { return Ok(None) };
     let keys = args.master_key.keys().map_err(|error| CommandError::usage(format!("{error:#}")))?;
     if keys.is_none() {
         let text = format!(
-            "backup {} is encrypted with master key {master}; set --master-key-file or --vault-address",
+            "backup {} is encrypted with master key {key_name}; set --master-key-file or --vault-address",
             manifest.id
         );
         return Err(CommandError::usage(text));
     }
-    Ok(Some(BackupOpener::new(keys, SystemClock::shared())))
+    Ok(Some(BackupDecryptor::new(keys, SystemClock::shared())))
 }
 
 /// Scans the volumes for backups, and lists them or downloads one.
@@ -113,8 +113,8 @@ fn connect_to_cluster(args: &FindBackupArgs, random: &SharedRandom) -> Result<Re
     let (clock, peer) =
         (SystemClock::shared(), Peer { role: Role::Filer, node: NodeId::from_random(random.u128()) });
     let signer = Credentials::new(Arc::new(key), peer, clock.clone());
-    let members =
-        Members::at(&args.masters).map_err(|error| CommandError::usage(format!("--masters: {error}")))?;
+    let members = Members::from_addresses(&args.masters)
+        .map_err(|error| CommandError::usage(format!("--masters: {error}")))?;
     Ok(ReplicaReader::new(masters(members, &signer, clock, random.clone()), Peers::new(Some(signer))))
 }
 
@@ -130,14 +130,14 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
     for (volume, cause) in &unscanned {
         out.note(format_args!("volume {volume} could not be scanned and may hold a newer backup: {cause}"));
     }
-    let (found, unreadable) = backups(reader, &parts, out).await;
+    let (backups, unreadable) = read_manifests(reader, &parts, out).await;
     let Some(to) = &args.to else {
-        show(&found, &unscanned, out)?;
+        show(&backups, &unscanned, out)?;
         return Ok(if unscanned.is_empty() && unreadable == 0 { Exit::Ok } else { Exit::Partial });
     };
-    check_none_newer(args.backup.as_deref(), unscanned.len(), unreadable)?;
-    let chosen = choose(&found, args.backup.as_deref())?;
-    let from = Source { reader, parts: &parts, opener: opener(args, &chosen.manifest)? };
+    check_no_newer_backup_possible(args.backup.as_deref(), unscanned.len(), unreadable)?;
+    let chosen = choose(&backups, args.backup.as_deref())?;
+    let from = PartReader { reader, parts: &parts, decryptor: decryptor(args, &chosen.manifest)? };
     // The downloaded backup is not encrypted.
     let manifest = Manifest { master_key: None, ..chosen.manifest.clone() };
     fetch(&from, chosen.part, &manifest, to, out).await?;
@@ -145,7 +145,7 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
         out.value(&manifest)?;
     } else {
         out.line(format_args!(
-            "downloaded backup {} of {} to {} ({}); restore it with `hay filer restore --from`",
+            "downloaded backup {}, taken at {}, to {} ({}); restore it with `hay filer restore --from`",
             chosen.manifest.id,
             chosen.manifest.taken,
             to.display(),
@@ -160,17 +160,17 @@ async fn scan_volumes(
     reader: &ReplicaReader,
     volumes: &[VolumeInfo],
     out: Output,
-) -> (Parts, Vec<(VolumeId, String)>) {
+) -> (PartLocations, Vec<(VolumeId, String)>) {
     let bar = if out.json() { ProgressBar::hidden() } else { ProgressBar::new(volumes.len() as u64) };
-    let (mut parts, mut unscanned) = (Parts::new(), Vec::new());
+    let (mut parts, mut unscanned) = (PartLocations::new(), Vec::new());
     let scans = volumes.iter().map(|volume| async move { (volume.id, scan_volume(reader, volume).await) });
     let mut scans = stream::iter(scans).buffer_unordered(BACKUP_SCANS_MAX);
     while let Some((volume, scanned)) = scans.next().await {
         bar.inc(1);
         match scanned {
-            Ok(found) => {
-                found.into_iter().for_each(|(part, location)| parts.entry(part).or_default().push(location))
-            }
+            Ok(locations) => locations
+                .into_iter()
+                .for_each(|(part, location)| parts.entry(part).or_default().push(location)),
             Err(cause) => unscanned.push((volume, cause)),
         }
     }
@@ -186,29 +186,29 @@ async fn scan_volume(
     let any_alive = volume.members.iter().any(|member| member.alive);
     // Newly started masters consider no server alive yet, so try all in that case.
     let candidates = volume.members.iter().filter(|member| member.alive || !any_alive);
-    let (mut found, mut is_scanned, mut cause) =
+    let (mut locations, mut is_scanned, mut cause) =
         (Vec::new(), false, "no server has a complete replica".to_owned());
     for member in candidates {
-        match parts_at(reader, &member.address, volume.id).await {
+        match scan_replica(reader, &member.address, volume.id).await {
             Ok(parts) => {
-                // A replica that is still being filled has only some of the needles.
+                // A replica that is still being copied has only some of the needles.
                 is_scanned |= !member.filling;
-                found.extend(parts);
+                locations.extend(parts);
             }
             Err(failure) => cause = format!("{}: {}", member.address, failure.message),
         }
     }
-    if is_scanned { Ok(found) } else { Err(cause) }
+    if is_scanned { Ok(locations) } else { Err(cause) }
 }
 
-async fn parts_at(
+async fn scan_replica(
     reader: &ReplicaReader,
     address: &str,
     volume: VolumeId,
 ) -> Result<Vec<(BackupPart, Location)>, Failure> {
-    let (mut found, mut from) = (Vec::new(), None);
+    let (mut locations, mut cursor) = (Vec::new(), None);
     loop {
-        let page = reader.list_allowing_stale(address, volume, from).await?;
+        let page = reader.list_allowing_stale(address, volume, cursor).await?;
         for needle in page.needles {
             let location = Location {
                 address: address.to_owned(),
@@ -216,23 +216,23 @@ async fn parts_at(
                 cookie: needle.cookie,
                 length: needle.length,
             };
-            found.extend(BackupPart::from_key(needle.key).map(|part| (part, location)));
+            locations.extend(BackupPart::from_key(needle.key).map(|part| (part, location)));
         }
-        from = page.next;
-        if from.is_none() {
-            return Ok(found);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(locations);
         }
     }
 }
 
 /// Reads and decrypts the parts of a backup.
-struct Source<'s> {
+struct PartReader<'s> {
     reader: &'s ReplicaReader,
-    parts: &'s Parts,
-    opener: Option<BackupOpener>,
+    parts: &'s PartLocations,
+    decryptor: Option<BackupDecryptor>,
 }
 
-impl Source<'_> {
+impl PartReader<'_> {
     /// Reads a part from the first replica that returns it.
     async fn read(&self, part: BackupPart) -> Result<Bytes, CommandError> {
         let mut cause = "it was not found in any volume".to_owned();
@@ -251,34 +251,42 @@ impl Source<'_> {
         let Location { address, volume, cookie, length } = location;
         let range =
             NeedleRange { volume: *volume, key: part.key(), cookie: *cookie, offset: 0, length: *length };
-        let store = self.reader.read(address, range).await?;
-        match &self.opener {
-            Some(opener) => opener.open(part, &store).await,
-            None => Ok(store),
+        let bytes = self.reader.read(address, range).await?;
+        match &self.decryptor {
+            Some(decryptor) => decryptor.decrypt(part, &bytes).await,
+            None => Ok(bytes),
         }
     }
 }
 
 /// Returns the backups that the parts belong to, newest first, and the number of unreadable manifests.
-async fn backups(reader: &ReplicaReader, parts: &Parts, out: Output) -> (Vec<FoundBackup>, usize) {
-    let (mut found, mut unreadable) = (Vec::new(), 0);
+async fn read_manifests(
+    reader: &ReplicaReader,
+    parts: &PartLocations,
+    out: Output,
+) -> (Vec<FoundBackup>, usize) {
+    let (mut backups, mut unreadable) = (Vec::new(), 0);
     // Manifests are never encrypted.
-    let from = Source { reader, parts, opener: None };
+    let from = PartReader { reader, parts, decryptor: None };
     for part in parts.keys().filter(|part| part.number == 0) {
         match from.read(*part).await {
-            Ok(data) => found.extend(parse_manifest(*part, &data, parts)),
+            Ok(data) => backups.extend(parse_manifest(*part, &data, parts)),
             Err(error) => {
                 unreadable += 1;
                 out.note(format_args!("skipped a backup with an unreadable manifest: {}", error.message));
             }
         }
     }
-    found.sort_by(|a, b| b.manifest.taken.cmp(&a.manifest.taken));
-    (found, unreadable)
+    backups.sort_by(|a, b| b.manifest.taken.cmp(&a.manifest.taken));
+    (backups, unreadable)
 }
 
 /// Fails if a newer backup might be unreachable, unless the user named a specific one.
-fn check_none_newer(wanted: Option<&str>, unscanned: usize, unreadable: usize) -> Result<(), CommandError> {
+fn check_no_newer_backup_possible(
+    wanted: Option<&str>,
+    unscanned: usize,
+    unreadable: usize,
+) -> Result<(), CommandError> {
     if wanted.is_some() || unscanned + unreadable == 0 {
         return Ok(());
     }
@@ -292,55 +300,55 @@ fn check_none_newer(wanted: Option<&str>, unscanned: usize, unreadable: usize) -
 }
 
 /// Parses a backup's manifest. Returns `None` for an ordinary content whose key happens to match.
-fn parse_manifest(part: BackupPart, data: &[u8], parts: &Parts) -> Option<FoundBackup> {
+fn parse_manifest(part: BackupPart, data: &[u8], parts: &PartLocations) -> Option<FoundBackup> {
     let manifest: Manifest = serde_json::from_slice(data).ok()?;
     let id: BackupId = manifest.id.parse().ok()?;
     let numbers = 1..=BackupPart::count(manifest.bytes);
     let is_present = |number: u64| parts.contains_key(&BackupPart { number: number as u32, ..part });
-    let missing = numbers.filter(|number| !is_present(*number)).count() as u64;
-    (BackupPart::new(id, 0) == part).then_some(FoundBackup { part, manifest, missing })
+    let missing_parts = numbers.filter(|number| !is_present(*number)).count() as u64;
+    (BackupPart::new(id, 0) == part).then_some(FoundBackup { part, manifest, missing_parts })
 }
 
 /// Chooses the requested backup, or else the newest. Never falls back to an older one, because the missing
 /// parts may be on a server that is only temporarily down.
-fn choose<'f>(found: &'f [FoundBackup], wanted: Option<&str>) -> Result<&'f FoundBackup, CommandError> {
+fn choose<'f>(backups: &'f [FoundBackup], wanted: Option<&str>) -> Result<&'f FoundBackup, CommandError> {
     let not_found =
         |message: String| CommandError { exit: Exit::NotFound, code: "not_found".into(), message };
     let chosen = match wanted {
-        Some(id) => found.iter().find(|found| found.manifest.id == id),
-        None => found.first(),
+        Some(id) => backups.iter().find(|backup| backup.manifest.id == id),
+        None => backups.first(),
     };
     let Some(chosen) = chosen else {
         let subject = wanted.map_or_else(|| "no backup".to_owned(), |id| format!("no backup with id {id}"));
         return Err(not_found(format!("found {subject} in the volumes that could be scanned")));
     };
-    if chosen.missing == 0 {
+    if chosen.missing_parts == 0 {
         return Ok(chosen);
     }
-    let older = found.iter().find(|older| older.missing == 0).map_or_else(String::new, |older| {
-        format!(", or use the backup of {} with --backup {}", older.manifest.taken, older.manifest.id)
+    let older = backups.iter().find(|older| older.missing_parts == 0).map_or_else(String::new, |older| {
+        format!(", or use the backup taken at {} with --backup {}", older.manifest.taken, older.manifest.id)
     });
     Err(not_found(format!(
-        "backup {} of {} is incomplete: {} not on any reachable server; start the missing servers{older}",
+        "backup {}, taken at {}, is incomplete: {} not on any reachable server; start the missing servers{older}",
         chosen.manifest.id,
         chosen.manifest.taken,
-        pluralize(chosen.missing, "part is", "parts are")
+        pluralize(chosen.missing_parts, "part is", "parts are")
     )))
 }
 
-fn show(found: &[FoundBackup], unscanned: &[(VolumeId, String)], out: Output) -> Result<(), CommandError> {
+fn show(backups: &[FoundBackup], unscanned: &[(VolumeId, String)], out: Output) -> Result<(), CommandError> {
     if out.json() {
-        let backup =
-            |found: &FoundBackup| json!({ "backup": found.manifest, "missing_parts": found.missing });
+        let backup = |backup: &FoundBackup| json!({ "backup": backup.manifest, "missing_parts": backup.missing_parts });
         let problems: Vec<Value> =
             unscanned.iter().map(|(volume, cause)| json!({ "volume": volume.0, "problem": cause })).collect();
-        out.value(&json!({ "backups": found.iter().map(backup).collect::<Vec<_>>(), "unseen": problems }))?;
+        // `unseen` lists the volumes that could not be scanned.
+        out.value(&json!({ "backups": backups.iter().map(backup).collect::<Vec<_>>(), "unseen": problems }))?;
         return Ok(());
     }
-    for FoundBackup { manifest, missing, .. } in found {
-        let state = match missing {
+    for FoundBackup { manifest, missing_parts, .. } in backups {
+        let state = match missing_parts {
             0 => "complete".to_owned(),
-            missing => format!("{} not found", pluralize(*missing, "part", "parts")),
+            missing_parts => format!("{} not found", pluralize(*missing_parts, "part", "parts")),
         };
         let size = format_bytes(manifest.bytes);
         let key =
@@ -353,7 +361,7 @@ fn show(found: &[FoundBackup], unscanned: &[(VolumeId, String)], out: Output) ->
 
 /// Downloads a backup into the new directory `to`, in the layout of `hay filer backup --to`.
 async fn fetch(
-    from: &Source<'_>,
+    from: &PartReader<'_>,
     first: BackupPart,
     manifest: &Manifest,
     to: &Path,
@@ -363,7 +371,7 @@ async fn fetch(
         let path = path.display().to_string();
         move |error: std::io::Error| CommandError::local(format!("{path}: {error}"))
     };
-    if from.opener.is_some() {
+    if from.decryptor.is_some() {
         // Detect a wrong master key before creating anything.
         from.read(BackupPart { number: 1, ..first }).await?;
     }
@@ -417,9 +425,9 @@ mod tests {
     const NEW: &str = "1b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 
     /// Two backups, of which only these parts exist.
-    fn found(parts: &[(&str, u32)]) -> Vec<FoundBackup> {
+    fn backups_with_parts(parts: &[(&str, u32)]) -> Vec<FoundBackup> {
         let part = |(id, number): &(&str, u32)| (BackupPart::new(id.parse().unwrap(), *number), Vec::new());
-        let parts: Parts = parts.iter().map(part).collect();
+        let parts: PartLocations = parts.iter().map(part).collect();
         let backup = |id: &str, taken: &str| {
             let data = serde_json::to_vec(&manifest(id, taken)).unwrap();
             parse_manifest(BackupPart::new(id.parse().unwrap(), 0), &data, &parts).unwrap()
@@ -429,11 +437,11 @@ mod tests {
 
     #[test]
     fn newest_backup_is_default_and_never_skipped() {
-        let complete = found(&[(NEW, 1), (NEW, 2), (OLD, 1), (OLD, 2)]);
+        let complete = backups_with_parts(&[(NEW, 1), (NEW, 2), (OLD, 1), (OLD, 2)]);
         assert_eq!(choose(&complete, None).unwrap().manifest.id, NEW);
         assert_eq!(choose(&complete, Some(OLD)).unwrap().manifest.id, OLD);
-        let part = found(&[(NEW, 2), (OLD, 1), (OLD, 2)]);
-        let message = choose(&part, None).unwrap_err().message;
+        let incomplete = backups_with_parts(&[(NEW, 2), (OLD, 1), (OLD, 2)]);
+        let message = choose(&incomplete, None).unwrap_err().message;
         assert!(message.contains("1 part is") && message.contains(OLD), "{message}");
         assert_eq!(choose(&[], None).unwrap_err().exit, Exit::NotFound);
         assert_eq!(choose(&complete, Some("other")).unwrap_err().exit, Exit::NotFound);
@@ -442,8 +450,8 @@ mod tests {
     #[test]
     fn ordinary_content_is_not_a_backup() {
         let part = BackupPart::new(NEW.parse().unwrap(), 0);
-        assert!(parse_manifest(part, b"ordinary file content", &Parts::new()).is_none());
+        assert!(parse_manifest(part, b"ordinary file content", &PartLocations::new()).is_none());
         let other = serde_json::to_vec(&manifest(OLD, "2026-01")).unwrap();
-        assert!(parse_manifest(part, &other, &Parts::new()).is_none());
+        assert!(parse_manifest(part, &other, &PartLocations::new()).is_none());
     }
 }

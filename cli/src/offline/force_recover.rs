@@ -85,6 +85,7 @@ pub async fn force_recover(
         }
         if !reachable.is_empty() && !args.ignore_reachable_members {
             return Err(CommandError {
+                // The error code for "other members are still reachable".
                 code: "others_answer".into(),
                 ..CommandError::local(reachable_warning(role, &reachable))
             });
@@ -126,8 +127,8 @@ pub async fn force_recover(
     Ok(Exit::Ok)
 }
 
-/// Returns the addresses of supposedly lost members that accept connections. Silence does not prove a loss,
-/// but a response disproves it.
+/// Returns the addresses of supposedly lost members that accept connections. A member that does not respond
+/// may still exist, but one that responds is certainly not lost.
 async fn reachable_members(others: &[(MemberId, String)]) -> Vec<String> {
     let probe = async |address: &String| {
         let connected = tokio::time::timeout(LOST_MEMBER_PROBE_TIMEOUT, TcpStream::connect(address)).await;

@@ -16,12 +16,12 @@ use super::errors::unreadable;
 use crate::flags::FsckArgs;
 use crate::prompt::is_confirmed;
 
-/// The JSON of a store with tiers. `all` keeps the fields of a single directory, so that scripts see every
-/// finding.
+/// The JSON report of a store with tiers. `combined` has the same fields as the report of a single directory,
+/// so that scripts written for that form see every finding.
 #[derive(Serialize)]
 struct TieredReport<'a> {
     #[serde(flatten)]
-    all: Report,
+    combined: Report,
     directories: &'a [Report],
 }
 
@@ -32,13 +32,13 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
     let recorded =
         recorded_directories(&RealDisk, dir).map_err(|error| unreadable(dir, format!("{error:#}")))?;
     let is_tiered = recorded.is_some();
-    let paths =
-        recorded.map_or_else(|| vec![dir.to_owned()], |all| all.into_iter().map(|dir| dir.path).collect());
+    let paths = recorded
+        .map_or_else(|| vec![dir.to_owned()], |tiers| tiers.into_iter().map(|dir| dir.path).collect());
     // Lock all directories first, so that no server starts between two checks.
-    let (mut directories, mut absent) = (Vec::new(), Vec::new());
+    let (mut directories, mut absent_reports) = (Vec::new(), Vec::new());
     for path in &paths {
         match report_if_empty(path).filter(|_| is_tiered) {
-            Some(report) => absent.push(report),
+            Some(report) => absent_reports.push(report),
             None => directories.push(Directory::open(RealDisk::shared(), path).map_err(store_error)?),
         }
     }
@@ -50,7 +50,8 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
     progress.finish();
     let mut reports = checked.map_err(store_error)?;
     if args.repair && !args.dry_run {
-        // Ask all questions first, because a refusal promises that nothing was changed.
+        // Ask for all confirmations before any repair, because a failed prompt reports that nothing was
+        // changed.
         let answers = reports.iter().map(|report| confirm_inventory(report, args.yes));
         let answers = answers.collect::<Result<Vec<_>, _>>()?;
         for ((directory, report), inventory) in directories.iter().zip(&mut reports).zip(answers) {
@@ -59,17 +60,17 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
             }
         }
     }
-    reports.extend(absent);
-    let remaining =
+    reports.extend(absent_reports);
+    let remaining_errors =
         reports.iter().flat_map(Report::all).filter(|finding| finding.is_error && !finding.fixed).count();
     if !out.json() {
-        show(&reports, args, remaining as u64, out)?;
+        show(&reports, args, remaining_errors as u64, out)?;
     } else if is_tiered {
-        out.value(&TieredReport { all: merged(dir, &reports), directories: &reports })?;
+        out.value(&TieredReport { combined: merge_reports(dir, &reports), directories: &reports })?;
     } else {
-        out.value(&merged(dir, &reports))?;
+        out.value(&merge_reports(dir, &reports))?;
     }
-    Ok(if remaining == 0 { Exit::Ok } else { Exit::Failed })
+    Ok(if remaining_errors == 0 { Exit::Ok } else { Exit::Failed })
 }
 
 /// The report for a recorded directory that is missing or empty. `None` if it has to be checked.
@@ -93,8 +94,8 @@ fn report_if_empty(path: &Path) -> Option<Report> {
     })
 }
 
-/// The first report, with the findings and volumes of all.
-fn merged(dir: &Path, reports: &[Report]) -> Report {
+/// Combines the findings and volumes of all reports. The directory and ids come from the first.
+fn merge_reports(dir: &Path, reports: &[Report]) -> Report {
     let first = reports.first();
     let mut volumes: Vec<_> = reports.iter().flat_map(|report| report.volumes.clone()).collect();
     volumes.sort_by_key(|volume| volume.id);
@@ -125,12 +126,12 @@ fn confirm_inventory(report: &Report, yes: bool) -> Result<bool, CommandError> {
     )
 }
 
-fn show(reports: &[Report], args: &FsckArgs, remaining: u64, out: Output) -> Result<(), CommandError> {
+fn show(reports: &[Report], args: &FsckArgs, remaining_errors: u64, out: Output) -> Result<(), CommandError> {
     reports.iter().try_for_each(|report| show_directory(report, args, out))?;
-    match remaining {
+    match remaining_errors {
         0 => out.line("no problems")?,
-        remaining => {
-            out.line(format_args!("{}", pluralize(remaining, "problem remains", "problems remain")))?
+        remaining_errors => {
+            out.line(format_args!("{}", pluralize(remaining_errors, "problem remains", "problems remain")))?
         }
     }
     Ok(())

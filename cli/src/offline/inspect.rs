@@ -48,7 +48,8 @@ struct Summary {
     #[serde(rename = "made_ms")]
     created_ms: Option<u64>,
     /// Why the superblock is unreadable, if it is.
-    superblock: Option<String>,
+    #[serde(rename = "superblock")]
+    superblock_error: Option<String>,
     /// Offset after the last valid record.
     end: u64,
     /// Number of bytes after `end`: zeros or a torn tail.
@@ -61,9 +62,11 @@ struct Summary {
     #[serde(rename = "damaged_places")]
     corrupt_count: u64,
     /// The first corrupt ranges.
-    damaged: Vec<CorruptRange>,
+    #[serde(rename = "damaged")]
+    corrupt_ranges: Vec<CorruptRange>,
     /// Offset of the torn tail, if any.
-    torn: Option<u64>,
+    #[serde(rename = "torn")]
+    torn_tail_offset: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -78,28 +81,30 @@ fn summary(path: &Path, file: &RecordFile, out: Output) -> Result<Exit, CommandE
     let end = file.end().map_err(|error| unreadable(path, error))?;
     let progress = Progress::new("reading");
     progress.expect(end.saturating_sub(file.first));
-    let (mut index, mut tally) = (Index::new(), RecordStats::default());
+    let (mut index, mut stats) = (Index::new(), RecordStats::default());
     let mut visit = |record| {
-        tally.count(&record);
+        stats.count(&record);
         ControlFlow::Continue(())
     };
     let read = file.records().scan(file.first, &mut index, &mut visit, &|bytes| progress.advance(bytes));
     progress.finish();
     let outcome = read.map_err(|error| unreadable(path, error))?;
-    let summary = Summary::new(file, end, outcome, tally, index.len());
+    let summary = Summary::new(file, end, outcome, stats, index.len());
     if out.json() {
         out.value(&summary)?;
     } else {
         summary.show(out)?;
     }
-    let is_intact = summary.superblock.is_none() && summary.corrupt_count == 0 && summary.torn.is_none();
+    let is_intact = summary.superblock_error.is_none()
+        && summary.corrupt_count == 0
+        && summary.torn_tail_offset.is_none();
     Ok(if is_intact { Exit::Ok } else { Exit::Failed })
 }
 
 impl Summary {
     fn new(file: &RecordFile, end: u64, outcome: Outcome, records: RecordStats, needles: usize) -> Self {
-        let block = file.superblock.as_ref().and_then(|block| block.as_ref().ok());
-        let damaged = outcome.corrupt.into_iter().map(|damage| CorruptRange {
+        let superblock = file.superblock.as_ref().and_then(|superblock| superblock.as_ref().ok());
+        let corrupt_ranges = outcome.corrupt.into_iter().map(|damage| CorruptRange {
             from: damage.range.start,
             to: damage.range.end,
             reason: damage.reason,
@@ -108,14 +113,16 @@ impl Summary {
             kind: file.kind,
             volume: file.volume,
             incarnation: file.incarnation,
-            cluster: block.map(|block| block.cluster),
-            class: block.map(|block| block.class),
-            epoch: block.map(|block| block.epoch),
-            created_ms: block.map(|block| block.created_ms).filter(|made_ms| *made_ms > 0),
-            superblock: file
+            cluster: superblock.map(|superblock| superblock.cluster),
+            class: superblock.map(|superblock| superblock.class),
+            epoch: superblock.map(|superblock| superblock.epoch),
+            created_ms: superblock
+                .map(|superblock| superblock.created_ms)
+                .filter(|created_ms| *created_ms > 0),
+            superblock_error: file
                 .superblock
                 .as_ref()
-                .and_then(|block| block.as_ref().err())
+                .and_then(|superblock| superblock.as_ref().err())
                 .map(ToString::to_string),
             end: outcome.end,
             trailing_bytes: end.saturating_sub(outcome.end),
@@ -123,8 +130,8 @@ impl Summary {
             garbage_bytes: outcome.garbage,
             records,
             corrupt_count: outcome.corrupt_count,
-            damaged: damaged.collect(),
-            torn: outcome.torn,
+            corrupt_ranges: corrupt_ranges.collect(),
+            torn_tail_offset: outcome.torn,
         }
     }
 
@@ -144,7 +151,7 @@ impl Summary {
             let created = self.created_ms.map_or_else(String::new, |ms| format!(", {}", format_time(ms)));
             fields.push(("class", format!("{class:?}, created in epoch {epoch}").to_lowercase() + &created));
         }
-        let padding = match (self.trailing_bytes, self.torn) {
+        let padding = match (self.trailing_bytes, self.torn_tail_offset) {
             (0, _) | (_, Some(_)) => String::new(),
             (zeros, None) => format!(", then {} of zeros", format_bytes(zeros)),
         };
@@ -168,35 +175,35 @@ impl Summary {
                 pluralize(records.tombstones, "tombstone", "tombstones")
             ),
         ));
-        if let (Some(oldest), Some(youngest)) = (records.oldest_ms, records.newest_ms) {
+        if let (Some(oldest), Some(newest)) = (records.oldest_ms, records.newest_ms) {
             let batches = pluralize(records.batches, "batch", "batches");
             fields.push((
                 "written",
-                format!("in {batches}, {} to {}", format_time(oldest), format_time(youngest)),
+                format!("in {batches}, {} to {}", format_time(oldest), format_time(newest)),
             ));
         }
         for (up_to, needles) in &records.sizes {
             fields.push(("", format!("{needles:>12} of up to {}", format_bytes(u64::from(*up_to)))));
         }
         fields.extend(self.problems().into_iter().map(|problem| ("error", problem)));
-        lines(out, &fields)
+        print_fields(out, &fields)
     }
 
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        if let Some(cause) = &self.superblock {
+        if let Some(cause) = &self.superblock_error {
             problems.push(format!(
                 "at 0: {cause}; the records were read with the ids in the volume's state file"
             ));
         }
-        for CorruptRange { from, to, reason } in &self.damaged {
+        for CorruptRange { from, to, reason } in &self.corrupt_ranges {
             problems.push(format!("at {from}, {}: {reason}", pluralize(to - from, "byte", "bytes")));
         }
-        let unlisted = self.corrupt_count - self.damaged.len() as u64;
+        let unlisted = self.corrupt_count - self.corrupt_ranges.len() as u64;
         if unlisted > 0 {
             problems.push(pluralize(unlisted, "more corrupt range", "more corrupt ranges"));
         }
-        if let Some(torn) = self.torn {
+        if let Some(torn) = self.torn_tail_offset {
             let bytes = pluralize(self.trailing_bytes, "byte", "bytes");
             problems.push(format!(
                 "at {torn}, {bytes}: torn write that was never acknowledged; --records --from {torn} shows it"
@@ -206,7 +213,7 @@ impl Summary {
     }
 }
 
-fn lines(out: Output, fields: &[(&str, String)]) -> Result<(), CommandError> {
+fn print_fields(out: Output, fields: &[(&str, String)]) -> Result<(), CommandError> {
     for (name, value) in fields {
         out.line(format_args!("{name:<13}{}", escape_controls(value)))?;
     }
@@ -231,9 +238,9 @@ fn show_state(state: &State, out: Output) -> Result<Exit, CommandError> {
         }))?;
         return Ok(Exit::Ok);
     }
-    let yes = |is_set: bool, text: &str| if is_set { text.to_owned() } else { "no".to_owned() };
+    let describe_flag = |is_set: bool, text: &str| if is_set { text.to_owned() } else { "no".to_owned() };
     let this_server = || "this server only".to_owned();
-    lines(
+    print_fields(
         out,
         &[
             ("file", format!("state of volume {}", state.volume)),
@@ -242,9 +249,12 @@ fn show_state(state: &State, out: Output) -> Result<Exit, CommandError> {
             ("epoch", format!("{} (appends with a lower epoch are rejected)", state.epoch)),
             ("sealed", state.sealed.map_or_else(|| "no".to_owned(), |end| format!("at offset {end}"))),
             ("read-only", state.read_only.clone().unwrap_or_else(|| "no".to_owned())),
-            ("incomplete", yes(state.incomplete, "yes: unknown needles may be missing")),
-            ("filling", yes(state.filling, "yes: the replica is still being copied")),
-            ("compacted", yes(state.compacted, "yes: the file has every live needle of its predecessor")),
+            ("incomplete", describe_flag(state.incomplete, "yes: unknown needles may be missing")),
+            ("filling", describe_flag(state.filling, "yes: the replica is still being copied")),
+            (
+                "compacted",
+                describe_flag(state.compacted, "yes: the file has every live needle of its predecessor"),
+            ),
             ("members", if members.is_empty() { this_server() } else { members.join(", ") }),
         ],
     )?;
@@ -257,33 +267,33 @@ fn show_checkpoint(path: &Path, file: &dyn DiskFile, out: Output) -> Result<Exit
         let mut bytes = vec![0; len];
         read_exact_at(file, &mut bytes, at).map(|()| bytes).map_err(|error| unreadable(path, error))
     };
-    let damaged = |error| CommandError::local(format!("{}: {error}", path.display()));
+    let decode_error = |error| CommandError::local(format!("{}: {error}", path.display()));
     let len = file.len().map_err(|error| unreadable(path, error))?;
-    let head = read(0, Checkpoint::HEADER_BYTES.min(len as usize))?;
-    let (head, mut index, sections) = Checkpoint::decode_any(&head, len).map_err(damaged)?;
+    let header = read(0, Checkpoint::HEADER_BYTES.min(len as usize))?;
+    let (header, mut index, sections) = Checkpoint::decode_any(&header, len).map_err(decode_error)?;
     for section in sections {
         let bytes = read(section.range.start, (section.range.end - section.range.start) as usize)?;
-        head.load(&section, &bytes, &mut index).map_err(damaged)?;
+        header.load(&section, &bytes, &mut index).map_err(decode_error)?;
     }
     if out.json() {
         out.value(&serde_json::json!({
             "kind": "checkpoint",
-            "volume": head.volume,
-            "incarnation": head.incarnation,
-            "covered": head.covered,
+            "volume": header.volume,
+            "incarnation": header.incarnation,
+            "covered": header.covered,
             "needles": index.len(),
-            "garbage_bytes": head.garbage,
+            "garbage_bytes": header.garbage,
         }))?;
         return Ok(Exit::Ok);
     }
-    lines(
+    print_fields(
         out,
         &[
-            ("file", format!("checkpoint of volume {}", head.volume)),
-            ("incarnation", head.incarnation.to_string()),
-            ("covers", format!("all records below offset {}", head.covered)),
+            ("file", format!("checkpoint of volume {}", header.volume)),
+            ("incarnation", header.incarnation.to_string()),
+            ("covers", format!("all records below offset {}", header.covered)),
             ("needles", index.len().to_string()),
-            ("deleted", format_bytes(head.garbage)),
+            ("deleted", format_bytes(header.garbage)),
         ],
     )?;
     Ok(Exit::Ok)

@@ -24,18 +24,18 @@ enum Row {
 /// Lists one page of records, including unreadable gaps between them.
 pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, CommandError> {
     let from = args.from.max(file.first).next_multiple_of(ALIGN_BYTES as u64);
-    let mut at = from;
+    let mut next_offset = from;
     let (mut rows, mut next, mut is_intact) = (Vec::new(), None, true);
     let mut visit = |record: ScannedRecord| {
         if rows.len() >= args.limit {
             next = Some(record.offset);
             return ControlFlow::Break(());
         }
-        if record.offset > at {
+        if record.offset > next_offset {
             is_intact = false;
-            rows.push(Row::Gap(at, record.offset));
+            rows.push(Row::Gap(next_offset, record.offset));
         }
-        at = record.offset + record.header.record_len();
+        next_offset = record.offset + record.header.record_len();
         is_intact &= record.intact;
         rows.push(Row::Record(record));
         ControlFlow::Continue(())
@@ -45,9 +45,9 @@ pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, 
     let end = file.end().map_err(|error| unreadable(&args.file, error))?;
     let has_bad_tail =
         outcome.torn.is_some() || outcome.corrupt.last().is_some_and(|last| last.range.end == end);
-    if next.is_none() && at < end && has_bad_tail {
+    if next.is_none() && next_offset < end && has_bad_tail {
         is_intact = false;
-        rows.push(Row::Gap(at, end));
+        rows.push(Row::Gap(next_offset, end));
     }
     if out.json() {
         out.value(&json!({ "records": rows.iter().map(Row::json).collect::<Vec<_>>(), "next": next }))?;
@@ -126,7 +126,7 @@ pub fn find(
 ) -> Result<Exit, CommandError> {
     let progress = Progress::new("searching");
     progress.expect(file.end().map_err(|error| unreadable(&args.file, error))?.saturating_sub(file.first));
-    let mut found = Vec::new();
+    let mut matching_records = Vec::new();
     let mut visit = |record: ScannedRecord| {
         let id = match record.header {
             Header::Needle(needle) => Some((needle.key, needle.cookie)),
@@ -136,7 +136,7 @@ pub fn find(
         if id
             .is_some_and(|(key, cookie)| key == name.key && name.cookie.is_none_or(|wanted| wanted == cookie))
         {
-            found.push(record);
+            matching_records.push(record);
         }
         ControlFlow::Continue(())
     };
@@ -144,16 +144,17 @@ pub fn find(
         file.records().scan(file.first, &mut Index::new(), &mut visit, &|bytes| progress.advance(bytes));
     progress.finish();
     read.map_err(|error| unreadable(&args.file, error))?;
-    let extracted = args.extract.as_deref().map(|target| extract(file, args, &found, target)).transpose()?;
+    let extracted =
+        args.extract.as_deref().map(|target| extract(file, args, &matching_records, target)).transpose()?;
     if out.json() {
-        out.value(&json!({ "records": found.iter().map(json).collect::<Vec<_>>(), "extracted": extracted }))?;
+        out.value(&json!({ "records": matching_records.iter().map(json).collect::<Vec<_>>(), "extracted": extracted }))?;
     } else {
-        for record in &found {
+        for record in &matching_records {
             out.line(line(record))?;
         }
     }
-    match found.iter().any(|record| matches!(record.header, Header::Needle(_))) {
-        true if found.iter().all(|record| record.intact) => Ok(Exit::Ok),
+    match matching_records.iter().any(|record| matches!(record.header, Header::Needle(_))) {
+        true if matching_records.iter().all(|record| record.intact) => Ok(Exit::Ok),
         true => Ok(Exit::Failed),
         false => {
             let message =
@@ -167,10 +168,10 @@ pub fn find(
 fn extract(
     file: &RecordFile,
     args: &InspectArgs,
-    found: &[ScannedRecord],
+    matching_records: &[ScannedRecord],
     target: &Path,
 ) -> Result<usize, CommandError> {
-    let needles = found.iter().filter_map(|record| match record.header {
+    let needles = matching_records.iter().filter_map(|record| match record.header {
         Header::Needle(needle) => Some((record, needle)),
         _ => None,
     });
@@ -185,7 +186,7 @@ fn extract(
     let bytes = file.read(record.offset, len).map_err(|error| unreadable(&args.file, error))?;
     let seeds = file.records().seeds;
     let data = NeedlePrefix::decode(&bytes, seeds, record.offset, needle.key, needle.cookie)
-        .and_then(|front| front.data(&bytes));
+        .and_then(|prefix| prefix.data(&bytes));
     let data = data.map_err(|error| {
         CommandError::local(format!("the needle at offset {}: {error}; nothing was written", record.offset))
     })?;

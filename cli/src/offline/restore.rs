@@ -19,18 +19,19 @@ use crate::flags::RestoreArgs;
 
 fn read(from: &Path) -> Result<(Manifest, BackupId, ClusterId), CommandError> {
     let path = from.join(MANIFEST);
-    let about = |cause: String| CommandError::local(format!("{}: {cause}", path.display()));
-    let text = std::fs::read(&path).map_err(|error| about(error.to_string()))?;
-    let manifest: Manifest = serde_json::from_slice(&text).map_err(|error| about(error.to_string()))?;
+    let manifest_error = |cause: String| CommandError::local(format!("{}: {cause}", path.display()));
+    let text = std::fs::read(&path).map_err(|error| manifest_error(error.to_string()))?;
+    let manifest: Manifest =
+        serde_json::from_slice(&text).map_err(|error| manifest_error(error.to_string()))?;
     if manifest.format != FORMAT {
         let text = format!(
             "the backup has format {}, but this release reads format {FORMAT}; use a newer release",
             manifest.format
         );
-        return Err(about(text));
+        return Err(manifest_error(text));
     }
-    let id = manifest.id.parse().map_err(|error| about(format!("{error}")))?;
-    let cluster = manifest.cluster.parse().map_err(|error| about(format!("{error}")))?;
+    let id = manifest.id.parse().map_err(|error| manifest_error(format!("{error}")))?;
+    let cluster = manifest.cluster.parse().map_err(|error| manifest_error(format!("{error}")))?;
     if hex::encode(sha256_file(&from.join(ROWS))?) != manifest.sha256 {
         return Err(CommandError::local(format!(
             "{} is corrupt: its SHA-256 does not match the manifest",
@@ -104,7 +105,7 @@ pub fn restore(
         out.value(&json!({ "backup": manifest.id, "taken": manifest.taken, "rows": rows, "dir": args.dir }))?;
     } else {
         out.line(format_args!(
-            "restored the metadata of {} to {}: {rows} rows. Start a single filer there with {} and the cluster \
+            "restored the metadata as of {} to {}: {rows} rows. Start a single filer there with {} and the cluster \
              key. Once you have checked that no files are missing, run `hay filer backup --release {}`",
             manifest.taken,
             args.dir.display(),
@@ -141,7 +142,7 @@ mod tests {
                 format: FORMAT,
                 id: BackupId::from_random(1).to_string(),
                 cluster: ClusterId::from_random(5).to_string(),
-                taken: "then".to_owned(),
+                taken: "2026-01-31T08:15:30Z".to_owned(),
                 kept_until,
                 bytes: 7,
                 sha256: hex::encode(sha256_file(&args.from.join(ROWS)).unwrap()),

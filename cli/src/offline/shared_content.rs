@@ -21,7 +21,7 @@ pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Com
         }
         let bar = ProgressBar::new_spinner().with_message("entries scanned");
         let mut progress = |entries| bar.inc(entries);
-        let done = match args.step {
+        let result = match args.step {
             Step::Deploy => index.deploy().await,
             Step::Fill => index.fill(&mut progress).await,
             Step::Write => index.write(&mut progress).await,
@@ -29,7 +29,7 @@ pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Com
             Step::Status | Step::List => Ok(()),
         };
         bar.finish_and_clear();
-        done.map_err(local_error)?;
+        result.map_err(local_error)?;
         let steps = index.steps().await.map_err(local_error)?;
         show(steps, out)
     })
@@ -57,14 +57,14 @@ async fn list(args: &SharedContentArgs, index: &SharedContent, out: Output) -> R
     let Some(tenant) = args.tenant else {
         return Err(CommandError::usage("`list` requires --tenant ID".to_owned()));
     };
-    let found = index.of(tenant, &args.after, args.limit).await.map_err(local_error)?;
+    let contents = index.of(tenant, &args.after, args.limit).await.map_err(local_error)?;
     if out.json() {
         let all: Vec<_> =
-            found.iter().map(|(hash, others)| json!({ "hash": hash, "others": others })).collect();
+            contents.iter().map(|(hash, others)| json!({ "hash": hash, "others": others })).collect();
         out.value(&json!(all))?;
         return Ok(Exit::Ok);
     }
-    for (hash, others) in found {
+    for (hash, others) in contents {
         out.line(format_args!("{hash}  {}", pluralize(others, "other tenant", "other tenants")))?;
     }
     Ok(Exit::Ok)

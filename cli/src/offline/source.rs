@@ -47,6 +47,7 @@ pub struct RecordFile {
     pub first: u64,
     /// Volume offset of the file's first byte.
     base: u64,
+    /// The length known to be synced. Damage below it is corruption, not a torn write.
     synced: u64,
     seeds: Seeds,
     file: Arc<dyn DiskFile>,
@@ -118,7 +119,7 @@ impl RecordFile {
         file: Arc<dyn DiskFile>,
         superblock: Result<Superblock, SuperblockError>,
     ) -> Self {
-        let synced = synced(&path.with_extension(""), ids);
+        let synced = synced_len(&path.with_extension(""), ids);
         let first = SUPERBLOCK_BYTES as u64;
         Self { superblock: Some(superblock), first, synced, ..Self::new(Kind::Volume, ids, file) }
     }
@@ -174,7 +175,7 @@ fn volume_ids(stem: &Path) -> Option<Ids> {
 
 /// The length known to be synced, according to the state and checkpoint files. Damage below it cannot be a
 /// torn write.
-fn synced(stem: &Path, (volume, incarnation): Ids) -> u64 {
+fn synced_len(stem: &Path, (volume, incarnation): Ids) -> u64 {
     let sealed = state(stem).filter(|state| state.incarnation == incarnation).and_then(|state| state.sealed);
     let checkpoint =
         open(&with_suffix(stem, ".checkpoint")).and_then(|(file, bytes)| Ok((file.len()?, bytes)));

@@ -43,15 +43,15 @@ fn fixtures() -> PathBuf {
 }
 
 /// A running clock that starts at a given wall time.
-struct ClockFrom(u64, SharedClock);
+struct OffsetClock(u64, SharedClock);
 
-impl ClockFrom {
-    fn at(wall_ms: u64) -> SharedClock {
+impl OffsetClock {
+    fn starting_at(wall_ms: u64) -> SharedClock {
         Arc::new(Self(wall_ms, SystemClock::shared()))
     }
 }
 
-impl Clock for ClockFrom {
+impl Clock for OffsetClock {
     fn wall_ms(&self) -> u64 {
         self.0 + self.1.monotonic().as_millis() as u64
     }
@@ -61,17 +61,18 @@ impl Clock for ClockFrom {
     }
 }
 
-/// The contents of `expected.json`: what a test needs to know about a fixture.
+/// The contents of `told.json`: what a test needs to know about a fixture.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Expected {
     /// Bearer tokens by holder. The administrator's is in the store itself.
     tokens: BTreeMap<String, String>,
     /// Ids that the store generated, needed to continue uploads and revoke shares.
-    names: BTreeMap<String, String>,
-    /// GET responses, keyed by "WHO ROUTE".
+    #[serde(rename = "names")]
+    ids: BTreeMap<String, String>,
+    /// GET responses, keyed by "CALLER ROUTE".
     #[serde(rename = "answers")]
     responses: BTreeMap<String, Value>,
-    /// For each file's "WHO ROUTE", the status and the SHA-256 of its bytes (only the last MiB of a large
+    /// For each file's "CALLER ROUTE", the status and the SHA-256 of its bytes (only the last MiB of a large
     /// file).
     contents: BTreeMap<String, (u16, String)>,
 }
@@ -106,7 +107,7 @@ impl Store {
             write_private(&key, MASTER_KEY.as_bytes());
         }
         let flags = ["--path-index-mode", engine, "--master-key-file", key.to_str().unwrap()];
-        let server = InProcess::start(&dir.join("data"), &flags, ClockFrom::at(now_ms)).await;
+        let server = InProcess::start(&dir.join("data"), &flags, OffsetClock::starting_at(now_ms)).await;
         Self { server, http: reqwest::Client::builder().no_proxy().build().unwrap(), expected }
     }
 
@@ -169,19 +170,19 @@ impl Store {
     async fn record_responses(&mut self) {
         for (caller, tree) in TREES {
             let route = format!("nfs/list/{tree}?recursive=true");
-            let listed = self.get(caller, &route).await;
-            for entry in listed["entries"].as_array().unwrap() {
+            let listing = self.get(caller, &route).await;
+            for entry in listing["entries"].as_array().unwrap() {
                 if ["file", "symlink"].contains(&entry["type"].as_str().unwrap()) {
                     let route = format!("nfs/files/{}", entry["path"].as_str().unwrap());
                     let content = self.content(caller, &route).await;
                     self.expected.contents.insert(format!("{caller} {route}"), content);
                 }
             }
-            self.expected.responses.insert(format!("{caller} {route}"), listed);
+            self.expected.responses.insert(format!("{caller} {route}"), listing);
         }
-        let now = self.server.context().clock.wall_ms().to_string();
+        let now_ms = self.server.context().clock.wall_ms().to_string();
         for call in REQUESTS {
-            let call = call.replace("NOW", &now);
+            let call = call.replace("NOW", &now_ms);
             let (caller, route) = call.split_once(' ').unwrap();
             let response = self.get(caller, route).await;
             self.expected.responses.insert(call, response);
@@ -192,8 +193,8 @@ impl Store {
     async fn assert_unchanged(&self) {
         for (call, recorded) in &self.expected.responses {
             let (caller, route) = call.split_once(' ').unwrap();
-            let now = self.get(caller, route).await;
-            assert!(is_subset(recorded, &now), "{call}\nthen: {recorded}\nnow:  {now}");
+            let current = self.get(caller, route).await;
+            assert!(is_subset(recorded, &current), "{call}\nrecorded: {recorded}\ncurrent:  {current}");
         }
         self.assert_contents_unchanged(|_| true).await;
     }
@@ -209,7 +210,7 @@ impl Store {
 /// The callers and the directories that they list recursively.
 const TREES: &[(&str, &str)] = &[("acme", ""), ("acme", "shared/lab/"), ("globex", ""), ("ann", "archive/")];
 
-/// The other requests to record, as "WHO ROUTE".
+/// The other requests to record, as "CALLER ROUTE".
 const REQUESTS: &[&str] = &[
     "admin nfs/tenants",
     "admin nfs/keys?tenant=acme",
@@ -231,17 +232,17 @@ const REQUESTS: &[&str] = &[
     "ann nfs/whoami",
 ];
 
-/// Whether `now` contains everything in `recorded`. Later versions may add fields.
-fn is_subset(recorded: &Value, now: &Value) -> bool {
-    match (recorded, now) {
-        (Value::Object(recorded), Value::Object(now)) => {
-            recorded.iter().all(|(name, recorded)| now.get(name).is_some_and(|now| is_subset(recorded, now)))
+/// Whether `current` contains everything in `recorded`. Later versions may add fields.
+fn is_subset(recorded: &Value, current: &Value) -> bool {
+    match (recorded, current) {
+        (Value::Object(recorded), Value::Object(current)) => recorded
+            .iter()
+            .all(|(name, recorded)| current.get(name).is_some_and(|current| is_subset(recorded, current))),
+        (Value::Array(recorded), Value::Array(current)) => {
+            recorded.len() == current.len()
+                && recorded.iter().zip(current).all(|(recorded, current)| is_subset(recorded, current))
         }
-        (Value::Array(recorded), Value::Array(now)) => {
-            recorded.len() == now.len()
-                && recorded.iter().zip(now).all(|(recorded, now)| is_subset(recorded, now))
-        }
-        _ => recorded == now,
+        _ => recorded == current,
     }
 }
 
@@ -310,8 +311,14 @@ async fn fill(store: &mut Store, dir: &Path) {
         store.write("acme", &format!("PUT {upload}/chunk/{number}"), piece.to_vec()).await;
     }
     store.write("acme", &format!("POST {upload}/complete"), "").await;
-    let four = vec![json!({ "path": "media/four" }); 256];
-    store.write("acme", "POST nfs/concat", json!({ "path": "media/many", "parts": four }).to_string()).await;
+    let repeated_parts = vec![json!({ "path": "media/four" }); 256];
+    store
+        .write(
+            "acme",
+            "POST nfs/concat",
+            json!({ "path": "media/many", "parts": repeated_parts }).to_string(),
+        )
+        .await;
     store.write("acme", "POST nfs/rename", r#"{"from":"media/","to":"archive/"}"#).await;
     store.write("acme", "DELETE nfs/files/reports/old.txt", "").await;
 
@@ -328,9 +335,9 @@ async fn fill(store: &mut Store, dir: &Path) {
         let import =
             json!({ "share_ref": share["share_ref"], "target_path": format!("/tenant:globex/{target}") });
         store.write("globex", "POST nfs/imports", import.to_string()).await;
-        store.expected.names.insert(format!("share of {path}"), share["id"].as_str().unwrap().to_owned());
+        store.expected.ids.insert(format!("share of {path}"), share["id"].as_str().unwrap().to_owned());
     }
-    let share = &store.expected.names["share of secret/plan.txt"];
+    let share = &store.expected.ids["share of secret/plan.txt"];
     store.write("acme", &format!("DELETE nfs/shares/{share}"), "").await;
     let lab =
         r#"{"path":"/shared/lab","members":["tenant:acme","tenant:globex"],"default_permission":"editor"}"#;
@@ -351,7 +358,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     store
         .write("globex", "POST nfs/namespaces", r#"{"path":"/shared/plans","members":["tenant:acme"]}"#)
         .await;
-    store.expected.names.insert("invitation".to_owned(), "plans".to_owned());
+    store.expected.ids.insert("invitation".to_owned(), "plans".to_owned());
     let denied = store.send("globex", "DELETE nfs/files/tenant:acme/secret/plan.txt", &[], Vec::new()).await;
     assert_eq!(denied.status, 404);
     let is_logged = async {
@@ -366,17 +373,18 @@ async fn fill(store: &mut Store, dir: &Path) {
     let upload = store.write("acme", "POST nfs/upload/init", upload).await;
     let upload = upload["upload_id"].as_str().unwrap().to_owned();
     store.write("acme", &format!("PUT nfs/upload/{upload}/chunk/1"), compressible(262_144)).await;
-    store.expected.names.insert("upload".to_owned(), upload);
+    store.expected.ids.insert("upload".to_owned(), upload);
     let headers = [("upload-complete", "?0"), ("upload-length", "11")];
     let started = store.send("acme", "POST nfs/files/archive/notes.txt", &headers, Vec::new()).await;
-    let at = started.header("location").unwrap().split_once("/api/").unwrap().1;
-    let headers = [("upload-complete", "?0"), ("upload-offset", "0"), PARTIAL];
-    let patched = store.send("acme", &format!("PATCH {at}"), &headers, b"hello ".to_vec()).await;
+    let upload_route = started.header("location").unwrap().split_once("/api/").unwrap().1;
+    let headers = [("upload-complete", "?0"), ("upload-offset", "0"), PARTIAL_UPLOAD_HEADER];
+    let patched = store.send("acme", &format!("PATCH {upload_route}"), &headers, b"hello ".to_vec()).await;
     assert_eq!(patched.status, 204, "{}", patched.text());
-    store.expected.names.insert("partial".to_owned(), at.to_owned());
+    store.expected.ids.insert("partial".to_owned(), upload_route.to_owned());
 }
 
-const PARTIAL: (&str, &str) = ("content-type", "application/partial-upload");
+/// The content type of a PATCH that continues an IETF resumable upload.
+const PARTIAL_UPLOAD_HEADER: (&str, &str) = ("content-type", "application/partial-upload");
 
 /// Creates a fixture in `dir`: a store as a killed server would leave it, and its recorded responses.
 async fn create_fixture(dir: &Path, engine: &str) {
@@ -421,12 +429,12 @@ fn pack(dir: &Path, file: &Path) {
             Err(_) => (true, Vec::new()),
         };
         if is_dir {
-            let mut below: Vec<PathBuf> = fs::read_dir(dir.join(&path))
+            let mut children: Vec<PathBuf> = fs::read_dir(dir.join(&path))
                 .unwrap()
                 .map(|entry| path.join(entry.unwrap().file_name()))
                 .collect();
-            below.sort_by(|a, b| b.cmp(a));
-            pending.extend(below);
+            children.sort_by(|a, b| b.cmp(a));
+            pending.extend(children);
         }
         if path == Path::new("") {
             continue;
@@ -483,26 +491,27 @@ async fn continue_using(store: &Store) {
     let changes = "nfs/changes?after=oldest";
     assert_eq!(store.get("acme", changes).await, store.expected.responses[&format!("acme {changes}")]);
 
-    let upload = format!("nfs/upload/{}", store.expected.names["upload"]);
+    let upload = format!("nfs/upload/{}", store.expected.ids["upload"]);
     for (number, bytes) in [(0, 262_144), (2, 600_000 - 2 * 262_144)] {
         store.write("acme", &format!("PUT {upload}/chunk/{number}"), compressible(bytes)).await;
     }
     store.write("acme", &format!("POST {upload}/complete"), "").await;
-    let headers = [("upload-complete", "?1"), ("upload-offset", "6"), PARTIAL];
-    let partial = format!("PATCH {}", store.expected.names["partial"]);
+    let headers = [("upload-complete", "?1"), ("upload-offset", "6"), PARTIAL_UPLOAD_HEADER];
+    let partial = format!("PATCH {}", store.expected.ids["partial"]);
     let completed = store.send("acme", &partial, &headers, b"world".to_vec()).await;
     assert!(completed.status < 300, "{}", completed.text());
 
-    if let Some(name) = store.expected.names.get("invitation") {
-        let early = store.send("acme", &format!("PUT nfs/files/shared/{name}/f"), &[], Vec::new()).await;
-        assert_eq!(early.status, 403, "{}", early.text());
+    if let Some(name) = store.expected.ids.get("invitation") {
+        let before_join =
+            store.send("acme", &format!("PUT nfs/files/shared/{name}/f"), &[], Vec::new()).await;
+        assert_eq!(before_join.status, 403, "{}", before_join.text());
         store.write("acme", &format!("POST nfs/namespaces/{name}/join"), "").await;
     }
     store.write("acme", "PUT nfs/files/new/file.txt", "new\n").await;
     store.write("acme", "PUT nfs/files/secret/new.bin", compressible(9 * MIB)).await;
-    store.write("acme", "POST nfs/rename", r#"{"from":"reports/","to":"reports-of-then/"}"#).await;
+    store.write("acme", "POST nfs/rename", r#"{"from":"reports/","to":"old-reports/"}"#).await;
     store.write("acme", "DELETE nfs/files/archive/?recursive=true", "").await;
-    let share = &store.expected.names["share of reports/"];
+    let share = &store.expected.ids["share of reports/"];
     store.write("acme", &format!("DELETE nfs/shares/{share}"), "").await;
     store.write("admin", "POST nfs/tenants/initech/resume", "").await;
     assert_continued(store).await;
@@ -513,7 +522,7 @@ async fn assert_continued(store: &Store) {
     for (caller, route, status, bytes) in [
         ("acme", "nfs/files/new/file.txt", 200, b"new\n".to_vec()),
         ("acme", "nfs/files/secret/new.bin", 200, compressible(9 * MIB)),
-        ("acme", "nfs/files/reports-of-then/2026.txt", 200, b"It was a good year.\n".to_vec()),
+        ("acme", "nfs/files/old-reports/2026.txt", 200, b"It was a good year.\n".to_vec()),
         ("acme", "nfs/files/archive/notes.txt", 404, Vec::new()),
         ("globex", "nfs/files/from-acme/2026.txt", 410, Vec::new()),
         ("globex", "nfs/files/shared/lab/notes.txt", 200, b"We go on tomorrow.\n".to_vec()),
@@ -547,7 +556,8 @@ async fn open(packed: &Path, engine: &str) {
     let [data, backup] = [&data, &backup].map(|path| path.to_str().unwrap());
     let restore: RestoreArgs = parse_flags(&["--from", backup, "--dir", data, "--path-index-mode", engine]);
     let random = SystemRandom::shared().unwrap();
-    offline::restore(&restore, Output::new(true), &random, &ClockFrom::at(CREATED_MS + DAY_MS)).unwrap();
+    offline::restore(&restore, Output::new(true), &random, &OffsetClock::starting_at(CREATED_MS + DAY_MS))
+        .unwrap();
     let store = Store::start(dir.path(), engine, CREATED_MS + DAY_MS, load_expected(dir.path())).await;
     store.assert_contents_unchanged(|call| !call.contains("2027") && !call.contains("table")).await;
     store.server.stop().await;
@@ -567,7 +577,7 @@ async fn released_stores_open_and_accept_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_today_round_trips_as_fixture() {
+async fn current_store_round_trips_as_fixture() {
     let name = |engine: &str| format!("{NEWEST}-{engine}.tar.zst");
     if let Some(output) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
         for engine in ENGINES {

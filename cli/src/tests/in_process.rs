@@ -49,7 +49,7 @@ impl InProcess {
         // Disable scrubbing and the free-space reserve.
         let args: Args = parse_flags(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
         let roles = Roles::start(&args, &directory, env, listener, token).await.unwrap();
-        directory.complete(disk.as_ref()).unwrap();
+        directory.mark_started(disk.as_ref()).unwrap();
         let token = Some(Token::new(&credentials.token));
         let target = resolve(&Sources { server: Some(server), token, credentials: None }, dir).unwrap();
         let client = Client::new(target, random).unwrap();

@@ -11,17 +11,17 @@ use serde_json::Value;
 
 use crate::flags::Cli;
 
-/// Checks `today` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
-fn assert_released_names_exist(file: &str, today: &BTreeSet<String>) {
+/// Checks `current_names` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
+fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
     if let Some(dir) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
-        let text: String = today.iter().map(|name| format!("{name}\n")).collect();
+        let text: String = current_names.iter().map(|name| format!("{name}\n")).collect();
         return std::fs::write(dir.join(file), text).unwrap();
     }
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/names");
     let lists = releases.read_dir().unwrap().map(|release| release.unwrap().path().join(file));
     let released: String = lists.map(|list| std::fs::read_to_string(list).unwrap()).collect();
     assert!(!released.is_empty(), "no release has a list {file}");
-    let missing: Vec<&str> = released.lines().filter(|name| !today.contains(*name)).collect();
+    let missing: Vec<&str> = released.lines().filter(|name| !current_names.contains(*name)).collect();
     assert!(missing.is_empty(), "released names are gone; keep them as aliases:\n{}", missing.join("\n"));
 }
 

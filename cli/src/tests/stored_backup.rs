@@ -12,14 +12,14 @@ use crate::{admin, offline};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_is_restored_from_backup_in_volumes() {
     let temp = tempfile::tempdir().unwrap();
-    let (dir, found) = (temp.path().join("data"), temp.path().join("found"));
-    let (data, to) = (dir.to_str().unwrap(), found.to_str().unwrap());
-    let [kept, later] = ["/kept/", "/later/"].map(|path| RemotePath::parse(path).unwrap());
+    let (dir, backup_dir) = (temp.path().join("data"), temp.path().join("found"));
+    let (data, to) = (dir.to_str().unwrap(), backup_dir.to_str().unwrap());
+    let [before_backup, after_backup] = ["/kept/", "/later/"].map(|path| RemotePath::parse(path).unwrap());
     let server = InProcess::start(&dir, &[], SystemClock::shared()).await;
-    server.client.make_directory(&kept).await.unwrap();
+    server.client.make_directory(&before_backup).await.unwrap();
     let backup: BackupArgs = parse_flags(&["--into-volumes", "--keep", "1h"]);
     admin::backup(backup, server.context()).await.unwrap();
-    server.client.make_directory(&later).await.unwrap();
+    server.client.make_directory(&after_backup).await.unwrap();
     server.stop().await;
     std::fs::remove_dir_all(dir.join("filer")).unwrap();
 
@@ -29,7 +29,7 @@ async fn metadata_is_restored_from_backup_in_volumes() {
     let restore: RestoreArgs = parse_flags(&["--from", to, "--dir", data]);
     offline::restore(&restore, out, &random, &SystemClock::shared()).unwrap();
     let server = InProcess::start(&dir, &[], SystemClock::shared()).await;
-    server.client.stat(&kept).await.unwrap();
-    assert!(server.client.stat(&later).await.is_err());
+    server.client.stat(&before_backup).await.unwrap();
+    assert!(server.client.stat(&after_backup).await.is_err());
     server.stop().await;
 }

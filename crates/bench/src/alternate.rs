@@ -1,4 +1,7 @@
-//! Alternates time slices of the measured workload and its baselines.
+//! Alternates between the measured workload and its baselines.
+//!
+//! A round runs the workload for one time slice, and each baseline for about as long. A round with too much
+//! CPU steal is discarded and repeated; only the other rounds count towards the results.
 
 use std::time::Duration;
 
@@ -6,12 +9,12 @@ use hay_command::{CommandError, Output};
 use hdrhistogram::Histogram;
 
 use super::counters::MachineTime;
-use super::load::{self, LoadError, Slice};
+use super::load::{self, LoadError, Measurement};
 use super::schedule::{Schedule, Verdict};
 
-const SLICE_MAX: Duration = Duration::from_secs(5);
-/// Minimum length of a baseline slice. Startup cost would dominate a shorter one.
-const BASELINE_SLICE_MIN: Duration = Duration::from_millis(500);
+const TIME_SLICE_MAX: Duration = Duration::from_secs(5);
+/// Minimum length of a baseline time slice. Startup cost would dominate a shorter one.
+const BASELINE_TIME_SLICE_MIN: Duration = Duration::from_millis(500);
 
 /// A workload to compare with its baselines.
 pub struct Alternation<'a> {
@@ -19,8 +22,8 @@ pub struct Alternation<'a> {
     pub label: &'a str,
     /// Names of the baselines.
     pub baselines: &'a [&'static str],
-    /// Maximum length of a slice.
-    pub slice: Duration,
+    /// Maximum length of a time slice.
+    pub time_slice: Duration,
     /// Formats a rate.
     pub format_rate: fn(f64) -> String,
     /// Destination of the progress messages.
@@ -28,85 +31,93 @@ pub struct Alternation<'a> {
 }
 
 /// Formats a rate in operations per second.
-pub fn ops(rate: f64) -> String {
+pub fn format_ops_rate(rate: f64) -> String {
     format!("{rate:.0} ops/s")
 }
 
-/// The rates of one accepted pair.
+/// The rates measured in one round.
 #[derive(Debug, Clone)]
-pub struct Pair {
+pub struct Round {
     /// The workload's operations per second.
-    pub work: f64,
+    pub workload_rate: f64,
     /// Each baseline's rate, in the order of the baseline names.
-    pub baselines: Vec<f64>,
-    /// CPU steal during the pair, in percent.
+    pub baseline_rates: Vec<f64>,
+    /// CPU steal during the round, in percent.
     pub steal_percent: f64,
 }
 
-/// The results of the accepted pairs.
-pub struct Accepted<T> {
-    /// The rates of each pair.
-    pub pairs: Vec<Pair>,
-    /// Number of pairs that were discarded and repeated.
+/// The results of the rounds that were not discarded for CPU steal.
+pub struct RoundResults<T> {
+    /// The rates of each round.
+    pub rounds: Vec<Round>,
+    /// Number of rounds that were discarded and repeated.
     pub repeated: u32,
     /// Latency of the workload's operations, in nanoseconds.
     pub latency: Histogram<u64>,
-    /// The extra data that the workload returned with each slice.
-    pub extras: Vec<T>,
+    /// The resources, such as CPU time, that the workload used in each round.
+    pub resource_usage: Vec<T>,
 }
 
 impl Alternation<'_> {
-    /// Runs pairs until `schedule` is complete. `work` receives an operation quota and a time limit. `baselines`
-    /// receives the time for each baseline and returns their rates.
+    /// Runs rounds until `schedule` is complete. `workload` receives an operation quota and a time limit.
+    /// `baselines` receives the time for each baseline and returns their rates.
     pub fn run<T>(
         &self,
         mut schedule: Schedule,
-        mut work: impl FnMut(u64, Duration) -> Result<(Slice, T), CommandError>,
+        mut workload: impl FnMut(u64, Duration) -> Result<(Measurement, T), CommandError>,
         mut baselines: impl FnMut(Duration) -> Result<Vec<f64>, CommandError>,
-    ) -> Result<Accepted<T>, CommandError> {
-        let slice_max = self.slice.min(SLICE_MAX);
-        let mut accepted =
-            Accepted { pairs: Vec::new(), repeated: 0, latency: load::latencies()?, extras: Vec::new() };
-        let (mut last, mut baseline_first) = (slice_max, false);
+    ) -> Result<RoundResults<T>, CommandError> {
+        let time_slice_max = self.time_slice.min(TIME_SLICE_MAX);
+        let mut round_results = RoundResults {
+            rounds: Vec::new(),
+            repeated: 0,
+            latency: load::latencies()?,
+            resource_usage: Vec::new(),
+        };
+        let (mut baseline_time, mut baseline_first) = (time_slice_max, false);
         while let Some(quota) = schedule.next() {
             let before = MachineTime::now();
             // Alternate the order, so that drift during the run favours neither side.
-            let rates = if baseline_first { Some(baselines(last)?) } else { None };
-            let (slice, extra) = work(quota, slice_max)?;
-            last = slice.elapsed.clamp(BASELINE_SLICE_MIN.min(slice_max), slice_max);
-            let rates = rates.map_or_else(|| baselines(last), Ok)?;
+            let rates = if baseline_first { Some(baselines(baseline_time)?) } else { None };
+            let (measurement, usage) = workload(quota, time_slice_max)?;
+            baseline_time =
+                measurement.elapsed.clamp(BASELINE_TIME_SLICE_MIN.min(time_slice_max), time_slice_max);
+            let rates = rates.map_or_else(|| baselines(baseline_time), Ok)?;
             baseline_first = !baseline_first;
             let steal_percent = match (MachineTime::now(), before) {
                 (Some(now), Some(before)) => now.steal_percent_since(before),
                 _ => 0.0,
             };
-            let pair = Pair { work: slice.rate(), baselines: rates, steal_percent };
-            self.print_pair(&pair);
-            if schedule.record(slice.ops, steal_percent) == Verdict::Repeat {
+            let round = Round { workload_rate: measurement.rate(), baseline_rates: rates, steal_percent };
+            self.print_round(&round);
+            if schedule.record(measurement.ops, steal_percent) == Verdict::Repeat {
                 let label = self.label;
                 self.out.note(format_args!("{label}: {steal_percent:.0} % steal; repeating the pair"));
                 continue;
             }
-            accepted.latency.add(&slice.latency).map_err(|error| LoadError::Start(error.to_string()))?;
-            accepted.pairs.push(pair);
-            accepted.extras.push(extra);
+            round_results
+                .latency
+                .add(&measurement.latency)
+                .map_err(|error| LoadError::Start(error.to_string()))?;
+            round_results.rounds.push(round);
+            round_results.resource_usage.push(usage);
         }
-        accepted.repeated = schedule.repeated();
-        Ok(accepted)
+        round_results.repeated = schedule.repeated();
+        Ok(round_results)
     }
 
-    fn print_pair(&self, pair: &Pair) {
+    fn print_round(&self, round: &Round) {
         let rates = self
             .baselines
             .iter()
-            .zip(&pair.baselines)
+            .zip(&round.baseline_rates)
             .map(|(name, rate)| format!("{name} {}", (self.format_rate)(*rate)));
         self.out.note(format_args!(
             "{}: {}, baseline {}, steal {:.1} %",
             self.label,
-            (self.format_rate)(pair.work),
+            (self.format_rate)(round.workload_rate),
             rates.collect::<Vec<_>>().join(", "),
-            pair.steal_percent
+            round.steal_percent
         ));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::counters;
-use super::sync::SyncSlice;
+use super::sync::SyncMeasurement;
 use crate::flags::{BaselineArgs, BaselineKind};
 
 /// Why a baseline process failed.
@@ -84,7 +84,7 @@ impl Baseline {
     }
 
     /// Runs the sync baseline for `time`.
-    pub fn run(&mut self, time: Duration) -> Result<SyncSlice, BaselineError> {
+    pub fn run(&mut self, time: Duration) -> Result<SyncMeasurement, BaselineError> {
         let stdin = self.stdin.as_mut().ok_or(BaselineError::Ended(self.kind))?;
         writeln!(stdin, "{}", time.as_millis()).map_err(|error| BaselineError::Io(self.kind, error))?;
         self.read_reply()

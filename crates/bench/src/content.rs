@@ -47,9 +47,9 @@ impl Contents {
     }
 
     fn segment_len(&self, segment: u64) -> usize {
-        let left = self.size.saturating_sub(segment * SEGMENT_BYTES as u64);
-        // At most SEGMENT_BYTES.
-        left.min(SEGMENT_BYTES as u64) as usize
+        let remaining = self.size.saturating_sub(segment * SEGMENT_BYTES as u64);
+        // The cast is safe, because the value is at most `SEGMENT_BYTES`.
+        remaining.min(SEGMENT_BYTES as u64) as usize
     }
 
     /// Returns a segment's XOR key and its slice of the pool.
@@ -93,7 +93,7 @@ impl Contents {
 
     /// Returns a verifier that checks the object incrementally.
     pub fn verifier(&self, object: u64) -> Verifier {
-        Verifier { contents: self.clone(), object, segment: 0, expected: Bytes::new(), done: 0 }
+        Verifier { contents: self.clone(), object, segment: 0, expected: Bytes::new(), verified_bytes: 0 }
     }
 }
 
@@ -119,7 +119,7 @@ impl ObjectBody {
         Self { contents: None, object: 0, next: 0, sent: 0 }
     }
 
-    fn left(&self) -> u64 {
+    fn remaining(&self) -> u64 {
         self.contents.as_ref().map_or(0, |contents| contents.size.saturating_sub(self.sent))
     }
 }
@@ -143,11 +143,11 @@ impl Body for ObjectBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.left() == 0
+        self.remaining() == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left())
+        SizeHint::with_exact(self.remaining())
     }
 }
 
@@ -157,14 +157,14 @@ pub struct Verifier {
     object: u64,
     segment: u64,
     expected: Bytes,
-    done: u64,
+    verified_bytes: u64,
 }
 
 /// The received bytes do not match the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
-    /// The contents differ in the piece that starts at this offset.
-    #[error("the contents differ in the piece at offset {0}")]
+    /// The contents differ in the buffer that starts at this offset.
+    #[error("the contents differ at or after offset {0}")]
     Different(u64),
     /// The length is wrong.
     #[error("unexpected length of {0} bytes")]
@@ -172,12 +172,12 @@ pub enum VerifyError {
 }
 
 impl Verifier {
-    /// Verifies the next piece.
+    /// Verifies the next bytes.
     pub fn update(&mut self, mut piece: &[u8]) -> Result<(), VerifyError> {
         while !piece.is_empty() {
             if self.expected.is_empty() {
                 if self.segment == self.contents.segments() {
-                    return Err(VerifyError::Length(self.done + piece.len() as u64));
+                    return Err(VerifyError::Length(self.verified_bytes + piece.len() as u64));
                 }
                 self.expected = self.contents.segment(self.object, self.segment);
                 self.segment += 1;
@@ -185,9 +185,9 @@ impl Verifier {
             let len = piece.len().min(self.expected.len());
             let (head, rest) = piece.split_at(len);
             if self.expected.split_to(len) != head {
-                return Err(VerifyError::Different(self.done));
+                return Err(VerifyError::Different(self.verified_bytes));
             }
-            self.done += len as u64;
+            self.verified_bytes += len as u64;
             piece = rest;
         }
         Ok(())
@@ -195,7 +195,11 @@ impl Verifier {
 
     /// Checks that the entire object has arrived.
     pub fn finish(self) -> Result<(), VerifyError> {
-        if self.done == self.contents.size { Ok(()) } else { Err(VerifyError::Length(self.done)) }
+        if self.verified_bytes == self.contents.size {
+            Ok(())
+        } else {
+            Err(VerifyError::Length(self.verified_bytes))
+        }
     }
 }
 

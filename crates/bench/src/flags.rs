@@ -1,4 +1,6 @@
 //! Flags of `hay bench`.
+//!
+//! The flags and the output say "pair" for a round: one time slice of the workload and one of each baseline.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU64, NonZeroUsize};
@@ -36,7 +38,7 @@ Examples:
   hay bench large --size 4GiB                       large-file throughput
   hay bench tiers --dir /mnt/disk/bench             hit rate and cost of tiered storage
 
-The benchmark alternates between Haystore and a baseline in slices of at most 5 s. A baseline
+The benchmark alternates between Haystore and a baseline in time slices of at most 5 s. A baseline
 does the same work without a store, on the same machine and with the same load client:
   read   a bare HTTP server that serves objects of the same size from memory
   write  the slower of a bare HTTP sink and a group commit by as many writers
@@ -45,7 +47,8 @@ does the same work without a store, on the same machine and with the same load c
          write up to 1 MiB (grpc_calls_ratio), a stream from 8 MiB
          (grpc_stream_ratio)
 
-The reported ratio is the median over all pairs of slices. A pair with more than 10% CPU steal is
+A pair is one time slice of Haystore and one of each baseline. The reported ratio is the median over all
+pairs. A pair with more than 10% CPU steal is
 repeated. Objects are distinct and random (see --compressible), and are deleted at the end unless you
 pass --keep."
 )]
@@ -68,9 +71,9 @@ pub struct BenchArgs {
     /// Operations to measure
     #[arg(long, value_enum, value_delimiter = ',', default_value = "write,read", value_name = "MODES")]
     pub mode: Vec<Mode>,
-    /// Number and length of the slices.
+    /// Number and duration of the time slices.
     #[command(flatten)]
-    pub pairing: PairArgs,
+    pub schedule_args: RoundArgs,
     /// Directory on the same file system as the server's data; defaults to the credentials file's directory
     #[arg(long, alias = "floor-dir", value_name = "DIR")]
     pub baseline_dir: Option<PathBuf>,
@@ -96,13 +99,13 @@ pub struct BenchArgs {
 
 /// Flags shared by the benchmarks that compare against a baseline.
 #[derive(Debug, Clone, Args)]
-pub struct PairArgs {
+pub struct RoundArgs {
     /// Number of benchmark and baseline pairs, at least 5
-    #[arg(long, default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(5..=1000))]
-    pub pairs: u32,
-    /// Maximum length of a slice, up to 5s
-    #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
-    pub slice: Duration,
+    #[arg(id = "pairs", long = "pairs", default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(5..=1000))]
+    pub rounds: u32,
+    /// Maximum duration of one time slice, up to 5s
+    #[arg(id = "slice", long = "slice", default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
+    pub time_slice: Duration,
 }
 
 /// The component benchmarks.
@@ -150,8 +153,8 @@ pub struct LargeBenchArgs {
     #[arg(long, value_delimiter = ',', default_value = "1,8", value_name = "N")]
     pub streams: Vec<NonZeroUsize>,
     /// Number of benchmark and baseline pairs
-    #[arg(long, default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    pub pairs: u32,
+    #[arg(id = "pairs", long = "pairs", default_value = "5", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub rounds: u32,
     /// Directory for the baselines' files, on the same file system as the server's data; defaults to the
     /// credentials file's directory
     #[arg(long, value_name = "DIR")]
@@ -222,9 +225,9 @@ pub struct SharingBenchArgs {
     /// Number of files to import
     #[arg(long, default_value = "100000", value_name = "N")]
     pub entries: NonZeroU64,
-    /// Number and length of the slices.
+    /// Number and duration of the time slices.
     #[command(flatten)]
-    pub pairing: PairArgs,
+    pub schedule_args: RoundArgs,
     /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]
     pub client_threads: Option<NonZeroUsize>,
@@ -267,9 +270,9 @@ pub struct PathsBenchArgs {
     /// Run only this part of the benchmark
     #[arg(long, value_enum, value_name = "PART")]
     pub only: Option<PathsPart>,
-    /// Number and length of the slices of the commit benchmark.
+    /// Number and duration of the time slices of the commit benchmark.
     #[command(flatten)]
-    pub pairing: PairArgs,
+    pub schedule_args: RoundArgs,
     /// Keep the files afterwards, in DIR/volumes
     #[arg(long)]
     pub keep: bool,
@@ -336,9 +339,9 @@ pub struct StoreBenchArgs {
     /// Block cache size of an on-disk index, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     pub index_cache_mb: u32,
-    /// Number and length of the slices.
+    /// Number and duration of the time slices.
     #[command(flatten)]
-    pub pairing: PairArgs,
+    pub schedule_args: RoundArgs,
     /// Keep the volumes afterwards, in DIR/volumes
     #[arg(long)]
     pub keep: bool,

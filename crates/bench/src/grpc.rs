@@ -24,9 +24,10 @@ use tonic_prost::ProstCodec;
 use super::content::Contents;
 use super::load::{Load, LoadError};
 
-const READ: &str = "/haystore.bench.Floor/Read";
-const WRITE: &str = "/haystore.bench.Floor/Write";
-const CALL: &str = "/haystore.bench.Floor/Call";
+// Method paths of the baseline service.
+const READ: &str = "/haystore.bench.Baseline/Read";
+const WRITE: &str = "/haystore.bench.Baseline/Write";
+const CALL: &str = "/haystore.bench.Baseline/Call";
 /// Largest object measured with unary calls. Haystore streams larger ones too.
 pub const CALL_BYTES_MAX: u64 = 1 << 20;
 /// Flow-control windows large enough never to stall a stream on loopback.
@@ -44,7 +45,7 @@ struct CallRequest {
     data: Bytes,
 }
 
-/// A piece of the object.
+/// One message with part of the object.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Part {
     #[prost(bytes = "bytes", tag = "1")]
@@ -169,8 +170,8 @@ impl GrpcLoad {
     ) -> Result<Part, LoadError> {
         grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let codec = ProstCodec::<CallRequest, Part>::default();
-        let respond = grpc.unary(Request::new(request), PathAndQuery::from_static(CALL), codec).await;
-        Ok(respond.map_err(|s| broken(&s))?.into_inner())
+        let response = grpc.unary(Request::new(request), PathAndQuery::from_static(CALL), codec).await;
+        Ok(response.map_err(|s| connection_lost(&s))?.into_inner())
     }
 
     async fn read_calls(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
@@ -194,10 +195,10 @@ impl GrpcLoad {
         let response = grpc
             .server_streaming(Request::new(CallRequest::default()), path, codec)
             .await
-            .map_err(|s| broken(&s))?;
+            .map_err(|s| connection_lost(&s))?;
         let mut parts = response.into_inner();
         let mut verifier = self.contents.verifier(0);
-        while let Some(part) = parts.message().await.map_err(|s| broken(&s))? {
+        while let Some(part) = parts.message().await.map_err(|s| connection_lost(&s))? {
             verifier.update(&part.data)?;
         }
         Ok(verifier.finish()?)
@@ -208,19 +209,19 @@ impl GrpcLoad {
         let codec = ProstCodec::<Part, CallRequest>::default();
         let path = PathAndQuery::from_static(WRITE);
         let request = Request::new(stream::iter(split_into_parts(self.object.clone())));
-        grpc.client_streaming(request, path, codec).await.map(drop).map_err(|s| broken(&s))
+        grpc.client_streaming(request, path, codec).await.map(drop).map_err(|s| connection_lost(&s))
     }
 }
 
 /// Splits an object into stream messages.
-fn split_into_parts(mut left: Bytes) -> impl Iterator<Item = Part> + Send {
+fn split_into_parts(mut remaining: Bytes) -> impl Iterator<Item = Part> + Send {
     std::iter::from_fn(move || {
-        let data = left.split_to(left.len().min(RPC_BULK_PART_BYTES));
+        let data = remaining.split_to(remaining.len().min(RPC_BULK_PART_BYTES));
         (!data.is_empty()).then_some(Part { data })
     })
 }
 
-fn broken(status: &Status) -> LoadError {
+fn connection_lost(status: &Status) -> LoadError {
     LoadError::ConnectionLost(status.to_string())
 }
 

@@ -62,11 +62,11 @@ impl HttpLoad {
         operation: Operation,
     ) -> Self {
         let directory = format!("/api/nfs/files/{prefix}");
-        Self::below(address, authorization, (directory, String::new()), contents, operation)
+        Self::with_base_path(address, authorization, (directory, String::new()), contents, operation)
     }
 
     /// Targets any server, below the URL path `directory`, appending `query` to each request.
-    pub fn below(
+    pub fn with_base_path(
         address: SocketAddr,
         authorization: Option<HeaderValue>,
         (directory, query): (String, String),

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C, so that a run can end its current slice and clean up before exiting.
+//! Handles Ctrl-C, so that a run can end its current time slice and clean up before exiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

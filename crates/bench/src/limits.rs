@@ -8,15 +8,16 @@ pub const TIER_BYTES_MIN: u64 = 512 << 20;
 pub const TIERED_FILE_BYTES_MIN: u64 = 1 << 10;
 /// Largest file of `hay bench tiers`. A file must be one needle, so that one GET counts as one read.
 pub const TIERED_FILE_BYTES_MAX: u64 = 1 << 20;
-/// Most files, and most reads in one phase, of `hay bench tiers`. The trace is held in memory.
+/// Maximum number of files, and of reads in one phase, of `hay bench tiers`. The trace is held in memory.
 pub const TRACE_ITEMS_MAX: i64 = 100_000_000;
 /// Time for a server that the benchmark started to become ready.
 pub const SERVER_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for that server to answer an administrative request.
 pub const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for which moves may be listed without copying a byte.
+/// The benchmark fails if a volume move copies nothing for this long.
 pub const MOVE_STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for the read counters, which arrive by heartbeat, to include a finished phase.
+/// How long to wait for the server's read counters, which are updated by heartbeat, to include a finished
+/// phase.
 pub const COUNTERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Lines of the server's log that are shown after a failure.
 pub const LOG_LINES_SHOWN_MAX: usize = 20;

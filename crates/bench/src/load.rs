@@ -69,9 +69,9 @@ pub trait Load: Sync {
     ) -> impl Future<Output = Result<(), LoadError>>;
 }
 
-/// The limits and concurrency of a slice.
+/// The limits and concurrency of a time slice.
 #[derive(Debug, Clone, Copy)]
-pub struct SliceLimits {
+pub struct LoadLimits {
     /// The first operation's number.
     pub from: u64,
     /// Maximum number of operations.
@@ -84,8 +84,8 @@ pub struct SliceLimits {
     pub threads: usize,
 }
 
-/// The results of a slice.
-pub struct Slice {
+/// The results of a time slice.
+pub struct Measurement {
     /// Number of completed operations, which are exactly `from .. from + ops`.
     pub ops: u64,
     /// Time from the start until the last operation finished.
@@ -94,7 +94,7 @@ pub struct Slice {
     pub latency: Histogram<u64>,
 }
 
-impl Slice {
+impl Measurement {
     /// Operations per second.
     pub fn rate(&self) -> f64 {
         self.ops as f64 / self.elapsed.as_secs_f64().max(1e-9)
@@ -106,13 +106,13 @@ pub fn latencies() -> Result<Histogram<u64>, LoadError> {
     Histogram::new_with_bounds(1_000, LATENCY_NS_MAX, 3).map_err(|e| LoadError::Start(e.to_string()))
 }
 
-/// Runs one slice. Setting `stop` ends it early.
+/// Runs one time slice. Setting `stop` ends it early.
 pub fn run<L: Load>(
     load: &L,
-    limits: SliceLimits,
+    limits: LoadLimits,
     clock: &dyn Clock,
     stop: &AtomicBool,
-) -> Result<Slice, LoadError> {
+) -> Result<Measurement, LoadError> {
     let threads = limits.threads.clamp(1, limits.concurrency.max(1));
     let shared = Shared {
         limits,
@@ -122,7 +122,7 @@ pub fn run<L: Load>(
         clock,
         stop,
     };
-    let results: Vec<Result<Slice, LoadError>> = std::thread::scope(|scope| {
+    let results: Vec<Result<Measurement, LoadError>> = std::thread::scope(|scope| {
         let spawned: Vec<_> = (0..threads)
             .map(|thread| {
                 let share = limits.concurrency / threads + usize::from(thread < limits.concurrency % threads);
@@ -137,18 +137,18 @@ pub fn run<L: Load>(
             })
             .collect()
     });
-    let mut total = Slice { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
+    let mut total = Measurement { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
     for result in results {
-        let slice = result?;
-        total.ops += slice.ops;
-        total.elapsed = total.elapsed.max(slice.elapsed);
-        total.latency.add(&slice.latency).map_err(|e| LoadError::Start(e.to_string()))?;
+        let measurement = result?;
+        total.ops += measurement.ops;
+        total.elapsed = total.elapsed.max(measurement.elapsed);
+        total.latency.add(&measurement.latency).map_err(|e| LoadError::Start(e.to_string()))?;
     }
     Ok(total)
 }
 
 struct Shared<'a> {
-    limits: SliceLimits,
+    limits: LoadLimits,
     next: AtomicU64,
     barrier: Barrier,
     failed: AtomicBool,
@@ -156,7 +156,7 @@ struct Shared<'a> {
     stop: &'a AtomicBool,
 }
 
-fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<Slice, LoadError> {
+fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<Measurement, LoadError> {
     let opened = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -169,7 +169,7 @@ fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<
     shared.barrier.wait();
     let (runtime, sessions) = opened?;
     let started = shared.clock.monotonic();
-    let mut slice = Slice { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
+    let mut measurement = Measurement { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
     let outcome = runtime.block_on(async {
         let mut running: FuturesUnordered<_> =
             sessions.into_iter().map(|session| work(load, session, shared, started)).collect();
@@ -177,8 +177,8 @@ fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<
         while let Some(done) = running.next().await {
             match done {
                 Ok(latency) => {
-                    slice.ops += latency.len();
-                    if let Err(error) = slice.latency.add(&latency) {
+                    measurement.ops += latency.len();
+                    if let Err(error) = measurement.latency.add(&latency) {
                         outcome = Err(LoadError::Start(error.to_string()));
                     }
                 }
@@ -190,8 +190,8 @@ fn run_thread<L: Load>(load: &L, workers: usize, shared: &Shared<'_>) -> Result<
         }
         outcome
     });
-    slice.elapsed = shared.clock.monotonic() - started;
-    outcome.map(|()| slice)
+    measurement.elapsed = shared.clock.monotonic() - started;
+    outcome.map(|()| measurement)
 }
 
 async fn work<L: Load>(
@@ -246,33 +246,34 @@ mod tests {
         }
     }
 
-    fn limits(count_max: u64) -> SliceLimits {
-        SliceLimits { from: 100, count_max, time_max: Duration::from_secs(600), concurrency: 5, threads: 2 }
+    fn limits(count_max: u64) -> LoadLimits {
+        LoadLimits { from: 100, count_max, time_max: Duration::from_secs(600), concurrency: 5, threads: 2 }
     }
 
     #[test]
     fn each_operation_runs_once() {
         let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
-        let slice =
+        let measurement =
             run(&load, limits(1_000), SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
         let mut seen = load.seen.into_inner();
         seen.sort_unstable();
         assert_eq!(seen, (100..1_100).collect::<Vec<_>>());
-        assert_eq!((slice.ops, slice.latency.len()), (1_000, 1_000));
+        assert_eq!((measurement.ops, measurement.latency.len()), (1_000, 1_000));
     }
 
     #[test]
-    fn one_error_ends_the_slice() {
+    fn one_error_ends_the_run() {
         let load = Counting { seen: Mutex::default(), fail_at: 150 };
-        let slice = run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(false));
-        assert!(matches!(slice, Err(LoadError::ConnectionLost(_))));
+        let measurement =
+            run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(false));
+        assert!(matches!(measurement, Err(LoadError::ConnectionLost(_))));
     }
 
     #[test]
-    fn stop_flag_ends_slice() {
+    fn stop_flag_ends_the_run() {
         let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
-        let slice =
+        let measurement =
             run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(true)).unwrap();
-        assert_eq!(slice.ops, 0);
+        assert_eq!(measurement.ops, 0);
     }
 }

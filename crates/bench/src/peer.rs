@@ -46,10 +46,16 @@ impl Peer {
     }
 
     fn load(&self, contents: Contents, operation: Operation) -> HttpLoad {
-        HttpLoad::below(self.address, None, (self.directory.clone(), self.query.clone()), contents, operation)
+        HttpLoad::with_base_path(
+            self.address,
+            None,
+            (self.directory.clone(), self.query.clone()),
+            contents,
+            operation,
+        )
     }
 
-    /// The first operation number of the next slice.
+    /// The first operation number of the next time slice.
     pub fn next(&self) -> u64 {
         self.next.get()
     }
@@ -74,7 +80,7 @@ mod tests {
     use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
-    use crate::load::{self, SliceLimits};
+    use crate::load::{self, LoadLimits};
 
     #[test]
     fn writes_use_new_names_below_base_url() {
@@ -85,18 +91,17 @@ mod tests {
         let peer = Peer::new(&format!("{}/bench/?fsync=true", client.server()), None).unwrap();
         for _ in 0..2 {
             let time_max = Duration::from_secs(600);
-            let limits =
-                SliceLimits { from: peer.next(), count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let limits = LoadLimits { from: peer.next(), count_max: 1, time_max, concurrency: 1, threads: 1 };
             let load = peer.writes(Contents::new(3, 10));
-            let slice =
+            let measurement =
                 load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
-            peer.advance(slice.ops);
+            peer.advance(measurement.ops);
         }
         let requests = log.lock().clone();
-        let lines: Vec<&str> = requests.iter().filter_map(|requests| requests.head.lines().next()).collect();
+        let lines: Vec<&str> = requests.iter().filter_map(|request| request.head.lines().next()).collect();
         assert_eq!(lines, ["PUT /bench/0/0?fsync=true HTTP/1.1", "PUT /bench/0/1?fsync=true HTTP/1.1"]);
         assert!(
-            requests.iter().all(|requests| requests.header("authorization").is_none()),
+            requests.iter().all(|request| request.header("authorization").is_none()),
             "the peer must not receive the token"
         );
     }

@@ -1,18 +1,22 @@
 //! The report of `hay bench`, as JSON or text.
+//!
+//! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
+//! say "pair" for a round and "floor" for a baseline.
 
 use hay_command::Output;
 use hay_common::units::format_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::alternate::Accepted;
+use super::alternate::RoundResults;
 use super::load::{LoadError, latencies};
 use super::stats::{add, divide, median};
 
-/// The results of one mode. The first seven fields are the stable interface; the others are diagnostics.
+/// The results of the write or the read benchmark. The first seven fields are the stable interface; the
+/// others are diagnostics.
 #[derive(Debug, Clone, Serialize)]
 pub struct ModeReport {
-    /// Operations per second over all accepted slices.
+    /// Operations per second over all rounds that were not discarded.
     pub ops_per_s: f64,
     /// Object bytes per second.
     pub bytes_per_s: f64,
@@ -24,7 +28,7 @@ pub struct ModeReport {
     pub p999_us: f64,
     /// Maximum latency.
     pub max_us: f64,
-    /// Median over all pairs of the workload's rate divided by the slower baseline's.
+    /// Median over all rounds of the workload's rate divided by the slower baseline's.
     #[serde(rename = "floor_ratio")]
     pub baseline_ratio: Option<f64>,
     /// For large objects, the ratio to a bare gRPC stream.
@@ -33,15 +37,17 @@ pub struct ModeReport {
     /// For small objects, the ratio to bare gRPC calls: two per read, three per write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc_calls_ratio: Option<f64>,
-    /// Number of operations in the accepted slices.
+    /// Number of operations in the rounds that were not discarded.
     pub ops: u64,
-    /// Number of accepted pairs.
-    pub pairs: usize,
-    /// Number of pairs repeated because of CPU steal.
-    pub pairs_repeated: u32,
-    /// Median CPU steal of the accepted pairs, in percent.
+    /// Number of rounds (one time slice of the workload and one of each baseline) that were not discarded.
+    #[serde(rename = "pairs")]
+    pub rounds: usize,
+    /// Number of rounds repeated because of CPU steal.
+    #[serde(rename = "pairs_repeated")]
+    pub rounds_repeated: u32,
+    /// Median CPU steal of those rounds, in percent.
     pub steal_percent_median: Option<f64>,
-    /// Highest CPU steal of the accepted pairs, in percent.
+    /// Highest CPU steal of those rounds, in percent.
     pub steal_percent_max: Option<f64>,
     /// Server CPU time per operation, including all processes named with `--role`.
     pub server_cpu_us_per_op: Option<f64>,
@@ -81,9 +87,9 @@ pub struct RoleReport {
 pub struct BaselineReport {
     /// `http`, `sync`, `grpc` (a stream), `calls` or `peer`.
     pub name: &'static str,
-    /// Median rate of its slices.
+    /// Median rate of its time slices.
     pub ops_per_s: Option<f64>,
-    /// Median over all pairs of the workload's rate divided by this baseline's.
+    /// Median over all rounds of the workload's rate divided by this baseline's.
     pub ratio: Option<f64>,
     /// CPU time of the baseline process per operation.
     pub cpu_us_per_op: Option<f64>,
@@ -98,7 +104,7 @@ pub struct BaselineReport {
 /// The server's resource use.
 #[derive(Debug, Clone, Serialize)]
 pub struct ServerReport {
-    /// CPU seconds used during the workload's slices.
+    /// CPU seconds used during the workload's time slices.
     pub cpu_s: Option<f64>,
     /// Peak resident memory since the server started.
     pub peak_rss_bytes: Option<u64>,
@@ -126,7 +132,7 @@ pub struct Report {
     pub cpus: usize,
 }
 
-/// Totals over the slices of a mode.
+/// Totals over the time slices of the write or the read benchmark.
 #[derive(Debug, Clone, Default)]
 pub struct Totals {
     pub ops: u64,
@@ -142,7 +148,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Adds another slice's totals.
+    /// Adds another time slice's totals.
     pub fn plus(mut self, more: &Self) -> Self {
         self.ops += more.ops;
         self.seconds += more.seconds;
@@ -172,7 +178,7 @@ impl PerSync {
         Some(Self { items: items?, bytes: bytes.unwrap_or(0.0), syncs: syncs? })
     }
 
-    /// Adds the counts of two slices.
+    /// Adds the counts of two time slices.
     pub fn add(total: Option<Self>, more: Option<Self>) -> Option<Self> {
         let (Some(a), Some(b)) = (total, more) else { return total.or(more) };
         Some(Self { items: a.items + b.items, bytes: a.bytes + b.bytes, syncs: a.syncs + b.syncs })
@@ -187,7 +193,7 @@ impl PerSync {
     }
 }
 
-/// Totals over the slices of one baseline.
+/// Totals over the time slices of one baseline.
 #[derive(Debug, Clone)]
 pub struct BaselineTotals {
     pub name: &'static str,
@@ -207,7 +213,7 @@ impl BaselineTotals {
         self.latency.as_ref().map(|latency| latency.value_at_quantile(quantile) as f64 / 1_000.0)
     }
 
-    /// Adds another slice's latencies.
+    /// Adds another time slice's latencies.
     pub fn add_latency(&mut self, latency: &Histogram<u64>) -> Result<(), LoadError> {
         let total = match self.latency.take() {
             Some(total) => total,
@@ -218,32 +224,35 @@ impl BaselineTotals {
     }
 }
 
-/// Name of a gRPC comparison, which is reported separately and excluded from `baseline_ratio`.
+/// Name of the gRPC stream baseline, which is reported separately and excluded from `baseline_ratio`.
 pub const GRPC: &str = "grpc";
-/// See [`GRPC`].
+/// Name of the baseline of unary gRPC calls, which is also reported separately.
 pub const CALLS: &str = "calls";
 /// Name of the comparison with another store, which is not a baseline.
 pub const PEER: &str = "peer";
 
-/// Builds a mode's report. `size` is the bytes per operation, and `totals` the totals of the accepted slices.
+/// Builds a mode's report. `size` is the bytes per operation, and `totals` the totals of the rounds that were
+/// not discarded.
 pub fn mode_report(
     size: u64,
-    accepted: &Accepted<Totals>,
+    round_results: &RoundResults<Totals>,
     totals: &Totals,
     baselines: &[BaselineTotals],
 ) -> ModeReport {
-    let Accepted { pairs, repeated, latency, .. } = accepted;
+    let RoundResults { rounds, repeated, latency, .. } = round_results;
     let us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
     let ops_per_s = divide(totals.ops as f64, totals.seconds).unwrap_or(0.0);
     let mut baselines: Vec<BaselineReport> = baselines
         .iter()
         .enumerate()
         .map(|(number, baseline)| {
-            let rates = || pairs.iter().filter_map(move |pair| pair.baselines.get(number).copied());
+            let rates = || rounds.iter().filter_map(move |round| round.baseline_rates.get(number).copied());
             BaselineReport {
                 name: baseline.name,
                 ops_per_s: median(rates()),
-                ratio: median(pairs.iter().zip(rates()).filter_map(|(pair, rate)| divide(pair.work, rate))),
+                ratio: median(
+                    rounds.iter().zip(rates()).filter_map(|(round, rate)| divide(round.workload_rate, rate)),
+                ),
                 cpu_us_per_op: baseline.cpu_s.and_then(|cpu| divide(cpu * 1e6, baseline.ops as f64)),
                 p50_us: baseline.us(0.5),
                 p99_us: baseline.us(0.99),
@@ -262,10 +271,10 @@ pub fn mode_report(
         grpc_stream_ratio: ratio_of(&baselines, GRPC),
         grpc_calls_ratio: ratio_of(&baselines, CALLS),
         ops: totals.ops,
-        pairs: pairs.len(),
-        pairs_repeated: *repeated,
-        steal_percent_median: median(pairs.iter().map(|pair| pair.steal_percent)),
-        steal_percent_max: pairs.iter().map(|pair| pair.steal_percent).reduce(f64::max),
+        rounds: rounds.len(),
+        rounds_repeated: *repeated,
+        steal_percent_median: median(rounds.iter().map(|round| round.steal_percent)),
+        steal_percent_max: rounds.iter().map(|round| round.steal_percent).reduce(f64::max),
         server_cpu_us_per_op: totals.cpu_s.and_then(|cpu| divide(cpu * 1e6, totals.ops as f64)),
         roles: Vec::new(),
         commands_per_sync: totals.log.and_then(PerSync::items_per_sync),
@@ -288,7 +297,7 @@ pub fn role_reports<'a>(names: impl Iterator<Item = &'a str>, totals: &Totals) -
     names.zip(&totals.roles).map(role).collect()
 }
 
-/// The ratio to the baseline that is slower over the entire run. Choosing per pair would let noise inflate
+/// The ratio to the baseline that is slower over the entire run. Choosing per round would let noise inflate
 /// the ratio.
 fn slowest_baseline_ratio(baselines: &[BaselineReport]) -> Option<f64> {
     let baselines = baselines.iter().filter(|baseline| ![GRPC, CALLS].contains(&baseline.name));
@@ -369,10 +378,10 @@ fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()>
         ))?;
     }
     out.line(format_args!(
-        "        pairs    {} of {} operations, {} repeated; steal {} % (median), {} % (worst)",
-        mode.pairs,
+        "        pairs    {} with {} operations in total, {} repeated; steal {} % (median), {} % (worst)",
+        mode.rounds,
         mode.ops,
-        mode.pairs_repeated,
+        mode.rounds_repeated,
         number(mode.steal_percent_median, 1),
         number(mode.steal_percent_max, 1)
     ))
@@ -381,17 +390,17 @@ fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alternate::Pair;
+    use crate::alternate::Round;
 
-    fn pair(work: f64, baselines: &[f64]) -> Pair {
-        Pair { work, baselines: baselines.to_vec(), steal_percent: 1.0 }
+    fn round(workload: f64, baselines: &[f64]) -> Round {
+        Round { workload_rate: workload, baseline_rates: baselines.to_vec(), steal_percent: 1.0 }
     }
 
     fn baseline(name: &'static str) -> BaselineTotals {
         BaselineTotals { ops: 100, cpu_s: Some(0.002), ..BaselineTotals::new(name) }
     }
 
-    fn report(pairs: &[Pair], baselines: &[BaselineTotals]) -> ModeReport {
+    fn report(rounds: &[Round], baselines: &[BaselineTotals]) -> ModeReport {
         let totals = Totals {
             ops: 1_000,
             seconds: 2.0,
@@ -401,30 +410,31 @@ mod tests {
             volumes: PerSync::new(Some(1_000.0), Some(4_096_000.0), Some(125.0)),
         };
         let latency = latencies().unwrap();
-        let accepted = Accepted { pairs: pairs.to_vec(), repeated: 0, latency, extras: Vec::new() };
-        mode_report(4096, &accepted, &totals, baselines)
+        let round_results =
+            RoundResults { rounds: rounds.to_vec(), repeated: 0, latency, resource_usage: Vec::new() };
+        mode_report(4096, &round_results, &totals, baselines)
     }
 
     #[test]
-    fn ratio_is_median_of_pair_ratios() {
-        let pairs = [pair(10.0, &[100.0]), pair(50.0, &[60.0]), pair(30.0, &[50.0])];
+    fn ratio_is_median_of_round_ratios() {
+        let rounds = [round(10.0, &[100.0]), round(50.0, &[60.0]), round(30.0, &[50.0])];
         // The ratios are 0.1, 0.83 and 0.6; the ratio of the medians would be 30 / 60.
-        assert_eq!(report(&pairs, &[baseline("http")]).baseline_ratio, Some(0.6));
+        assert_eq!(report(&rounds, &[baseline("http")]).baseline_ratio, Some(0.6));
     }
 
     #[test]
     fn ratio_uses_slowest_baseline_overall() {
-        // The other baseline is slower in the second pair only, which must not affect the choice.
-        let pairs = [pair(5.0, &[50.0, 10.0]), pair(5.0, &[8.0, 10.0]), pair(5.0, &[50.0, 10.0])];
-        let report = report(&pairs, &[baseline("http"), baseline("sync")]);
+        // The other baseline is slower in the second round only, which must not affect the choice.
+        let rounds = [round(5.0, &[50.0, 10.0]), round(5.0, &[8.0, 10.0]), round(5.0, &[50.0, 10.0])];
+        let report = report(&rounds, &[baseline("http"), baseline("sync")]);
         assert_eq!(report.baseline_ratio, Some(0.5));
         assert_eq!(report.baselines[0].ratio, Some(0.1));
     }
 
     #[test]
     fn grpc_ratios_are_reported_separately() {
-        let pairs = [pair(4.0, &[10.0, 5.0])];
-        let against = |name| report(&pairs, &[baseline("http"), baseline(name)]);
+        let rounds = [round(4.0, &[10.0, 5.0])];
+        let against = |name| report(&rounds, &[baseline("http"), baseline(name)]);
         assert_eq!((against(GRPC).baseline_ratio, against(GRPC).grpc_stream_ratio), (Some(0.4), Some(0.8)));
         assert_eq!((against(CALLS).baseline_ratio, against(CALLS).grpc_calls_ratio), (Some(0.4), Some(0.8)));
     }
@@ -436,7 +446,7 @@ mod tests {
         latency.record_n(2_000, 99).unwrap();
         latency.record(9_000_000).unwrap();
         peer.add_latency(&latency).unwrap();
-        let report = report(&[pair(4.0, &[8.0, 2.0])], &[baseline("http"), peer]);
+        let report = report(&[round(4.0, &[8.0, 2.0])], &[baseline("http"), peer]);
         assert_eq!((report.baseline_ratio, report.baselines.len()), (Some(0.5), 1));
         let peer = report.peer.unwrap();
         assert_eq!((peer.ratio, peer.cpu_us_per_op), (Some(2.0), Some(20.0)));
@@ -445,7 +455,7 @@ mod tests {
 
     #[test]
     fn totals_are_divided_per_operation_and_sync() {
-        let report = report(&[pair(1.0, &[2.0])], &[baseline("http")]);
+        let report = report(&[round(1.0, &[2.0])], &[baseline("http")]);
         assert_eq!((report.ops_per_s, report.bytes_per_s), (500.0, 2_048_000.0));
         assert_eq!(report.server_cpu_us_per_op, Some(50.0));
         assert_eq!((report.commands_per_sync, report.appends_per_sync), (Some(9.0), Some(8.0)));
@@ -463,7 +473,7 @@ mod tests {
 
     #[test]
     fn json_field_names_are_stable() {
-        let mode = report(&[pair(1.0, &[2.0])], &[baseline("http")]);
+        let mode = report(&[round(1.0, &[2.0])], &[baseline("http")]);
         let full = Report {
             write: Some(mode.clone()),
             read: Some(mode),

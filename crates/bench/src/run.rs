@@ -11,14 +11,14 @@ use hay_http_client::Client;
 use http::HeaderValue;
 use tokio::runtime::Runtime;
 
-use super::alternate::{Alternation, ops};
+use super::alternate::{Alternation, format_ops_rate};
 use super::baseline::{Baseline, BaselineError};
 use super::content::Contents;
 use super::directory::Directory;
 use super::grpc::{CALL_BYTES_MAX, Exchange, GrpcLoad};
 use super::http::{HttpLoad, Operation, Reads};
 use super::interrupt::Interrupt;
-use super::load::{self, Load, LoadError, Slice, SliceLimits};
+use super::load::{self, Load, LoadError, LoadLimits, Measurement};
 use super::metrics::{Scrape, names};
 use super::peer::Peer;
 use super::report::{
@@ -196,13 +196,13 @@ impl<'a> Bench<'a> {
     }
 
     fn baseline(&self, kind: BaselineKind) -> Result<Baseline, CommandError> {
-        let half = NonZeroUsize::new(self.cpus / 2).unwrap_or(NonZeroUsize::MIN);
+        let baseline_threads = NonZeroUsize::new(self.cpus / 2).unwrap_or(NonZeroUsize::MIN);
         Ok(Baseline::start(&BaselineArgs {
             kind,
             size: self.args.size,
             seed: self.seed,
             compressible: self.args.compressible,
-            threads: half,
+            threads: baseline_threads,
             writers: self.args.concurrency,
             dir: Some(self.baseline_dir.clone()),
         })?)
@@ -229,7 +229,7 @@ impl<'a> Bench<'a> {
         baselines.extend(self.grpc_baseline(Exchange::WriteCalls, Exchange::WriteStream)?);
         let peer = self.peer.as_ref();
         baselines.extend(peer.map(|peer| RunningBaseline::Peer(peer, peer.writes(self.contents.clone()))));
-        self.run_pairs("write", &self.load(Operation::Write), &mut baselines, stored)
+        self.run_rounds("write", &self.load(Operation::Write), &mut baselines, stored)
     }
 
     fn measure_reads(&self, stored: u64) -> Result<(ModeReport, Totals), CommandError> {
@@ -239,8 +239,8 @@ impl<'a> Bench<'a> {
         baselines.extend(
             peer.map(|peer| RunningBaseline::Peer(peer, peer.reads(self.contents.clone(), self.seed))),
         );
-        let work = self.load(Operation::Read(Reads::Stored { stored, seed: self.seed }));
-        self.run_pairs("read", &work, &mut baselines, &mut 0)
+        let workload = self.load(Operation::Read(Reads::Stored { stored, seed: self.seed }));
+        self.run_rounds("read", &workload, &mut baselines, &mut 0)
     }
 
     /// Starts the gRPC baseline that mimics Haystore's internal calls. Returns `None` for intermediate sizes,
@@ -265,44 +265,45 @@ impl<'a> Bench<'a> {
         let missing = self.args.count.get().saturating_sub(*stored);
         if missing > 0 {
             self.out.note(format_args!("storing {missing} objects to read"));
-            let slice = self.slice(&self.load(Operation::Write), *stored, missing, Duration::MAX)?;
-            *stored += slice.ops;
+            let measurement = self.run_load(&self.load(Operation::Write), *stored, missing, Duration::MAX)?;
+            *stored += measurement.ops;
         }
         let Some(peer) = &self.peer else { return Ok(()) };
         let missing = self.args.count.get().saturating_sub(peer.next());
         if missing > 0 {
-            let slice =
-                self.slice(&peer.writes(self.contents.clone()), peer.next(), missing, Duration::MAX)?;
-            peer.advance(slice.ops);
+            let measurement =
+                self.run_load(&peer.writes(self.contents.clone()), peer.next(), missing, Duration::MAX)?;
+            peer.advance(measurement.ops);
         }
         Ok(())
     }
 
-    fn run_pairs(
+    fn run_rounds(
         &self,
         label: &str,
-        work: &HttpLoad,
+        workload: &HttpLoad,
         baselines: &mut [RunningBaseline<'_>],
         from: &mut u64,
     ) -> Result<(ModeReport, Totals), CommandError> {
         // With fewer operations than workers, some would idle, while the baselines would use all of theirs.
-        let enough = u64::from(self.args.pairing.pairs) * self.args.concurrency.get() as u64;
-        let schedule = Schedule::new(self.args.pairing.pairs, self.args.count.get().max(enough));
+        let ops_min = u64::from(self.args.schedule_args.rounds) * self.args.concurrency.get() as u64;
+        let schedule = Schedule::new(self.args.schedule_args.rounds, self.args.count.get().max(ops_min));
         let names: Vec<_> = baselines.iter().map(RunningBaseline::name).collect();
         let mut baseline_totals: Vec<_> = names.iter().copied().map(BaselineTotals::new).collect();
-        let slice = self.args.pairing.slice;
-        let alternation = Alternation { label, baselines: &names, slice, format_rate: ops, out: self.out };
-        let accepted = alternation.run(
+        let time_slice = self.args.schedule_args.time_slice;
+        let alternation =
+            Alternation { label, baselines: &names, time_slice, format_rate: format_ops_rate, out: self.out };
+        let round_results = alternation.run(
             schedule,
             |quota, time| {
-                let (slice, totals) = self.work_slice(work, *from, quota, time)?;
-                *from += slice.ops;
-                Ok((slice, totals))
+                let (measurement, totals) = self.measure_workload(workload, *from, quota, time)?;
+                *from += measurement.ops;
+                Ok((measurement, totals))
             },
             |time| self.run_baselines(baselines, time, &mut baseline_totals),
         )?;
-        let totals = accepted.extras.iter().fold(Totals::default(), Totals::plus);
-        let mut report = report::mode_report(self.args.size, &accepted, &totals, &baseline_totals);
+        let totals = round_results.resource_usage.iter().fold(Totals::default(), Totals::plus);
+        let mut report = report::mode_report(self.args.size, &round_results, &totals, &baseline_totals);
         if !self.args.role.is_empty() {
             let others = self.args.role.iter().map(|role| role.name.as_str());
             report.roles = report::role_reports(std::iter::once("gateway").chain(others), &totals);
@@ -310,17 +311,18 @@ impl<'a> Bench<'a> {
         Ok((report, totals))
     }
 
-    /// Runs a slice of the workload, scraping the server's metrics before and after.
-    fn work_slice(
+    /// Runs a time slice of the workload, scraping the server's metrics before and after.
+    fn measure_workload(
         &self,
-        work: &HttpLoad,
+        workload: &HttpLoad,
         from: u64,
         quota: u64,
         time: Duration,
-    ) -> Result<(Slice, Totals), CommandError> {
+    ) -> Result<(Measurement, Totals), CommandError> {
         let before = self.scrapes();
-        let slice = self.slice(work, from, quota, time)?;
-        let mut totals = Totals { ops: slice.ops, seconds: slice.elapsed.as_secs_f64(), ..Totals::default() };
+        let measurement = self.run_load(workload, from, quota, time)?;
+        let mut totals =
+            Totals { ops: measurement.ops, seconds: measurement.elapsed.as_secs_f64(), ..Totals::default() };
         for (before, after) in before.iter().zip(&self.scrapes()) {
             let (Some(before), Some(after)) = (before, after) else {
                 totals.roles.push(None);
@@ -335,26 +337,26 @@ impl<'a> Bench<'a> {
                 PerSync::new(since(names::APPENDS), since(names::APPEND_BYTES), since(names::APPEND_SYNCS));
             totals.volumes = PerSync::add(totals.volumes, volumes);
         }
-        Ok((slice, totals))
+        Ok((measurement, totals))
     }
 
-    fn slice<L: Load>(
+    fn run_load<L: Load>(
         &self,
         load: &L,
         from: u64,
         count_max: u64,
         time_max: Duration,
-    ) -> Result<Slice, CommandError> {
-        let limits = SliceLimits {
+    ) -> Result<Measurement, CommandError> {
+        let limits = LoadLimits {
             from,
             count_max,
             time_max,
             concurrency: self.args.concurrency.get(),
             threads: self.client_threads,
         };
-        let slice = load::run(load, limits, self.clock.as_ref(), self.interrupt.flag())?;
+        let measurement = load::run(load, limits, self.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
-        Ok(slice)
+        Ok(measurement)
     }
 
     fn run_baselines(
@@ -367,9 +369,9 @@ impl<'a> Bench<'a> {
         for (baseline, totals) in baselines.iter_mut().zip(totals) {
             let before = baseline.cpu_seconds();
             let (ops, rate) = self.run_baseline(baseline, time, totals)?;
-            let used = baseline.cpu_seconds().zip(before).map(|(after, before)| after - before);
+            let cpu_used = baseline.cpu_seconds().zip(before).map(|(after, before)| after - before);
             totals.ops += ops;
-            totals.cpu_s = add(totals.cpu_s, used);
+            totals.cpu_s = add(totals.cpu_s, cpu_used);
             rates.push(rate);
         }
         Ok(rates)
@@ -383,22 +385,22 @@ impl<'a> Bench<'a> {
     ) -> Result<(u64, f64), CommandError> {
         Ok(match baseline {
             RunningBaseline::Http(_, load) => {
-                let slice = self.slice(load, 0, u64::MAX, time)?;
-                (slice.ops, slice.rate())
+                let measurement = self.run_load(load, 0, u64::MAX, time)?;
+                (measurement.ops, measurement.rate())
             }
             RunningBaseline::Grpc(_, _, load) => {
-                let slice = self.slice(load, 0, u64::MAX, time)?;
-                (slice.ops, slice.rate())
+                let measurement = self.run_load(load, 0, u64::MAX, time)?;
+                (measurement.ops, measurement.rate())
             }
             RunningBaseline::Peer(peer, load) => {
-                let slice = self.slice(load, peer.next(), u64::MAX, time)?;
-                peer.advance(slice.ops);
-                totals.add_latency(&slice.latency)?;
-                (slice.ops, slice.rate())
+                let measurement = self.run_load(load, peer.next(), u64::MAX, time)?;
+                peer.advance(measurement.ops);
+                totals.add_latency(&measurement.latency)?;
+                (measurement.ops, measurement.rate())
             }
             RunningBaseline::Sync(baseline) => {
-                let slice = baseline.run(time)?;
-                (slice.ops, slice.ops as f64 * 1e9 / (slice.elapsed_ns as f64).max(1.0))
+                let measurement = baseline.run(time)?;
+                (measurement.ops, measurement.ops as f64 * 1e9 / (measurement.elapsed_ns as f64).max(1.0))
             }
         })
     }

@@ -1,65 +1,68 @@
-//! Decides how many pairs of workload and baseline to run, and which to accept. Does no I/O.
+//! Decides how many rounds to run, and which to discard for CPU steal. A round is one time slice of the
+//! workload and one of each baseline. Does no I/O.
 
-/// A pair with more CPU steal than this is unreliable and is repeated.
+/// A round with more CPU steal than this is unreliable and is repeated.
 pub const STEAL_PERCENT_MAX: f64 = 10.0;
-/// Maximum number of pairs, regardless of the operation count.
-const PAIRS_MAX: u32 = 1_000;
+/// Maximum number of rounds, regardless of the operation count.
+const ROUNDS_MAX: u32 = 1_000;
 
-/// The schedule of one benchmark's pairs.
+/// The schedule of one benchmark's rounds.
 #[derive(Debug, Clone)]
 pub struct Schedule {
-    pairs_min: u32,
+    rounds_min: u32,
     count: u64,
     repeats_left: u32,
-    accepted: u32,
+    completed_rounds: u32,
     repeated: u32,
-    done: u64,
+    completed_ops: u64,
 }
 
-/// Whether a pair is accepted.
+/// Whether a round counts or is repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The pair counts towards the results.
+    /// The round counts towards the results.
     Keep,
-    /// The pair is discarded and run again.
+    /// The round is discarded and run again.
     Repeat,
 }
 
 impl Schedule {
-    /// Schedules at least `pairs_min` pairs, and more if needed to complete `count` operations.
-    pub fn new(pairs_min: u32, count: u64) -> Self {
+    /// Schedules at least `rounds_min` rounds, and more if needed to complete `count` operations.
+    pub fn new(rounds_min: u32, count: u64) -> Self {
         Self {
-            pairs_min,
+            rounds_min,
             count,
-            repeats_left: pairs_min.saturating_mul(2),
-            accepted: 0,
+            repeats_left: rounds_min.saturating_mul(2),
+            completed_rounds: 0,
             repeated: 0,
-            done: 0,
+            completed_ops: 0,
         }
     }
 
-    /// Returns the operation quota of the next slice, or `None` when the schedule is complete.
+    /// Returns the operation quota of the next time slice, or `None` when the schedule is complete.
     pub fn next(&self) -> Option<u64> {
-        if self.accepted >= PAIRS_MAX || (self.accepted >= self.pairs_min && self.done >= self.count) {
+        if self.completed_rounds >= ROUNDS_MAX
+            || (self.completed_rounds >= self.rounds_min && self.completed_ops >= self.count)
+        {
             return None;
         }
-        let pairs_left = self.pairs_min.saturating_sub(self.accepted).max(1);
-        Some(self.count.saturating_sub(self.done).div_ceil(u64::from(pairs_left)).max(1))
+        let rounds_left = self.rounds_min.saturating_sub(self.completed_rounds).max(1);
+        Some(self.count.saturating_sub(self.completed_ops).div_ceil(u64::from(rounds_left)).max(1))
     }
 
-    /// Records a pair whose workload completed `ops` operations.
+    /// Records a round whose workload completed `ops` operations.
     pub fn record(&mut self, ops: u64, steal_percent: f64) -> Verdict {
         if steal_percent > STEAL_PERCENT_MAX && self.repeats_left > 0 {
             self.repeats_left -= 1;
             self.repeated += 1;
             return Verdict::Repeat;
         }
-        self.accepted += 1;
-        self.done += ops;
+        self.completed_rounds += 1;
+        self.completed_ops += ops;
         Verdict::Keep
     }
 
-    /// Number of repeated pairs.
+    /// Number of repeated rounds.
     pub fn repeated(&self) -> u32 {
         self.repeated
     }
@@ -69,37 +72,37 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn run(schedule: &mut Schedule, slice_max: u64, steal: impl Fn(u32) -> f64) -> (u32, u64) {
-        let (mut pairs, mut ops) = (0, 0);
+    fn run(schedule: &mut Schedule, time_slice_max: u64, steal: impl Fn(u32) -> f64) -> (u32, u64) {
+        let (mut rounds, mut ops) = (0, 0);
         while let Some(quota) = schedule.next() {
-            let done = quota.min(slice_max);
-            ops += done;
-            schedule.record(done, steal(pairs));
-            pairs += 1;
+            let completed_ops = quota.min(time_slice_max);
+            ops += completed_ops;
+            schedule.record(completed_ops, steal(rounds));
+            rounds += 1;
         }
-        (pairs, ops)
+        (rounds, ops)
     }
 
     #[test]
-    fn count_is_spread_over_pairs() {
+    fn count_is_spread_over_rounds() {
         assert_eq!(run(&mut Schedule::new(5, 100), u64::MAX, |_| 0.0), (5, 100));
         assert_eq!(run(&mut Schedule::new(5, 7), u64::MAX, |_| 0.0), (5, 7));
     }
 
     #[test]
-    fn minimum_pairs_run_for_one_object() {
+    fn minimum_rounds_run_for_one_object() {
         assert_eq!(run(&mut Schedule::new(5, 1), u64::MAX, |_| 0.0).0, 5);
     }
 
     #[test]
-    fn time_limited_slices_add_pairs() {
+    fn time_limit_adds_rounds() {
         assert_eq!(run(&mut Schedule::new(5, 100), 10, |_| 0.0), (10, 100));
     }
 
     #[test]
     fn repeats_for_cpu_steal_are_bounded() {
         let mut schedule = Schedule::new(5, 50);
-        assert_eq!(run(&mut schedule, u64::MAX, |pair| if pair == 1 { 40.0 } else { 0.0 }).0, 6);
+        assert_eq!(run(&mut schedule, u64::MAX, |round| if round == 1 { 40.0 } else { 0.0 }).0, 6);
         assert_eq!(schedule.repeated(), 1);
         let mut schedule = Schedule::new(5, 50);
         assert_eq!(run(&mut schedule, u64::MAX, |_| 40.0).0, 15);

@@ -14,7 +14,7 @@ use hay_common::random::Random;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::load::{self, Load, LoadError, SliceLimits};
+use super::load::{self, Load, LoadError, LoadLimits};
 
 /// Minimum size of the prewritten file. It holds many groups and takes a second or two to write.
 const FILE_BYTES_MIN: u64 = 64 << 20;
@@ -25,14 +25,14 @@ const GROUP_BYTES_MAX: u64 = 64 << 20;
 /// Maximum number of buffers in one `pwritev`.
 const GROUP_WRITES_MAX: usize = 512;
 
-/// The results of one slice of this baseline.
+/// The results of one timed run of this baseline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncSlice {
+pub struct SyncMeasurement {
     /// Number of completed writes.
     pub ops: u64,
     /// Number of groups. Each is one sync, unless syncing is disabled.
     pub syncs: u64,
-    /// Duration of the slice.
+    /// Duration of the run.
     pub elapsed_ns: u64,
 }
 
@@ -60,7 +60,7 @@ pub fn unlinked_file(directory: &Path, random: &dyn Random) -> io::Result<Arc<dy
 }
 
 impl SyncBaseline {
-    /// Creates and zero-fills the file that the slices overwrite. Blocks.
+    /// Creates and zero-fills the file that each run overwrites. Blocks.
     pub fn prepare(directory: &Path, data: Bytes, writers: usize, random: &dyn Random) -> io::Result<Self> {
         let file = unlinked_file(directory, random)?;
         let wanted = (data.len() as u64).saturating_mul(writers as u64).saturating_mul(4);
@@ -76,7 +76,7 @@ impl SyncBaseline {
     }
 
     /// Runs for `time`. Blocks.
-    pub fn run(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
+    pub fn run(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncMeasurement> {
         if self.writers == 1 {
             return self.run_single_writer(time, clock);
         }
@@ -84,24 +84,24 @@ impl SyncBaseline {
         std::thread::scope(|scope| {
             let committer = scope.spawn(move || self.commit(writes));
             let writers = Writers { data: self.data.clone(), to };
-            let limits = SliceLimits {
+            let limits = LoadLimits {
                 from: 0,
                 count_max: u64::MAX,
                 time_max: time,
                 concurrency: self.writers,
                 threads: 1,
             };
-            let slice = load::run(&writers, limits, clock, &AtomicBool::new(false));
+            let measurement = load::run(&writers, limits, clock, &AtomicBool::new(false));
             // Dropping the sender stops the committer thread.
             drop(writers);
             let syncs = committer.join().map_err(|_| io::Error::other("the committer thread panicked"))?;
-            let slice = slice.map_err(io::Error::other)?;
-            Ok(SyncSlice { ops: slice.ops, syncs, elapsed_ns: ns(slice.elapsed) })
+            let measurement = measurement.map_err(io::Error::other)?;
+            Ok(SyncMeasurement { ops: measurement.ops, syncs, elapsed_ns: ns(measurement.elapsed) })
         })
     }
 
     /// A single writer has no group to join, so it writes directly.
-    fn run_single_writer(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
+    fn run_single_writer(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncMeasurement> {
         let started = clock.monotonic();
         let (mut position, mut ops) = (0, 0);
         loop {
@@ -109,7 +109,7 @@ impl SyncBaseline {
             ops += 1;
             let elapsed = clock.monotonic() - started;
             if elapsed >= time {
-                return Ok(SyncSlice { ops, syncs: ops, elapsed_ns: ns(elapsed) });
+                return Ok(SyncMeasurement { ops, syncs: ops, elapsed_ns: ns(elapsed) });
             }
         }
     }
@@ -139,12 +139,12 @@ impl SyncBaseline {
             position = *written.as_ref().unwrap_or(&0);
             syncs += 1;
             for write in group {
-                let copy = match &written {
+                let result = match &written {
                     Ok(_) => Ok(()),
                     Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
                 };
                 // The writer may have exited already.
-                let _ = write.done.send(copy);
+                let _ = write.done.send(result);
             }
         }
         syncs

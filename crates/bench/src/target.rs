@@ -17,8 +17,8 @@ pub fn authorization(target: &Target) -> Result<HeaderValue, CommandError> {
 
 /// Returns a dummy header of the same length, so that baselines never see the token.
 pub fn dummy_authorization(authorization: &HeaderValue) -> HeaderValue {
-    let same = "x".repeat(authorization.len());
-    HeaderValue::try_from(same).unwrap_or(HeaderValue::from_static("x"))
+    let filler = "x".repeat(authorization.len());
+    HeaderValue::try_from(filler).unwrap_or(HeaderValue::from_static("x"))
 }
 
 pub fn server_address(target: &Target) -> Result<SocketAddr, CommandError> {
@@ -45,14 +45,14 @@ pub fn resolve_url(server: &str) -> Result<SocketAddr, CommandError> {
     addresses.next().ok_or_else(unusable)
 }
 
-/// Returns `named`, or else the directory of the credentials file, which holds the server's data. `flag`
-/// is the option that sets `named`.
-pub fn baseline_dir((named, flag): (Option<&Path>, &str), target: &Target, out: Output) -> PathBuf {
-    if let Some(dir) = named {
+/// Returns `configured`, or else the directory of the credentials file, which holds the server's data. `flag`
+/// is the option that sets `configured`.
+pub fn baseline_dir((configured, flag): (Option<&Path>, &str), target: &Target, out: Output) -> PathBuf {
+    if let Some(dir) = configured {
         return dir.to_owned();
     }
-    let beside = target.credentials.as_deref().and_then(Path::parent);
-    match beside.filter(|dir| !dir.as_os_str().is_empty()) {
+    let credentials_dir = target.credentials.as_deref().and_then(Path::parent);
+    match credentials_dir.filter(|dir| !dir.as_os_str().is_empty()) {
         Some(dir) => dir.to_owned(),
         None => {
             out.note(format_args!(
@@ -71,6 +71,6 @@ pub fn durability(runtime: &Runtime, client: &Client) -> String {
 
 /// Returns the filers' durability setting, or else the masters'.
 pub fn find_durability(status: &ClusterStatus) -> Option<String> {
-    let of_masters = status.master.as_ref().map(|master| &master.durability);
-    status.durability.iter().chain(of_masters).find(|durability| !durability.is_empty()).cloned()
+    let master_durability = status.master.as_ref().map(|master| &master.durability);
+    status.durability.iter().chain(master_durability).find(|durability| !durability.is_empty()).cloned()
 }

@@ -1,4 +1,4 @@
-//! What a command needs from its environment.
+//! The client, output streams and clock that are passed to a command.
 
 use hay_common::clock::SharedClock;
 use hay_http_client::{Bandwidth, Client};

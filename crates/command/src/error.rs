@@ -5,6 +5,11 @@ use hay_http_client::ApiError;
 use hay_http_client::config::ConfigError;
 use hay_http_client::remote::RemotePathError;
 
+/// Error code for a response that the client cannot parse. Scripts match on its spelling.
+const INVALID_RESPONSE_CODE: &str = "unexpected_answer";
+/// Error code for a write that may or may not have taken effect. Scripts match on its spelling.
+const OUTCOME_UNKNOWN_CODE: &str = "unsure";
+
 /// Exit codes. They are documented in `hay --help` and never change their meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
@@ -14,7 +19,7 @@ pub enum Exit {
     Failed = 1,
     /// Invalid command line or unusable credentials.
     Usage = 2,
-    /// The path or object was not found.
+    /// A path, tenant, volume or other named item was not found.
     NotFound = 3,
     /// Missing or invalid token, or permission denied.
     Denied = 4,
@@ -30,7 +35,7 @@ pub struct CommandError {
     pub exit: Exit,
     /// A stable, machine-readable error code.
     pub code: String,
-    /// The object, the cause and the next step. If empty, nothing is printed.
+    /// Says what failed, why, and what to do next. If empty, nothing is printed.
     pub message: String,
 }
 
@@ -50,11 +55,11 @@ impl CommandError {
         self.exit == Exit::Unreachable || self.code == ErrorCode::Unauthenticated.as_str()
     }
 
-    /// Prefixes the message with the object that it concerns.
-    pub fn about(mut self, object: &str) -> Self {
+    /// Prefixes the message with what it concerns, such as a path or an id.
+    pub fn about(mut self, subject: &str) -> Self {
         // An error without a message stays silent.
         if !self.message.is_empty() {
-            self.message = format!("{object}: {}", self.message);
+            self.message = format!("{subject}: {}", self.message);
         }
         self
     }
@@ -82,9 +87,9 @@ impl From<ApiError> for CommandError {
                 };
                 (exit, format!("http_{status}"))
             }
-            ApiError::InvalidResponse { .. } => (Exit::Failed, "unexpected_answer".to_owned()),
+            ApiError::InvalidResponse { .. } => (Exit::Failed, INVALID_RESPONSE_CODE.to_owned()),
             ApiError::Changed { .. } => (Exit::Failed, "changed".to_owned()),
-            ApiError::OutcomeUnknown { .. } => (Exit::Failed, "unsure".to_owned()),
+            ApiError::OutcomeUnknown { .. } => (Exit::Failed, OUTCOME_UNKNOWN_CODE.to_owned()),
             ApiError::Cancelled => (Exit::Failed, "cancelled".to_owned()),
         };
         let mut message = error.to_string();

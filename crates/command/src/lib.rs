@@ -1,4 +1,4 @@
-//! What the `hay` commands and the benchmarks share: context, output, progress bars and exit codes.
+//! Types shared by the `hay` commands and the benchmarks: context, output, progress bars and exit codes.
 
 mod context;
 mod error;

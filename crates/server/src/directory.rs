@@ -23,13 +23,16 @@ use crate::limits::FREE_SPACE_RESERVE_DIVISOR;
 
 /// Name of the tenant created on the first start.
 pub(crate) const FIRST_TENANT: &str = "default";
+/// The subdirectory for spilled uploads. Its name is kept from earlier releases, so that their leftover files
+/// are removed at startup.
+pub(crate) const SPILL_SUBDIR: &str = "aside";
 /// The format version of a directory that never had tiers.
 const FORMAT_UNTIERED: u32 = 1;
 /// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
 const FORMAT: u32 = 2;
-/// Follows the version in the `format` file until the first startup completes. While it is present, missing
-/// parts were never created; afterwards, they were lost.
-const STARTING: &str = " starting";
+/// Follows the version in the `format` file until the first startup completes. While it is present, a missing
+/// subdirectory has not been created yet; afterwards, a missing subdirectory has been lost.
+const STARTING_SUFFIX: &str = " starting";
 /// Size limit for the `format`, credentials and tier files, which have few lines.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -73,7 +76,7 @@ pub enum DirectoryError {
 pub struct DataDirectory {
     path: PathBuf,
     /// True until the first startup has completed.
-    new: bool,
+    is_new: bool,
     /// The version in the `format` file.
     format: AtomicU32,
     _lock: Box<dyn DirLock>,
@@ -92,10 +95,10 @@ impl DataDirectory {
             _ => io(e),
         })?;
         let format = path.join("format");
-        let (version, new) = match read_small(disk, &format)? {
+        let (version, is_new) = match read_small_file(disk, &format)? {
             Some(text) => {
                 let text = text.trim();
-                let number = text.strip_suffix(STARTING).unwrap_or(text);
+                let number = text.strip_suffix(STARTING_SUFFIX).unwrap_or(text);
                 let found = number.parse::<u32>().map_err(|_| DirectoryError::Damaged {
                     path: format.clone(),
                     cause: "expected a format version number".into(),
@@ -103,12 +106,12 @@ impl DataDirectory {
                 if !(FORMAT_UNTIERED..=FORMAT).contains(&found) {
                     return Err(DirectoryError::OtherFormat { dir: path.to_owned(), found });
                 }
-                (found, text.ends_with(STARTING))
+                (found, text.ends_with(STARTING_SUFFIX))
             }
             None => {
-                let ours =
+                let is_expected =
                     |name: &Path| ["lock", "format.new", "lost+found"].iter().any(|n| name == Path::new(n));
-                if disk.read_dir(path).map_err(io)?.iter().any(|name| !ours(name)) {
+                if disk.read_dir(path).map_err(io)?.iter().any(|name| !is_expected(name)) {
                     return Err(DirectoryError::Foreign(path.to_owned()));
                 }
                 publish_format(disk, path, FORMAT_UNTIERED, true)?;
@@ -120,7 +123,7 @@ impl DataDirectory {
                 (FORMAT_UNTIERED, true)
             }
         };
-        Ok(Self { path: path.to_owned(), new, format: AtomicU32::new(version), _lock: lock })
+        Ok(Self { path: path.to_owned(), is_new, format: AtomicU32::new(version), _lock: lock })
     }
 
     /// Returns the subdirectory of a role, creating it only during the first startup. Recreating it later
@@ -128,10 +131,10 @@ impl DataDirectory {
     ///
     /// # Errors
     /// Fails if it cannot be created, or if it is missing or empty after the first startup.
-    pub fn role(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
+    pub fn role_dir(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(name);
         let io = |source| DirectoryError::Io { path: path.clone(), source };
-        if self.new {
+        if self.is_new {
             self.create_role(disk, name)?;
         } else if disk.file_len(&path).map_err(io)?.is_none() {
             return Err(DirectoryError::Damaged {
@@ -154,10 +157,10 @@ impl DataDirectory {
     }
 
     /// Records that the first startup has completed.
-    pub fn complete(&mut self, disk: &dyn Disk) -> Result<(), DirectoryError> {
-        if self.new {
+    pub fn mark_started(&mut self, disk: &dyn Disk) -> Result<(), DirectoryError> {
+        if self.is_new {
             publish_format(disk, &self.path, self.format.load(Ordering::Relaxed), false)?;
-            self.new = false;
+            self.is_new = false;
         }
         Ok(())
     }
@@ -165,7 +168,7 @@ impl DataDirectory {
     /// Raises the format version, so that releases without tiers refuse the directory.
     pub(crate) fn mark_tiered(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
         if self.format.load(Ordering::Relaxed) != FORMAT {
-            publish_format(disk, &self.path, FORMAT, self.new)?;
+            publish_format(disk, &self.path, FORMAT, self.is_new)?;
             self.format.store(FORMAT, Ordering::Relaxed);
         }
         Ok(())
@@ -173,7 +176,7 @@ impl DataDirectory {
 
     /// Whether the first startup has yet to complete.
     pub fn is_new(&self) -> bool {
-        self.new
+        self.is_new
     }
 
     pub fn join(&self, name: &str) -> PathBuf {
@@ -187,19 +190,23 @@ impl DataDirectory {
 
 /// Whether tiers were ever configured for the data directory `dir`.
 pub(crate) fn is_tiered(disk: &dyn Disk, dir: &Path) -> Result<bool, DirectoryError> {
-    let text = read_small(disk, &dir.join("format"))?.unwrap_or_default();
-    Ok(text.trim().trim_end_matches(STARTING).parse() == Ok(FORMAT))
+    let text = read_small_file(disk, &dir.join("format"))?.unwrap_or_default();
+    Ok(text.trim().trim_end_matches(STARTING_SUFFIX).parse() == Ok(FORMAT))
 }
 
 fn publish_format(disk: &dyn Disk, dir: &Path, version: u32, is_new: bool) -> Result<(), DirectoryError> {
-    let (path, mark) = (dir.join("format"), if is_new { STARTING } else { "" });
+    let (path, mark) = (dir.join("format"), if is_new { STARTING_SUFFIX } else { "" });
     atomic_publish(disk, &path, format!("{version}{mark}\n").as_bytes())
         .map_err(|source| DirectoryError::Io { path, source })
 }
 
-/// Returns the free-space reserve in bytes for the disk that holds `path`: `configured` if it was configured, or
-/// else the default for the disk's size.
-pub fn reserve(disk: &dyn Disk, path: &Path, configured: Option<u64>) -> Result<u64, DirectoryError> {
+/// Returns the free-space reserve in bytes for the disk that holds `path`: `configured`, or else
+/// the default for the disk's size.
+pub fn free_space_reserve(
+    disk: &dyn Disk,
+    path: &Path,
+    configured: Option<u64>,
+) -> Result<u64, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     match configured {
         Some(bytes) => Ok(bytes),
@@ -263,7 +270,7 @@ impl Credentials {
     /// # Errors
     /// Fails if the file is unreadable or malformed. The error never includes its contents.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, DirectoryError> {
-        let Some(text) = read_small(disk, path)? else { return Ok(None) };
+        let Some(text) = read_small_file(disk, path)? else { return Ok(None) };
         toml::from_str(&text).map(Some).map_err(|_| DirectoryError::Damaged {
             path: path.to_owned(),
             cause: "expected the lines server = \"…\" and token = \"…\"".into(),
@@ -283,7 +290,7 @@ impl Credentials {
     }
 }
 
-pub(crate) fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
+pub(crate) fn read_small_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
     let damaged = |cause: &str| DirectoryError::Damaged { path: path.to_owned(), cause: cause.into() };
@@ -310,10 +317,10 @@ mod tests {
         let path = dir.path().join("a/b");
         let mut directory = DataDirectory::open(&RealDisk, &path).unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, &path), Err(DirectoryError::InUse(_))));
-        std::fs::write(directory.role(&RealDisk, "filer").unwrap().join("x"), b"x").unwrap();
-        directory.complete(&RealDisk).unwrap();
+        std::fs::write(directory.role_dir(&RealDisk, "filer").unwrap().join("x"), b"x").unwrap();
+        directory.mark_started(&RealDisk).unwrap();
         drop(directory);
-        DataDirectory::open(&RealDisk, &path).unwrap().role(&RealDisk, "filer").unwrap();
+        DataDirectory::open(&RealDisk, &path).unwrap().role_dir(&RealDisk, "filer").unwrap();
     }
 
     #[test]
@@ -322,19 +329,19 @@ mod tests {
         let crashed = DataDirectory::open(&RealDisk, dir.path()).unwrap();
         drop(crashed);
         let mut directory = DataDirectory::open(&RealDisk, dir.path()).unwrap();
-        let role = directory.role(&RealDisk, "volume").unwrap();
-        directory.complete(&RealDisk).unwrap();
+        let role = directory.role_dir(&RealDisk, "volume").unwrap();
+        directory.mark_started(&RealDisk).unwrap();
         assert!(
-            matches!(directory.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })),
+            matches!(directory.role_dir(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })),
             "an empty role directory is rejected"
         );
         std::fs::write(role.join("node"), b"x").unwrap();
-        directory.role(&RealDisk, "volume").unwrap();
+        directory.role_dir(&RealDisk, "volume").unwrap();
         std::fs::remove_dir_all(&role).unwrap();
-        assert!(matches!(directory.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
+        assert!(matches!(directory.role_dir(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
         drop(directory);
         let reopened = DataDirectory::open(&RealDisk, dir.path()).unwrap();
-        assert!(matches!(reopened.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
+        assert!(matches!(reopened.role_dir(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
     }
 
     #[test]
@@ -344,11 +351,11 @@ mod tests {
         let open = || DataDirectory::open(&RealDisk, dir.path()).unwrap();
         open().mark_tiered(&RealDisk).unwrap();
         assert_eq!(format(), "2 starting\n");
-        open().complete(&RealDisk).unwrap();
+        open().mark_started(&RealDisk).unwrap();
         assert_eq!(format(), "2\n");
 
         std::fs::remove_file(dir.path().join("format")).unwrap();
-        open().complete(&RealDisk).unwrap();
+        open().mark_started(&RealDisk).unwrap();
         assert_eq!(format(), "1\n");
         open().mark_tiered(&RealDisk).unwrap();
         assert_eq!(format(), "2\n");
@@ -360,8 +367,8 @@ mod tests {
             assert_eq!(default_reserve(total), default, "{total}");
         }
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(reserve(&RealDisk, dir.path(), Some(7)).unwrap(), 7);
-        assert!(reserve(&RealDisk, dir.path(), None).unwrap() >= GIB);
+        assert_eq!(free_space_reserve(&RealDisk, dir.path(), Some(7)).unwrap(), 7);
+        assert!(free_space_reserve(&RealDisk, dir.path(), None).unwrap() >= GIB);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 pub mod allocator;
 pub mod directory;
-mod empty_start;
+mod empty_metadata;
 pub mod flags;
 mod limited_disk;
 mod limits;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hay_common::limits::{KIB, MIB};
 
-/// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half of it
-/// is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
+/// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half
+/// of it is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
 pub const FREE_SPACE_RESERVE_DIVISOR: u64 = 1_400;
 
 /// How long a stopping role waits for calls in flight before it closes the remaining streams.
@@ -29,7 +29,7 @@ pub const SETTINGS_DEPTH_MAX: usize = 8;
 
 /// The smallest `max_size` of a tier.
 pub const TIER_BYTES_MIN: u64 = 512 * MIB as u64;
-/// The least that must remain of `max_size` for volumes, after the share for promoted copies.
+/// Minimum part of `max_size` that must remain for volumes after subtracting the share for promoted copies.
 pub const TIER_VOLUMES_BYTES_MIN: u64 = 96 * MIB as u64;
 /// The default share of the hot tier's `max_size` for promoted copies.
 pub const PROMOTED_PERCENT: u64 = 50;
@@ -39,9 +39,10 @@ pub const PROMOTED_PERCENT_MAX: u64 = 90;
 pub const PROMOTED_BYTES_MIN: u64 = 16 * MIB as u64;
 /// Without `max_size`, promoted copies get this fraction (1/n) of the file system.
 pub const PROMOTED_DISK_DIVISOR: u64 = 10;
-/// A limited directory needs this fraction (1/n) of its capacity free to create a volume.
+/// A directory with a `max_size` (a limited directory) needs this fraction (1/n) of its capacity free to
+/// create a volume.
 pub const NEW_VOLUME_SPACE_DIVISOR: u64 = 64;
-/// The least free space that a directory needs to create a volume.
+/// Minimum free space that a directory needs to create a volume.
 pub const NEW_VOLUME_SPACE_BYTES_MIN: u64 = 32 * MIB as u64;
 /// The default reserve of a limited directory is this fraction (1/n) of its capacity.
 pub const LIMITED_RESERVE_DIVISOR: u64 = 16;
@@ -49,14 +50,14 @@ pub const LIMITED_RESERVE_DIVISOR: u64 = 16;
 pub const LIMITED_RESERVE_BYTES_MIN: u64 = 32 * MIB as u64;
 /// `--free-space-reserve` applies to a limited directory only up to this fraction (1/n) of its capacity.
 pub const LIMITED_RESERVE_CAP_DIVISOR: u64 = 4;
-/// A volume is zero-filled ahead by at most this fraction (1/n) of the free space that creating it needs.
+/// A volume preallocates at most this fraction (1/n) of the free space that is required to create a volume.
 pub const ZERO_AHEAD_DIVISOR: u64 = 16;
 
 // ---- size limits of directories ----
 
 /// A file's length counts as a multiple of this.
 pub const DISK_BLOCK_BYTES: u64 = 4 * KIB as u64;
-/// The part of a size limit that is left for the directories themselves.
+/// The part of a size limit that is reserved for directory entries.
 pub const DIRECTORY_SLACK_BYTES: u64 = MIB as u64;
 /// A write that grows its file by at most this much is small, like those of state files and tombstones.
 pub const SMALL_WRITE_BYTES_MAX: u64 = 256 * KIB as u64;

@@ -14,12 +14,12 @@ pub fn connections() -> usize {
 pub fn raise(wanted: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let current_limit = limit.current.unwrap_or(u64::MAX);
-    let reachable = wanted.min(limit.maximum.unwrap_or(u64::MAX));
-    if current_limit >= reachable {
+    let new_limit = wanted.min(limit.maximum.unwrap_or(u64::MAX));
+    if current_limit >= new_limit {
         return current_limit;
     }
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(reachable), maximum: limit.maximum }) {
-        Ok(()) => reachable,
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(new_limit), maximum: limit.maximum }) {
+        Ok(()) => new_limit,
         Err(error) => {
             tracing::warn!(%error, limit = current_limit, "cannot raise the open-file limit");
             current_limit

@@ -36,8 +36,8 @@ impl ShutdownSignals {
         })
     }
 
-    /// Returns a listener that handles signals until [`ShutdownSignals::wait`] is first called, so that a slow startup
-    /// can be interrupted.
+    /// Returns a listener that handles signals until [`ShutdownSignals::wait`] is first called, so that a
+    /// slow startup can be interrupted.
     pub fn during_startup(&self) -> anyhow::Result<StartupSignals> {
         let signals = Self::listen(self.clock.clone()).context("cannot install signal handlers")?;
         Ok(StartupSignals { signals, is_awaited: self.is_awaited.clone() })
@@ -91,8 +91,8 @@ struct Arrivals {
 
 impl Arrivals {
     /// Whether a signal is a new request to stop. The first signal is; a later one is only if its own kind
-    /// first arrived at least `REPEAT_WINDOW` ago. The other kind may be the same request by another route, as
-    /// when an interrupted `make run` terminates its children.
+    /// first arrived at least `REPEAT_WINDOW` ago. The other kind may be the same request by another route,
+    /// as when an interrupted `make run` terminates its children.
     fn is_new_request(&mut self, interrupt: bool, now: Duration) -> bool {
         let first = self.interrupt.is_none() && self.terminate.is_none();
         let first_arrival = if interrupt { &mut self.interrupt } else { &mut self.terminate };

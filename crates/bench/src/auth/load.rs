@@ -27,10 +27,11 @@ const DEPTH: usize = 5;
 /// Numbers of groups of users (teams) and groups of teams (divisions). One top group contains all divisions.
 const TEAMS: u64 = 100;
 const DIVISIONS: u64 = 10;
-/// First number used for groups within a tenant's range.
-const GROUPS: u64 = 1 << 19;
+/// Users, files and groups are numbered, and their ids are derived from the numbers. This is the offset of
+/// the first group within a tenant's range of numbers.
+const FIRST_GROUP_OFFSET: u64 = 1 << 19;
 /// Size of each tenant's range of numbers.
-const SPAN: u64 = 1 << 20;
+const NUMBERS_PER_TENANT: u64 = 1 << 20;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 
@@ -147,9 +148,9 @@ fn user_subject(number: u64) -> Subject {
 
 impl Dataset {
     /// Plans about `count` tuples, in at least four tenants.
-    pub fn with_tuples(count: u64, by: PrincipalId, created_ms: u64) -> Self {
+    pub fn with_tuples(count: u64, grantor: PrincipalId, created_ms: u64) -> Self {
         let users = USERS_PER_TENANT_MAX as u64;
-        Self { tenants: (count / users).next_multiple_of(4).max(4), users, granted_by: by, created_ms }
+        Self { tenants: (count / users).next_multiple_of(4).max(4), users, granted_by: grantor, created_ms }
     }
 
     /// The exact number of tuples.
@@ -166,13 +167,13 @@ impl Dataset {
         DIRECTORIES.min(self.users)
     }
 
-    fn first(tenant: u64) -> u64 {
-        tenant * SPAN
+    fn first_number(tenant: u64) -> u64 {
+        tenant * NUMBERS_PER_TENANT
     }
 
     /// The numbers of a tenant's groups. The last one contains all users.
     fn groups(&self, tenant: u64) -> std::ops::Range<u64> {
-        let from = Self::first(tenant) + GROUPS;
+        let from = Self::first_number(tenant) + FIRST_GROUP_OFFSET;
         match GrantKind::for_tenant(tenant) {
             GrantKind::Groups => from..from + self.teams() + DIVISIONS + 1,
             GrantKind::LargeGroup => from..from + 1,
@@ -181,7 +182,7 @@ impl Dataset {
     }
 
     fn file(tenant: u64, nth: u64) -> File {
-        let number = Self::first(tenant) + nth;
+        let number = Self::first_number(tenant) + nth;
         let (path, directories) = match GrantKind::for_tenant(tenant) {
             GrantKind::Direct => (format!("direct/{nth:05}"), 0),
             GrantKind::Directories => (format!("folders/{nth:05}/1/2/3/4/file"), DEPTH),
@@ -203,7 +204,7 @@ impl Dataset {
     /// The chain of tuples that gives a user access, starting at the user and ending at the file or its
     /// parent directory.
     fn access_chain(&self, tenant: u64, nth: u64) -> Vec<(Tuple, String)> {
-        let (first, groups) = (Self::first(tenant), self.groups(tenant));
+        let (first, groups) = (Self::first_number(tenant), self.groups(tenant));
         let (subject, without_path) = (user_subject(first + nth), |tuple| (tuple, String::new()));
         let (last, file) = (groups.end.saturating_sub(1), Self::file(tenant, 0));
         let group_grant = (viewer_tuple(file_id(file.number), Subject::Set(members(last))), file.path);
@@ -231,7 +232,7 @@ impl Dataset {
         }
     }
 
-    /// Picks a user with this kind of grant, using the random number `random_number`.
+    /// Picks a user with this kind of grant, chosen by `random_number`.
     pub fn pick_user(&self, grant_kind: GrantKind, random_number: u64) -> User {
         let kind_index = GrantKind::ALL.iter().position(|one| *one == grant_kind).unwrap_or_default() as u64;
         let tenant = random_number % (self.tenants / 4) * 4 + kind_index;
@@ -242,7 +243,7 @@ impl Dataset {
             GrantKind::Directories => Self::file(tenant, nth % self.granted_directories()),
             GrantKind::Groups | GrantKind::LargeGroup => Self::file(tenant, 0),
         };
-        let token = token(Self::first(tenant) + nth);
+        let token = token(Self::first_number(tenant) + nth);
         let mut rows = vec![keys::token(&token), keys::entry(id, path.as_bytes())];
         if grant_kind == GrantKind::Directories {
             let parents = path.rmatch_indices('/').take(DEPTH);
@@ -255,7 +256,7 @@ impl Dataset {
 
     fn tokens(&self, tenant: u64) -> Vec<KeyAndValue> {
         let token_row = |nth| {
-            let number = Self::first(tenant) + nth;
+            let number = Self::first_number(tenant) + nth;
             let row = TokenRow::new(principal(number), tenant_id(tenant), Access::Read);
             (keys::token(&token(number)), TokenRow { user: Some(Role::Member), ..row }.encode())
         };
@@ -314,14 +315,14 @@ impl Dataset {
 
     /// Bulk-loads all rows.
     pub fn load(&self, machine: &Machine) -> Result<(), CommandError> {
-        let parts = [Self::tokens, Self::entries, Self::grants, Self::grant_index].map(|part| {
-            let granted = *self;
+        let parts = [Self::tokens, Self::entries, Self::grants, Self::grant_index].map(|generate_rows| {
+            let dataset = *self;
             let sorted = move |tenant| {
-                let mut rows = part(&granted, tenant);
+                let mut rows = generate_rows(&dataset, tenant);
                 rows.sort_unstable();
                 rows
             };
-            Box::new((0..granted.tenants).flat_map(sorted)) as SortedRows
+            Box::new((0..dataset.tenants).flat_map(sorted)) as SortedRows
         });
         machine.load(parts.into()).map_err(local_error)
     }
@@ -332,7 +333,7 @@ impl Dataset {
         let session = open_session(machine, random, self.created_ms)?;
         let changes = (0..self.tenants).flat_map(|n| {
             let tenant = tenant_id(n);
-            let root = EntryId::from_random(directory_seed(Self::first(n)) | 1 << 40);
+            let root = EntryId::from_random(directory_seed(Self::first_number(n)) | 1 << 40);
             let created = Change::CreateTenant { name: format!("bench-{n}"), tenant, root };
             let groups = self.groups(n).map(move |group| Change::Principals {
                 tenant,
@@ -392,7 +393,7 @@ mod tests {
         runtime.block_on(reader.query(Effort::Large, read)).unwrap()
     }
 
-    fn stored(reader: &Reader) -> Vec<KeyAndValue> {
+    fn stored_rows(reader: &Reader) -> Vec<KeyAndValue> {
         query(reader, |rows| {
             let mut found = Vec::new();
             for family in [Family::Token, Family::Entry, Family::Grant, Family::GrantIndex] {
@@ -406,24 +407,23 @@ mod tests {
     }
 
     /// Creates the same data with ordinary commands.
-    fn create_with_commands(granted: &Dataset, machine: &mut Machine, session: SessionId) {
+    fn create_with_commands(dataset: &Dataset, machine: &mut Machine, session: SessionId) {
         let mut sequence = 1_000_000;
-        let mut act = |tree: TenantId, action| {
+        let mut apply_action = |tree: TenantId, action| {
             sequence += 1;
             let command = ClientCommand { token: TOKEN, session, sequence, action };
             apply(machine, vec![Op::ClientIn { tree, command }], WALL_MS).unwrap();
         };
         let administer = |change| Action::Administer(Administer { change, idempotency: None });
-        for n in 0..granted.tenants {
+        for n in 0..dataset.tenants {
             let tenant = tenant_id(n);
-            for nth in 0..granted.users {
-                let number = Dataset::first(n) + nth;
-                let (name, sort) = (format!("user-{nth}"), PrincipalKind::User(Role::Member));
-                let change =
-                    PrincipalChange::Create { id: principal(number), name: name.clone(), kind: sort };
-                act(tenant, administer(Change::Principals { tenant, change }));
+            for nth in 0..dataset.users {
+                let number = Dataset::first_number(n) + nth;
+                let (name, kind) = (format!("user-{nth}"), PrincipalKind::User(Role::Member));
+                let change = PrincipalChange::Create { id: principal(number), name: name.clone(), kind };
+                apply_action(tenant, administer(Change::Principals { tenant, change }));
                 let id = KeyId::from_random(u128::from(number + 1) << 80);
-                act(
+                apply_action(
                     tenant,
                     administer(Change::MakeKey(NewKey {
                         tenant,
@@ -431,12 +431,12 @@ mod tests {
                         user: Some(name),
                         principal: principal(number),
                         access: Access::Read,
-                        secret: NewSecret { id, token: token(number), sealed: EncryptedSecret(vec![1]) },
+                        secret: NewSecret { id, token: token(number), encrypted: EncryptedSecret(vec![1]) },
                         ends_ms: None,
                     })),
                 );
             }
-            for File { number, path, .. } in granted.files(n) {
+            for File { number, path, .. } in dataset.files(n) {
                 let put = PutFile {
                     path,
                     condition: Condition::default(),
@@ -447,9 +447,9 @@ mod tests {
                     content: NewContent::Empty,
                     idempotency: None,
                 };
-                act(tenant, Action::PutFile(put));
+                apply_action(tenant, Action::PutFile(put));
             }
-            for (tuple, path) in granted.tenant_tuples(n) {
+            for (tuple, path) in dataset.tenant_tuples(n) {
                 let (id, is_group) = match tuple.subject {
                     Subject::Principal(id) => (id, false),
                     Subject::Set(set) => (set.object.id, true),
@@ -472,7 +472,7 @@ mod tests {
                         idempotency: None,
                     })
                 };
-                act(tenant, action);
+                apply_action(tenant, action);
             }
         }
     }
@@ -489,26 +489,26 @@ mod tests {
             (dir, machine, reader)
         };
         let (_loaded_in, mut machine, reader) = opened();
-        let by = query(&reader, |rows| whoami(rows, &TOKEN)).principal.principal;
-        let granted = Dataset { tenants: 8, users: 12, granted_by: by, created_ms: WALL_MS };
-        granted.load(&machine).unwrap();
-        granted.create_tenants(&mut machine, &random).unwrap();
+        let grantor = query(&reader, |rows| whoami(rows, &TOKEN)).principal.principal;
+        let dataset = Dataset { tenants: 8, users: 12, granted_by: grantor, created_ms: WALL_MS };
+        dataset.load(&machine).unwrap();
+        dataset.create_tenants(&mut machine, &random).unwrap();
 
         let (_created_in, mut other, created) = opened();
-        granted.create_tenants(&mut other, &random).unwrap();
+        dataset.create_tenants(&mut other, &random).unwrap();
         let session = open_session(&mut other, &random, WALL_MS).unwrap();
-        create_with_commands(&granted, &mut other, session);
-        let (loaded, created) = (stored(&reader), stored(&created));
+        create_with_commands(&dataset, &mut other, session);
+        let (loaded, created) = (stored_rows(&reader), stored_rows(&created));
         assert_eq!(loaded.len(), created.len());
         assert!(loaded == created);
         let tuples = loaded.iter().filter(|(key, _)| key[0] == Family::Grant as u8).count();
-        assert_eq!(tuples as u64, granted.tuples());
+        assert_eq!(tuples as u64, dataset.tuples());
 
         for (grant_kind, random_number) in GrantKind::ALL
             .into_iter()
             .flat_map(|grant_kind| (0..30).map(move |random_number| (grant_kind, random_number)))
         {
-            let User { token, path, rows: needed } = granted.pick_user(grant_kind, random_number);
+            let User { token, path, rows: needed } = dataset.pick_user(grant_kind, random_number);
             query(&reader, move |rows| {
                 authorize_for(rows, &token, RequiredAccess::Read(&path))?;
                 let missing = needed.iter().filter(|key| rows.get(key).unwrap().is_none()).count();

@@ -80,28 +80,29 @@ impl AuthBench<'_> {
         let cache_bytes = self.args.cache_size_mb.get() * MIB;
         let opened = store::open(dir, PathIndexMode::RocksDb, cache_bytes, RealDisk::shared());
         let (mut machine, reader) = opened.map_err(local_error)?;
-        let granted = self.fill(&mut machine, &reader)?;
+        let dataset = self.fill(&mut machine, &reader)?;
         let loaded_s = (self.clock.monotonic() - started).as_secs_f64();
-        out.note(format_args!("{} tuples loaded: {loaded_s:.1} s", granted.tuples()));
-        let bare = open_bare(&dir.join(STATE), cache_bytes)?;
+        out.note(format_args!("{} tuples loaded: {loaded_s:.1} s", dataset.tuples()));
+        let bare_db = open_bare(&dir.join(STATE), cache_bytes)?;
         let mut checks = Vec::with_capacity(GrantKind::ALL.len());
         for grant_kind in GrantKind::ALL {
-            let result = self.checks(&reader, &bare, &granted, grant_kind)?;
+            let result = self.checks(&reader, &bare_db, &dataset, grant_kind)?;
             out.note(format_args!("{}: p99 {:.0} µs", grant_kind.name(), result.uniform.p99_us));
             checks.push(result);
         }
-        Ok(AuthReport { tuples: granted.tuples(), cache_size_mb: self.args.cache_size_mb, loaded_s, checks })
+        Ok(AuthReport { tuples: dataset.tuples(), cache_size_mb: self.args.cache_size_mb, loaded_s, checks })
     }
 
     fn fill(&self, machine: &mut Machine, reader: &Reader) -> Result<Dataset, CommandError> {
         let wall_ms = self.clock.wall_ms();
         bootstrap_tenant(machine, self.random, wall_ms)?;
         let identity = self.runtime.block_on(reader.query(Effort::Small, |rows| whoami(rows, &TOKEN)));
-        let by = identity.map_err(|failure| CommandError::local(failure.to_string()))?.principal.principal;
-        let granted = Dataset::with_tuples(self.args.tuples.get(), by, wall_ms);
-        granted.load(machine)?;
-        granted.create_tenants(machine, self.random)?;
-        Ok(granted)
+        let grantor =
+            identity.map_err(|failure| CommandError::local(failure.to_string()))?.principal.principal;
+        let dataset = Dataset::with_tuples(self.args.tuples.get(), grantor, wall_ms);
+        dataset.load(machine)?;
+        dataset.create_tenants(machine, self.random)?;
+        Ok(dataset)
     }
 
     /// Measures one kind of grant, first for a hot set of users and then for random ones. The random set has
@@ -109,30 +110,35 @@ impl AuthBench<'_> {
     fn checks(
         &self,
         reader: &Reader,
-        bare: &DB,
-        granted: &Dataset,
+        bare_db: &DB,
+        dataset: &Dataset,
         grant_kind: GrantKind,
     ) -> Result<Checks, CommandError> {
         let count = self.args.count.get();
-        let hot_users = self.draw(granted, grant_kind, HOT_USERS);
+        let hot_users = self.pick_users(dataset, grant_kind, HOT_USERS);
         let repeated: Vec<&User> = hot_users.iter().cycle().take(count as usize).collect();
-        self.timed(reader, bare, &hot_users.iter().collect::<Vec<_>>())?;
-        let (hot, _) = self.timed(reader, bare, &repeated)?;
-        let users = self.draw(granted, grant_kind, count);
+        self.time_checks(reader, bare_db, &hot_users.iter().collect::<Vec<_>>())?;
+        let (hot, _) = self.time_checks(reader, bare_db, &repeated)?;
+        let users = self.pick_users(dataset, grant_kind, count);
         let users: Vec<&User> = users.iter().collect();
-        self.timed(reader, bare, &users)?;
-        let (uniform, baseline) = self.timed(reader, bare, &users)?;
+        self.time_checks(reader, bare_db, &users)?;
+        let (uniform, baseline) = self.time_checks(reader, bare_db, &users)?;
         let lookups = users.first().map_or(0, |user| user.rows.len());
         Ok(Checks::new(grant_kind.name(), count, (hot, uniform), (lookups, baseline)))
     }
 
-    fn draw(&self, granted: &Dataset, grant_kind: GrantKind, count: u64) -> Vec<User> {
+    fn pick_users(&self, dataset: &Dataset, grant_kind: GrantKind, count: u64) -> Vec<User> {
         let random = SeededRandom::shared(self.random.u64());
-        (0..count).map(|_| granted.pick_user(grant_kind, random.u64())).collect()
+        (0..count).map(|_| dataset.pick_user(grant_kind, random.u64())).collect()
     }
 
     /// Returns the latency of the checks and of bare lookups of the rows they need, measured alternately.
-    fn timed(&self, reader: &Reader, bare: &DB, users: &[&User]) -> Result<(Latency, Latency), CommandError> {
+    fn time_checks(
+        &self,
+        reader: &Reader,
+        bare_db: &DB,
+        users: &[&User],
+    ) -> Result<(Latency, Latency), CommandError> {
         let (mut checks, mut lookups) = (latencies()?, latencies()?);
         for batch in users.chunks(BATCH_SIZE) {
             for user in batch {
@@ -147,7 +153,7 @@ impl AuthBench<'_> {
             for user in batch {
                 let started = self.clock.monotonic();
                 for key in &user.rows {
-                    if bare.get_pinned(key).map_err(local_error)?.is_none() {
+                    if bare_db.get_pinned(key).map_err(local_error)?.is_none() {
                         return Err(CommandError::local("a bulk-loaded row is missing from the database"));
                     }
                 }
@@ -158,7 +164,8 @@ impl AuthBench<'_> {
     }
 }
 
-/// Opens the same files as a bare, read-only RocksDB. Writes made after the bulk load are not visible in it.
+/// Opens the filer's files with plain, read-only RocksDB. Writes made after the bulk load are not visible in
+/// it.
 fn open_bare(dir: &Path, cache_bytes: usize) -> Result<DB, CommandError> {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes));

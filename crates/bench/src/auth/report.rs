@@ -1,4 +1,5 @@
-//! The report of `hay bench auth`, as JSON or text.
+//! The report of `hay bench auth`, as JSON or text. `serde(rename)` keeps the JSON field names of earlier
+//! releases.
 
 use std::num::NonZeroUsize;
 

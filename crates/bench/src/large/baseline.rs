@@ -1,8 +1,8 @@
-//! Baselines for large files: hashing, copying a file, transferring by HTTP, and a loop that receives, hashes
-//! and writes, as any store must.
+//! Baselines for large files: hashing, copying a file, transferring by HTTP, and an end-to-end server that
+//! receives, hashes and writes, as any store must.
 //!
-//! Baseline files are kept as long as the server's data from the same pairs. On hosts that allocate memory on
-//! first touch, a file that reuses the pages of a deleted one is written twice as fast.
+//! Baseline files are not deleted between rounds, because the server's files are not either. On hosts that
+//! allocate memory on first touch, a file that reuses the pages of a deleted one is written twice as fast.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -44,7 +44,7 @@ pub fn store_path() -> String {
 }
 
 /// The path that serves the first `bytes` bytes of generated file number `file`.
-pub fn source(file: u64, bytes: u64) -> String {
+pub fn download_path(file: u64, bytes: u64) -> String {
     format!("/{file}/{bytes}")
 }
 
@@ -71,7 +71,8 @@ impl ScratchFiles {
     }
 }
 
-/// Serves the three paths. File writes deliberately block the serving thread, as in a naive loop.
+/// Serves the three paths. File writes deliberately block the serving thread, as in the simplest possible
+/// server.
 pub async fn serve(listener: TcpListener, seed: u64, dir: PathBuf, random: SharedRandom) -> io::Result<()> {
     let (pattern, scratch) = (Pattern::new(seed), Arc::new(ScratchFiles::new(dir, random)));
     serve_with(listener, move |request| {
@@ -146,13 +147,13 @@ pub fn hash(block: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
 }
 
 /// The file copy baseline. Its source file stays in the page cache.
-pub struct Copies {
+pub struct CopyBaseline {
     scratch: ScratchFiles,
     source: Arc<dyn DiskFile>,
     source_bytes: u64,
 }
 
-impl Copies {
+impl CopyBaseline {
     /// Writes the source file. Blocks.
     pub fn prepare(dir: &Path, block: &Bytes, random: &SharedRandom) -> io::Result<Self> {
         let scratch = ScratchFiles::new(dir.to_owned(), random.clone());
@@ -196,7 +197,7 @@ mod tests {
 
     use super::*;
     use crate::large::transfer::{Direction, Part, Transfers};
-    use crate::load::{self, SliceLimits};
+    use crate::load::{self, LoadLimits};
 
     #[test]
     fn server_accepts_uploads_and_serves_downloads() {
@@ -208,9 +209,11 @@ mod tests {
         runtime.spawn(serve(listener, 5, dir.path().to_owned(), SeededRandom::shared(6)));
         let (pattern, authorization) = (Pattern::new(5), http::HeaderValue::from_static("x"));
         let bytes = 9_000_001;
-        for (direction, target) in
-            [(Direction::Up, sink_path()), (Direction::Up, store_path()), (Direction::Down, source(1, bytes))]
-        {
+        for (direction, target) in [
+            (Direction::Up, sink_path()),
+            (Direction::Up, store_path()),
+            (Direction::Down, download_path(1, bytes)),
+        ] {
             let parts = vec![Part::whole(target, 1, bytes)];
             let load = Transfers {
                 address,
@@ -220,9 +223,10 @@ mod tests {
                 parts,
             };
             let time_max = Duration::from_secs(60);
-            let limits = SliceLimits { from: 0, count_max: 1, time_max, concurrency: 1, threads: 1 };
-            let slice = load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false));
-            assert_eq!(slice.unwrap().ops, 1);
+            let limits = LoadLimits { from: 0, count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let measurement =
+                load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false));
+            assert_eq!(measurement.unwrap().ops, 1);
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "all files are unlinked");
     }
@@ -231,8 +235,8 @@ mod tests {
     fn copies_and_hashes_have_a_rate() {
         let dir = tempfile::tempdir().unwrap();
         let (pattern, random, clock) = (Pattern::new(1), SeededRandom::shared(2), SystemClock::shared());
-        let copies = Copies::prepare(dir.path(), pattern.block(), &random).unwrap();
-        assert!(copies.copy(SOURCE_BYTES + 5, clock.as_ref()).unwrap() > 0.0);
+        let copy_baseline = CopyBaseline::prepare(dir.path(), pattern.block(), &random).unwrap();
+        assert!(copy_baseline.copy(SOURCE_BYTES + 5, clock.as_ref()).unwrap() > 0.0);
         let (bytes, rate) = hash(pattern.block(), Duration::ZERO, clock.as_ref());
         assert!(bytes == pattern.block().len() as u64 && rate > 0.0);
     }

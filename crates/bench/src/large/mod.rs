@@ -26,24 +26,24 @@ use super::baseline::Baseline;
 use super::counters;
 use super::directory::Directory;
 use super::interrupt::Interrupt;
-use super::load::{self, Slice, SliceLimits};
+use super::load::{self, LoadLimits, Measurement};
 use super::metrics::{Scrape, names};
 use super::report::ServerReport;
 use super::schedule::Schedule;
 use super::target::{authorization, baseline_dir, dummy_authorization, durability, server_address};
 use crate::flags::{BaselineArgs, BaselineKind, LargeBenchArgs};
 pub use baseline::serve;
-use baseline::{Copies, sink_path, source, store_path};
+use baseline::{CopyBaseline, download_path, sink_path, store_path};
 use pattern::Pattern;
-use report::{CpuCost, LOOP, LargeReport, TransferReport, rate};
+use report::{CpuCost, END_TO_END, LargeReport, TransferReport, format_throughput};
 use transfer::{Direction, Part, Transfers, split_ranges};
 
 /// Chunk size of a parallel upload, as in `hay put`.
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 /// Time limit for the hashing baseline. A longer run gives the same rate.
 const HASH_TIME_MAX: Duration = Duration::from_secs(1);
-/// Nominal slice length. Transfers run to completion regardless, and their baselines move as many bytes.
-const SLICE: Duration = Duration::from_secs(5);
+/// Nominal time slice length. Transfers run to completion regardless, and their baselines move as many bytes.
+const TIME_SLICE: Duration = Duration::from_secs(5);
 
 /// How the data is divided among connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -77,7 +77,7 @@ pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, CommandErro
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime =
         runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
-    let bench = Large::new(args, context, &runtime)?;
+    let bench = LargeBench::new(args, context, &runtime)?;
     bench.directory.create()?;
     let outcome = bench.measure();
     bench.directory.remove(context.out);
@@ -90,7 +90,7 @@ pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, CommandErro
     Ok(Exit::Ok)
 }
 
-struct Large<'a> {
+struct LargeBench<'a> {
     args: &'a LargeBenchArgs,
     context: &'a Context,
     runtime: &'a Runtime,
@@ -99,14 +99,14 @@ struct Large<'a> {
     directory: Directory<'a>,
     pattern: Pattern,
     baseline: Baseline,
-    copies: Copies,
+    copy_baseline: CopyBaseline,
     cpus: usize,
     threads: usize,
     /// Number of uploads so far, used to give each upload different files.
     uploads: AtomicU64,
 }
 
-impl<'a> Large<'a> {
+impl<'a> LargeBench<'a> {
     fn new(
         args: &'a LargeBenchArgs,
         context: &'a Context,
@@ -142,7 +142,7 @@ impl<'a> Large<'a> {
             interrupt: Interrupt::listen(runtime),
             authorization: authorization(target)?,
             directory: Directory::new(runtime, &context.client, None)?,
-            copies: Copies::prepare(&dir, pattern.block(), random)?,
+            copy_baseline: CopyBaseline::prepare(&dir, pattern.block(), random)?,
             pattern,
             baseline,
             cpus,
@@ -174,10 +174,10 @@ impl<'a> Large<'a> {
         })
     }
 
-    /// Measures uploads against the baselines for each of their steps.
+    /// Measures uploads against one baseline per step (hash, copy, send) and the end-to-end baseline.
     fn measure_uploads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
-        let mut cost = ["sha256", "copy", "http", LOOP].map(|name| (name, CpuCost::default()));
-        let report = self.pairs((Direction::Up, streams, layout), &mut cost, |time| {
+        let mut cost = ["sha256", "copy", "http", END_TO_END].map(|name| (name, CpuCost::default()));
+        let report = self.run_rounds((Direction::Up, streams, layout), &mut cost, |time| {
             let clock = &self.context.clock;
             let client_only = |bytes, rate: f64, before| {
                 (rate, CpuCost { bytes, server_s: None, client_s: since(own_cpu(), before) })
@@ -187,13 +187,13 @@ impl<'a> Large<'a> {
                 baseline::hash(self.pattern.block(), time.min(HASH_TIME_MAX), clock.as_ref());
             let hashed = client_only(bytes, hashed, before);
             let before = own_cpu();
-            let copied = self.copies.copy(self.args.size, clock.as_ref())?;
+            let copied = self.copy_baseline.copy(self.args.size, clock.as_ref())?;
             let copied = client_only(self.args.size, copied, before);
             let (discarded, stored) =
                 (self.upload_to_baseline(streams, sink_path)?, self.upload_to_baseline(streams, store_path)?);
             Ok(vec![hashed, copied, discarded, stored])
         })?;
-        self.copies.clear();
+        self.copy_baseline.clear();
         self.runtime
             .block_on(self.load(self.baseline.address()?, Direction::Up, Vec::new()).post(store_path()))?;
         Ok(report)
@@ -202,15 +202,15 @@ impl<'a> Large<'a> {
     /// Measures downloads of the last upload against a bare server that serves from memory.
     fn measure_downloads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
         let mut cost = [("http", CpuCost::default())];
-        self.pairs((Direction::Down, streams, layout), &mut cost, |_| {
-            let part = |(file, bytes)| Part::whole(source(file, bytes), file, bytes);
-            Ok(vec![self.transfer_baseline(Direction::Down, self.shares(streams).map(part).collect())?])
+        self.run_rounds((Direction::Down, streams, layout), &mut cost, |_| {
+            let part = |(file, bytes)| Part::whole(download_path(file, bytes), file, bytes);
+            Ok(vec![self.transfer_baseline(Direction::Down, self.file_sizes(streams).map(part).collect())?])
         })
     }
 
-    /// Runs pairs of a transfer and its baselines. `run` returns each baseline's rate and CPU use, in the
+    /// Runs rounds of a transfer and its baselines. `run` returns each baseline's rate and CPU use, in the
     /// order of `baselines`.
-    fn pairs(
+    fn run_rounds(
         &self,
         (direction, streams, layout): (Direction, usize, Layout),
         baselines: &mut [(&'static str, CpuCost)],
@@ -222,11 +222,16 @@ impl<'a> Large<'a> {
             Direction::Down => format!("down, {}", layout.describe(streams)),
         };
         let out = self.context.out;
-        let alternation =
-            Alternation { label: &label, baselines: &names, slice: SLICE, format_rate: rate, out };
-        let accepted = alternation.run(
-            // No operation quota: every slice transfers the same number of bytes.
-            Schedule::new(self.args.pairs, 0),
+        let alternation = Alternation {
+            label: &label,
+            baselines: &names,
+            time_slice: TIME_SLICE,
+            format_rate: format_throughput,
+            out,
+        };
+        let round_results = alternation.run(
+            // No operation quota: every time slice transfers the same number of bytes.
+            Schedule::new(self.args.rounds, 0),
             |_, _| match direction {
                 Direction::Up => self.upload(streams, layout),
                 Direction::Down => self.download(streams, layout),
@@ -239,33 +244,33 @@ impl<'a> Large<'a> {
                 Ok(results.into_iter().map(|(rate, _)| rate).collect())
             },
         )?;
-        Ok(TransferReport::new((direction, streams, layout), &accepted, baselines))
+        Ok(TransferReport::new((direction, streams, layout), &round_results, baselines))
     }
 
     /// Divides the total size into one file per connection. Yields each file's number and size.
-    fn shares(&self, streams: usize) -> impl Iterator<Item = (u64, u64)> {
-        let shares = split_ranges(self.args.size, self.args.size.div_ceil(streams as u64));
-        (0..).zip(shares).map(|(file, share)| (file, share.end - share.start))
+    fn file_sizes(&self, streams: usize) -> impl Iterator<Item = (u64, u64)> {
+        let ranges = split_ranges(self.args.size, self.args.size.div_ceil(streams as u64));
+        (0..).zip(ranges).map(|(file, range)| (file, range.end - range.start))
     }
 
     /// The URL path of a file in the last upload.
-    fn target(&self, name: u64) -> String {
+    fn url_path(&self, name: u64) -> String {
         let upload = self.uploads.load(Relaxed);
         format!("/api/nfs/files/{}{upload}/{name}", self.directory.path().encoded())
     }
 
-    /// The pattern number of a file in the last upload.
-    fn file(&self, name: u64) -> u64 {
+    /// The number from which [`Pattern`] generates the contents of a file in the last upload.
+    fn content_number(&self, name: u64) -> u64 {
         (self.uploads.load(Relaxed) << 32) + name
     }
 
     fn file_parts(&self, streams: usize) -> Vec<Part> {
-        self.shares(streams)
-            .map(|(name, bytes)| Part::whole(self.target(name), self.file(name), bytes))
+        self.file_sizes(streams)
+            .map(|(name, bytes)| Part::whole(self.url_path(name), self.content_number(name), bytes))
             .collect()
     }
 
-    fn upload(&self, streams: usize, layout: Layout) -> Result<(Slice, CpuCost), CommandError> {
+    fn upload(&self, streams: usize, layout: Layout) -> Result<(Measurement, CpuCost), CommandError> {
         self.uploads.fetch_add(1, Relaxed);
         if layout != Layout::Parts {
             return self.transfer_server(streams, Direction::Up, self.file_parts(streams), None);
@@ -277,23 +282,27 @@ impl<'a> Large<'a> {
         let chunks = (0..).zip(split_ranges(self.args.size, CHUNK_BYTES));
         let part = |(number, range): (u64, _)| {
             let target = format!("{upload}/chunk/{number}");
-            Part { target, file: self.file(0), range, is_ranged: true }
+            Part { target, file: self.content_number(0), range, is_ranged: true }
         };
         let complete = Some(format!("{upload}/complete"));
-        let (mut slice, cost) =
+        let (mut measurement, cost) =
             self.transfer_server(streams, Direction::Up, chunks.map(part).collect(), complete)?;
-        slice.elapsed = self.context.clock.monotonic() - started;
-        Ok((slice, cost))
+        measurement.elapsed = self.context.clock.monotonic() - started;
+        Ok((measurement, cost))
     }
 
-    fn download(&self, streams: usize, layout: Layout) -> Result<(Slice, CpuCost), CommandError> {
+    fn download(&self, streams: usize, layout: Layout) -> Result<(Measurement, CpuCost), CommandError> {
         let parts = match layout {
             Layout::File | Layout::Files => self.file_parts(streams),
             Layout::Parts => {
                 let ranges =
                     split_ranges(self.args.size, self.args.size.div_ceil(streams as u64)).into_iter();
-                let part =
-                    |range| Part { target: self.target(0), file: self.file(0), range, is_ranged: true };
+                let part = |range| Part {
+                    target: self.url_path(0),
+                    file: self.content_number(0),
+                    range,
+                    is_ranged: true,
+                };
                 ranges.map(part).collect()
             }
         };
@@ -307,7 +316,7 @@ impl<'a> Large<'a> {
         direction: Direction,
         parts: Vec<Part>,
         completion_url: Option<String>,
-    ) -> Result<(Slice, CpuCost), CommandError> {
+    ) -> Result<(Measurement, CpuCost), CommandError> {
         let address = server_address(self.context.client.target())?;
         let load = self.load(address, direction, parts);
         let load = Transfers { authorization: self.authorization.clone(), ..load };
@@ -320,7 +329,7 @@ impl<'a> Large<'a> {
         target: fn() -> String,
     ) -> Result<(f64, CpuCost), CommandError> {
         let part = |(file, bytes)| Part::whole(target(), file, bytes);
-        self.transfer_baseline(Direction::Up, self.shares(streams).map(part).collect())
+        self.transfer_baseline(Direction::Up, self.file_sizes(streams).map(part).collect())
     }
 
     /// Transfers all parts concurrently to or from the baseline server.
@@ -331,8 +340,8 @@ impl<'a> Large<'a> {
     ) -> Result<(f64, CpuCost), CommandError> {
         let (address, streams) = (self.baseline.address()?, parts.len());
         let load = self.load(address, direction, parts);
-        let (slice, cost) = self.transfer(&load, streams, || self.baseline.cpu_seconds(), None)?;
-        Ok((slice.rate(), cost))
+        let (measurement, cost) = self.transfer(&load, streams, || self.baseline.cpu_seconds(), None)?;
+        Ok((measurement.rate(), cost))
     }
 
     /// Builds a load for the baseline, with a dummy token of the same length.
@@ -341,26 +350,26 @@ impl<'a> Large<'a> {
         Transfers { address, authorization, pattern: &self.pattern, direction, parts }
     }
 
-    /// Transfers each part once. The slice's `ops` counts bytes.
+    /// Transfers each part once. In the result, `ops` counts bytes.
     fn transfer(
         &self,
         load: &Transfers<'_>,
         concurrency: usize,
         server_cpu: impl Fn() -> Option<f64>,
         completion_url: Option<String>,
-    ) -> Result<(Slice, CpuCost), CommandError> {
+    ) -> Result<(Measurement, CpuCost), CommandError> {
         let count_max = load.parts.len() as u64;
         let limits =
-            SliceLimits { from: 0, count_max, time_max: Duration::MAX, concurrency, threads: self.threads };
+            LoadLimits { from: 0, count_max, time_max: Duration::MAX, concurrency, threads: self.threads };
         let before = (server_cpu(), own_cpu());
-        let slice = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
+        let measurement = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
         if let Some(target) = completion_url {
             self.runtime.block_on(load.post(target))?;
         }
         let client_s = since(own_cpu(), before.1);
         let cost = CpuCost { bytes: load.bytes(), server_s: since(server_cpu(), before.0), client_s };
-        Ok((Slice { ops: cost.bytes, ..slice }, cost))
+        Ok((Measurement { ops: cost.bytes, ..measurement }, cost))
     }
 
     fn scrape(&self) -> Option<Scrape> {
@@ -384,9 +393,9 @@ fn own_cpu() -> Option<f64> {
 /// Prints how much the run will store, and fails if `dir` has too little free space.
 fn check_space(args: &LargeBenchArgs, dir: &Path, context: &Context) -> Result<(), CommandError> {
     let kinds: usize = args.streams.iter().map(|streams| Layout::for_streams(streams.get()).len()).sum();
-    let stored = args.size.saturating_mul(u64::from(args.pairs)).saturating_mul(kinds as u64);
-    // The copy baseline and the loop baseline each keep one file per pair.
-    let baselines = args.size.saturating_mul(2 * u64::from(args.pairs));
+    let stored = args.size.saturating_mul(u64::from(args.rounds)).saturating_mul(kinds as u64);
+    // The copy baseline and the end-to-end baseline each keep one file per round.
+    let baselines = args.size.saturating_mul(2 * u64::from(args.rounds));
     context.out.note(format_args!(
         "storing {}, which stays on the server until garbage collection; the baselines use up to {} in {}",
         format_bytes(stored),

@@ -39,22 +39,22 @@ impl Pattern {
     }
 
     fn stamp(&self, file: u64, segment: u64) -> [u8; STAMP_BYTES] {
-        let name = mix(mix(self.seed ^ mix(file)) ^ segment);
-        (u128::from(name) << 64 | u128::from(mix(name))).to_le_bytes()
+        let stamp_seed = mix(mix(self.seed ^ mix(file)) ^ segment);
+        (u128::from(stamp_seed) << 64 | u128::from(mix(stamp_seed))).to_le_bytes()
     }
 
     /// Returns the longest prefix of `range` that is contiguous in memory.
     fn piece(&self, file: u64, range: &Range<u64>) -> Bytes {
         let wanted = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
-        let within = (range.start % STAMP_INTERVAL_BYTES as u64) as usize;
-        if within < STAMP_BYTES {
+        let offset_in_segment = (range.start % STAMP_INTERVAL_BYTES as u64) as usize;
+        if offset_in_segment < STAMP_BYTES {
             let stamp = self.stamp(file, range.start / STAMP_INTERVAL_BYTES as u64);
-            let end = STAMP_BYTES.min(within.saturating_add(wanted));
-            return Bytes::copy_from_slice(stamp.get(within..end).unwrap_or_default());
+            let end = STAMP_BYTES.min(offset_in_segment.saturating_add(wanted));
+            return Bytes::copy_from_slice(stamp.get(offset_in_segment..end).unwrap_or_default());
         }
         // The block's length is a multiple of `STAMP_INTERVAL_BYTES`, so this slice stays in bounds.
         let start = (range.start % self.block.len() as u64) as usize;
-        self.block.slice(start..start + wanted.min(STAMP_INTERVAL_BYTES - within))
+        self.block.slice(start..start + wanted.min(STAMP_INTERVAL_BYTES - offset_in_segment))
     }
 
     /// Returns a range of a file as an HTTP body.

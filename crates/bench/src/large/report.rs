@@ -1,4 +1,7 @@
 //! The report of `hay bench large`, as JSON or text.
+//!
+//! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
+//! say "pair" for a round and "floor" for a baseline.
 
 use hay_command::Output;
 use hay_common::units::format_bytes;
@@ -6,12 +9,13 @@ use serde::Serialize;
 
 use super::Layout;
 use super::transfer::Direction;
-use crate::alternate::{Accepted, Pair};
+use crate::alternate::{Round, RoundResults};
 use crate::report::ServerReport;
 use crate::stats::{add, divide, median};
 
-/// Name of the baseline that does all of a server's work. Each other baseline does one step.
-pub const LOOP: &str = "loop";
+/// Name of the end-to-end baseline, a minimal server that receives, hashes, writes and syncs an upload. Each
+/// other baseline does only one of these steps.
+pub const END_TO_END: &str = "loop";
 const GIB: f64 = (1_u64 << 30) as f64;
 
 /// The CPU time spent on a transfer.
@@ -56,7 +60,7 @@ pub struct BaselineReport {
     pub name: &'static str,
     /// Median throughput.
     pub bytes_per_s: Option<f64>,
-    /// Median over all pairs of Haystore's throughput divided by this baseline's.
+    /// Median over all rounds of Haystore's throughput divided by this baseline's.
     pub ratio: Option<f64>,
     pub cpu_s_per_gib: CpuReport,
 }
@@ -77,60 +81,66 @@ pub struct TransferReport {
     /// Throughput relative to that baseline.
     #[serde(rename = "floor_ratio")]
     pub baseline_ratio: Option<f64>,
-    /// Throughput relative to the `loop` baseline.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub loop_ratio: Option<f64>,
+    /// Throughput relative to the end-to-end baseline.
+    #[serde(rename = "loop_ratio", skip_serializing_if = "Option::is_none")]
+    pub end_to_end_ratio: Option<f64>,
     /// CPU cost of the Haystore transfers.
     pub cpu_s_per_gib: CpuReport,
     #[serde(rename = "floors")]
     pub baselines: Vec<BaselineReport>,
-    /// Number of accepted pairs.
-    pub pairs: usize,
-    /// Number of pairs repeated because of CPU steal.
-    pub pairs_repeated: u32,
-    /// Median CPU steal of the accepted pairs, in percent.
+    /// Number of rounds (one transfer and one run of each baseline) that were not discarded.
+    #[serde(rename = "pairs")]
+    pub rounds: usize,
+    /// Number of rounds repeated because of CPU steal.
+    #[serde(rename = "pairs_repeated")]
+    pub rounds_repeated: u32,
+    /// Median CPU steal of those rounds, in percent.
     pub steal_percent_median: Option<f64>,
 }
 
 impl TransferReport {
-    /// Summarises the accepted pairs. `baselines` has each baseline's name and CPU time.
+    /// Summarises the rounds that were not discarded. `baselines` has each baseline's name and CPU time.
     pub fn new(
         (direction, streams, layout): (Direction, usize, Layout),
-        accepted: &Accepted<CpuCost>,
+        round_results: &RoundResults<CpuCost>,
         baselines: &[(&'static str, CpuCost)],
     ) -> Self {
-        let pairs = &accepted.pairs;
+        let rounds = &round_results.rounds;
         let baseline = |(number, (name, cost)): (usize, &(&'static str, CpuCost))| {
-            let rate = |pair: &Pair| pair.baselines.get(number).copied();
+            let rate = |round: &Round| round.baseline_rates.get(number).copied();
             BaselineReport {
                 name,
-                bytes_per_s: median(pairs.iter().filter_map(rate)),
-                ratio: median(pairs.iter().filter_map(|pair| divide(pair.work, rate(pair)?))),
+                bytes_per_s: median(rounds.iter().filter_map(rate)),
+                ratio: median(rounds.iter().filter_map(|round| divide(round.workload_rate, rate(round)?))),
                 cpu_s_per_gib: cost.per_gib(),
             }
         };
         let baselines: Vec<_> = baselines.iter().enumerate().map(baseline).collect();
-        // Choose one baseline for all pairs. Choosing per pair would let noise inflate the ratio.
+        // Choose one baseline for all rounds. Choosing per round would let noise inflate the ratio.
         let rate = |baseline: &BaselineReport| baseline.bytes_per_s.unwrap_or(f64::MAX);
         let slowest = baselines
             .iter()
-            .filter(|baseline| baseline.name != LOOP)
+            .filter(|baseline| baseline.name != END_TO_END)
             .min_by(|a, b| rate(a).total_cmp(&rate(b)));
         Self {
             direction,
             streams,
             layout,
-            bytes_per_s: median(pairs.iter().map(|pair| pair.work)),
+            bytes_per_s: median(rounds.iter().map(|round| round.workload_rate)),
             baseline: slowest.map(|baseline| baseline.name),
             baseline_ratio: slowest.and_then(|baseline| baseline.ratio),
-            loop_ratio: baselines
+            end_to_end_ratio: baselines
                 .iter()
-                .find(|baseline| baseline.name == LOOP)
+                .find(|baseline| baseline.name == END_TO_END)
                 .and_then(|baseline| baseline.ratio),
-            cpu_s_per_gib: accepted.extras.iter().fold(CpuCost::default(), CpuCost::plus).per_gib(),
-            pairs: pairs.len(),
-            pairs_repeated: accepted.repeated,
-            steal_percent_median: median(pairs.iter().map(|pair| pair.steal_percent)),
+            cpu_s_per_gib: round_results
+                .resource_usage
+                .iter()
+                .fold(CpuCost::default(), CpuCost::plus)
+                .per_gib(),
+            rounds: rounds.len(),
+            rounds_repeated: round_results.repeated,
+            steal_percent_median: median(rounds.iter().map(|round| round.steal_percent)),
             baselines,
         }
     }
@@ -149,7 +159,7 @@ impl TransferReport {
         out.line(format_args!(
             "\n{direction:<5} {:<28} {:>13}  {:>5} of {:<7}  CPU {}",
             self.layout.describe(self.streams),
-            rate(self.bytes_per_s.unwrap_or_default()),
+            format_throughput(self.bytes_per_s.unwrap_or_default()),
             percent(self.baseline_ratio),
             self.baseline.unwrap_or("-"),
             cpu(self.cpu_s_per_gib)
@@ -158,7 +168,7 @@ impl TransferReport {
             out.line(format_args!(
                 "      {:<28} {:>13}  {:>5}             CPU {}",
                 format!("baseline {}", baseline.name),
-                rate(baseline.bytes_per_s.unwrap_or_default()),
+                format_throughput(baseline.bytes_per_s.unwrap_or_default()),
                 percent(baseline.ratio),
                 cpu(baseline.cpu_s_per_gib)
             ))?;
@@ -168,7 +178,7 @@ impl TransferReport {
 }
 
 /// Formats a throughput.
-pub fn rate(bytes_per_s: f64) -> String {
+pub fn format_throughput(bytes_per_s: f64) -> String {
     format!("{}/s", format_bytes(bytes_per_s as u64))
 }
 
@@ -209,30 +219,30 @@ mod tests {
     use super::*;
     use crate::load::latencies;
 
-    fn report(pairs: &[(f64, &[f64])], names: &[&'static str]) -> TransferReport {
-        let pair = |(work, baselines): &(f64, &[f64])| Pair {
-            work: *work,
-            baselines: baselines.to_vec(),
+    fn report(rounds: &[(f64, &[f64])], names: &[&'static str]) -> TransferReport {
+        let round = |(workload, baselines): &(f64, &[f64])| Round {
+            workload_rate: *workload,
+            baseline_rates: baselines.to_vec(),
             steal_percent: 1.0,
         };
         let cost = CpuCost { bytes: 1 << 29, server_s: Some(1.0), client_s: None };
-        let accepted = Accepted {
-            pairs: pairs.iter().map(pair).collect(),
+        let round_results = RoundResults {
+            rounds: rounds.iter().map(round).collect(),
             repeated: 0,
             latency: latencies().unwrap(),
-            extras: vec![cost; 2],
+            resource_usage: vec![cost; 2],
         };
         let baselines: Vec<_> = names.iter().map(|name| (*name, cost)).collect();
-        TransferReport::new((Direction::Up, 8, Layout::Files), &accepted, &baselines)
+        TransferReport::new((Direction::Up, 8, Layout::Files), &round_results, &baselines)
     }
 
     #[test]
-    fn ratios_use_slowest_step_and_loop() {
-        let pairs: [(f64, &[f64]); 3] =
+    fn ratios_use_slowest_step_and_end_to_end_baseline() {
+        let rounds: [(f64, &[f64]); 3] =
             [(6.0, &[30.0, 10.0, 8.0]), (6.0, &[9.0, 12.0, 8.0]), (5.0, &[30.0, 10.0, 10.0])];
-        let report = report(&pairs, &["http", "copy", LOOP]);
+        let report = report(&rounds, &["http", "copy", END_TO_END]);
         assert_eq!(
-            (report.baseline, report.baseline_ratio, report.loop_ratio),
+            (report.baseline, report.baseline_ratio, report.end_to_end_ratio),
             (Some("copy"), Some(0.5), Some(0.75))
         );
         assert_eq!(report.bytes_per_s, Some(6.0));
@@ -242,7 +252,7 @@ mod tests {
     fn cpu_time_is_reported_per_gib() {
         let report = report(&[(1.0, &[2.0])], &["http"]);
         assert_eq!((report.cpu_s_per_gib.server, report.cpu_s_per_gib.client), (Some(2.0), None));
-        assert_eq!((report.baselines[0].cpu_s_per_gib.server, report.loop_ratio), (Some(2.0), None));
+        assert_eq!((report.baselines[0].cpu_s_per_gib.server, report.end_to_end_ratio), (Some(2.0), None));
     }
 
     #[test]

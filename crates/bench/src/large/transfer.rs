@@ -22,7 +22,7 @@ pub fn split_ranges(bytes: u64, length: u64) -> Vec<Range<u64>> {
 pub struct Part {
     /// The URL path and query.
     pub target: String,
-    /// The file's number in the pattern.
+    /// The number from which [`Pattern`] generates the file's contents.
     pub file: u64,
     /// The byte range within the file.
     pub range: Range<u64>,

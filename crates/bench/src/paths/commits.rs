@@ -22,9 +22,9 @@ use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::report::Commits;
 use super::{PathsBench, TOKEN, local_error};
-use crate::alternate::{Alternation, Pair, ops};
+use crate::alternate::{Alternation, Round, format_ops_rate};
 use crate::counters::cpu_seconds;
-use crate::load::{self, Load, LoadError, SliceLimits};
+use crate::load::{self, Load, LoadError, LoadLimits};
 use crate::schedule::Schedule;
 use crate::stats::{divide, median};
 
@@ -141,15 +141,15 @@ impl PathsBench<'_> {
                 let filers = direct_filer(filer.clone(), guard, peer);
                 let client = FilerClient::new(filers, self.clock.clone(), self.random.clone());
                 let mut from = 0;
-                let pairs = CONCURRENCIES
-                    .map(|clients| self.pairs(&filer, &client, &bare, (clients, &mut from), out));
-                pairs.into_iter().collect()
+                let rounds = CONCURRENCIES
+                    .map(|clients| self.run_rounds(&filer, &client, &bare, (clients, &mut from), out));
+                rounds.into_iter().collect()
             });
         self.runtime.block_on(filer.shutdown()).map_err(local_error)?;
         measured
     }
 
-    fn pairs(
+    fn run_rounds(
         &self,
         filer: &Filer,
         client: &FilerClient,
@@ -164,23 +164,23 @@ impl PathsBench<'_> {
         let alternation = Alternation {
             label: &label,
             baselines: &["rocksdb"],
-            slice: self.args.pairing.slice,
-            format_rate: ops,
+            time_slice: self.args.schedule_args.time_slice,
+            format_rate: format_ops_rate,
             out,
         };
-        let accepted = alternation.run(
-            // No operation quota: slices are limited by time.
-            Schedule::new(self.args.pairing.pairs, 0),
+        let round_results = alternation.run(
+            // No operation quota: each round runs for a fixed time.
+            Schedule::new(self.args.schedule_args.rounds, 0),
             |_, time_max| {
                 let limits =
-                    SliceLimits { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
+                    LoadLimits { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
                 let used = || cpu_seconds(std::process::id());
                 let cpu_before = used();
-                let slice = load::run(&puts, limits, self.clock.as_ref(), &AtomicBool::new(false))?;
+                let measurement = load::run(&puts, limits, self.clock.as_ref(), &AtomicBool::new(false))?;
                 let cpu_s = used().zip(cpu_before).map(|(after, before)| after - before);
-                *from += slice.ops;
-                let ops = slice.ops as f64;
-                Ok((slice, cpu_s.and_then(|cpu_s| divide(cpu_s * 1e6, ops))))
+                *from += measurement.ops;
+                let ops = measurement.ops as f64;
+                Ok((measurement, cpu_s.and_then(|cpu_s| divide(cpu_s * 1e6, ops))))
             },
             |time| {
                 let log = since(counters(), before);
@@ -189,15 +189,17 @@ impl PathsBench<'_> {
             },
         )?;
         let log = since(counters(), before);
-        let baseline = |pair: &Pair| pair.baselines.first().copied().unwrap_or_default();
+        let baseline = |round: &Round| round.baseline_rates.first().copied().unwrap_or_default();
         Ok(Commits {
             concurrency,
-            per_s: median(accepted.pairs.iter().map(|pair| pair.work)),
-            rocksdb_per_s: median(accepted.pairs.iter().map(baseline)),
-            ratio: median(accepted.pairs.iter().filter_map(|pair| divide(pair.work, baseline(pair)))),
+            per_s: median(round_results.rounds.iter().map(|round| round.workload_rate)),
+            rocksdb_per_s: median(round_results.rounds.iter().map(baseline)),
+            ratio: median(
+                round_results.rounds.iter().filter_map(|round| divide(round.workload_rate, baseline(round))),
+            ),
             commands_per_sync: log.commands_per_sync(),
             log_bytes: log.log_bytes / log.commands.max(1),
-            cpu_us: median(accepted.extras.into_iter().flatten()),
+            cpu_us: median(round_results.resource_usage.into_iter().flatten()),
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Measures the reads of a complete small GET: the path and copy rows in the metadata, and the needle in a
-//! volume.
+//! Measures the reads of a complete small GET: the metadata rows of the path and of its stored copy, and the
+//! needle in a volume.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ impl PathsBench<'_> {
     /// handle that keeps the engine open.
     pub(super) fn gets(&self, reader: Reader, count: u64) -> Result<Gets, CommandError> {
         let mut seen = BTreeSet::new();
-        let random_value = (0..COLD_LOOKUPS).map(|_| self.random.u64() % count);
-        let files: Vec<u64> = random_value.filter(|file| seen.insert(*file)).collect();
+        let picks = (0..COLD_LOOKUPS).map(|_| self.random.u64() % count);
+        let files: Vec<u64> = picks.filter(|file| seen.insert(*file)).collect();
         let reads = Arc::new(Reads::default());
         let config = StoreConfig::new(self.work_dir.join(VOLUMES).join("needles"), ClusterId::from_random(0));
         let disk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));

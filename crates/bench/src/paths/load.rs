@@ -13,7 +13,7 @@ use hay_filer::store::{Machine, SortedRows};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EntryRow, Mark, Row};
 
-use super::{LARGE_DIRECTORY, SMALL_DIRECTORY, TENANT, file_path, local_error};
+use super::{LARGE_DIRECTORY_FILES, SMALL_DIRECTORY_FILES, TENANT, file_path, local_error};
 
 const SIZE: u32 = 4_096;
 
@@ -65,8 +65,8 @@ impl GeneratedFile {
     fn directories(&self) -> Vec<KeyAndValue> {
         let count = match self.number {
             0 => 1,
-            LARGE_DIRECTORY => 2,
-            number if number > LARGE_DIRECTORY && number.is_multiple_of(SMALL_DIRECTORY) => 1,
+            LARGE_DIRECTORY_FILES => 2,
+            number if number > LARGE_DIRECTORY_FILES && number.is_multiple_of(SMALL_DIRECTORY_FILES) => 1,
             _ => return Vec::new(),
         };
         let path = file_path(self.number);
@@ -164,7 +164,7 @@ mod tests {
     /// The rows must match exactly, on every engine that can be benchmarked.
     #[test]
     fn bulk_load_matches_puts() {
-        let numbers = LARGE_DIRECTORY - 2..LARGE_DIRECTORY + 2 * SMALL_DIRECTORY + 1;
+        let numbers = LARGE_DIRECTORY_FILES - 2..LARGE_DIRECTORY_FILES + 2 * SMALL_DIRECTORY_FILES + 1;
         let opened = |mode| {
             let dir = tempfile::tempdir().unwrap();
             let (mut machine, reader) = store::open(dir.path(), mode, 1 << 20, RealDisk::shared()).unwrap();

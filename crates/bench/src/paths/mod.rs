@@ -32,11 +32,12 @@ use super::store::work_dir::{VOLUMES, WorkDir};
 use crate::flags::{PathsBenchArgs, PathsPart};
 use report::{EngineReport, Lookups, PathsReport, Renamed};
 
-/// Number of files in the one large directory. The others are in directories of [`SMALL_DIRECTORY`] files.
-const LARGE_DIRECTORY: u64 = 1_000_000;
-const SMALL_DIRECTORY: u64 = 1_000;
+/// Number of files in the one large directory. The others are in directories of [`SMALL_DIRECTORY_FILES`]
+/// files.
+const LARGE_DIRECTORY_FILES: u64 = 1_000_000;
+const SMALL_DIRECTORY_FILES: u64 = 1_000;
 /// Number of files in the directory that is renamed. They are created last, in addition to `--count`.
-const RENAMED_DIRECTORY: u64 = 100_000;
+const RENAMED_DIRECTORY_FILES: u64 = 100_000;
 /// Commands applied per batch, as under load.
 pub(super) const BATCH: u64 = 64;
 /// Disk space budgeted per bulk-loaded path, and per put while the engine is still compacting.
@@ -71,7 +72,7 @@ pub fn run(
     let work_dir = WorkDir::claim(&args.dir)?;
     let count = if args.only == Some(PathsPart::Commits) { 0 } else { args.count.get() };
     let needed = count.saturating_mul(DISK_BYTES_PER_PATH);
-    let needed = needed.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY) * DISK_BYTES_PER_PUT);
+    let needed = needed.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY_FILES) * DISK_BYTES_PER_PUT);
     let free = work_dir.space()?.free;
     let bench = PathsBench { mode, args, clock, random, runtime, work_dir };
     let outcome = if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
@@ -94,8 +95,8 @@ pub fn run(
 
 fn file_path(n: u64) -> String {
     match n {
-        0..LARGE_DIRECTORY => format!("large/{n:012}"),
-        _ => format!("small/{:09}/{n:012}", n / SMALL_DIRECTORY),
+        0..LARGE_DIRECTORY_FILES => format!("large/{n:012}"),
+        _ => format!("small/{:09}/{n:012}", n / SMALL_DIRECTORY_FILES),
     }
 }
 
@@ -161,8 +162,8 @@ impl PathsBench<'_> {
         let (mut machine, reader) = self.open()?;
         let wall_ms = self.clock.wall_ms();
         bootstrap_tenant(&mut machine, self.random, wall_ms)?;
-        let put = count.min(PUT_MAX);
-        let loaded = 0..count - put;
+        let put_count = count.min(PUT_MAX);
+        let loaded = 0..count - put_count;
         self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;
         // Open the session only after loading. Its rows sort after all loaded ones, so LevelDB would
         // otherwise compact every loaded table with them.
@@ -171,7 +172,9 @@ impl PathsBench<'_> {
             self.fill(&mut machine, session, loaded.end..count, file_path)
         })?;
         // Fill the directory that will be renamed.
-        self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY, |n| format!("before/{n:012}"))?;
+        self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY_FILES, |n| {
+            format!("before/{n:012}")
+        })?;
         let snapshot = self.work_dir.join(VOLUMES).join("snapshot");
         std::fs::create_dir(&snapshot)?;
         let (_, snapshot_s) =
@@ -188,17 +191,17 @@ impl PathsBench<'_> {
         let ((mut machine, reader), open_s) = self.step("start", out, || self.open())?;
         let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
         let (renamed, _) =
-            self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY))?;
+            self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY_FILES))?;
         drop(machine);
         let (get, _) = self.step("complete GETs", out, || self.gets(reader, count))?;
         let (hot, warm) = lookups;
         Ok(EngineReport {
             paths: count,
-            inserts_per_s: put as f64 / put_s.max(1e-9),
+            inserts_per_s: put_count as f64 / put_s.max(1e-9),
             snapshot_s,
             open_s,
             memory_bytes,
-            disk_bytes_per_path: disk_bytes as f64 / (count + RENAMED_DIRECTORY) as f64,
+            disk_bytes_per_path: disk_bytes as f64 / (count + RENAMED_DIRECTORY_FILES) as f64,
             lookups: Lookups { hot, warm, cold },
             get,
             listing,
@@ -211,10 +214,10 @@ impl PathsBench<'_> {
         &self,
         label: &str,
         out: Output,
-        work: impl FnOnce() -> Result<T, CommandError>,
+        workload: impl FnOnce() -> Result<T, CommandError>,
     ) -> Result<(T, f64), CommandError> {
         let started = self.clock.monotonic();
-        let done = work()?;
+        let done = workload()?;
         let seconds = (self.clock.monotonic() - started).as_secs_f64();
         out.note(format_args!("{label}: {seconds:.1} s"));
         Ok((done, seconds))
@@ -272,7 +275,7 @@ impl PathsBench<'_> {
             }
         }
         let complete_s = (self.clock.monotonic() - started).as_secs_f64();
-        Ok(Renamed { entries: RENAMED_DIRECTORY, visible_s, complete_s })
+        Ok(Renamed { entries: RENAMED_DIRECTORY_FILES, visible_s, complete_s })
     }
 
     fn put(&self, n: u64, path: String) -> PutFile {

@@ -10,7 +10,7 @@ use hay_filer::store::{Effort, Reader};
 use hay_namespace::query::{self, ChunkRange, ListQuery};
 
 use super::report::{Latency, Listing};
-use super::{LARGE_DIRECTORY, PathsBench, TOKEN, file_path};
+use super::{LARGE_DIRECTORY_FILES, PathsBench, TOKEN, file_path};
 use crate::counters;
 use crate::load::latencies;
 
@@ -21,7 +21,7 @@ pub(super) const COLD_LOOKUPS: u64 = 2_000;
 const HOT_PATHS: u64 = 200;
 const FIRST_PAGES: u64 = 100;
 
-/// A set of paths to look up: `paths` file numbers, `stride` from each other.
+/// A set of paths to look up: `paths` file numbers, `stride` apart.
 #[derive(Debug, Clone, Copy)]
 struct PathSet {
     paths: u64,
@@ -40,9 +40,9 @@ impl PathsBench<'_> {
         self.lookups(reader, hot_set, LOOKUPS / 10, self.random)?;
         let hot = self.lookups(reader, hot_set, LOOKUPS, self.random)?;
         // Warm up with the same paths. If the database exceeds memory, different ones would hit the disk.
-        let (any, seed) = (PathSet { paths: count, stride: 1 }, self.random.u64());
-        self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
-        let warm = self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
+        let (all_paths, seed) = (PathSet { paths: count, stride: 1 }, self.random.u64());
+        self.lookups(reader, all_paths, LOOKUPS, &SeededRandom::shared(seed))?;
+        let warm = self.lookups(reader, all_paths, LOOKUPS, &SeededRandom::shared(seed))?;
         Ok((hot, warm))
     }
 
@@ -72,7 +72,7 @@ impl PathsBench<'_> {
 
     /// Measures listing the large directory: its first page, and all pages.
     pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, CommandError> {
-        let entries = count.min(LARGE_DIRECTORY);
+        let entries = count.min(LARGE_DIRECTORY_FILES);
         let first_page = self.timed(FIRST_PAGES, || self.list(reader, String::new()).map(drop))?;
         let mut after = String::new();
         let all_pages = self.timed(entries.div_ceil(LIST_PAGE_DEFAULT as u64), || {
@@ -99,13 +99,13 @@ impl PathsBench<'_> {
     fn timed(
         &self,
         count: u64,
-        mut work: impl FnMut() -> Result<(), Failure>,
+        mut workload: impl FnMut() -> Result<(), Failure>,
     ) -> Result<Latency, CommandError> {
         let mut times = latencies()?;
         let reads = counters::read_calls();
         for _ in 0..count {
             let started = self.clock.monotonic();
-            work().map_err(|failure| CommandError::local(failure.to_string()))?;
+            workload().map_err(|failure| CommandError::local(failure.to_string()))?;
             let elapsed: Duration = self.clock.monotonic() - started;
             times.saturating_record(elapsed.as_nanos() as u64);
         }

@@ -49,7 +49,7 @@ pub struct Lookups {
 /// The average cost of a small GET after a restart.
 #[derive(Debug, Clone, Serialize)]
 pub struct Get {
-    /// Read calls on metadata files, for the path and the copy.
+    /// Read calls on metadata files, for the path's row and its stored copy's row.
     pub metadata_reads: Option<f64>,
     /// Reads of the volume.
     pub needle_reads: f64,
@@ -59,7 +59,7 @@ pub struct Get {
     pub mean_us: f64,
 }
 
-/// Complete GETs, which read path, copy and needle.
+/// Complete GETs, which read the path's row, its stored copy's row and the needle.
 #[derive(Debug, Clone, Serialize)]
 pub struct Gets {
     /// With a cold page cache.
@@ -91,7 +91,7 @@ pub struct Renamed {
     pub complete_s: f64,
 }
 
-/// Synced filer commits, including the Raft log. Rates are medians over alternating pairs.
+/// Synced filer commits, including the Raft log. Rates are medians over alternating rounds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Commits {
     /// Number of concurrent clients.
@@ -124,7 +124,7 @@ pub struct EngineReport {
     /// Growth of the process's memory.
     pub memory_bytes: u64,
     pub disk_bytes_per_path: f64,
-    /// The metadata part of a GET: path and copy.
+    /// The metadata part of a GET.
     pub lookups: Lookups,
     /// A complete GET, including the needle.
     pub get: Gets,
@@ -194,15 +194,16 @@ impl PathsReport {
             None => out.line(format_args!("{mode}, {cache_size_mb} MiB of cache"))?,
         }
         for commits in &self.commits {
-            let shown = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
+            let format_number =
+                |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
             out.line(format_args!(
                 "  {} clients: {} commits/s, bare RocksDB {} /s, ratio {} %; {:.1} commands per sync, {} µs of CPU each",
                 commits.concurrency,
-                shown(commits.per_s),
-                shown(commits.rocksdb_per_s),
-                shown(commits.ratio.map(|ratio| ratio * 100.0)),
+                format_number(commits.per_s),
+                format_number(commits.rocksdb_per_s),
+                format_number(commits.ratio.map(|ratio| ratio * 100.0)),
                 commits.commands_per_sync,
-                shown(commits.cpu_us)
+                format_number(commits.cpu_us)
             ))?;
         }
         Ok(())

@@ -20,7 +20,7 @@ fn run_against<L: Load, F>(
     size: u64,
     serve: impl FnOnce(TcpListener, bytes::Bytes) -> F + Send + 'static,
     load: impl FnOnce(SocketAddr, Contents) -> L,
-) -> Slice
+) -> Measurement
 where
     F: Future<Output = std::io::Result<()>> + Send + 'static,
 {
@@ -31,7 +31,7 @@ where
     let address = listener.local_addr().unwrap();
     runtime.spawn(serve(listener, object));
     let load = load(address, contents);
-    let limits = SliceLimits {
+    let limits = LoadLimits {
         from: 0,
         count_max: u64::MAX,
         time_max: Duration::from_secs(1),
@@ -45,8 +45,9 @@ where
 fn http_baseline_serves_reads_and_writes() {
     for operation in [Operation::Write, Operation::Read(Reads::First)] {
         for size in [4096, 300_000] {
-            let slice = run_against(size, http::serve, |a, c| HttpLoad::new(a, None, "p/", c, operation));
-            assert!(slice.ops > 0, "{operation:?} {size}");
+            let measurement =
+                run_against(size, http::serve, |a, c| HttpLoad::new(a, None, "p/", c, operation));
+            assert!(measurement.ops > 0, "{operation:?} {size}");
         }
     }
 }
@@ -61,9 +62,9 @@ fn wrong_object_fails_verification() {
     runtime.spawn(http::serve(listener, other));
     let load = HttpLoad::new(address, None, "p/", contents, Operation::Read(Reads::First));
     let limits =
-        SliceLimits { from: 0, count_max: 1, time_max: Duration::from_secs(60), concurrency: 1, threads: 1 };
-    let slice = load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false));
-    assert!(matches!(slice, Err(LoadError::Verify(_))));
+        LoadLimits { from: 0, count_max: 1, time_max: Duration::from_secs(60), concurrency: 1, threads: 1 };
+    let measurement = load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false));
+    assert!(matches!(measurement, Err(LoadError::Verify(_))));
 }
 
 #[test]
@@ -87,14 +88,20 @@ fn sync_baseline_groups_writes() {
     for writers in [1, 8] {
         let baseline = SyncBaseline::prepare(dir.path(), data.clone(), writers, random.as_ref()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "the file is unlinked");
-        let slice = baseline.run(Duration::from_millis(500), SystemClock::shared().as_ref()).unwrap();
-        assert!(slice.ops > 0 && slice.syncs > 0 && slice.syncs <= slice.ops, "{slice:?}");
-        assert!(writers > 1 || slice.syncs == slice.ops, "a single writer syncs every write: {slice:?}");
+        let measurement = baseline.run(Duration::from_millis(500), SystemClock::shared().as_ref()).unwrap();
+        assert!(
+            measurement.ops > 0 && measurement.syncs > 0 && measurement.syncs <= measurement.ops,
+            "{measurement:?}"
+        );
+        assert!(
+            writers > 1 || measurement.syncs == measurement.ops,
+            "a single writer syncs every write: {measurement:?}"
+        );
     }
 }
 
 #[test]
-fn durability_is_found_at_any_depth() {
+fn durability_comes_from_filers_or_else_masters() {
     let find = |filers: Option<&str>, masters: &str| {
         let status = serde_json::json!({
             "ready": true, "not_ready": [], "durability": filers,
@@ -126,29 +133,29 @@ fn bench_args(flags: &[&str]) -> BenchArgs {
     BenchArgs::from_arg_matches(&command.get_matches_from(flags)).unwrap()
 }
 
-/// Runs `hay bench --prefix /mine` against a server whose first response is `answer`. Returns the result and
+/// Runs `hay bench --prefix /mine` against a server that first sends `first_response`. Returns the result and
 /// the requests.
-fn refused_prefix(answer: Vec<u8>) -> (Result<Exit, CommandError>, Vec<String>) {
+fn run_with_first_response(first_response: Vec<u8>) -> (Result<Exit, CommandError>, Vec<String>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let script = std::iter::once(answer).chain(std::iter::repeat_n(b"HTTP/1.1 500 No\r\n\r\n".to_vec(), 4));
+    let script =
+        std::iter::once(first_response).chain(std::iter::repeat_n(b"HTTP/1.1 500 No\r\n\r\n".to_vec(), 4));
     let (client, log) = runtime.block_on(start_mock(script.map(Step::Respond).collect()));
     let args = bench_args(&["--prefix", "/mine"]);
     let outcome = run(args, Context { client, out: Output::new(true), clock: SystemClock::shared() });
-    let requests =
-        log.lock().iter().map(|requests| requests.head.lines().next().unwrap().to_owned()).collect();
+    let requests = log.lock().iter().map(|request| request.head.lines().next().unwrap().to_owned()).collect();
     (outcome, requests)
 }
 
 #[test]
 fn existing_directory_is_not_removed() {
-    let only_new = vec!["PUT /api/nfs/files/mine/ HTTP/1.1".to_owned()];
+    let create_request_only = vec!["PUT /api/nfs/files/mine/ HTTP/1.1".to_owned()];
     let body = br#"{"error":{"code":"is_directory","message":"directory exists already"}}"#;
-    let (outcome, requests) = refused_prefix(response("409 Conflict", "", body));
-    assert_eq!((outcome.unwrap_err().exit, requests), (Exit::Usage, only_new.clone()));
+    let (outcome, requests) = run_with_first_response(response("409 Conflict", "", body));
+    assert_eq!((outcome.unwrap_err().exit, requests), (Exit::Usage, create_request_only.clone()));
     // If the directory's state is unknown, it must not be removed.
     let body = br#"{"error":{"code":"forbidden","message":"no"}}"#;
-    let (outcome, requests) = refused_prefix(response("403 Forbidden", "", body));
-    assert_eq!((outcome.unwrap_err().exit, requests), (Exit::Denied, only_new));
+    let (outcome, requests) = run_with_first_response(response("403 Forbidden", "", body));
+    assert_eq!((outcome.unwrap_err().exit, requests), (Exit::Denied, create_request_only));
 }
 
 #[test]
@@ -160,6 +167,6 @@ fn role_without_metrics_fails_before_writing() {
     let outcome = run(args, Context { client, out: Output::new(true), clock: SystemClock::shared() });
     let error = outcome.unwrap_err();
     assert!(error.exit == Exit::Usage && error.message.contains(&role), "{error:?}");
-    let requests: Vec<String> = log.lock().iter().map(|requests| requests.head.clone()).collect();
+    let requests: Vec<String> = log.lock().iter().map(|request| request.head.clone()).collect();
     assert!(requests.len() == 1 && requests[0].starts_with("GET /metrics "), "{requests:?}");
 }

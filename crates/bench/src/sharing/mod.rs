@@ -18,11 +18,11 @@ use hay_http_client::{Client, Grantee};
 use http::HeaderValue;
 use tokio::runtime::Runtime;
 
-use super::alternate::{Alternation, ops};
+use super::alternate::{Alternation, format_ops_rate};
 use super::content::Contents;
 use super::http::{HttpLoad, Operation, Reads};
 use super::interrupt::Interrupt;
-use super::load::{self, Slice, SliceLimits};
+use super::load::{self, LoadLimits, Measurement};
 use super::schedule::Schedule;
 use super::target::server_address;
 use crate::flags::SharingBenchArgs;
@@ -32,8 +32,8 @@ use report::{Comparison, ImportReport, SharingReport};
 const READ_BYTES: u64 = 4 << 10;
 const IMPORTED_BYTES: u64 = 16;
 /// Directories of these files in the owner's tree.
-const READ: &str = "objects";
-const SHARED: &str = "shared";
+const READ_DIRECTORY: &str = "objects";
+const SHARED_DIRECTORY: &str = "shared";
 /// Name of the owning tenant's only user.
 const READER: &str = "reader";
 
@@ -44,12 +44,12 @@ pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, CommandEr
         runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
     let name = format!("hay-bench-{:08x}", context.client.random().u32());
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2;
-    let bench = Sharing {
+    let bench = SharingBench {
         args,
         context,
         interrupt: Interrupt::listen(&runtime),
         address: server_address(context.client.target())?,
-        foreign: format!("{name}-guest"),
+        foreign: format!("{name}-foreign"),
         owner: name,
         seed: context.client.random().u64(),
         threads: args.client_threads.map_or(threads.max(1), NonZeroUsize::get),
@@ -67,7 +67,7 @@ pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, CommandEr
     Ok(Exit::Ok)
 }
 
-struct Sharing<'a> {
+struct SharingBench<'a> {
     args: &'a SharingBenchArgs,
     context: &'a Context,
     runtime: Runtime,
@@ -93,7 +93,7 @@ enum Reader {
     Audited,
 }
 
-impl Sharing<'_> {
+impl SharingBench<'_> {
     fn measure(&self) -> Result<SharingReport, CommandError> {
         let client = &self.context.client;
         let owner_token = self.runtime.block_on(async {
@@ -102,8 +102,8 @@ impl Sharing<'_> {
             client.create_user(&self.owner, READER, api::Role::Member).await?;
             self.new_key(&self.owner, None).await
         })?;
-        self.store(&owner_token, READ, (self.args.count.get(), READ_BYTES))?;
-        let path = RemotePath::parse(&format!("/tenant:{}/{READ}", self.owner))?;
+        self.store(&owner_token, READ_DIRECTORY, (self.args.count.get(), READ_BYTES))?;
+        let path = RemotePath::parse(&format!("/tenant:{}/{READ_DIRECTORY}", self.owner))?;
         self.runtime.block_on(async {
             for to in [format!("user:{READER}"), format!("tenant:{}", self.foreign)] {
                 client.grant(&path, Grantee { to: &to, principal: None }, "viewer", None).await?;
@@ -145,12 +145,17 @@ impl Sharing<'_> {
         Ok(HttpLoad::new(self.address, Some(header), &prefix, Contents::new(self.seed, size), operation))
     }
 
-    fn slice(&self, load: &HttpLoad, count_max: u64, time_max: Duration) -> Result<Slice, CommandError> {
+    fn run_load(
+        &self,
+        load: &HttpLoad,
+        count_max: u64,
+        time_max: Duration,
+    ) -> Result<Measurement, CommandError> {
         let concurrency = self.args.concurrency.get();
-        let limits = SliceLimits { from: 0, count_max, time_max, concurrency, threads: self.threads };
-        let slice = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
+        let limits = LoadLimits { from: 0, count_max, time_max, concurrency, threads: self.threads };
+        let measurement = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
-        Ok(slice)
+        Ok(measurement)
     }
 
     fn store(
@@ -161,7 +166,7 @@ impl Sharing<'_> {
     ) -> Result<(), CommandError> {
         self.context.out.note(format_args!("storing {count} files of {size} bytes"));
         let load = self.load(owner_token, directory, (size, Operation::Write))?;
-        self.slice(&load, count, Duration::MAX).map(drop)
+        self.run_load(&load, count, Duration::MAX).map(drop)
     }
 
     /// Measures the reads of `reader`, alternating with the owner's.
@@ -172,9 +177,9 @@ impl Sharing<'_> {
             Reader::Audited => (Reads::Sequential, count),
             Reader::Granted | Reader::Foreign => (Reads::Stored { stored: count, seed: self.seed }, u64::MAX),
         };
-        let foreign_path = format!("tenant:{}/{READ}", self.owner);
+        let foreign_path = format!("tenant:{}/{READ_DIRECTORY}", self.owner);
         let (tenant, user, path) = match reader {
-            Reader::Granted => (&self.owner, Some(READER), READ),
+            Reader::Granted => (&self.owner, Some(READER), READ_DIRECTORY),
             Reader::Foreign | Reader::Audited => (&self.foreign, None, foreign_path.as_str()),
         };
         let new_token = || self.runtime.block_on(self.new_key(tenant, user));
@@ -182,43 +187,49 @@ impl Sharing<'_> {
         let token = new_token()?;
         if reader == Reader::Foreign {
             // Read every file once now, so that none is audited again for an hour.
-            self.slice(&reads_as(&token, Reads::Sequential)?, count, Duration::MAX)?;
+            self.run_load(&reads_as(&token, Reads::Sequential)?, count, Duration::MAX)?;
         }
-        let baseline = self.load(owner_token, READ, (READ_BYTES, Operation::Read(reads)))?;
-        let slice = self.args.pairing.slice;
-        let alternation =
-            Alternation { label, baselines: &["owner"], slice, format_rate: ops, out: self.context.out };
-        let accepted = alternation.run(
-            Schedule::new(self.args.pairing.pairs, 0),
+        let baseline = self.load(owner_token, READ_DIRECTORY, (READ_BYTES, Operation::Read(reads)))?;
+        let time_slice = self.args.schedule_args.time_slice;
+        let alternation = Alternation {
+            label,
+            baselines: &["owner"],
+            time_slice,
+            format_rate: format_ops_rate,
+            out: self.context.out,
+        };
+        let round_results = alternation.run(
+            Schedule::new(self.args.schedule_args.rounds, 0),
             |_, time| {
                 let load = match reader {
                     Reader::Audited => reads_as(&new_token()?, reads)?,
                     Reader::Granted | Reader::Foreign => reads_as(&token, reads)?,
                 };
-                Ok((self.slice(&load, count_max, time)?, ()))
+                Ok((self.run_load(&load, count_max, time)?, ()))
             },
-            |time| Ok(vec![self.slice(&baseline, count_max, time)?.rate()]),
+            |time| Ok(vec![self.run_load(&baseline, count_max, time)?.rate()]),
         )?;
-        Ok(Comparison::new(&accepted))
+        Ok(Comparison::new(&round_results))
     }
 
     /// Measures the other tenant's import of a directory.
     fn import(&self, owner_token: &Token) -> Result<ImportReport, CommandError> {
-        self.store(owner_token, SHARED, (self.args.entries.get(), IMPORTED_BYTES))?;
-        let foreign = self.runtime.block_on(self.new_key(&self.foreign, None))?;
-        let [owner_token, foreign] = [owner_token, &foreign].map(|token| {
+        self.store(owner_token, SHARED_DIRECTORY, (self.args.entries.get(), IMPORTED_BYTES))?;
+        let foreign_token = self.runtime.block_on(self.new_key(&self.foreign, None))?;
+        let [owner_client, foreign_client] = [owner_token, &foreign_token].map(|token| {
             let servers = self.context.client.target().servers.clone();
             let target = Target { servers, token: token.clone(), credentials: None };
             Client::new(target, self.context.client.random().clone())
         });
-        let (owner_token, foreign) = (owner_token?, foreign?);
+        let (owner_client, foreign_client) = (owner_client?, foreign_client?);
         self.runtime.block_on(async {
-            let share = api::CreateShareRequest { path: format!("/{SHARED}/"), ..Default::default() };
-            let share_ref = owner_token.create_share(&share).await?.share_ref;
+            let share =
+                api::CreateShareRequest { path: format!("/{SHARED_DIRECTORY}/"), ..Default::default() };
+            let share_ref = owner_client.create_share(&share).await?.share_ref;
             let request =
                 api::ImportRequest { share_ref, target_path: "/imported".to_owned(), password: None };
             let started = self.context.clock.monotonic();
-            let imported = foreign.import(&request).await?;
+            let imported = foreign_client.import(&request).await?;
             let seconds = (self.context.clock.monotonic() - started).as_secs_f64();
             let files = imported.files;
             Ok(ImportReport { files, seconds })

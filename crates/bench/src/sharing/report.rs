@@ -1,18 +1,20 @@
-//! The report of `hay bench sharing`, as JSON or text.
+//! The report of `hay bench sharing`, as JSON or text. `serde(rename)` keeps the JSON field names of earlier
+//! releases.
 
 use hay_command::Output;
 use serde::Serialize;
 
-use crate::alternate::{Accepted, Pair};
+use crate::alternate::{Round, RoundResults};
 use crate::stats::{divide, median};
 
-/// A grantee's reads compared with the owner's. Rates are medians over alternating pairs.
+/// A grantee's reads compared with the owner's. Rates are medians over alternating rounds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Comparison {
     /// The grantee's reads per second.
     pub per_s: Option<f64>,
     /// The owner's reads per second.
-    pub own_per_s: Option<f64>,
+    #[serde(rename = "own_per_s")]
+    pub owner_per_s: Option<f64>,
     /// The grantee's loss of throughput, in percent.
     #[serde(rename = "adds_percent")]
     pub overhead_percent: Option<f64>,
@@ -23,15 +25,16 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Summarises pairs whose only baseline is the owner's reads.
-    pub fn new(accepted: &Accepted<()>) -> Self {
-        let owner_rate = |pair: &Pair| pair.baselines.first().copied().unwrap_or_default();
-        let us = |quantile| accepted.latency.value_at_quantile(quantile) as f64 / 1e3;
-        let overhead = |pair: &Pair| divide(pair.work, owner_rate(pair)).map(|ratio| 100.0 * (1.0 - ratio));
+    /// Summarises rounds whose only baseline is the owner's reads.
+    pub fn new(round_results: &RoundResults<()>) -> Self {
+        let owner_rate = |round: &Round| round.baseline_rates.first().copied().unwrap_or_default();
+        let us = |quantile| round_results.latency.value_at_quantile(quantile) as f64 / 1e3;
+        let overhead =
+            |round: &Round| divide(round.workload_rate, owner_rate(round)).map(|ratio| 100.0 * (1.0 - ratio));
         Self {
-            per_s: median(accepted.pairs.iter().map(|pair| pair.work)),
-            own_per_s: median(accepted.pairs.iter().map(owner_rate)),
-            overhead_percent: median(accepted.pairs.iter().filter_map(overhead)),
+            per_s: median(round_results.rounds.iter().map(|round| round.workload_rate)),
+            owner_per_s: median(round_results.rounds.iter().map(owner_rate)),
+            overhead_percent: median(round_results.rounds.iter().filter_map(overhead)),
             p50_us: us(0.5),
             p99_us: us(0.99),
         }
@@ -66,7 +69,8 @@ impl SharingReport {
     /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!("reads of 4 KiB, concurrency {}", self.concurrency))?;
-        let shown = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
+        let format_number =
+            |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
         for (name, result) in [
             ("by a user with a grant", &self.granted),
             ("by another tenant", &self.foreign),
@@ -74,9 +78,9 @@ impl SharingReport {
         ] {
             out.line(format_args!(
                 "  {name:<30} {:>7} /s, by the owner {:>7} /s: {:>3} % fewer; p50 {:.1} ms, p99 {:.1} ms",
-                shown(result.per_s),
-                shown(result.own_per_s),
-                shown(result.overhead_percent),
+                format_number(result.per_s),
+                format_number(result.owner_per_s),
+                format_number(result.overhead_percent),
                 result.p50_us / 1e3,
                 result.p99_us / 1e3
             ))?;

@@ -49,28 +49,28 @@ pub fn fill(
     // Write to as many volumes at once as a real server does.
     let filled: Result<(), LoadError> = volumes.chunks(ACTIVE_VOLUMES_PER_CLASS).try_for_each(|active| {
         std::thread::scope(|scope| {
-            let (working, all_done) = mpsc::channel::<()>();
-            let feeders: Vec<_> = active
+            let (alive_sender, all_done) = mpsc::channel::<()>();
+            let writers: Vec<_> = active
                 .iter()
                 .map(|volume| {
-                    let (working, stored) = (working.clone(), &stored);
+                    let (alive_sender, stored) = (alive_sender.clone(), &stored);
                     scope.spawn(move || {
                         // Dropping this sender, even on a panic, signals that the thread has ended.
-                        let _working = working;
-                        feed(store, needles, *volume, stored)
+                        let _alive_sender = alive_sender;
+                        fill_volume(store, needles, *volume, stored)
                     })
                 })
                 .collect();
-            drop(working);
+            drop(alive_sender);
             while all_done.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 peak = update_peak(peak, before, stored.needles.load(Ordering::Relaxed));
                 // In a server, a background task does this.
                 store.refresh_space();
             }
-            let ends = feeders.into_iter().map(|feeder| {
-                feeder.join().unwrap_or_else(|_| Err(LoadError::Start("a worker thread panicked".into())))
+            let results = writers.into_iter().map(|writer| {
+                writer.join().unwrap_or_else(|_| Err(LoadError::Start("a worker thread panicked".into())))
             });
-            ends.collect()
+            results.collect()
         })
     });
     progress.finish();
@@ -94,15 +94,15 @@ struct FillProgress<'a> {
 }
 
 /// Stores the needles of the `n`th volume.
-fn feed(store: &Store, needles: &Needles, n: u32, stored: &FillProgress<'_>) -> Result<(), LoadError> {
+fn fill_volume(store: &Store, needles: &Needles, n: u32, stored: &FillProgress<'_>) -> Result<(), LoadError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| LoadError::Start(error.to_string()))?;
-    let all = needles.in_volume(n);
+    let needle_numbers = needles.in_volume(n);
     let length = needles.data_bytes() / needles.count;
     let batch = (BATCH_BYTES / length.max(1)).clamp(1, (APPENDS_QUEUED_MAX / BATCHES_IN_FLIGHT) as u64);
-    let batches = (0..(all.end - all.start).div_ceil(batch)).map(|n| {
-        let from = all.start + n * batch;
-        from..all.end.min(from + batch)
+    let batches = (0..(needle_numbers.end - needle_numbers.start).div_ceil(batch)).map(|n| {
+        let from = needle_numbers.start + n * batch;
+        from..needle_numbers.end.min(from + batch)
     });
     let appends = stream::iter(batches).map(|numbers| async move {
         let generated: Result<Vec<_>, _> = numbers.map(|number| needles.needle(number)).collect();

@@ -13,7 +13,7 @@ use crate::load::LoadError;
 /// Number of concurrent gets, so that cache misses overlap.
 const CONCURRENCY: usize = 64;
 /// Number of lookups of absent needles.
-const ABSENT: u64 = 1_000_000;
+const ABSENT_LOOKUPS: u64 = 1_000_000;
 
 /// The read cost of lookups.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,22 +44,22 @@ pub async fn measure_lookups(
     let before = reads.count();
     let gets = stream::iter(sample).map(|number| get(store, needles, *number));
     let mut gets = pin!(gets.buffer_unordered(CONCURRENCY));
-    while let Some(got) = gets.next().await {
-        got?;
+    while let Some(result) = gets.next().await {
+        result?;
     }
     let reads_per_get = (reads.count() - before) as f64 / sample.len().max(1) as f64;
     let mut disk_reads = 0;
-    for number in 0..ABSENT {
+    for number in 0..ABSENT_LOOKUPS {
         disk_reads += u64::from(absent_lookup_reads_disk(store, needles, number, reads).await?);
     }
-    Ok(Lookups { reads_per_get, absent_read_share: disk_reads as f64 / ABSENT as f64 })
+    Ok(Lookups { reads_per_get, absent_read_share: disk_reads as f64 / ABSENT_LOOKUPS as f64 })
 }
 
 async fn get(store: &Store, needles: &Needles, number: u64) -> Result<(), LoadError> {
-    let (key, cookie) = needles.name(number);
-    let found = store.read(needles.volume(number), key, cookie).await.map_err(LoadError::local)?;
+    let (key, cookie) = needles.key_and_cookie(number);
+    let needle = store.read(needles.volume(number), key, cookie).await.map_err(LoadError::local)?;
     if let Some(mut verifier) = needles.verifier(number) {
-        verifier.update(&found.data)?;
+        verifier.update(&needle.data)?;
         verifier.finish()?;
     }
     Ok(())

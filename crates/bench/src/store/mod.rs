@@ -26,7 +26,7 @@ use tokio::runtime::Runtime;
 
 use super::counters;
 use super::interrupt::Interrupt;
-use super::load::{self, Load, Slice, SliceLimits};
+use super::load::{self, Load, LoadLimits, Measurement};
 use super::report::Totals;
 use crate::flags::StoreBenchArgs;
 use needles::{EPOCH, Needles, volume_id};
@@ -108,10 +108,11 @@ impl StoreBench<'_> {
         let per_needle = |bytes: u64| bytes as f64 / needles.count as f64;
         let before = memory()?;
 
-        // Disable zeroing ahead, which would write the space twice without affecting these measurements.
+        // Disable preallocation with zeros, which would write the space twice without affecting these
+        // measurements.
         let store = self.open(VOLUMES, disk.clone(), Durability::Async, 0)?;
         for n in 0..needles.volumes {
-            store.create(volume_id(n), EPOCH, needles.class()).map_err(failed)?;
+            store.create(volume_id(n), EPOCH, needles.class()).map_err(store_error)?;
         }
         let started = self.clock.monotonic();
         let peak = fill::fill(&store, needles, before, self.interrupt.flag())?;
@@ -120,7 +121,7 @@ impl StoreBench<'_> {
         let writable = (memory()?.saturating_sub(before), store.stats().writable.index_bytes);
         let lookup_cost = measure_lookups(&store)?;
         for n in 0..needles.volumes {
-            store.seal(volume_id(n), EPOCH).map_err(failed)?;
+            store.seal(volume_id(n), EPOCH).map_err(store_error)?;
         }
         store.close();
         drop(store);
@@ -171,7 +172,7 @@ impl StoreBench<'_> {
 
     /// Prints the disk space that the run needs, and fails if less is free.
     fn check_space(&self) -> Result<(), CommandError> {
-        let needed = self.needles.disk_bytes() + throughput::appends_bytes(&self.args.pairing);
+        let needed = self.needles.disk_bytes() + throughput::appends_bytes(&self.args.schedule_args);
         let free = self.work_dir.space()?.free;
         let dir = self.work_dir.dir().display();
         self.out.note(format_args!("writing up to {} to {dir}", format_bytes(needed)));
@@ -187,7 +188,7 @@ impl StoreBench<'_> {
 
     fn sample_len(&self) -> usize {
         let max = SAMPLE_BYTES / (u64::from(self.needles.size) + PAGE_BYTES);
-        // At most SAMPLE_NEEDLES.
+        // The cast is safe, because the value is at most `SAMPLE_NEEDLES`.
         SAMPLE_NEEDLES.min(max.max(1)) as usize
     }
 
@@ -207,19 +208,23 @@ impl StoreBench<'_> {
             index_cache_bytes: (self.args.index_cache_mb as usize) << 20,
             ..StoreConfig::new(self.work_dir.join(subdirectory), ClusterId::from_random(0))
         };
-        Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(failed)
+        Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(store_error)
     }
 
-    /// Runs one slice and measures this process's CPU time.
-    fn slice<L: Load>(&self, load: &L, limits: SliceLimits) -> Result<(Slice, Totals), CommandError> {
+    /// Runs one time slice and measures this process's CPU time.
+    fn run_load<L: Load>(&self, load: &L, limits: LoadLimits) -> Result<(Measurement, Totals), CommandError> {
         let cpu_s = || counters::cpu_seconds(std::process::id());
         let before = cpu_s();
-        let slice = load::run(load, limits, self.clock.as_ref(), self.interrupt.flag())?;
+        let measurement = load::run(load, limits, self.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
         let cpu_s = cpu_s().zip(before).map(|(after, before)| after - before);
-        let totals =
-            Totals { ops: slice.ops, seconds: slice.elapsed.as_secs_f64(), cpu_s, ..Totals::default() };
-        Ok((slice, totals))
+        let totals = Totals {
+            ops: measurement.ops,
+            seconds: measurement.elapsed.as_secs_f64(),
+            cpu_s,
+            ..Totals::default()
+        };
+        Ok((measurement, totals))
     }
 }
 
@@ -228,7 +233,7 @@ fn runtime() -> Result<Runtime, CommandError> {
     built.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))
 }
 
-fn failed(error: StoreError) -> CommandError {
+fn store_error(error: StoreError) -> CommandError {
     CommandError::local(error.full_message())
 }
 

@@ -85,7 +85,7 @@ impl Needles {
     }
 
     /// A needle's key and cookie.
-    pub fn name(&self, number: u64) -> (NeedleKey, Cookie) {
+    pub fn key_and_cookie(&self, number: u64) -> (NeedleKey, Cookie) {
         let high = mix(self.seed ^ mix(number));
         let low = mix(high);
         (NeedleKey(u128::from(high) << 64 | u128::from(low)), Cookie(mix(low) as u32))
@@ -93,7 +93,7 @@ impl Needles {
 
     /// The key and cookie of an absent needle, and a volume to look it up in.
     pub fn absent(&self, number: u64) -> (VolumeId, NeedleKey, Cookie) {
-        let (key, cookie) = self.name(ABSENT_FROM + number);
+        let (key, cookie) = self.key_and_cookie(ABSENT_FROM + number);
         (self.volume(number % self.count), key, cookie)
     }
 
@@ -109,7 +109,7 @@ impl Needles {
 
     /// Builds a needle with the given data.
     pub fn needle_with_data(&self, number: u64, data: Bytes) -> Result<NewNeedle, AppendError> {
-        let (key, cookie) = self.name(number);
+        let (key, cookie) = self.key_and_cookie(number);
         NewNeedle::new(EPOCH, key, cookie, 0, vec![data], None)
     }
 
@@ -152,7 +152,8 @@ mod tests {
             for n in 0..volumes {
                 assert!(needles.in_volume(n).all(|number| needles.volume(number) == volume_id(n)));
             }
-            let names: HashSet<_> = (0..count.min(1000)).map(|number| needles.name(number)).collect();
+            let names: HashSet<_> =
+                (0..count.min(1000)).map(|number| needles.key_and_cookie(number)).collect();
             assert_eq!(names.len() as u64, count.min(1000));
             let (_, key, cookie) = needles.absent(0);
             assert!(!names.contains(&(key, cookie)));

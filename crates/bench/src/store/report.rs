@@ -166,9 +166,9 @@ impl StoreReport {
 
 /// Formats one line of the table.
 fn line(cells: [&str; 9]) -> String {
-    let [label, callers, rate, p50, p99, baseline, ratio, steal, pairs] = cells;
+    let [label, callers, rate, p50, p99, baseline, ratio, steal, rounds] = cells;
     format!(
-        "{label:<24} {callers:>8} {rate:>10} {p50:>8} {p99:>8} {baseline:>10} {ratio:>6} {steal:>6} {pairs:>6}"
+        "{label:<24} {callers:>8} {rate:>10} {p50:>8} {p99:>8} {baseline:>10} {ratio:>6} {steal:>6} {rounds:>6}"
     )
 }
 
@@ -187,20 +187,21 @@ fn row(label: &str, concurrency: usize, needles: u64, results: &ModeReport) -> S
         &number(baseline.map(|rate| rate * per_needle)),
         &percent(results.baseline_ratio.map(|ratio| ratio * 100.0)),
         &percent(results.steal_percent_median),
-        &results.pairs.to_string(),
+        &results.rounds.to_string(),
     ])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alternate::{Accepted, Pair};
+    use crate::alternate::{Round, RoundResults};
     use crate::load::latencies;
     use crate::report::{BaselineTotals, Totals, mode_report};
 
     fn results() -> ModeReport {
-        let pairs = vec![Pair { work: 80.0, baselines: vec![100.0], steal_percent: 1.0 }];
-        let accepted = Accepted { pairs, repeated: 0, latency: latencies().unwrap(), extras: Vec::new() };
+        let rounds = vec![Round { workload_rate: 80.0, baseline_rates: vec![100.0], steal_percent: 1.0 }];
+        let accepted =
+            RoundResults { rounds, repeated: 0, latency: latencies().unwrap(), resource_usage: Vec::new() };
         let totals = Totals { ops: 160, seconds: 2.0, ..Totals::default() };
         mode_report(100, &accepted, &totals, &[BaselineTotals::new("write")])
     }

@@ -16,11 +16,11 @@ use super::needles::{EPOCH, Needles, volume_id};
 use super::reads::Read;
 use super::report::{AppendReport, GetReport, Source, durability_name};
 use super::work_dir::APPENDS;
-use super::{StoreBench, failed};
-use crate::alternate::{Alternation, ops};
+use super::{StoreBench, store_error};
+use crate::alternate::{Alternation, format_ops_rate};
 use crate::content::Contents;
-use crate::flags::PairArgs;
-use crate::load::{Load, LoadError, Slice, SliceLimits};
+use crate::flags::RoundArgs;
+use crate::load::{Load, LoadError, LoadLimits, Measurement};
 use crate::report::{BaselineTotals, ModeReport, Totals, mode_report};
 use crate::schedule::Schedule;
 use crate::stats::add;
@@ -36,18 +36,18 @@ const APPENDS_BYTES_MAX: u64 = 4 << 30;
 /// An upper bound on disk throughput, for budgeting space.
 const BYTES_PER_S_MAX: f64 = 2e9;
 
-/// Returns the maximum number of append slices and the byte limit of each. Repeats can triple the number of
-/// pairs.
-fn slices(pairing: &PairArgs) -> (u64, u64) {
-    let slices = 3 * u64::from(pairing.pairs);
-    let fastest = (pairing.slice.as_secs_f64() * BYTES_PER_S_MAX) as u64;
-    (slices, fastest.min(APPENDS_BYTES_MAX / slices))
+/// Returns the maximum number of append time slices and the byte limit of each. Repeats can triple the number
+/// of rounds.
+fn append_limits(schedule_args: &RoundArgs) -> (u64, u64) {
+    let slice_count = 3 * u64::from(schedule_args.rounds);
+    let bytes_at_full_speed = (schedule_args.time_slice.as_secs_f64() * BYTES_PER_S_MAX) as u64;
+    (slice_count, bytes_at_full_speed.min(APPENDS_BYTES_MAX / slice_count))
 }
 
 /// Upper bound on the disk space of an append benchmark, including the baseline's file.
-pub fn appends_bytes(pairing: &PairArgs) -> u64 {
-    let (slices, bytes) = slices(pairing);
-    slices * bytes + 2 * PREALLOCATE_BYTES + sync::FILE_BYTES_MAX
+pub fn appends_bytes(schedule_args: &RoundArgs) -> u64 {
+    let (slice_count, bytes) = append_limits(schedule_args);
+    slice_count * bytes + 2 * PREALLOCATE_BYTES + sync::FILE_BYTES_MAX
 }
 
 /// Picks an item from `list` in round-robin order.
@@ -59,7 +59,7 @@ fn round_robin<T>(list: &[T], number: u64) -> Option<&T> {
 struct Gets<'a> {
     store: &'a Store,
     /// Each needle's volume, key and cookie, precomputed because a real caller already knows them.
-    names: Vec<(VolumeId, NeedleKey, Cookie)>,
+    addresses: Vec<(VolumeId, NeedleKey, Cookie)>,
 }
 
 impl Load for Gets<'_> {
@@ -70,7 +70,7 @@ impl Load for Gets<'_> {
     }
 
     async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
-        let Some((volume, key, cookie)) = round_robin(&self.names, number) else { return Ok(()) };
+        let Some((volume, key, cookie)) = round_robin(&self.addresses, number) else { return Ok(()) };
         self.store.read(*volume, *key, *cookie).await.map(drop).map_err(LoadError::local)
     }
 }
@@ -123,11 +123,11 @@ impl StoreBench<'_> {
         sample: &[u64],
         reads: &[Read],
     ) -> Result<Vec<GetReport>, CommandError> {
-        let name = |number: &u64| {
-            let (key, cookie) = self.needles.name(*number);
+        let locate = |number: &u64| {
+            let (key, cookie) = self.needles.key_and_cookie(*number);
             (self.needles.volume(*number), key, cookie)
         };
-        let gets = Gets { store, names: sample.iter().map(name).collect() };
+        let gets = Gets { store, addresses: sample.iter().map(locate).collect() };
         let mut reports = Vec::new();
         for source in [Source::Cache, Source::Disk] {
             for concurrency in CONCURRENCIES {
@@ -145,28 +145,28 @@ impl StoreBench<'_> {
         source: Source,
         concurrency: usize,
     ) -> Result<ModeReport, CommandError> {
-        // A cold slice may read each needle only once, because it is cached afterwards.
+        // A cold time slice may read each needle only once, because it is cached afterwards.
         let (count_max, pread_threads) = match source {
             Source::Cache => (u64::MAX, self.cpus),
-            Source::Disk => (gets.names.len() as u64, concurrency),
+            Source::Disk => (gets.addresses.len() as u64, concurrency),
         };
-        let limits = |threads, time_max| SliceLimits { from: 0, count_max, time_max, concurrency, threads };
-        let ready = || match source {
+        let limits = |threads, time_max| LoadLimits { from: 0, count_max, time_max, concurrency, threads };
+        let prepare_cache = || match source {
             Source::Cache => Ok(()),
             Source::Disk => self.work_dir.evict_volumes(),
         };
-        self.pairs(
+        self.run_rounds(
             &format!("get, concurrency {concurrency}, from the {}", source.name()),
             self.needles.data_bytes() / self.needles.count,
             BaselineTotals::new("pread"),
             |time| {
-                ready()?;
-                self.slice(gets, limits(self.cpus, time))
+                prepare_cache()?;
+                self.run_load(gets, limits(self.cpus, time))
             },
             |time| {
-                ready()?;
-                let (slice, totals) = self.slice(preads, limits(pread_threads, time))?;
-                Ok((slice.ops, slice.rate(), totals.cpu_s))
+                prepare_cache()?;
+                let (measurement, totals) = self.run_load(preads, limits(pread_threads, time))?;
+                Ok((measurement.ops, measurement.rate(), totals.cpu_s))
             },
         )
     }
@@ -190,15 +190,16 @@ impl StoreBench<'_> {
             _ => 1,
         };
         let store = self.open(APPENDS, RealDisk::shared(), durability, PREALLOCATE_BYTES)?;
-        store.create(volume_id(0), EPOCH, self.needles.class()).map_err(failed)?;
+        store.create(volume_id(0), EPOCH, self.needles.class()).map_err(store_error)?;
         let data = Contents::new(0, self.needles.size.into()).object_bytes(0);
         let load = Appends { store: &store, needles: &self.needles, data, batch };
-        let same = Contents::new(0, batch * record_bytes).object_bytes(0);
-        let baseline = SyncBaseline::prepare(self.work_dir.dir(), same, concurrency, self.random.as_ref())?;
+        let baseline_data = Contents::new(0, batch * record_bytes).object_bytes(0);
+        let baseline =
+            SyncBaseline::prepare(self.work_dir.dir(), baseline_data, concurrency, self.random.as_ref())?;
         let baseline = if durability == Durability::Async { baseline.unsynced() } else { baseline };
-        let count_max = (slices(&self.args.pairing).1 / (batch * record_bytes)).max(1);
+        let count_max = (append_limits(&self.args.schedule_args).1 / (batch * record_bytes)).max(1);
         let mut from = 0;
-        let results = self.pairs(
+        let results = self.run_rounds(
             &format!(
                 "append, concurrency {concurrency}, {batch} needles each, durability {}",
                 durability_name(durability)
@@ -207,15 +208,19 @@ impl StoreBench<'_> {
             BaselineTotals::new("write"),
             |time_max| {
                 self.work_dir.sync_file_system()?;
-                let limits = SliceLimits { from, count_max, time_max, concurrency, threads: self.cpus };
-                let (slice, totals) = self.slice(&load, limits)?;
-                from += slice.ops;
-                Ok((slice, totals))
+                let limits = LoadLimits { from, count_max, time_max, concurrency, threads: self.cpus };
+                let (measurement, totals) = self.run_load(&load, limits)?;
+                from += measurement.ops;
+                Ok((measurement, totals))
             },
             |time| {
                 self.work_dir.sync_file_system()?;
-                let slice = baseline.run(time, self.clock.as_ref())?;
-                Ok((slice.ops, slice.ops as f64 * 1e9 / (slice.elapsed_ns as f64).max(1.0), None))
+                let measurement = baseline.run(time, self.clock.as_ref())?;
+                Ok((
+                    measurement.ops,
+                    measurement.ops as f64 * 1e9 / (measurement.elapsed_ns as f64).max(1.0),
+                    None,
+                ))
             },
         )?;
         store.close();
@@ -224,22 +229,28 @@ impl StoreBench<'_> {
         Ok(AppendReport { durability, concurrency, needles_per_append: batch, results })
     }
 
-    /// Runs pairs of `work` and `baseline`. `baseline` returns its operation count, rate and CPU seconds.
-    fn pairs(
+    /// Runs rounds of `workload` and `baseline`. `baseline` returns its operation count, rate and CPU
+    /// seconds.
+    fn run_rounds(
         &self,
         label: &str,
         bytes: u64,
         mut totals: BaselineTotals,
-        mut work: impl FnMut(Duration) -> Result<(Slice, Totals), CommandError>,
+        mut workload: impl FnMut(Duration) -> Result<(Measurement, Totals), CommandError>,
         mut baseline: impl FnMut(Duration) -> Result<(u64, f64, Option<f64>), CommandError>,
     ) -> Result<ModeReport, CommandError> {
-        let PairArgs { pairs, slice } = self.args.pairing;
-        let alternation =
-            Alternation { label, baselines: &[totals.name], slice, format_rate: ops, out: self.out };
-        let accepted = alternation.run(
-            // No operation quota: slices are limited by time.
-            Schedule::new(pairs, 0),
-            |_, time| work(time),
+        let RoundArgs { rounds, time_slice } = self.args.schedule_args;
+        let alternation = Alternation {
+            label,
+            baselines: &[totals.name],
+            time_slice,
+            format_rate: format_ops_rate,
+            out: self.out,
+        };
+        let round_results = alternation.run(
+            // No operation quota: each round runs for a fixed time.
+            Schedule::new(rounds, 0),
+            |_, time| workload(time),
             |time| {
                 let (ops, rate, cpu_s) = baseline(time)?;
                 totals.ops += ops;
@@ -247,7 +258,7 @@ impl StoreBench<'_> {
                 Ok(vec![rate])
             },
         )?;
-        let all = accepted.extras.iter().fold(Totals::default(), Totals::plus);
-        Ok(mode_report(bytes, &accepted, &all, &[totals]))
+        let workload_totals = round_results.resource_usage.iter().fold(Totals::default(), Totals::plus);
+        Ok(mode_report(bytes, &round_results, &workload_totals, &[totals]))
     }
 }

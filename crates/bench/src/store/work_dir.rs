@@ -24,7 +24,7 @@ pub struct WorkDir {
 impl WorkDir {
     /// Claims an empty directory, creating it if necessary. Also raises the open-file limit to a server's.
     pub fn claim(dir: &Path) -> Result<Self, CommandError> {
-        let about = |error: io::Error| CommandError::usage(format!("--dir {}: {error}", dir.display()));
+        let dir_error = |error: io::Error| CommandError::usage(format!("--dir {}: {error}", dir.display()));
         open_files::raise(OPEN_FILES_TARGET);
         let is_new = match fs::read_dir(dir).map(|mut names| names.next().is_none()) {
             Ok(true) => false,
@@ -35,13 +35,13 @@ impl WorkDir {
                 )));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                fs::create_dir(dir).map_err(about)?;
+                fs::create_dir(dir).map_err(dir_error)?;
                 true
             }
-            Err(error) => return Err(about(error)),
+            Err(error) => return Err(dir_error(error)),
         };
         // If two runs both found it empty, only one gets past this, so neither removes the other's files.
-        fs::create_dir(dir.join(VOLUMES)).map_err(about)?;
+        fs::create_dir(dir.join(VOLUMES)).map_err(dir_error)?;
         Ok(Self { dir: dir.to_owned(), is_new })
     }
 

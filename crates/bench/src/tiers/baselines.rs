@@ -44,9 +44,9 @@ pub fn fixed_hits(files: &[u32], trace: &[u32]) -> usize {
 
 /// Hits of the `capacity` files that this trace happened to read most.
 ///
-/// This overstates the optimum. In a short trace, most unpopular files are not read at all, and hindsight
-/// fills the cache with exactly those that were read by chance. A trace with no more distinct files than the
-/// capacity scores 100%, whatever the distribution.
+/// This overstates the optimum. In a short trace, most unpopular files are not read at all, and choosing
+/// afterwards fills the cache with exactly those that were read by chance. A trace with no more distinct
+/// files than the capacity scores 100%, whatever the distribution.
 pub fn hindsight_hits(capacity: usize, trace: &[u32]) -> usize {
     let mut reads: HashMap<u32, usize> = HashMap::new();
     for file in trace {

@@ -7,7 +7,8 @@ pub const SAVING_TARGET: f64 = 0.8;
 /// Size of one file's entry in the cold tier's index, which every replica keeps on SSD.
 pub const INDEX_BYTES_PER_FILE: f64 = 80.0;
 const REPLICA_COUNTS: [u32; 2] = [1, 3];
-/// Shares of the data in hot volumes and in promoted copies, for the computed configurations.
+/// Shares of the data in hot volumes and in promoted copies, for the configurations that are only computed,
+/// not measured.
 const HOT_SPLITS: [(f64, f64); 2] = [(0.20, 0.0), (0.05, 0.15)];
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -18,7 +19,7 @@ pub struct Prices {
     pub per_1000_gets: f64,
 }
 
-/// The bytes in each place, for one replica, as shares of the data's size.
+/// The bytes on each kind of storage, for one replica, as shares of the data's size.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Layout {
     /// Replicated, on SSD.
@@ -31,7 +32,7 @@ pub struct Layout {
     pub bucket: f64,
 }
 
-/// What a run stored and observed.
+/// The measurements that the costs are computed from.
 #[derive(Debug, Clone, Copy)]
 pub struct Measured {
     pub files: u32,

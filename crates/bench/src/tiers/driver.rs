@@ -1,4 +1,4 @@
-//! Sends the load to the server, and waits for its moves and counters.
+//! Sends the load to the server, and waits for its volume moves and read counters.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
@@ -17,15 +17,15 @@ use crate::content::Contents;
 use crate::http::{HttpLoad, Operation, Reads};
 use crate::interrupt::Interrupt;
 use crate::limits::{COUNTERS_TIMEOUT, MOVE_STALL_TIMEOUT};
-use crate::load::{self, Load, LoadError, Slice, SliceLimits};
+use crate::load::{self, Load, LoadError, LoadLimits, Measurement};
 
 /// Interval between polls of the server.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Concurrent writes. Many writers share each sync.
 const WRITERS: usize = 64;
 /// Operations between two progress lines.
-const WRITES_PER_NOTE: u64 = 20_000;
-const READS_PER_NOTE: usize = 100_000;
+const WRITES_PER_PROGRESS_LINE: u64 = 20_000;
+const READS_PER_PROGRESS_LINE: usize = 100_000;
 
 /// Reads and verifies the files of a trace in order, starting over at its end.
 struct Replay<'a> {
@@ -63,43 +63,48 @@ impl Driver<'_> {
         let (writes, files) = (self.http_load(Operation::Write), u64::from(self.args.files));
         let mut stored = 0;
         while stored < files {
-            let count_max = WRITES_PER_NOTE.min(files - stored);
-            let limits = SliceLimits { from: stored, count_max, concurrency: WRITERS, ..self.unlimited() };
-            let slice = load::run(&writes, limits, self.clock, self.interrupt.flag())?;
+            let count_max = WRITES_PER_PROGRESS_LINE.min(files - stored);
+            let limits = LoadLimits { from: stored, count_max, concurrency: WRITERS, ..self.unlimited() };
+            let measurement = load::run(&writes, limits, self.clock, self.interrupt.flag())?;
             self.interrupt.check()?;
-            stored += slice.ops;
-            self.out.note(format_args!("stored {stored} of {files} files, {:.0}/s", slice.rate()));
+            stored += measurement.ops;
+            self.out.note(format_args!("stored {stored} of {files} files, {:.0}/s", measurement.rate()));
         }
         Ok(())
     }
 
     /// Reads every file of `trace` once.
-    pub fn replay(&self, phase: &str, trace: &[u32]) -> Result<Slice, CommandError> {
-        let mut total = Slice { ops: 0, elapsed: Duration::ZERO, latency: load::latencies()? };
-        for part in trace.chunks(READS_PER_NOTE) {
-            let limits = SliceLimits { count_max: part.len() as u64, ..self.unlimited() };
-            let slice = self.read(part, limits, self.interrupt.flag())?;
-            total.ops += slice.ops;
-            total.elapsed += slice.elapsed;
-            total.latency.add(&slice.latency).map_err(LoadError::local)?;
-            let (done, reads, rate) = (total.ops, trace.len(), slice.rate());
+    pub fn replay(&self, phase: &str, trace: &[u32]) -> Result<Measurement, CommandError> {
+        let mut total = Measurement { ops: 0, elapsed: Duration::ZERO, latency: load::latencies()? };
+        for part in trace.chunks(READS_PER_PROGRESS_LINE) {
+            let limits = LoadLimits { count_max: part.len() as u64, ..self.unlimited() };
+            let measurement = self.read(part, limits, self.interrupt.flag())?;
+            total.ops += measurement.ops;
+            total.elapsed += measurement.elapsed;
+            total.latency.add(&measurement.latency).map_err(LoadError::local)?;
+            let (done, reads, rate) = (total.ops, trace.len(), measurement.rate());
             self.out.note(format_args!("{phase}: {done} of {reads} reads, {rate:.0}/s"));
         }
         Ok(total)
     }
 
     /// Reads the files of `trace` in a loop, until `limits` ends or `stop` is set.
-    pub fn read(&self, trace: &[u32], limits: SliceLimits, stop: &AtomicBool) -> Result<Slice, CommandError> {
+    pub fn read(
+        &self,
+        trace: &[u32],
+        limits: LoadLimits,
+        stop: &AtomicBool,
+    ) -> Result<Measurement, CommandError> {
         let replay = Replay { files: self.http_load(Operation::Read(Reads::Sequential)), trace };
-        let slice = load::run(&replay, limits, self.clock, stop)?;
+        let measurement = load::run(&replay, limits, self.clock, stop)?;
         self.interrupt.check()?;
-        Ok(slice)
+        Ok(measurement)
     }
 
-    /// The extent of reads without a limit on their count or time.
-    pub fn unlimited(&self) -> SliceLimits {
+    /// Limits for a read load that restrict neither its count nor its duration.
+    pub fn unlimited(&self) -> LoadLimits {
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        SliceLimits {
+        LoadLimits {
             from: 0,
             count_max: u64::MAX,
             time_max: Duration::MAX,
@@ -119,8 +124,8 @@ impl Driver<'_> {
         self.interrupt.check()
     }
 
-    /// Waits until no move has been listed for two heartbeats. The list can be empty for a moment while the
-    /// planner waits for the reports that follow a move.
+    /// Waits until the job list has had no volume move for two heartbeats. The list can be empty for a moment
+    /// while the planner waits for the reports that follow a move.
     pub fn wait_for_moves(&self) -> Result<TierStatus, CommandError> {
         let mut busy_at = self.clock.monotonic();
         let (mut progress_at, mut moved_bytes) = (busy_at, self.admin.status()?.moved_bytes);

@@ -20,7 +20,8 @@ Examples:
 
 No running server is needed. The benchmark starts its own, with a hot and a warm tier of 20% of the data
 each (at least 512 MiB) and a directory as the cold tier. It stores the files, waits for demotion, and
-replays a Zipf trace: a warm-up, a static phase, and phases in which some ranks have changed. Every
+replays a Zipf trace: a warm-up, a static phase, and phases in which the popularity of some files has
+changed. Every
 response is verified. The files are deleted at the end unless you pass --keep.
 
 The share of reads that the hot tier served is compared with:
@@ -45,16 +46,16 @@ pub struct TiersArgs {
     /// Number of reads in the warm-up
     #[arg(long, default_value_t = 900_000, value_name = "N", value_parser = count(1))]
     pub warm_up_reads: u32,
-    /// Number of reads in the static phase, which has the ranks of the warm-up
+    /// Number of reads in the static phase, in which files are as popular as in the warm-up
     #[arg(long, default_value_t = 200_000, value_name = "N", value_parser = count(1))]
     pub static_reads: u32,
-    /// Number of phases with changed ranks
+    /// Number of phases in which the popularity of files has changed
     #[arg(long, default_value_t = 2, value_name = "N", value_parser = up_to(1000))]
     pub phases: u32,
     /// Number of reads in each of those phases
     #[arg(long, default_value_t = 250_000, value_name = "N", value_parser = count(1))]
     pub phase_reads: u32,
-    /// Percentage of ranks that get another file before each of those phases
+    /// Percentage of files that swap popularity ranks before each of those phases
     #[arg(long, default_value_t = 10, value_name = "PERCENT", value_parser = up_to(100))]
     pub change_percent: u32,
     /// Number of concurrent reads, each on its own connection

@@ -10,23 +10,23 @@ use super::admin::Volume;
 use super::driver::{Driver, reads_between, stalled};
 use super::report::{HotReads, Migration, p99_us};
 use crate::limits::MOVE_STALL_TIMEOUT;
-use crate::load::{Slice, SliceLimits};
+use crate::load::{LoadLimits, Measurement};
 use crate::stats::divide;
 
-/// Reads `hot_files` at rest, and then while one volume after another moves down. A single small volume
-/// moves too quickly to measure.
+/// Reads `hot_files` at rest, and then while one volume after another moves to a colder tier. A single small
+/// volume moves too quickly to measure.
 pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, CommandError> {
     let before = driver.wait_for_moves()?;
     let (to, volumes) = choose(driver.admin.volumes()?);
 
     driver.out.note(format_args!("reading {} hot files at rest", hot_files.len()));
-    let limits = SliceLimits { time_max: driver.args.migration_time, ..driver.unlimited() };
-    let resting = driver.read(hot_files, limits, driver.interrupt.flag())?;
-    let rested = driver.wait_for_reads(&before, resting.ops)?;
+    let limits = LoadLimits { time_max: driver.args.migration_time, ..driver.unlimited() };
+    let reads_at_rest = driver.read(hot_files, limits, driver.interrupt.flag())?;
+    let status_before_moves = driver.wait_for_reads(&before, reads_at_rest.ops)?;
 
     driver.out.note(format_args!("reading them while volumes move to the {to} tier"));
     let stop = AtomicBool::new(false);
-    let (moved, moving) = std::thread::scope(|scope| {
+    let (moved, reads_during_moves) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| driver.read(hot_files, driver.unlimited(), &stop));
         let moved = move_volumes(driver, &volumes, to);
         stop.store(true, Ordering::Relaxed);
@@ -35,15 +35,18 @@ pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, Comm
             reader.join().unwrap_or_else(|_| Err(CommandError::local("the load client's thread panicked"))),
         )
     });
-    let (moving, volumes) = (moving?, moved?);
+    let (reads_during_moves, volumes) = (reads_during_moves?, moved?);
     let after = driver.wait_for_moves()?;
 
-    let (at_rest, while_moving) = (summary(&resting, &before, &rested), summary(&moving, &rested, &after));
+    let (at_rest, while_moving) = (
+        summary(&reads_at_rest, &before, &status_before_moves),
+        summary(&reads_during_moves, &status_before_moves, &after),
+    );
     Ok(Migration {
         files: hot_files.len(),
         volumes,
         to,
-        moved_bytes: after.moved_bytes.saturating_sub(rested.moved_bytes),
+        moved_bytes: after.moved_bytes.saturating_sub(status_before_moves.moved_bytes),
         p99_ratio: divide(while_moving.p99_us, at_rest.p99_us),
         at_rest,
         while_moving,
@@ -69,7 +72,7 @@ fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, C
     for volume in volumes {
         let id = driver.admin.start_move(*volume, to)?.id;
         let deadline = driver.clock.monotonic() + MOVE_STALL_TIMEOUT;
-        // Waiting for the release would add idle time, which would flatter the percentile.
+        // Do not wait for the old replica to be released. That idle time would make the p99 look better.
         while let Some(job) =
             driver.admin.jobs()?.iter().find(|job| job.id == id && job.state != JobState::Releasing)
         {
@@ -86,12 +89,12 @@ fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, C
     Ok(moved)
 }
 
-fn summary(slice: &Slice, before: &TierStatus, after: &TierStatus) -> HotReads {
+fn summary(measurement: &Measurement, before: &TierStatus, after: &TierStatus) -> HotReads {
     HotReads {
-        reads: slice.ops,
-        seconds: slice.elapsed.as_secs_f64(),
-        hot_share: reads_between(before, after).hot_share(slice.ops),
-        p99_us: p99_us(slice),
+        reads: measurement.ops,
+        seconds: measurement.elapsed.as_secs_f64(),
+        hot_share: reads_between(before, after).hot_share(measurement.ops),
+        p99_us: p99_us(measurement),
     }
 }
 

@@ -12,7 +12,7 @@ use super::trace::Popularity;
 use super::{HOT_PERCENT, TiersArgs, migration};
 use crate::stats::divide;
 
-/// The migration is measured on the most popular one of this many files, which are certain to be hot.
+/// The migration benchmark reads the most popular 1/n of the files, which are certain to be in the hot tier.
 const FILES_PER_HOT_FILE: u32 = 200;
 
 /// Runs the benchmark against an empty server whose hot tier holds `hot_max_bytes`.
@@ -119,11 +119,11 @@ impl Run<'_> {
         let hindsight_share = share(hindsight_hits(self.capacity, &trace));
 
         let promotions = driver.admin.promotions()?;
-        let slice = driver.replay(&name, &trace)?;
-        let after = driver.wait_for_reads(&self.status, slice.ops)?;
+        let measurement = driver.replay(&name, &trace)?;
+        let after = driver.wait_for_reads(&self.status, measurement.ops)?;
         let before = std::mem::replace(&mut self.status, after);
         let served = reads_between(&before, &self.status);
-        let hot_share = served.hot_share(slice.ops);
+        let hot_share = served.hot_share(measurement.ops);
         driver.out.note(format_args!(
             "{name}: {:.1}% hot; LRU {:.1}%, optimum {:.1}%",
             hot_share * 100.0,
@@ -132,9 +132,9 @@ impl Run<'_> {
         ));
         Ok(Phase {
             name,
-            reads: slice.ops,
-            reads_per_s: slice.rate(),
-            p99_us: p99_us(&slice),
+            reads: measurement.ops,
+            reads_per_s: measurement.rate(),
+            p99_us: p99_us(&measurement),
             served,
             hot_share,
             lru_share,
@@ -161,8 +161,8 @@ fn measured(args: &TiersArgs, phases: &[Phase], status: &TierStatus) -> Measured
             Tier::Cold => layout.bucket += volumes,
         }
     }
-    let sum = |figure: fn(&Phase) -> f64| phases.iter().skip(1).map(figure).sum::<f64>();
-    let per_read = |figure| divide(sum(figure), sum(|phase| phase.reads as f64)).unwrap_or_default();
+    let sum = |metric: fn(&Phase) -> f64| phases.iter().skip(1).map(metric).sum::<f64>();
+    let per_read = |metric| divide(sum(metric), sum(|phase| phase.reads as f64)).unwrap_or_default();
     Measured {
         files: args.files,
         file_bytes: args.size,

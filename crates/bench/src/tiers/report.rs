@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::HOT_PERCENT;
 use super::cost::{Cost, INDEX_BYTES_PER_FILE, Prices, SAVING_TARGET};
-use crate::load::Slice;
+use crate::load::Measurement;
 use crate::stats::divide;
 
 /// The number of reads that each tier served, by the server's count.
@@ -115,9 +115,9 @@ pub struct TiersReport {
     pub notes: Vec<String>,
 }
 
-/// The 99th percentile of a slice's latency, in microseconds.
-pub fn p99_us(slice: &Slice) -> f64 {
-    slice.latency.value_at_quantile(0.99) as f64 / 1e3
+/// The 99th percentile of a time slice's latency, in microseconds.
+pub fn p99_us(measurement: &Measurement) -> f64 {
+    measurement.latency.value_at_quantile(0.99) as f64 / 1e3
 }
 
 fn percent(share: f64) -> String {

@@ -39,7 +39,7 @@ impl Server {
         fs::create_dir(dir.join(ARCHIVE)).map_err(failed)?;
         // Not current_exe: the file may have been replaced since this process started.
         let mut command = Command::new("/proc/self/exe");
-        // Relative paths spare the cold tier's URL from escaping the directory's name.
+        // With relative paths, the directory's name needs no escaping in the cold tier's URL.
         command.current_dir(dir).args(["server", "--dir=data", "--http=127.0.0.1:0", "--stage-max=0"]);
         command.args(["--hot-dir=hot", "--warm-dir=warm"]).args([
             format!("--hot-max-size={tier_bytes}"),

@@ -4,6 +4,10 @@
 //! 0                                   usable            hard         limit
 //! |             any write               |  small writes  |   slack     |
 //! ```
+//!
+//! Small writes, such as tombstones, have headroom of their own, so that a full directory can still be
+//! emptied. The slack covers directory entries. A directory that is already over its limit gets an overdraft:
+//! a bounded extra allowance for small writes.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +31,7 @@ pub(super) fn occupied(len: u64) -> u64 {
 struct Usage {
     /// The sum of all [`Charge`]s.
     charged: u64,
-    /// The last measured size of the files that are written past the disk interface.
+    /// The last measured size of the files that bypass the `Disk` trait (on-disk needle indexes).
     untracked: u64,
     /// Set while a directory that was found over its limit is emptied. Small writes may then raise `charged`
     /// to this value.
@@ -44,26 +48,27 @@ impl Usage {
 pub(super) struct Budget {
     pub root: PathBuf,
     pub limit_bytes: u64,
-    /// The other directory of the same tier. This one shrinks by as much as the other is over its limit.
-    yields_to: Option<Arc<Budget>>,
+    /// For the cache of promoted copies: the volume directory that shares its tier's size limit. The cache's
+    /// limit shrinks by as much as that directory is over its own.
+    shares_limit_with: Option<Arc<Budget>>,
     usage: Mutex<Usage>,
 }
 
 impl Budget {
-    pub fn new(root: PathBuf, limit_bytes: u64, yields_to: Option<Arc<Budget>>) -> Arc<Self> {
-        Arc::new(Self { root, limit_bytes, yields_to, usage: Mutex::default() })
+    pub fn new(root: PathBuf, limit_bytes: u64, shares_limit_with: Option<Arc<Budget>>) -> Arc<Self> {
+        Arc::new(Self { root, limit_bytes, shares_limit_with, usage: Mutex::default() })
     }
 
-    /// The most that all files together may occupy now.
+    /// The current hard limit on the total size of all files.
     fn hard_bytes(&self) -> u64 {
-        let yielded = self.yields_to.as_ref().map_or(0, |other| other.excess_bytes());
-        self.limit_bytes.saturating_sub(DIRECTORY_SLACK_BYTES).saturating_sub(yielded)
+        let other_excess = self.shares_limit_with.as_ref().map_or(0, |other| other.excess_bytes());
+        self.limit_bytes.saturating_sub(DIRECTORY_SLACK_BYTES).saturating_sub(other_excess)
     }
 
     /// How far the directory can get beyond its limit, given its current use.
     fn excess_bytes(&self) -> u64 {
-        let (hard, usage) = (self.hard_bytes(), self.usage.lock());
-        usage.overdraft.map_or(0, |max| max.saturating_add(usage.untracked).saturating_sub(hard))
+        let (hard_limit, usage) = (self.hard_bytes(), self.usage.lock());
+        usage.overdraft.map_or(0, |max| max.saturating_add(usage.untracked).saturating_sub(hard_limit))
     }
 
     /// The bytes that writes of any size may still add.
@@ -78,15 +83,15 @@ impl Budget {
     }
 
     /// Records the size of the untracked files, and grants, reduces or ends the overdraft.
-    pub fn measured(&self, untracked_bytes: u64) {
-        let (hard, mut usage) = (self.hard_bytes(), self.usage.lock());
+    pub fn update_untracked(&self, untracked_bytes: u64) {
+        let (hard_limit, mut usage) = (self.hard_bytes(), self.usage.lock());
         usage.untracked = untracked_bytes;
         let max = usage.charged.saturating_add(OVERDRAFT_BYTES);
         usage.overdraft = match usage.overdraft {
-            _ if usage.total() <= hard.saturating_sub(SMALL_WRITES_HEADROOM_BYTES) => None,
+            _ if usage.total() <= hard_limit.saturating_sub(SMALL_WRITES_HEADROOM_BYTES) => None,
             Some(granted) => Some(granted.min(max)),
-            // A directory that yields is disposable, so it needs no writes to be emptied.
-            None => (usage.total() > hard && self.yields_to.is_none()).then_some(max),
+            // The cache of promoted copies can simply be deleted, so it needs no overdraft.
+            None => (usage.total() > hard_limit && self.shares_limit_with.is_none()).then_some(max),
         };
     }
 
@@ -117,13 +122,13 @@ impl Charge {
             return Ok(());
         }
         let budget = &self.budget;
-        let (hard, mut usage) = (budget.hard_bytes(), budget.usage.lock());
+        let (hard_limit, mut usage) = (budget.hard_bytes(), budget.usage.lock());
         let growth = wanted.saturating_sub(self.bytes.load(Ordering::Relaxed));
         let (total, charged) = (usage.total().saturating_add(growth), usage.charged.saturating_add(growth));
         let fits = if growth <= SMALL_WRITE_BYTES_MAX {
-            growth == 0 || total <= hard || usage.overdraft.is_some_and(|max| charged <= max)
+            growth == 0 || total <= hard_limit || usage.overdraft.is_some_and(|max| charged <= max)
         } else {
-            total <= hard.saturating_sub(SMALL_WRITES_HEADROOM_BYTES)
+            total <= hard_limit.saturating_sub(SMALL_WRITES_HEADROOM_BYTES)
         };
         if !fits {
             let (root, limit) = (budget.root.display(), format_bytes(budget.limit_bytes));
@@ -137,8 +142,8 @@ impl Charge {
 
     /// Releases the space beyond `len`, after the file was truncated.
     pub fn shrink_to(&self, len: u64) {
-        let (kept, mut usage) = (occupied(len), self.budget.usage.lock());
-        let released = self.bytes.fetch_min(kept, Ordering::Relaxed).saturating_sub(kept);
+        let (retained_bytes, mut usage) = (occupied(len), self.budget.usage.lock());
+        let released = self.bytes.fetch_min(retained_bytes, Ordering::Relaxed).saturating_sub(retained_bytes);
         usage.charged = usage.charged.saturating_sub(released);
     }
 }

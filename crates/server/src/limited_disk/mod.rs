@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::limits::{DIRECTORY_SLACK_BYTES, SMALL_WRITES_HEADROOM_BYTES};
 use budget::{Budget, Charge, occupied};
 
-/// The subdirectories that are written past the disk interface.
+/// The subdirectories whose files are written directly by their libraries, bypassing the `Disk` trait.
 const UNTRACKED: [&str; 2] = ["index.rocksdb", "index.leveldb"];
 
 /// A real disk on which the files below one directory have a size limit.
@@ -33,14 +33,16 @@ pub struct LimitedDisk {
 impl LimitedDisk {
     /// Counts the files below `root`, which may be missing or already over the limit. Blocks.
     ///
-    /// If `yields_to` is over its own limit, this limit is lower by the excess, so that their sum holds.
+    /// If `shares_limit_with` is over its own limit, this limit is lowered by the excess, so that the two
+    /// directories together stay within the sum of their limits.
     pub fn open(
         inner: SharedDisk,
         root: &Path,
         limit_bytes: u64,
-        yields_to: Option<&Self>,
+        shares_limit_with: Option<&Self>,
     ) -> io::Result<Arc<Self>> {
-        let budget = Budget::new(root.to_owned(), limit_bytes, yields_to.map(|other| other.budget.clone()));
+        let budget =
+            Budget::new(root.to_owned(), limit_bytes, shares_limit_with.map(|other| other.budget.clone()));
         let disk = Self { inner, budget, files: Mutex::default() };
         for (path, len) in files_below(root)? {
             if disk.tracks(&path) {
@@ -62,8 +64,8 @@ impl LimitedDisk {
     }
 
     fn tracks(&self, path: &Path) -> bool {
-        let below = path.strip_prefix(&self.budget.root);
-        below.is_ok_and(|below| !UNTRACKED.iter().any(|name| below.starts_with(name)))
+        let relative = path.strip_prefix(&self.budget.root);
+        relative.is_ok_and(|relative| !UNTRACKED.iter().any(|name| relative.starts_with(name)))
     }
 
     fn measure(&self) -> io::Result<()> {
@@ -72,11 +74,11 @@ impl LimitedDisk {
             let files = files_below(&self.budget.root.join(name))?;
             bytes += files.iter().map(|(_, len)| occupied(*len)).sum::<u64>();
         }
-        self.budget.measured(bytes);
+        self.budget.update_untracked(bytes);
         Ok(())
     }
 
-    fn counted(
+    fn open_counted(
         &self,
         path: &Path,
         is_new: bool,
@@ -107,16 +109,16 @@ fn files_below(root: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
             result => result.map(Some),
         }
     }
-    let (mut files, mut unread) = (Vec::new(), vec![root.to_owned()]);
-    while let Some(dir) = unread.pop() {
-        // The directory may be a mount point, where only root can read this one.
+    let (mut files, mut pending_dirs) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(dir) = pending_dirs.pop() {
+        // A mount point has a `lost+found` directory, which only the root user can read.
         if dir.ends_with("lost+found") {
             continue;
         }
         for entry in existing(std::fs::read_dir(&dir))?.into_iter().flatten() {
             let Some(entry) = existing(entry)? else { continue };
             match existing(entry.metadata())? {
-                Some(metadata) if metadata.is_dir() => unread.push(entry.path()),
+                Some(metadata) if metadata.is_dir() => pending_dirs.push(entry.path()),
                 Some(metadata) => files.push((entry.path(), metadata.len())),
                 None => {}
             }
@@ -127,11 +129,11 @@ fn files_below(root: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
 
 impl Disk for LimitedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.counted(path, mode == OpenMode::CreateNew, || self.inner.open(path, mode))
+        self.open_counted(path, mode == OpenMode::CreateNew, || self.inner.open(path, mode))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.counted(path, false, || self.inner.open_uncached(path))
+        self.open_counted(path, false, || self.inner.open_uncached(path))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -169,7 +171,8 @@ impl Disk for LimitedDisk {
     fn space(&self, path: &Path) -> io::Result<Space> {
         let real = self.inner.space(path)?;
         self.measure()?;
-        // Space that the file system lacks reduces the capacity. It must not look like use.
+        // If the file system has less free space than the limit allows, report a smaller total, so that
+        // `total - free` is still the space in use.
         let allowed = self.budget.free_bytes();
         let free = allowed.min(real.free);
         Ok(Space { free, total: self.budget.limit_bytes.saturating_sub(allowed - free) })

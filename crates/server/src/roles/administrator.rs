@@ -18,7 +18,7 @@ use super::start::Environment;
 use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
 
 /// Key derivation label for the first token. Changing it would change that token.
-const PURPOSE: &str = "the first administrator's token";
+const DERIVATION_LABEL: &str = "the first administrator's token";
 /// Retry interval while the filers have no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -27,7 +27,7 @@ pub struct Administrator {
     credentials: Credentials,
     path: PathBuf,
     /// Whether the file has already been written.
-    written: bool,
+    is_written: bool,
     /// Register the token even if administrators already exist.
     renew: bool,
 }
@@ -42,27 +42,27 @@ impl Administrator {
         renew: bool,
     ) -> Result<Self, DirectoryError> {
         let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
-        let found = Credentials::load(disk, &path)?;
-        let written = found.is_some() || renew;
-        let renew = renew && found.is_none();
-        let credentials = match found {
-            Some(found) => Credentials { server: gateway.to_owned(), ..found },
+        let existing = Credentials::load(disk, &path)?;
+        let is_written = existing.is_some() || renew;
+        let renew = renew && existing.is_none();
+        let credentials = match existing {
+            Some(existing) => Credentials { server: gateway.to_owned(), ..existing },
             None if renew => Credentials::generate(gateway, env.random.as_ref()),
-            None => Credentials::from_secret(gateway, env.key.derive(PURPOSE)),
+            None => Credentials::from_secret(gateway, env.key.derive(DERIVATION_LABEL)),
         };
-        if written {
+        if is_written {
             // Store a new token before registering it. After a crash in between, the next startup checks the
             // token and warns that it is unknown.
             credentials.store(disk, &path)?;
         }
-        Ok(Self { credentials, path, written, renew })
+        Ok(Self { credentials, path, is_written, renew })
     }
 
     /// Registers the token as soon as the filers have a leader, then writes the file.
     pub async fn register(self, filer: Arc<Filer>, env: RegistrationDeps) {
-        let known = loop {
+        let is_registered = loop {
             match self.try_register(&filer, &env).await {
-                Ok(known) => break known,
+                Ok(is_registered) => break is_registered,
                 Err(failure) => {
                     tracing::debug!(%failure, "administrator token not registered yet");
                     tokio::time::sleep(RETRY_INTERVAL).await;
@@ -70,7 +70,7 @@ impl Administrator {
             }
         };
         let path = self.path.display();
-        match (known, self.written) {
+        match (is_registered, self.is_written) {
             (true, true) => {}
             (true, false) => match self.credentials.store(env.disk.as_ref(), &self.path) {
                 Ok(()) => tracing::info!(%path, "administrator credentials written"),
@@ -100,7 +100,7 @@ impl Administrator {
                 let leader = FilerClient::new(leader, env.clock.clone(), env.random.clone());
                 leader.bootstrap(FIRST_TENANT, token, self.renew).await
             }
-            known => known,
+            result => result,
         }
     }
 }

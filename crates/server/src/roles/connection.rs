@@ -34,7 +34,7 @@ pub struct Connection {
 impl Connection {
     /// Returns the stream of connections accepted on `listener`. Connections beyond [`RPC_CONNECTIONS_MAX`]
     /// wait in the kernel's queue. Cancelling `abort_token` aborts all accepted connections.
-    pub fn accepted(
+    pub fn incoming(
         listener: TcpListener,
         abort_token: CancellationToken,
     ) -> impl Stream<Item = io::Result<Self>> + Send + 'static {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use hay_filer::PostgresAddress;
 
 /// Environment variable that holds the URL.
-const VARIABLE: &str = "HAY_POSTGRES_URL";
+const ENV_VAR: &str = "HAY_POSTGRES_URL";
 /// Size limit for the URL file, which has one line.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -25,20 +25,20 @@ pub struct PostgresFlags {
 }
 
 impl PostgresFlags {
-    /// Reads the database address. `plain_allowed` permits a remote connection without TLS.
+    /// Reads the database address. `allow_plaintext` permits a remote connection without TLS.
     ///
     /// # Errors
     /// The error explains what is wrong but never includes the URL.
-    pub fn address(&self, plain_allowed: bool) -> anyhow::Result<PostgresAddress> {
+    pub fn address(&self, allow_plaintext: bool) -> anyhow::Result<PostgresAddress> {
         let text = match &self.postgres_url_file {
             Some(path) => read(path)?,
-            None => std::env::var(VARIABLE).with_context(|| {
-                format!("no PostgreSQL URL is configured; set --postgres-url-file or {VARIABLE}")
+            None => std::env::var(ENV_VAR).with_context(|| {
+                format!("no PostgreSQL URL is configured; set --postgres-url-file or {ENV_VAR}")
             })?,
         };
         let address = PostgresAddress::parse(&text, self.postgres_ca.as_deref())?;
         anyhow::ensure!(
-            plain_allowed || !address.is_unencrypted_remote(),
+            allow_plaintext || !address.is_unencrypted_remote(),
             "the connection to the remote database would not use TLS; add sslmode=require to its URL. On a \
              trusted network, `hay filer` can allow this with --insecure-no-tls"
         );
@@ -47,16 +47,17 @@ impl PostgresFlags {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    let shown = path.display();
-    let file = std::fs::File::open(path).with_context(|| format!("cannot read {shown}"))?;
-    let mode = file.metadata().with_context(|| format!("cannot read {shown}"))?.mode() & 0o777;
+    let file_name = path.display();
+    let file = std::fs::File::open(path).with_context(|| format!("cannot read {file_name}"))?;
+    let mode = file.metadata().with_context(|| format!("cannot read {file_name}"))?.mode() & 0o777;
     anyhow::ensure!(
         mode & 0o077 == 0,
-        "{shown} contains a password, but other users can access it (mode {mode:04o}); run `chmod 600 {shown}`"
+        "{file_name} contains a password, but other users can access it (mode {mode:04o}); run `chmod 600 {file_name}`"
     );
     let mut text = String::new();
     let mut file = std::io::Read::take(file, FILE_BYTES_MAX);
-    std::io::Read::read_to_string(&mut file, &mut text).with_context(|| format!("cannot read {shown}"))?;
+    std::io::Read::read_to_string(&mut file, &mut text)
+        .with_context(|| format!("cannot read {file_name}"))?;
     Ok(text)
 }
 
@@ -71,19 +72,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("url");
         let flags = PostgresFlags { postgres_url_file: Some(path.clone()), postgres_ca: None };
-        let written = |text: &str, mode: u32| {
+        let write_url_file = |text: &str, mode: u32| {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
         };
-        let error_of = |plain_allowed| format!("{:#}", flags.address(plain_allowed).unwrap_err());
-        written("postgres://me:secret@localhost/x\n", 0o644);
+        let error_of = |allow_plaintext| format!("{:#}", flags.address(allow_plaintext).unwrap_err());
+        write_url_file("postgres://me:secret@localhost/x\n", 0o644);
         assert!(error_of(true).contains("chmod 600"));
-        written("postgres://me:secret@localhost/x\n", 0o600);
+        write_url_file("postgres://me:secret@localhost/x\n", 0o600);
         assert!(!format!("{:?}", flags.address(false).unwrap()).contains("secret"));
-        written("postgres://me:secret@db.example/x", 0o600);
+        write_url_file("postgres://me:secret@db.example/x", 0o600);
         assert!(error_of(false).contains("sslmode=require") && flags.address(true).is_ok());
         for invalid in ["postgres://me:secret@db.example:port/x", "secret", "", "dbname=secret"] {
-            written(invalid, 0o600);
+            write_url_file(invalid, 0o600);
             let message = error_of(true);
             assert!(
                 message.contains("invalid PostgreSQL connection string") && !message.contains("secret"),

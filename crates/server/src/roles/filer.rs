@@ -20,7 +20,7 @@ use super::listen::Port;
 use super::operations;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::{DataDirectory, free_space_reserve};
-use crate::empty_start::{EmptyMetadataGuard, MetadataLocation};
+use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, parse_stage_max};
 
 /// Flags of `hay filer`.
@@ -148,7 +148,7 @@ fn readiness(
 }
 
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
-    let master_members = Members::at(&args.masters).context("--masters")?;
+    let master_members = Members::from_addresses(&args.masters).context("--masters")?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let administrator = Administrator::for_directory(&env, &directory, &args.gateway, args.new_token)?;

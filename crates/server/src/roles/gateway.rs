@@ -19,6 +19,7 @@ use super::flags::{OidcFlags, ProcessFlags};
 use super::master_key::MasterKeyFlags;
 use super::operations;
 use super::start::{Environment, run as run_role, run_until_shutdown};
+use crate::directory::SPILL_SUBDIR;
 use crate::flags::CompressFlag;
 use crate::open_files;
 use crate::tiers::WeightFlags;
@@ -68,7 +69,7 @@ pub struct GatewayArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
-    /// How much each tenant's reads count.
+    /// Per-tenant weights of reads in tiering decisions.
     #[command(flatten)]
     pub weights: WeightFlags,
 }
@@ -82,8 +83,8 @@ pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
     let tenant_weights = args.weights.by_tenant()?;
-    let master_members = Members::at(&args.masters).context("--masters")?;
-    let filer_members = Members::at(&args.filers).context("--filers")?;
+    let master_members = Members::from_addresses(&args.masters).context("--masters")?;
+    let filer_members = Members::from_addresses(&args.filers).context("--filers")?;
     let listener = TcpListener::bind(args.http)
         .await
         .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
@@ -92,7 +93,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
     let credentials = env.credentials(Role::Gateway, env.new_node());
     let (clock, random) = (env.clock.clone(), env.random.clone());
-    let leases = MasterClient::start(
+    let master_client = MasterClient::start(
         masters(master_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),
         random.clone(),
@@ -104,7 +105,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     );
     let deps = GatewayDeps {
         filer: filer_client,
-        master: leases.clone(),
+        master: master_client.clone(),
         volumes: VolumeClient::new(Peers::new(Some(credentials))),
         disk: env.disk.clone(),
         clock,
@@ -116,13 +117,13 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     };
     let metrics = env.metrics;
     let config = GatewayConfig {
-        allow_plain_beyond_loopback: args.process.insecure_no_tls,
+        allow_insecure_http: args.process.insecure_no_tls,
         connections_max: open_files::connections(),
         oidc,
         compress: args.compress == CompressFlag::Auto,
-        masters: master_keys,
+        master_keys,
         lost_master_keys: args.lost_master_keys.clone(),
-        spill_dir: args.spill_dir.as_ref().map(|dir| dir.join("aside")),
+        spill_dir: args.spill_dir.as_ref().map(|dir| dir.join(SPILL_SUBDIR)),
         free_space_reserve_bytes: args.free_space_reserve,
         tenant_weights,
         default_weight: args.weights.default_weight,
@@ -131,14 +132,14 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
         .await
         .context("cannot start the gateway")?;
-    let ready = leases.clone();
+    let ready = master_client.clone();
     operations::serve(&args.process, "gateway", metrics, Arc::new(move || ready.ready())).await?;
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on http://{}", gateway.address()).and_then(|()| out.flush());
     run_until_shutdown(env.stop, std::future::pending(), async {
         gateway.shutdown().await;
-        leases.shutdown().await;
+        master_client.shutdown().await;
     })
     .await
 }

@@ -30,7 +30,8 @@ impl Port {
         Self::bind_with((listen, "--listen"), |_| advertise.map(str::to_owned), flags).await
     }
 
-    /// Binds an additional port of the process, which `flag` sets. It is advertised with the host of `advertise`.
+    /// Binds an additional port of the process, which `flag` sets. It is advertised with the host of
+    /// `advertise`.
     pub async fn bind_additional(
         (listen, flag): (SocketAddr, &str),
         advertise: Option<&str>,
@@ -40,7 +41,7 @@ impl Port {
         Self::bind_with((listen, flag), |port| host.map(|host| format!("{host}:{port}")), flags).await
     }
 
-    /// `advertise` gets the number of the bound port.
+    /// `advertise` maps the bound port number to the advertised address, if that differs from the bound one.
     async fn bind_with(
         (listen, flag): (SocketAddr, &str),
         advertise: impl FnOnce(u16) -> Option<String>,
@@ -77,7 +78,7 @@ impl Port {
     /// Starts serving `services` in a background task.
     pub fn serve(self, services: Router) -> Serving {
         let (stop, abort_token) = (CancellationToken::new(), CancellationToken::new());
-        let incoming = Connection::accepted(self.listener, abort_token.clone());
+        let incoming = Connection::incoming(self.listener, abort_token.clone());
         let stopped = stop.clone().cancelled_owned();
         let exited = CancellationToken::new();
         let exit_guard = exited.clone().drop_guard();

@@ -47,7 +47,7 @@ pub struct MasterArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
-    /// When content moves between tiers.
+    /// Thresholds for moving contents between tiers.
     #[command(flatten)]
     pub tiering: TieringFlags,
 }
@@ -67,7 +67,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
         durability: args.service.durability.into(),
         replicas: args.replicas,
         tiering,
-        ..MasterConfig::standalone(directory.role(env.disk.as_ref(), "master")?)
+        ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
     let endpoint = RaftEndpoint::new();
@@ -86,7 +86,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     };
     let master = master.context("cannot start the master")?;
     endpoint.add(Role::Master, master.group().clone());
-    directory.complete(env.disk.as_ref())?;
+    directory.mark_started(env.disk.as_ref())?;
     let ready = master.clone();
     operations::serve(&args.process, "master", env.metrics, Arc::new(move || ready.check_health())).await?;
     let address = port.address.clone();

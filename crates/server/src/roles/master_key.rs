@@ -11,7 +11,7 @@ use super::flags::ca_bundle;
 
 /// Environment variable that holds the keys, in the key file's format. There is no flag for it, because other
 /// users can see command lines.
-const VARIABLE: &str = "HAY_MASTER_KEY";
+const ENV_VAR: &str = "HAY_MASTER_KEY";
 
 /// Flags that select the source of the master key.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -61,13 +61,13 @@ impl MasterKeyFlags {
             })?;
             return Ok(Some(Arc::new(keys)));
         }
-        let (text, from) = match (&self.master_key_file, std::env::var(VARIABLE)) {
+        let (text, from) = match (&self.master_key_file, std::env::var(ENV_VAR)) {
             (Some(file), _) => {
                 check_private(file, 0o077, "600")?;
                 let text = std::fs::read_to_string(file);
                 (text.with_context(|| format!("cannot read {}", file.display()))?, file.display().to_string())
             }
-            (None, Ok(text)) => (text, VARIABLE.to_owned()),
+            (None, Ok(text)) => (text, ENV_VAR.to_owned()),
             (None, Err(_)) => return Ok(None),
         };
         let keys = LocalKeys::parse(&text).with_context(|| format!("invalid master key in {from}"))?;

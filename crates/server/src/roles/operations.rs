@@ -107,7 +107,7 @@ impl Handler {
         match (method, path) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n".into()),
             (&Method::GET | &Method::HEAD, "/readyz") => self.readiness(),
-            (&Method::GET | &Method::HEAD, "/metrics") => self.rendered().await,
+            (&Method::GET | &Method::HEAD, "/metrics") => self.render_metrics().await,
             _ => text(
                 StatusCode::NOT_FOUND,
                 "not found; this port serves /healthz, /readyz and /metrics\n".into(),
@@ -123,7 +123,7 @@ impl Handler {
         reply(status, "application/json", body)
     }
 
-    async fn rendered(&self) -> Response<Full<Bytes>> {
+    async fn render_metrics(&self) -> Response<Full<Bytes>> {
         let metrics = self.metrics.clone();
         let rendering = tokio::task::spawn_blocking(move || {
             hay_common::process::observe();

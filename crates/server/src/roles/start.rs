@@ -88,8 +88,8 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
     .await?
 }
 
-/// Waits for a stop signal, then runs the graceful shutdown `shutdown`. A second signal aborts it. Fails if `failure`
-/// resolves first, with the description of an essential component that has stopped.
+/// Waits for a stop signal, then runs `shutdown`. A second signal aborts it. Fails if `failure` resolves
+/// first, with the description of an essential component that has stopped.
 pub async fn run_until_shutdown(
     mut stop: ShutdownSignals,
     failure: impl Future<Output = &'static str>,

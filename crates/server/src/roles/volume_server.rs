@@ -21,7 +21,9 @@ use super::operations;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::DataDirectory;
 use crate::flags::IndexFlag;
-use crate::tiers::{Layout, Link, Purpose, Shared, TIERS, TierFlags, Tiers, VolumeServers};
+use crate::tiers::{
+    Layout, Purpose, ServerConnections, SharedConfig, TIERS, TierFlags, Tiers, VolumeServers,
+};
 
 /// Flags of `hay volume-server`.
 #[derive(Debug, Clone, clap::Args)]
@@ -76,7 +78,7 @@ pub struct VolumeServerArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
-    /// Where the tiers are.
+    /// Directories and bucket of the storage tiers.
     #[command(flatten)]
     pub tiers: Box<TierFlags>,
     /// Address to listen on for the warm tier's gRPC [default: a free port on the --listen interface]
@@ -134,9 +136,9 @@ pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
 }
 
 async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow::Result<()> {
-    Members::at(&args.masters).context("--masters")?;
+    Members::from_addresses(&args.masters).context("--masters")?;
     // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
-    // of the layout's directories: hot, warm, cold and then the draining ones.
+    // of the layout's directories: hot, warm, cold and then those that are being drained.
     let mut ports = vec![Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?];
     if args.tiers.warm_dir.is_some() {
         ports.push(args.additional_port(args.warm_listen, "--warm-listen").await?);
@@ -145,14 +147,15 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
         ports.push(args.additional_port(args.cold_listen, "--cold-listen").await?);
     }
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let shared = shared(&args, &env);
+    let shared = shared_config(&args, &env);
     let layout = Layout::prepare(&tiers, &directory, &shared).await?;
     for _ in layout.directories().iter().filter(|dir| dir.purpose == Purpose::Draining) {
         ports.push(args.additional_port(None, "--listen").await?);
     }
-    let links = ports.iter().map(|port| link(port, &args, &env)).collect::<anyhow::Result<_>>()?;
-    let volumes = VolumeServers::start(layout, &shared, links).await?;
-    directory.complete(env.disk.as_ref())?;
+    let all_connections =
+        ports.iter().map(|port| connections(port, &args, &env)).collect::<anyhow::Result<_>>()?;
+    let volumes = VolumeServers::start(layout, &shared, all_connections).await?;
+    directory.mark_started(env.disk.as_ref())?;
     let ready = volumes.clone();
     operations::serve(&args.process, "volume server", env.metrics, Arc::new(move || ready.ready())).await?;
     let mut serving = Vec::new();
@@ -175,7 +178,7 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     .await
 }
 
-fn shared(args: &VolumeServerArgs, env: &Environment) -> Shared {
+fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
     let store = StoreConfig {
         durability: args.service.durability.into(),
         trim: crate::allocator::trim,
@@ -186,7 +189,7 @@ fn shared(args: &VolumeServerArgs, env: &Environment) -> Shared {
         maintenance_bytes_per_s: args.background_rate,
         ..StoreConfig::new(&args.service.dir, env.key.cluster())
     };
-    Shared {
+    SharedConfig {
         store,
         free_space_reserve: args.storage.free_space_reserve,
         rack: args.rack.clone(),
@@ -198,14 +201,14 @@ fn shared(args: &VolumeServerArgs, env: &Environment) -> Shared {
     }
 }
 
-fn link(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<Link> {
-    let members = Members::at(&args.masters).context("--masters")?;
+fn connections(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<ServerConnections> {
+    let members = Members::from_addresses(&args.masters).context("--masters")?;
     let (key, clock) = (env.key.clone(), env.clock.clone());
     // The node id for signing calls is known only after the directory is opened.
     let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock);
     let (as_client, as_peer) = (sign.clone(), sign);
     let (clock, random) = (env.clock.clone(), env.random.clone());
-    Ok(Link {
+    Ok(ServerConnections {
         address: port.address.clone(),
         master: Box::new(move |node| masters(members, &as_client(node), clock, random)),
         peers: Box::new(move |node| Peers::new(Some(as_peer(node)))),

@@ -122,13 +122,13 @@ pub struct Args {
     /// Command that started the server, for error messages that explain how to change a flag
     #[arg(long, hide = true, value_name = "COMMAND")]
     pub started_by: Option<String>,
-    /// Where the tiers are.
+    /// Directories and bucket of the storage tiers.
     #[command(flatten)]
     pub tiers: Box<TierFlags>,
-    /// When content moves between tiers.
+    /// Thresholds for moving contents between tiers.
     #[command(flatten)]
     pub tiering: Box<TieringFlags>,
-    /// How much each tenant's reads count.
+    /// Per-tenant weights of reads in tiering decisions.
     #[command(flatten)]
     pub weights: WeightFlags,
 }

@@ -71,7 +71,7 @@ async fn serve_until(
     let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics };
     let token = hay_filer::TokenHash(credentials.token_hash());
     let roles = Roles::start(&args, &directory, env, listener, (token, is_new)).await?;
-    directory.complete(disk.as_ref())?;
+    directory.mark_started(disk.as_ref())?;
 
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.

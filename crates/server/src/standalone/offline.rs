@@ -55,8 +55,8 @@ impl OfflineStore {
         let env = Environment { disk, clock: SystemClock::shared(), random, key, metrics };
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
         let args = default_args()?;
-        let shared = volumes::shared(&args, &env);
-        let layout = Layout::stopped(&directory, &shared)?;
+        let shared = volumes::shared_config(&args, &env);
+        let layout = Layout::load_recorded(&directory, &shared)?;
         let master = start_master(&args, None, &directory, &env).await?;
         let volumes = match volumes::start(layout, &shared, &guard, &master).await {
             Ok(volumes) => volumes,

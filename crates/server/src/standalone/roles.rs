@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::args::Args;
 use super::volumes;
 use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
-use crate::empty_start::{EmptyMetadataGuard, MetadataLocation};
+use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::CompressFlag;
 use crate::open_files;
 use crate::tiers::{Layout, VolumeServers};
@@ -50,8 +50,8 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Starts the master, volume servers, filer and gateway in dependency order. Registers the administrator's
-    /// token if it `is_new` or no tenant exists yet.
+    /// Starts the master, volume servers, filer and gateway in dependency order. Registers the
+    /// administrator's token if it `is_new` or no tenant exists yet.
     pub async fn start(
         args: &Args,
         directory: &DataDirectory,
@@ -158,11 +158,11 @@ impl Roles {
         };
         // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
-            allow_plain_beyond_loopback: true,
+            allow_insecure_http: true,
             connections_max: open_files::connections(),
             oidc: args.oidc.config()?,
             compress: args.compress == CompressFlag::Auto,
-            masters: args.master_key.keys()?,
+            master_keys: args.master_key.keys()?,
             lost_master_keys: args.lost_master_keys.clone(),
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             spill_dir: Some(directory.join("gateway").join(SPILL_SUBDIR)),

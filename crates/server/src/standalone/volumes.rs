@@ -12,9 +12,9 @@ use sha2::{Digest, Sha256};
 use super::args::Args;
 use super::roles::{Environment, IN_PROCESS};
 use super::weak_volume::WeakVolume;
-use crate::tiers::{Layout, Link, Planned, Purpose, Shared, VolumeServers};
+use crate::tiers::{Layout, PlannedDirectory, Purpose, ServerConnections, SharedConfig, VolumeServers};
 
-pub(super) fn shared(args: &Args, env: &Environment) -> Shared {
+pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
     let store = StoreConfig {
         durability: args.durability.into(),
         trim: crate::allocator::trim,
@@ -24,7 +24,7 @@ pub(super) fn shared(args: &Args, env: &Environment) -> Shared {
         index_cache_bytes: (args.index_cache_mb as usize) << 20,
         ..StoreConfig::new(&args.dir, env.key.cluster())
     };
-    Shared {
+    SharedConfig {
         store,
         free_space_reserve: args.free_space_reserve,
         rack: String::new(),
@@ -38,23 +38,23 @@ pub(super) fn shared(args: &Args, env: &Environment) -> Shared {
 
 pub(super) async fn start(
     layout: Layout,
-    shared: &Shared,
+    shared: &SharedConfig,
     guard: &Arc<Guard>,
     master: &Arc<MasterCore>,
 ) -> anyhow::Result<VolumeServers> {
-    let (mut links, mut all_peers) = (Vec::new(), Vec::new());
-    for (at, directory) in layout.directories().iter().enumerate() {
+    let (mut all_connections, mut all_peers) = (Vec::new(), Vec::new());
+    for (index, directory) in layout.directories().iter().enumerate() {
         let (master, guard, peers) = (master.clone(), guard.clone(), Peers::new(None));
         all_peers.push(peers.clone());
-        links.push(Link {
-            address: if at == 0 { IN_PROCESS.to_owned() } else { address(directory) },
+        all_connections.push(ServerConnections {
+            address: if index == 0 { IN_PROCESS.to_owned() } else { address(directory) },
             master: Box::new(move |node| {
                 direct_master(master, guard, Peer { role: Role::VolumeServer, node })
             }),
             peers: Box::new(move |_| peers),
         });
     }
-    let servers = VolumeServers::start(layout, shared, links).await?;
+    let servers = VolumeServers::start(layout, shared, all_connections).await?;
     for (caller, peers) in servers.iter().zip(all_peers) {
         let peer = Peer { role: Role::VolumeServer, node: caller.server.node() };
         for other in servers.iter().filter(|other| other.address != caller.address) {
@@ -75,8 +75,8 @@ pub(super) fn peers(servers: &VolumeServers, guard: &Arc<Guard>, caller: Peer) -
 }
 
 /// The placeholder address of an additional directory. It stays the same across restarts, because the master
-/// answers with the addresses of the last run until the servers have reported.
-fn address(directory: &Planned) -> String {
+/// returns the addresses from the previous run until the servers send their first heartbeats.
+fn address(directory: &PlannedDirectory) -> String {
     match directory.purpose {
         Purpose::Volumes | Purpose::Stubs => format!("{IN_PROCESS}-{}", directory.tier),
         Purpose::Draining => {

@@ -23,7 +23,7 @@ pub struct Tiers {
     pub(super) data_dir: PathBuf,
     /// Whether any `storage.tiers` setting was given.
     pub(super) configured: bool,
-    /// The hot directory, or `data_dir` with its `--tier` label; then the warm one.
+    /// First the hot directory (by default `data_dir`, whose tier `--tier` sets), then the warm one, if any.
     pub(super) directories: Vec<TierDirectory>,
     /// The cache of promoted copies, which is in the first directory.
     pub(super) cache: Option<CacheSize>,
@@ -34,7 +34,7 @@ pub struct Tiers {
 pub(super) struct TierDirectory {
     pub tier: Tier,
     pub root: PathBuf,
-    /// `max_size` less the share for promoted copies.
+    /// `max_size` minus the share for promoted copies.
     pub capacity_bytes: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl TierFlags {
             label == Tier::Hot || !(has_hot || self.warm_dir.is_some()),
             "--tier {label} cannot be combined with storage.tiers.hot or storage.tiers.warm; remove one of them"
         );
-        let (data_dir, bucket) = (resolved(dir)?, self.bucket()?);
+        let (data_dir, bucket) = (resolve_path(dir)?, self.bucket()?);
         let percent = self.promoted_percent.unwrap_or(PROMOTED_PERCENT);
         let promotes = label == Tier::Hot && percent > 0 && (self.warm_dir.is_some() || bucket.is_some());
         let (capacity_bytes, cache) = match self.hot_max_size {
@@ -72,10 +72,10 @@ impl TierFlags {
             }
             max_size => (max_size, promotes.then_some(CacheSize::DiskFraction)),
         };
-        let root = resolved(self.hot_dir.as_deref().unwrap_or(dir))?;
+        let root = resolve_path(self.hot_dir.as_deref().unwrap_or(dir))?;
         let mut directories = vec![TierDirectory { tier: label, root, capacity_bytes }];
         if let Some(dir) = &self.warm_dir {
-            let (root, capacity_bytes) = (resolved(dir)?, self.warm_max_size);
+            let (root, capacity_bytes) = (resolve_path(dir)?, self.warm_max_size);
             directories.push(TierDirectory { tier: Tier::Warm, root, capacity_bytes });
         }
         let tiers = Tiers { data_dir, configured: *self != Self::default(), directories, cache, bucket };
@@ -97,8 +97,8 @@ impl TierFlags {
             BucketConfig { url, endpoint, region, credentials: self.cold_credentials.unwrap_or_default() };
         config.validate().context("invalid storage.tiers.cold")?;
         if let Some(dir) = config.directory() {
-            // Offline commands take the URL from the record, and may run in another working directory.
-            let dir = resolved(&dir)?;
+            // Offline commands take the URL from `tiers.toml`, and may run in another working directory.
+            let dir = resolve_path(&dir)?;
             config.url = format!("file://{}", dir.display());
             ensure!(
                 config.directory().as_ref() == Some(&dir),
@@ -120,7 +120,7 @@ impl Tiers {
         let mut roots: Vec<_> = self.directories.iter().map(|dir| (dir.tier, dir.root.clone())).collect();
         roots.extend(self.bucket_directory().map(|root| (Tier::Cold, root)));
         let data_dir = &self.data_dir;
-        for (at, (tier, root)) in roots.iter().enumerate() {
+        for (index, (tier, root)) in roots.iter().enumerate() {
             // The data directory and a tier may contain each other, except in the subdirectories they use.
             let used = [VOLUME, PROMOTED, COLD, "master", "filer", "gateway"];
             if used.iter().any(|name| root.starts_with(data_dir.join(name)))
@@ -132,7 +132,7 @@ impl Tiers {
                     data_dir.display()
                 );
             }
-            for (other, other_root) in roots.iter().take(at) {
+            for (other, other_root) in roots.iter().take(index) {
                 let is_nested = root.starts_with(other_root) || other_root.starts_with(root);
                 ensure!(
                     root != other_root && !(is_nested && root != data_dir && other_root != data_dir),
@@ -162,7 +162,7 @@ fn split(max_size: u64, percent: u64) -> anyhow::Result<(u64, u64)> {
 }
 
 /// Makes `path` absolute, and resolves symbolic links in the part of it that exists.
-pub(super) fn resolved(path: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn resolve_path(path: &Path) -> anyhow::Result<PathBuf> {
     let absolute = std::path::absolute(path).with_context(|| format!("cannot resolve {}", path.display()))?;
     let mut resolved = PathBuf::new();
     for component in absolute.components() {
@@ -182,7 +182,7 @@ pub(super) fn new_volume_space_bytes(capacity_bytes: u64) -> u64 {
 }
 
 /// The free-space reserve of a directory of this capacity. `--free-space-reserve` is meant for whole disks,
-/// so it is ignored if it would take too much.
+/// so it is ignored if it exceeds a quarter of the capacity.
 pub(super) fn reserve_bytes(capacity_bytes: u64, configured: Option<u64>) -> u64 {
     let default =
         (capacity_bytes / LIMITED_RESERVE_DIVISOR).clamp(LIMITED_RESERVE_BYTES_MIN, FREE_SPACE_RESERVE_BYTES);

@@ -16,7 +16,7 @@ use crate::limits::{PROMOTED_PERCENT_MAX, TIER_BYTES_MIN};
 pub const TIERS: &str = "Tiers (storage.tiers in the configuration file)";
 const TIERING: &str = "Tiering (tiering in the configuration file)";
 
-/// Flags that say where the tiers are.
+/// Flags for the directories and the bucket of the storage tiers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct TierFlags {
     /// Directory of the hot tier [default: --dir]
@@ -60,7 +60,8 @@ pub struct TierFlags {
     pub cold_shared: bool,
 }
 
-/// Flags that say when content moves. Each is optional, because giving any of them enables automatic moves.
+/// Thresholds for moving contents between tiers. None has a clap default, because giving any of them enables
+/// automatic moves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct TieringFlags {
     /// Reads that promote a content to the hot tier; 0 disables promotion [default: 2]
@@ -96,7 +97,7 @@ pub struct TieringFlags {
         help_heading = TIERING
     )]
     pub pressure_percent: Option<u64>,
-    /// Such demotion stops when the directory is no fuller than this [default: 70]
+    /// Demotion for --pressure-percent stops when the directory is no fuller than this [default: 70]
     #[arg(
         long,
         value_name = "PERCENT",
@@ -147,7 +148,7 @@ impl TieringFlags {
     }
 }
 
-/// Flags that say how much each tenant's reads count.
+/// Per-tenant weights of reads in tiering decisions.
 #[derive(Debug, Clone, clap::Args)]
 pub struct WeightFlags {
     /// Count each read of these tenants (names or ids) this many times, from 0 to 64. A higher weight gives a
@@ -161,7 +162,7 @@ pub struct WeightFlags {
         help_heading = TIERING
     )]
     pub tenant_weight: Vec<(String, u32)>,
-    /// Weight of all other tenants; with 0, their reads leave no heat
+    /// Weight of all other tenants; with 0, tiering ignores their reads
     #[arg(
         long,
         value_name = "N",
@@ -238,7 +239,7 @@ fn parse_tenant_weight(text: &str) -> Result<(String, u32), String> {
     }
 }
 
-/// A bare number would mean seconds, and one meant as days would demote everything.
+/// Requires a unit. A bare number would be read as seconds, so `7` meant as days would demote every volume.
 fn parse_idle_time(text: &str) -> anyhow::Result<Duration> {
     ensure!(text.trim().parse::<u64>().is_err(), "the time needs a unit, such as {}d", text.trim());
     Ok(parse_duration(text)?)

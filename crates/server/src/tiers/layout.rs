@@ -1,4 +1,5 @@
-//! Carries out a [`Plan`]: examines, creates and records a process's directories.
+//! Executes a [`Plan`]: examines and creates a process's tier directories, and lists them in `tiers.toml`
+//! (the [`Record`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,10 @@ use hay_common::disk::Disk;
 use hay_common::tiers::Tier;
 use hay_volume_server::store::{Store, StoreConfig};
 
-use super::config::{Tiers, resolved};
-use super::plan::{self, Contents, Plan, Planned, Purpose, Survey};
-use super::record::{self, RESTORE, Record};
-use super::{Shared, VOLUME, blocking};
+use super::config::{Tiers, resolve_path};
+use super::plan::{self, Contents, Plan, PlannedDirectory, Purpose, Survey};
+use super::record::{self, RESTORE_ADVICE, Record};
+use super::{SharedConfig, VOLUME, blocking};
 use crate::directory::{DataDirectory, is_tiered};
 
 /// The directories that a process is about to open.
@@ -28,12 +29,16 @@ impl Layout {
     /// Plans the start of a server, then creates and records its directories.
     ///
     /// # Errors
-    /// Fails without changing the record if the configuration would leave data unreachable, or names another
-    /// server's directory.
-    pub async fn prepare(tiers: &Tiers, directory: &DataDirectory, shared: &Shared) -> anyhow::Result<Self> {
+    /// Fails without changing `tiers.toml` if the configuration would leave data unreachable, or names
+    /// another server's directory.
+    pub async fn prepare(
+        tiers: &Tiers,
+        directory: &DataDirectory,
+        shared: &SharedConfig,
+    ) -> anyhow::Result<Self> {
         let (disk, data_dir) = (shared.disk.as_ref(), tiers.data_dir.as_path());
-        let before = load(disk, directory.path())?;
-        if before.is_none() {
+        let previous_record = load(disk, directory.path())?;
+        if previous_record.is_none() {
             if !tiers.configured {
                 return Self::untiered(
                     disk,
@@ -42,13 +47,16 @@ impl Layout {
                 );
             }
             if !directory.is_new() {
-                // An existing store gains tiers. Its volumes must still be there.
-                directory.role(disk, VOLUME)?;
+                // Tiers are being added to an existing store, whose volume directory must still exist.
+                directory.role_dir(disk, VOLUME)?;
             }
         }
-        let record = before.clone().unwrap_or_default();
-        let plan =
-            plan::plan(tiers, &record, &survey(disk, plan::surveyed(data_dir, Some(tiers), &record))?)?;
+        let record = previous_record.clone().unwrap_or_default();
+        let plan = plan::plan(
+            tiers,
+            &record,
+            &survey(disk, plan::paths_to_survey(data_dir, Some(tiers), &record))?,
+        )?;
         let bucket = connect(&plan.record, shared)?;
         for path in &plan.verify {
             verify(path, shared).await?;
@@ -60,8 +68,9 @@ impl Layout {
         for path in plan.delete.clone() {
             blocking(move || delete_cache(&path)).await?;
         }
-        // The record comes first, so that the new format without a record always means that it was lost.
-        if before.as_ref() != Some(&plan.record) {
+        // Write `tiers.toml` before raising the format version. A directory with the new version but without
+        // the file has then certainly lost it.
+        if previous_record.as_ref() != Some(&plan.record) {
             plan.record.store(disk, data_dir)?;
         }
         directory.mark_tiered(disk)?;
@@ -72,13 +81,13 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if a directory is missing, or the bucket is needed and its credentials are not available.
-    pub fn stopped(directory: &DataDirectory, shared: &Shared) -> anyhow::Result<Self> {
+    pub fn load_recorded(directory: &DataDirectory, shared: &SharedConfig) -> anyhow::Result<Self> {
         let disk = shared.disk.as_ref();
         let Some(mut record) = load(disk, directory.path())? else {
             return Self::untiered(disk, directory, Tier::Hot);
         };
-        let data_dir = resolved(directory.path())?;
-        let survey = survey(disk, plan::surveyed(&data_dir, None, &record))?;
+        let data_dir = resolve_path(directory.path())?;
+        let survey = survey(disk, plan::paths_to_survey(&data_dir, None, &record))?;
         plan::check_present(&data_dir, &record, &survey)?;
         record.bucket.take_if(|_| survey.get(&data_dir.join(super::COLD)) != Contents::Volumes);
         let plan = Plan { directories: plan::as_recorded(&data_dir, &record, &survey), ..Plan::default() };
@@ -86,17 +95,17 @@ impl Layout {
     }
 
     fn untiered(disk: &dyn Disk, directory: &DataDirectory, tier: Tier) -> anyhow::Result<Self> {
-        let path = directory.role(disk, VOLUME)?;
-        let only = Planned { path, tier, purpose: Purpose::Volumes, capacity_bytes: None };
+        let path = directory.role_dir(disk, VOLUME)?;
+        let directory_plan = PlannedDirectory { path, tier, purpose: Purpose::Volumes, capacity_bytes: None };
         Ok(Self {
-            plan: Plan { directories: vec![only], ..Plan::default() },
+            plan: Plan { directories: vec![directory_plan], ..Plan::default() },
             is_automatic: false,
             bucket: None,
         })
     }
 
     /// The configured directories from hot to cold, then the draining ones.
-    pub fn directories(&self) -> &[Planned] {
+    pub fn directories(&self) -> &[PlannedDirectory] {
         &self.plan.directories
     }
 }
@@ -105,13 +114,13 @@ impl Layout {
 /// if it never had tiers.
 ///
 /// # Errors
-/// Fails if the record is lost, or it or one of the directories is unreadable.
-pub fn recorded_directories(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<Vec<Planned>>> {
+/// Fails if `tiers.toml` is lost, or it or one of the directories is unreadable.
+pub fn recorded_directories(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<Vec<PlannedDirectory>>> {
     if !dir.is_dir() {
         return Ok(None);
     }
     let Some(record) = load(disk, dir)? else { return Ok(None) };
-    let survey = survey(disk, plan::surveyed(dir, None, &record))?;
+    let survey = survey(disk, plan::paths_to_survey(dir, None, &record))?;
     Ok(Some(plan::as_recorded(dir, &record, &survey)))
 }
 
@@ -119,7 +128,7 @@ fn load(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Option<Record>> {
     let record = Record::load(disk, dir)?;
     if record.is_none() && is_tiered(disk, dir)? {
         let path = dir.join(record::FILE);
-        bail!("{}, which lists the tier directories, is missing; {RESTORE}", path.display());
+        bail!("{}, which lists the tier directories, is missing; {RESTORE_ADVICE}", path.display());
     }
     Ok(record)
 }
@@ -141,14 +150,14 @@ fn survey(disk: &dyn Disk, paths: Vec<PathBuf>) -> anyhow::Result<Survey> {
     Ok(survey)
 }
 
-fn connect(record: &Record, shared: &Shared) -> anyhow::Result<Option<Arc<Bucket>>> {
+fn connect(record: &Record, shared: &SharedConfig) -> anyhow::Result<Option<Arc<Bucket>>> {
     let connect = |config| Bucket::connect(config, shared.store.cluster, shared.clock.clone());
     record.bucket.as_ref().map(connect).transpose().context("cannot use the cold tier")
 }
 
 /// Opens a directory once before it is recorded. A directory of another cluster or of a running server must
-/// not get into the record, because it could never be emptied.
-async fn verify(path: &Path, shared: &Shared) -> anyhow::Result<()> {
+/// not be listed in `tiers.toml`, because this server could never drain it.
+async fn verify(path: &Path, shared: &SharedConfig) -> anyhow::Result<()> {
     let config = StoreConfig { dir: path.to_owned(), ..shared.store.clone() };
     let (disk, clock, random) = (shared.disk.clone(), shared.clock.clone(), shared.random.clone());
     let opened = blocking(move || Ok(Store::open(config, disk, clock, random).map(|store| store.close())?));

@@ -1,7 +1,8 @@
 //! The tier directories of a process and their volume servers (see docs/formats/tiers.md).
 //!
 //! [`TierFlags::resolve`] validates the settings without touching a directory. [`Layout`] compares them with
-//! the store's record and prepares the directories. [`VolumeServers`] then runs one server in each.
+//! the directories listed in `tiers.toml` and prepares the directories. [`VolumeServers`] then runs one
+//! server in each.
 
 mod config;
 mod flags;
@@ -25,19 +26,20 @@ pub(crate) use flags::{TIERS, check_bucket_setting};
 pub use flags::{TierFlags, TieringFlags, WeightFlags};
 pub(crate) use layout::Layout;
 pub use layout::recorded_directories;
-pub use plan::{Planned, Purpose};
-pub(crate) use servers::{Link, VolumeServers};
+pub use plan::{PlannedDirectory, Purpose};
+pub(crate) use servers::{ServerConnections, VolumeServers};
 
 /// The subdirectory of a tier directory that holds its volumes.
 const VOLUME: &str = "volume";
 /// The subdirectory of the hot directory that holds promoted copies.
 const PROMOTED: &str = "promoted";
-/// The subdirectory of the data directory that holds the stubs of cold volumes.
+/// The subdirectory of the data directory that holds the stubs of cold volumes: the local records that
+/// locate their needles in the bucket.
 const COLD: &str = "cold";
 
-/// What all volume servers of a process have in common.
+/// The settings and dependencies that all volume servers of a process have in common.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct SharedConfig {
     /// The directory and the sizes that depend on it are replaced for each server.
     pub store: StoreConfig,
     /// `--free-space-reserve`.

@@ -1,4 +1,5 @@
-//! Decides which directories a process opens, from its configuration, its record and what is on disk.
+//! Decides which directories a process opens, from its configuration, its `tiers.toml` (the
+//! [`Record`]) and the directories' current contents.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 use hay_common::tiers::{BUCKET_LABEL, Tier};
 
 use super::config::{CacheSize, Tiers};
-use super::record::{Record, Recorded};
+use super::record::{Record, RecordedDirectory};
 use super::{COLD, PROMOTED, VOLUME};
 
 /// What a directory holds.
@@ -19,7 +20,7 @@ pub(super) enum Contents {
     Volumes,
 }
 
-/// The contents of the directories that [`surveyed`] names.
+/// The contents of the directories that [`paths_to_survey`] names.
 #[derive(Debug, Default)]
 pub(super) struct Survey(pub BTreeMap<PathBuf, Contents>);
 
@@ -30,7 +31,7 @@ impl Survey {
 }
 
 /// The directories on whose contents a plan depends.
-pub(super) fn surveyed(data_dir: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
+pub(super) fn paths_to_survey(data_dir: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
     let configured = tiers.into_iter().flat_map(|tiers| &tiers.directories).map(|dir| dir.root.as_path());
     let roots = configured.chain(record.directories.iter().map(|dir| dir.root(data_dir))).chain([data_dir]);
     roots.flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)]).chain([data_dir.join(COLD)]).collect()
@@ -39,17 +40,17 @@ pub(super) fn surveyed(data_dir: &Path, tiers: Option<&Tiers>, record: &Record) 
 /// The use of a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// It takes the volumes of its tier.
+    /// It stores the volumes of its tier.
     Volumes,
     /// It is no longer configured, and the masters empty it.
     Draining,
-    /// It holds the stubs of the volumes in the bucket.
+    /// It holds stubs: the local records that locate the needles of cold volumes in the bucket.
     Stubs,
 }
 
 /// A directory that gets its own volume server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedDirectory {
     /// The directory that holds the volume files.
     pub path: PathBuf,
     pub tier: Tier,
@@ -57,7 +58,7 @@ pub struct Planned {
     pub(super) capacity_bytes: Option<u64>,
 }
 
-impl Planned {
+impl PlannedDirectory {
     pub(super) fn volumes(root: &Path, tier: Tier, capacity_bytes: Option<u64>) -> Self {
         Self { path: root.join(VOLUME), tier, purpose: Purpose::Volumes, capacity_bytes }
     }
@@ -76,25 +77,25 @@ impl Planned {
     }
 }
 
-/// What a start does.
+/// The directories that a starting server opens, creates and deletes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// The first one takes the process's own address, and is never draining.
-    pub directories: Vec<Planned>,
+    /// The first one is served at the process's `--listen` address, and is never draining.
+    pub directories: Vec<PlannedDirectory>,
     /// The directory and size of the cache of promoted copies.
     pub cache: Option<(PathBuf, CacheSize)>,
     /// Directories to create.
     pub create: Vec<PathBuf>,
     /// Directories that are new to this store but have files, which may be another server's.
     pub verify: Vec<PathBuf>,
-    /// Caches that are no longer used.
+    /// Caches of promoted copies that are no longer used.
     pub delete: Vec<PathBuf>,
     pub record: Record,
 }
 
 /// Why a start would leave data unreachable or destroy it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum PlanError {
     #[error(
         "{} holds volumes of this store, but no tier is configured; start with the usual --config. To stop using \
          that directory, set storage.tiers.hot.dir to the server's --dir and run until it is empty",
@@ -122,42 +123,43 @@ pub(super) enum Refusal {
 }
 
 /// Plans the start of a server. `record` is empty if the store never had tiers.
-pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Plan, Refusal> {
+pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Plan, PlanError> {
     let data_dir = tiers.data_dir.as_path();
     check_present(data_dir, record, survey)?;
     let has_volumes = |root: &Path| survey.get(&root.join(VOLUME)) == Contents::Volumes;
     let is_configured = |root: &Path| tiers.directories.iter().any(|dir| dir.root == root);
     let recorded = |root: &Path| record.directories.iter().find(|dir| dir.root(data_dir) == root);
-    let retired: Vec<_> = record
+    let unconfigured: Vec<_> = record
         .directories
         .iter()
         .filter(|dir| !is_configured(dir.root(data_dir)) && has_volumes(dir.root(data_dir)))
         .collect();
-    if let Some(dir) = retired.first().filter(|_| !tiers.configured) {
-        return Err(Refusal::NoTiers(dir.root(data_dir).join(VOLUME)));
+    if let Some(dir) = unconfigured.first().filter(|_| !tiers.configured) {
+        return Err(PlanError::NoTiers(dir.root(data_dir).join(VOLUME)));
     }
     if tiers.bucket.is_none() && survey.get(&data_dir.join(COLD)) == Contents::Volumes {
-        return Err(Refusal::NoBucket(data_dir.join(COLD)));
+        return Err(PlanError::NoBucket(data_dir.join(COLD)));
     }
 
     let mut plan = Plan::default();
-    for (at, dir) in tiers.directories.iter().enumerate() {
-        let planned = Planned::volumes(&dir.root, dir.tier, dir.capacity_bytes);
-        let (found, before) = (survey.get(&planned.path), recorded(&dir.root));
-        if found == Contents::Missing {
+    for (index, dir) in tiers.directories.iter().enumerate() {
+        let planned = PlannedDirectory::volumes(&dir.root, dir.tier, dir.capacity_bytes);
+        let (contents, previous) = (survey.get(&planned.path), recorded(&dir.root));
+        if contents == Contents::Missing {
             plan.create.push(planned.path.clone());
-        } else if found > Contents::Empty && before.is_none() && dir.root != data_dir {
+        } else if contents > Contents::Empty && previous.is_none() && dir.root != data_dir {
             plan.verify.push(planned.path.clone());
         }
-        let cache = tiers.cache.filter(|_| at == 0).map(|size| (dir.root.join(PROMOTED), size));
+        let cache = tiers.cache.filter(|_| index == 0).map(|size| (dir.root.join(PROMOTED), size));
         if let Some((path, _)) = &cache {
             // The cache is deleted whenever it is unusable, so it must not be a user's directory.
-            let is_ours = before.is_some_and(|before| before.promoted) || found > Contents::Empty;
-            if !is_ours && survey.get(path) > Contents::Empty {
-                return Err(Refusal::ForeignCache(path.clone()));
+            let is_own_cache =
+                previous.is_some_and(|previous| previous.promoted) || contents > Contents::Empty;
+            if !is_own_cache && survey.get(path) > Contents::Empty {
+                return Err(PlanError::ForeignCache(path.clone()));
             }
         }
-        plan.record.directories.push(Recorded {
+        plan.record.directories.push(RecordedDirectory {
             tier: dir.tier,
             dir: (dir.root != data_dir).then(|| dir.root.clone()),
             capacity_bytes: dir.capacity_bytes,
@@ -169,41 +171,46 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
     }
 
     if let Some(bucket) = &tiers.bucket {
-        let stubs = Planned::stubs(data_dir);
-        let found = survey.get(&stubs.path);
-        plan.create.extend((found == Contents::Missing).then(|| stubs.path.clone()));
-        // Later, a missing directory means an unmounted disk or a wrong URL, and creating it would hide that.
-        let is_new = record.bucket.as_ref().is_none_or(|before| before.url != bucket.url);
-        plan.create.extend(bucket.directory().filter(|_| is_new && found != Contents::Volumes));
+        let stubs = PlannedDirectory::stubs(data_dir);
+        let contents = survey.get(&stubs.path);
+        plan.create.extend((contents == Contents::Missing).then(|| stubs.path.clone()));
+        // Create a `file://` bucket only on first use. Afterwards, a missing directory means an unmounted
+        // disk or a wrong URL, and creating it would hide that.
+        let is_new = record.bucket.as_ref().is_none_or(|previous| previous.url != bucket.url);
+        plan.create.extend(bucket.directory().filter(|_| is_new && contents != Contents::Volumes));
         plan.directories.push(stubs);
         plan.record.bucket = Some(bucket.clone());
     }
 
-    let draining = |dir, tier| Recorded { tier, dir, capacity_bytes: None, promoted: false, draining: true };
-    for dir in retired.into_iter().filter(|dir| dir.root(data_dir) != data_dir) {
-        plan.directories.push(Planned::draining(dir.root(data_dir), dir.tier));
+    let draining =
+        |dir, tier| RecordedDirectory { tier, dir, capacity_bytes: None, promoted: false, draining: true };
+    for dir in unconfigured.into_iter().filter(|dir| dir.root(data_dir) != data_dir) {
+        plan.directories.push(PlannedDirectory::draining(dir.root(data_dir), dir.tier));
         plan.record.directories.push(draining(dir.dir.clone(), dir.tier));
     }
     if !is_configured(data_dir) && survey.get(&data_dir.join(VOLUME)) != Contents::Missing {
-        let tier = recorded(data_dir).map_or(Tier::Hot, |before| before.tier);
-        plan.directories.push(Planned::draining(data_dir, tier));
+        let tier = recorded(data_dir).map_or(Tier::Hot, |previous| previous.tier);
+        plan.directories.push(PlannedDirectory::draining(data_dir, tier));
         plan.record.directories.extend(has_volumes(data_dir).then(|| draining(None, tier)));
     }
 
     let caches =
         record.directories.iter().filter(|dir| dir.promoted).map(|dir| dir.root(data_dir).join(PROMOTED));
-    plan.delete = caches.filter(|path| plan.cache.as_ref().is_none_or(|(used, _)| used != path)).collect();
+    plan.delete =
+        caches.filter(|path| plan.cache.as_ref().is_none_or(|(cache_dir, _)| cache_dir != path)).collect();
     Ok(plan)
 }
 
 /// The directories that the last start opened and recorded. `DIR/volume` is included whenever it exists.
-pub(super) fn as_recorded(data_dir: &Path, record: &Record, survey: &Survey) -> Vec<Planned> {
+pub(super) fn as_recorded(data_dir: &Path, record: &Record, survey: &Survey) -> Vec<PlannedDirectory> {
     let (draining, active): (Vec<_>, Vec<_>) = record.directories.iter().partition(|dir| dir.draining);
-    let active =
-        active.into_iter().map(|dir| Planned::volumes(dir.root(data_dir), dir.tier, dir.capacity_bytes));
-    let mut all: Vec<_> = active.chain(record.bucket.is_some().then(|| Planned::stubs(data_dir))).collect();
-    all.extend(draining.into_iter().map(|dir| Planned::draining(dir.root(data_dir), dir.tier)));
-    let unrecorded = Planned::draining(data_dir, Tier::Hot);
+    let active = active
+        .into_iter()
+        .map(|dir| PlannedDirectory::volumes(dir.root(data_dir), dir.tier, dir.capacity_bytes));
+    let mut all: Vec<_> =
+        active.chain(record.bucket.is_some().then(|| PlannedDirectory::stubs(data_dir))).collect();
+    all.extend(draining.into_iter().map(|dir| PlannedDirectory::draining(dir.root(data_dir), dir.tier)));
+    let unrecorded = PlannedDirectory::draining(data_dir, Tier::Hot);
     if survey.get(&unrecorded.path) != Contents::Missing && all.iter().all(|dir| dir.path != unrecorded.path)
     {
         all.push(unrecorded);
@@ -212,8 +219,8 @@ pub(super) fn as_recorded(data_dir: &Path, record: &Record, survey: &Survey) -> 
 }
 
 /// Fails if a recorded directory is missing.
-pub(super) fn check_present(data_dir: &Path, record: &Record, survey: &Survey) -> Result<(), Refusal> {
+pub(super) fn check_present(data_dir: &Path, record: &Record, survey: &Survey) -> Result<(), PlanError> {
     let mut all = as_recorded(data_dir, record, survey).into_iter();
     all.find(|dir| survey.get(&dir.path) == Contents::Missing)
-        .map_or(Ok(()), |dir| Err(Refusal::Missing(dir.path)))
+        .map_or(Ok(()), |dir| Err(PlanError::Missing(dir.path)))
 }

@@ -15,16 +15,16 @@ use hay_volume_server::{Deps, Promoted, TierRole, VolumeServer, VolumeServerConf
 
 use super::config::{CacheSize, new_volume_space_bytes, reserve_bytes};
 use super::layout::{Layout, delete_cache};
-use super::plan::{Planned, Purpose};
-use super::{Shared, blocking};
-use crate::directory::reserve;
+use super::plan::{PlannedDirectory, Purpose};
+use super::{SharedConfig, blocking};
+use crate::directory::free_space_reserve;
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{
     NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_DIVISOR, ZERO_AHEAD_DIVISOR,
 };
 
 /// How one volume server is reached, and how it reaches the others.
-pub struct Link {
+pub struct ServerConnections {
     pub address: String,
     /// Creates its master client, given its id.
     pub master: Box<dyn FnOnce(NodeId) -> DynMaster + Send>,
@@ -34,21 +34,25 @@ pub struct Link {
 
 /// A running volume server.
 #[derive(Clone)]
-pub struct Running {
+pub struct RunningServer {
     pub server: Arc<VolumeServer>,
     pub address: String,
-    directory: Planned,
+    directory: PlannedDirectory,
 }
 
 /// The volume servers of a process, in the order of [`Layout::directories`].
 #[derive(Clone)]
-pub struct VolumeServers(Vec<Running>);
+pub struct VolumeServers(Vec<RunningServer>);
 
 impl VolumeServers {
-    /// Starts the servers. `links` has one entry for each directory of `layout`.
-    pub async fn start(layout: Layout, shared: &Shared, links: Vec<Link>) -> anyhow::Result<Self> {
+    /// Starts the servers. `all_connections` has one entry for each directory of `layout`.
+    pub async fn start(
+        layout: Layout,
+        shared: &SharedConfig,
+        all_connections: Vec<ServerConnections>,
+    ) -> anyhow::Result<Self> {
         let mut servers = Self(Vec::new());
-        match servers.start_each(layout, shared, links).await {
+        match servers.start_each(layout, shared, all_connections).await {
             Ok(()) => Ok(servers),
             Err(error) => {
                 servers.shutdown().await;
@@ -57,10 +61,15 @@ impl VolumeServers {
         }
     }
 
-    async fn start_each(&mut self, layout: Layout, shared: &Shared, links: Vec<Link>) -> anyhow::Result<()> {
+    async fn start_each(
+        &mut self,
+        layout: Layout,
+        shared: &SharedConfig,
+        all_connections: Vec<ServerConnections>,
+    ) -> anyhow::Result<()> {
         let Layout { plan, is_automatic, bucket } = layout;
-        let (process, mut cache, mut promoted) = (shared.random.u128().max(1), plan.cache, None);
-        for (directory, link) in plan.directories.into_iter().zip(links) {
+        let (process_id, mut cache, mut promoted) = (shared.random.u128().max(1), plan.cache, None);
+        for (directory, connections) in plan.directories.into_iter().zip(all_connections) {
             let limited = limited_disk(&directory, shared).await?;
             // The cache belongs to the first directory.
             if let Some((path, size)) = cache.take() {
@@ -70,7 +79,7 @@ impl VolumeServers {
             }
             let config = VolumeServerConfig {
                 store: store_config(&directory, shared)?,
-                address: link.address.clone(),
+                address: connections.address.clone(),
                 rack: shared.rack.clone(),
                 zone: shared.zone.clone(),
                 tier: directory.label().to_owned(),
@@ -80,11 +89,11 @@ impl VolumeServers {
                 clock: shared.clock.clone(),
                 random: shared.random.clone(),
                 lease_key: shared.key.public(),
-                master: link.master,
-                peers: link.peers,
+                master: connections.master,
+                peers: connections.peers,
             };
             let role = TierRole {
-                process,
+                process: process_id,
                 configured: is_automatic,
                 draining: is_automatic && directory.purpose == Purpose::Draining,
                 bucket: bucket.clone().filter(|_| directory.purpose == Purpose::Stubs),
@@ -94,39 +103,39 @@ impl VolumeServers {
             let server = VolumeServer::start_in_tier(config, deps, role).await;
             let server = server.with_context(|| format!("cannot start the volume server in {dir}"))?;
             if is_automatic {
-                tracing::info!(tier = %directory.tier, %dir, address = link.address, draining, "tier opened");
+                tracing::info!(tier = %directory.tier, %dir, address = connections.address, draining, "tier opened");
             }
-            self.0.push(Running { server, address: link.address, directory });
+            self.0.push(RunningServer { server, address: connections.address, directory });
         }
         Ok(())
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Running> {
+    pub fn iter(&self) -> impl Iterator<Item = &RunningServer> {
         self.0.iter()
     }
 
     /// The readiness check: every server can serve reads, and some directory has space for writes.
     pub fn ready(&self) -> Result<(), String> {
-        let named = |running: &Running, reason: String| match self.0.len() {
+        let with_tier_name = |running: &RunningServer, reason: String| match self.0.len() {
             1 => reason,
             _ => format!("{} tier: {reason}", running.directory.tier),
         };
         for running in &self.0 {
-            running.server.ready_to_read().map_err(|reason| named(running, reason))?;
+            running.server.ready_to_read().map_err(|reason| with_tier_name(running, reason))?;
         }
-        let mut full = Vec::new();
+        let mut reasons = Vec::new();
         for running in self.0.iter().filter(|running| running.directory.purpose == Purpose::Volumes) {
             match running.server.ready() {
                 Ok(()) => return Ok(()),
-                Err(reason) => full.push(named(running, reason)),
+                Err(reason) => reasons.push(with_tier_name(running, reason)),
             }
         }
-        Err(full.join("; "))
+        Err(reasons.join("; "))
     }
 
     /// Resolves when a task of any server has ended.
     pub async fn exited(&self) {
-        select_all(self.0.iter().map(|running| running.server.gone().boxed())).await;
+        select_all(self.0.iter().map(|running| running.server.any_task_ended().boxed())).await;
     }
 
     /// Stops all servers. The first stops last, because it closes the cache that the others use.
@@ -137,17 +146,20 @@ impl VolumeServers {
     }
 }
 
-async fn limited_disk(directory: &Planned, shared: &Shared) -> anyhow::Result<Option<Arc<LimitedDisk>>> {
+async fn limited_disk(
+    directory: &PlannedDirectory,
+    shared: &SharedConfig,
+) -> anyhow::Result<Option<Arc<LimitedDisk>>> {
     let Some(capacity_bytes) = directory.capacity_bytes else { return Ok(None) };
     let (disk, path) = (shared.disk.clone(), directory.path.clone());
-    let limited = blocking(move || measured(disk, &path, capacity_bytes, None)).await?;
+    let limited = blocking(move || open_limited_disk(disk, &path, capacity_bytes, None)).await?;
     if limited.is_exceeded() {
         tracing::warn!(dir = %directory.path.display(), capacity_bytes, "directory is over its size limit");
     }
     Ok(Some(limited))
 }
 
-fn measured(
+fn open_limited_disk(
     disk: SharedDisk,
     path: &Path,
     limit_bytes: u64,
@@ -157,11 +169,11 @@ fn measured(
         .with_context(|| format!("cannot measure the files in {}", path.display()))
 }
 
-fn store_config(directory: &Planned, shared: &Shared) -> anyhow::Result<StoreConfig> {
+fn store_config(directory: &PlannedDirectory, shared: &SharedConfig) -> anyhow::Result<StoreConfig> {
     let mut config = StoreConfig { dir: directory.path.clone(), ..shared.store.clone() };
     config.reserve_bytes = match directory.capacity_bytes {
         Some(capacity_bytes) => reserve_bytes(capacity_bytes, shared.free_space_reserve),
-        None => reserve(shared.disk.as_ref(), &directory.path, shared.free_space_reserve)?,
+        None => free_space_reserve(shared.disk.as_ref(), &directory.path, shared.free_space_reserve)?,
     };
     let min_free = match directory.purpose {
         Purpose::Stubs => Some(NEW_VOLUME_SPACE_BYTES_MIN),
@@ -179,7 +191,7 @@ fn open_cache(
     path: &Path,
     size: CacheSize,
     volumes: Option<&LimitedDisk>,
-    shared: &Shared,
+    shared: &SharedConfig,
 ) -> anyhow::Result<Arc<Promoted>> {
     let open = || -> anyhow::Result<Arc<Promoted>> {
         shared.disk.create_dir_all(path)?;
@@ -189,8 +201,8 @@ fn open_cache(
                 (shared.disk.space(path)?.total / PROMOTED_DISK_DIVISOR).max(PROMOTED_BYTES_MIN)
             }
         };
-        let disk = measured(shared.disk.clone(), path, limit_bytes, volumes)?;
-        anyhow::ensure!(!disk.is_exceeded(), "they exceed their share of the tier");
+        let disk = open_limited_disk(shared.disk.clone(), path, limit_bytes, volumes)?;
+        anyhow::ensure!(!disk.is_exceeded(), "the promoted copies exceed their share of the tier");
         let (clock, random) = (shared.clock.clone(), shared.random.clone());
         let capacity_bytes = LimitedDisk::usable_bytes(limit_bytes);
         Ok(Promoted::open(path.to_owned(), capacity_bytes, shared.store.cluster, disk, clock, random)?)

@@ -12,7 +12,7 @@ use crate::tiers::check_bucket_setting;
 const TENANT_WEIGHTS: &str = "tenant_weight";
 
 /// The names of settings in sections, each with the flag that it sets.
-const IN_SECTIONS: [(&str, &str); 27] = [
+const NESTED_SETTINGS: [(&str, &str); 27] = [
     ("storage.path_index.mode", "path_index_mode"),
     ("storage.path_index.layout", "path_index_layout"),
     ("storage.path_index.cache_size_mb", "cache_size_mb"),
@@ -68,15 +68,15 @@ impl Resolver<'_> {
         for Entry { key, line, value } in entries {
             let name = format!("{prefix}{}", key.escape_debug());
             let inner = format!("{name}.");
-            let known = keys_in(&inner);
+            let section_keys = keys_in(&inner);
             match value {
-                value if known.is_empty() => {
+                value if section_keys.is_empty() => {
                     self.setting(&name, line, value).map_err(|text| Problem::new(line, text))?;
                 }
                 Value::Section(entries) => self.section(&inner, entries)?,
                 Value::Null => {}
                 _ => {
-                    let text = format!("`{name}` is a section; give it the keys {}", known.join(", "));
+                    let text = format!("`{name}` is a section; give it the keys {}", section_keys.join(", "));
                     return Err(Problem::new(line, text));
                 }
             }
@@ -85,8 +85,11 @@ impl Resolver<'_> {
     }
 
     fn setting(&mut self, name: &str, line: usize, value: Value) -> Result<(), String> {
-        let plain = name.replace('-', "_");
-        let id = IN_SECTIONS.iter().find(|(long, _)| *long == plain).map_or(plain.as_str(), |(_, id)| id);
+        let normalized = name.replace('-', "_");
+        let id = NESTED_SETTINGS
+            .iter()
+            .find(|(long, _)| *long == normalized)
+            .map_or(normalized.as_str(), |(_, id)| id);
         let id = current_id(id);
         let flag = find_flag(self.role, id).ok_or_else(|| self.unknown(name, id))?;
         if let Some(first) = self.defaults.iter().find(|default| default.id == id) {
@@ -108,7 +111,8 @@ impl Resolver<'_> {
         if values.len() != 1 && !matches!(flag.get_action(), ArgAction::Append) {
             return Err(format!("`{name}` takes one value, not {}", values.len()));
         }
-        let values = values.into_iter().map(|value| checked(flag, name, value)).collect::<Result<_, _>>()?;
+        let values =
+            values.into_iter().map(|value| check_value(flag, name, value)).collect::<Result<_, _>>()?;
         self.defaults.push(FlagDefault { id: id.to_owned(), values, line });
         Ok(())
     }
@@ -124,8 +128,8 @@ impl Resolver<'_> {
         }
         let section = name.rsplit_once('.').map(|(section, _)| (section, keys_in(&format!("{section}."))));
         match section {
-            Some((section, known)) if !known.is_empty() => {
-                format!("unknown setting `{name}`; `{section}` has the keys {}", known.join(", "))
+            Some((section, section_keys)) if !section_keys.is_empty() => {
+                format!("unknown setting `{name}`; `{section}` has the keys {}", section_keys.join(", "))
             }
             _ => format!("unknown setting `{name}`; see `hay help {role}`"),
         }
@@ -135,8 +139,8 @@ impl Resolver<'_> {
 /// The keys of the section `prefix`, which ends in a dot. Empty if there is no such section.
 fn keys_in(prefix: &str) -> Vec<&'static str> {
     let prefix = prefix.replace('-', "_");
-    let below = IN_SECTIONS.iter().filter_map(|(name, _)| name.strip_prefix(&prefix));
-    let mut keys: Vec<_> = below.filter_map(|rest| rest.split('.').next()).collect();
+    let suffixes = NESTED_SETTINGS.iter().filter_map(|(name, _)| name.strip_prefix(&prefix));
+    let mut keys: Vec<_> = suffixes.filter_map(|rest| rest.split('.').next()).collect();
     keys.dedup();
     keys
 }
@@ -158,7 +162,7 @@ fn text(name: &str, value: Value) -> Result<String, String> {
 }
 
 /// Runs the flag's parser on `value` now, because clap's own error would name neither the file nor the line.
-fn checked(flag: &Arg, name: &str, value: String) -> Result<String, String> {
+fn check_value(flag: &Arg, name: &str, value: String) -> Result<String, String> {
     check_bucket_setting(flag.get_id().as_str(), &value)
         .map_err(|cause| format!("invalid value for `{name}`: {cause}"))?;
     let invalid = |cause: &str| format!("invalid value {value:?} for `{name}`: {cause}");

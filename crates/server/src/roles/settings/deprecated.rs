@@ -1,7 +1,7 @@
 //! Keeps the old names of renamed settings working (see docs/operations/upgrades.md).
 //!
-//! A clap argument has only one environment variable, so each old variable belongs to a hidden argument, along
-//! with the old flag. Its value is forwarded to the current argument.
+//! A clap argument has only one environment variable, so each old variable belongs to a hidden argument,
+//! along with the old flag. Its value is forwarded to the current argument.
 
 use std::ffi::OsStr;
 
@@ -16,7 +16,7 @@ const RENAMED: [(&str, &str); 4] = [
     ("usage_kept", "usage_retention"),
 ];
 
-/// Translates a key of the configuration file, if it is an old name.
+/// Returns the current argument id for a key of the configuration file, which may be an old name.
 pub fn current_id(id: &str) -> &str {
     RENAMED.iter().find(|(old, _)| *old == id).map_or(id, |(_, current)| current)
 }

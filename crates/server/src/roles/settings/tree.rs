@@ -48,10 +48,10 @@ pub enum Value {
 
 /// Parses a TOML document.
 pub fn from_toml(text: &str) -> Result<Vec<Entry>, Problem> {
-    let breaks: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+    let newline_offsets: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let table = DeTable::parse(text).map_err(|error| {
         let (span, message) = (error.span().unwrap_or_default(), error.message());
-        let line = line_at(&breaks, span.start);
+        let line = line_at(&newline_offsets, span.start);
         match text.get(span).filter(|_| message.starts_with("duplicate key")) {
             Some(key) => Problem::new(line, format!("`{key}` is set twice; remove one")),
             None => {
@@ -59,25 +59,30 @@ pub fn from_toml(text: &str) -> Result<Vec<Entry>, Problem> {
             }
         }
     })?;
-    toml_section(table.get_ref(), &breaks, 1)
+    toml_section(table.get_ref(), &newline_offsets, 1)
 }
 
-fn line_at(breaks: &[usize], offset: usize) -> usize {
-    breaks.partition_point(|at| *at < offset) + 1
+fn line_at(newline_offsets: &[usize], offset: usize) -> usize {
+    newline_offsets.partition_point(|at| *at < offset) + 1
 }
 
-fn toml_section(table: &DeTable<'_>, breaks: &[usize], depth: usize) -> Result<Vec<Entry>, Problem> {
+fn toml_section(table: &DeTable<'_>, newline_offsets: &[usize], depth: usize) -> Result<Vec<Entry>, Problem> {
     let mut entries = Vec::new();
     for (key, value) in table {
-        let line = line_at(breaks, key.span().start);
-        let value = toml_value(value.get_ref(), line, breaks, depth)?;
+        let line = line_at(newline_offsets, key.span().start);
+        let value = toml_value(value.get_ref(), line, newline_offsets, depth)?;
         entries.push(Entry { key: key.get_ref().to_string(), line, value });
     }
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 
-fn toml_value(value: &DeValue<'_>, line: usize, breaks: &[usize], depth: usize) -> Result<Value, Problem> {
+fn toml_value(
+    value: &DeValue<'_>,
+    line: usize,
+    newline_offsets: &[usize],
+    depth: usize,
+) -> Result<Value, Problem> {
     if depth > SETTINGS_DEPTH_MAX {
         return Err(Problem::too_deep(line));
     }
@@ -87,10 +92,10 @@ fn toml_value(value: &DeValue<'_>, line: usize, breaks: &[usize], depth: usize) 
             .map_or(Value::Unsupported, |number| Value::Text(number.to_string())),
         DeValue::Boolean(switch) => Value::Text(switch.to_string()),
         DeValue::Array(items) => {
-            let items = items.iter().map(|item| toml_value(item.get_ref(), line, breaks, depth + 1));
+            let items = items.iter().map(|item| toml_value(item.get_ref(), line, newline_offsets, depth + 1));
             Value::List(items.collect::<Result<_, _>>()?)
         }
-        DeValue::Table(table) => Value::Section(toml_section(table, breaks, depth + 1)?),
+        DeValue::Table(table) => Value::Section(toml_section(table, newline_offsets, depth + 1)?),
         DeValue::Float(_) | DeValue::Datetime(_) => Value::Unsupported,
     })
 }

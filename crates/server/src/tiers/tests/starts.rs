@@ -15,7 +15,7 @@ use crate::directory::DataDirectory;
 use crate::standalone::{Args, Environment, OfflineStore, Roles};
 use crate::tiers::recorded_directories;
 
-const ALL: &str = "--hot-dir @/ssd --hot-max-size 600MB --warm-dir @/hdd --cold-url file://@/archive";
+const ALL_TIERS: &str = "--hot-dir @/ssd --hot-max-size 600MB --warm-dir @/hdd --cold-url file://@/archive";
 
 /// Runs the store `name` once. `@` in `flags` stands for `base`.
 async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
@@ -30,7 +30,7 @@ async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
     let token = (hay_filer::TokenHash([1; 32]), directory.is_new());
     let roles = Box::pin(Roles::start(&args, &directory, env, listener, token)).await;
     let roles = roles.map_err(|error| format!("{error:#}"))?;
-    directory.complete(&RealDisk).unwrap();
+    directory.mark_started(&RealDisk).unwrap();
     roles.shutdown().await;
     Ok(())
 }
@@ -44,7 +44,7 @@ async fn tiered_store_opens_from_its_record() {
     let temp = tempfile::tempdir().unwrap();
     let base = temp.path().canonicalize().unwrap();
     let data = base.join("data");
-    run(&base, "data", ALL).await.unwrap();
+    run(&base, "data", ALL_TIERS).await.unwrap();
     assert_eq!(format_of(&data), "2\n");
     assert!(
         base.join("archive").is_dir() && base.join("ssd/promoted").is_dir() && !data.join("volume").exists()
@@ -56,7 +56,7 @@ async fn tiered_store_opens_from_its_record() {
     Box::pin(OfflineStore::open(&data, SystemRandom::shared().unwrap())).await.unwrap().close().await;
 
     std::fs::remove_file(data.join("tiers.toml")).unwrap();
-    assert!(run(&base, "data", ALL).await.unwrap_err().contains("tiers.toml"));
+    assert!(run(&base, "data", ALL_TIERS).await.unwrap_err().contains("tiers.toml"));
 }
 
 #[tokio::test]

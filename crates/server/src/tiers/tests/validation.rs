@@ -7,7 +7,7 @@ use hay_common::tiers::TieringPolicy;
 
 use super::{parsed, tiers};
 use crate::roles::VolumeServerArgs;
-use crate::tiers::config::{CacheSize, new_volume_space_bytes, reserve_bytes, resolved};
+use crate::tiers::config::{CacheSize, new_volume_space_bytes, reserve_bytes, resolve_path};
 use crate::tiers::{TieringFlags, WeightFlags};
 
 const MIB: u64 = 1 << 20;
@@ -56,7 +56,7 @@ fn symbolic_links_and_relative_paths_are_resolved() {
     let dir = tempfile::tempdir().unwrap();
     let real = dir.path().canonicalize().unwrap();
     std::os::unix::fs::symlink(&real, real.join("link")).unwrap();
-    assert_eq!(resolved(&real.join("link/./new/x/..")).unwrap(), real.join("new"));
+    assert_eq!(resolve_path(&real.join("link/./new/x/..")).unwrap(), real.join("new"));
     let archive = std::env::current_dir().unwrap().canonicalize().unwrap().join("archive");
     assert_eq!(tiers("--cold-url file://./archive").unwrap().bucket_directory(), Some(archive));
 }

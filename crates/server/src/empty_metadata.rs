@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 
 use crate::directory::DataDirectory;
 
-/// Where a filer keeps its metadata, which determines the advice in a refusal.
+/// Where a filer keeps its metadata, which determines the advice in the error message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Metadata {
+pub(crate) enum MetadataLocation {
     /// In the directory of a filer without other peers.
     SingleFiler,
     /// In the directories of several filers.
@@ -31,8 +31,8 @@ pub(crate) enum Metadata {
     Postgres,
 }
 
-impl Metadata {
-    fn refusal(self, evidence: &str) -> String {
+impl MetadataLocation {
+    fn refusal_message(self, evidence: &str) -> String {
         let (cause, advice) = match self {
             Self::SingleFiler => (
                 "this filer has no metadata",
@@ -65,39 +65,39 @@ impl Metadata {
 
 /// What the masters know about the data in the volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Volumes {
+enum VolumeUsage {
     Empty,
-    /// Describes the data.
+    /// The volumes hold data. The text gives the evidence.
     Used(String),
-    /// Describes the missing information.
+    /// It is not known whether they hold data. The text says why.
     Unknown(String),
 }
 
 /// Asks the masters whether a filer may start with empty metadata.
 #[derive(Clone)]
-pub(crate) struct EmptyStart {
+pub(crate) struct EmptyMetadataGuard {
     pub masters: DynMaster,
     pub clock: SharedClock,
     pub random: SharedRandom,
-    pub metadata: Metadata,
+    pub metadata: MetadataLocation,
     /// Skips the check.
-    pub is_allowed: bool,
+    pub skip_check: bool,
     /// Why the start is waiting, for the readiness endpoint.
-    pub waiting: Arc<Mutex<Option<String>>>,
+    pub wait_reason: Arc<Mutex<Option<String>>>,
 }
 
-impl EmptyStart {
+impl EmptyMetadataGuard {
     /// The check that a Raft group runs before it is bootstrapped.
-    pub fn check(&self) -> BootstrapCheck {
+    pub fn bootstrap_check(&self) -> BootstrapCheck {
         let this = self.clone();
         BootstrapCheck::new(move || this.clone().verdict())
     }
 
     /// Returns the filer's directory. With `recreate`, a lost one is created again.
     ///
-    /// A filer that would bootstrap alone is checked first, so that a refusal creates nothing that is in the way
-    /// of a restore.
-    pub async fn directory(
+    /// A filer that would bootstrap alone is checked first, so that a refused start leaves no files that
+    /// would block a restore.
+    pub async fn check_directory(
         &self,
         directory: &DataDirectory,
         disk: &dyn Disk,
@@ -106,16 +106,17 @@ impl EmptyStart {
         if recreate {
             return Ok(directory.create_role(disk, "filer")?);
         }
-        let is_single_filer = matches!(self.metadata, Metadata::SingleFiler | Metadata::Standalone);
+        let is_single_filer =
+            matches!(self.metadata, MetadataLocation::SingleFiler | MetadataLocation::Standalone);
         if is_single_filer && disk.file_len(&directory.join("filer/raft"))?.is_none() {
-            self.check().wait().await.map_err(anyhow::Error::msg)?;
+            self.bootstrap_check().wait().await.map_err(anyhow::Error::msg)?;
         }
-        Ok(directory.role(disk, "filer")?)
+        Ok(directory.role_dir(disk, "filer")?)
     }
 
     /// Checks a database before any table is created, so that a dump can still be loaded after a refusal.
-    pub async fn database(&self, database: &PostgresAddress) -> anyhow::Result<()> {
-        if self.is_allowed || database.holds_metadata().await? {
+    pub async fn check_database(&self, database: &PostgresAddress) -> anyhow::Result<()> {
+        if self.skip_check || database.holds_metadata().await? {
             return Ok(());
         }
         let (this, database) = (self.clone(), database.clone());
@@ -131,67 +132,68 @@ impl EmptyStart {
     }
 
     async fn verdict(self) -> Verdict {
-        if self.is_allowed {
+        if self.skip_check {
             return Verdict::Allow;
         }
         let masters = MasterClient::start(self.masters, self.clock, self.random);
-        let found = volumes(&masters).await.unwrap_or_else(|failure| {
-            Volumes::Unknown(format!("the masters are unavailable ({})", failure.message))
+        let usage = volume_usage(&masters).await.unwrap_or_else(|failure| {
+            VolumeUsage::Unknown(format!("the masters are unavailable ({})", failure.message))
         });
-        match found {
-            Volumes::Empty => Verdict::Allow,
-            Volumes::Used(evidence) => Verdict::Refuse(self.metadata.refusal(&evidence)),
-            Volumes::Unknown(cause) => {
+        match usage {
+            VolumeUsage::Empty => Verdict::Allow,
+            VolumeUsage::Used(evidence) => Verdict::Refuse(self.metadata.refusal_message(&evidence)),
+            VolumeUsage::Unknown(cause) => {
                 let reason = format!(
                     "there is no metadata yet, and it is unknown whether the volumes hold data: {cause}. Start the \
                      masters and all volume servers. After a loss of the metadata, use `hay filer restore`; \
                      --begin-empty skips this check"
                 );
-                *self.waiting.lock() = Some(reason.clone());
+                *self.wait_reason.lock() = Some(reason.clone());
                 Verdict::Wait(reason)
             }
         }
     }
 }
 
-async fn volumes(masters: &MasterClient) -> Result<Volumes, Failure> {
-    let (mut after, mut found) = (VolumeId(0), Volumes::Empty);
+async fn volume_usage(masters: &MasterClient) -> Result<VolumeUsage, Failure> {
+    let (mut after, mut usage) = (VolumeId(0), VolumeUsage::Empty);
     loop {
         let page = masters.volumes(after, 0).await?;
         match examine(&page.volumes) {
-            Volumes::Empty => {}
-            used @ Volumes::Used(_) => return Ok(used),
-            unknown @ Volumes::Unknown(_) => found = unknown,
+            VolumeUsage::Empty => {}
+            used @ VolumeUsage::Used(_) => return Ok(used),
+            unknown @ VolumeUsage::Unknown(_) => usage = unknown,
         }
         after = page.volumes.last().map_or(after, |last| last.id);
         if !page.more {
             break;
         }
     }
-    // The map is not enough, because new masters start with an empty one.
+    // The volume map is not enough, because new masters start with an empty one.
     let status = masters.cluster_status().await?;
     Ok(if status.unmapped_data {
-        Volumes::Used("the volume servers hold data in volumes that the masters do not know".to_owned())
+        VolumeUsage::Used("the volume servers hold data in volumes that the masters do not know".to_owned())
     } else if status.servers_unknown {
-        Volumes::Unknown("the masters have no leader".to_owned())
+        VolumeUsage::Unknown("the masters have no leader".to_owned())
     } else if after == VolumeId(0) && status.nodes.iter().all(|node| node.total_bytes == 0) {
-        Volumes::Unknown("no volume server has reported".to_owned())
+        VolumeUsage::Unknown("no volume server has reported".to_owned())
     } else {
-        found
+        usage
     })
 }
 
-/// Examines one page of the map, which lists a volume as empty until one of its servers has reported it.
-fn examine(volumes: &[VolumeInfo]) -> Volumes {
+/// Examines one page of the volume map, which lists a volume as empty until one of its servers has reported
+/// it.
+fn examine(volumes: &[VolumeInfo]) -> VolumeUsage {
     let contents: u64 = volumes.iter().map(|volume| volume.needles).sum();
     if contents > 0 {
-        return Volumes::Used(format!("the volumes hold {contents} or more contents"));
+        return VolumeUsage::Used(format!("the volumes hold {contents} or more contents"));
     }
     // A reported size is never zero, because it includes the superblock.
     let unreported =
         volumes.iter().find(|volume| volume.size_bytes == 0 && volume.state != VolumeState::Creating);
-    unreported.map_or(Volumes::Empty, |volume| {
-        Volumes::Unknown(format!("no server has reported volume {}", volume.id))
+    unreported.map_or(VolumeUsage::Empty, |volume| {
+        VolumeUsage::Unknown(format!("no server has reported volume {}", volume.id))
     })
 }
 
@@ -222,9 +224,9 @@ mod tests {
     fn volumes_count_as_empty_only_if_all_were_reported_empty() {
         let unreported = || VolumeInfo { size_bytes: 0, ..volume(1, 0) };
         let creating = VolumeInfo { state: VolumeState::Creating, ..unreported() };
-        assert_eq!(examine(&[creating, volume(2, 0)]), Volumes::Empty);
-        assert!(matches!(examine(&[unreported(), volume(2, 0)]), Volumes::Unknown(_)));
+        assert_eq!(examine(&[creating, volume(2, 0)]), VolumeUsage::Empty);
+        assert!(matches!(examine(&[unreported(), volume(2, 0)]), VolumeUsage::Unknown(_)));
         let used = examine(&[unreported(), volume(2, 3), volume(3, 4)]);
-        assert_eq!(used, Volumes::Used("the volumes hold 7 or more contents".to_owned()));
+        assert_eq!(used, VolumeUsage::Used("the volumes hold 7 or more contents".to_owned()));
     }
 }
