@@ -20,7 +20,7 @@ fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
@@ -68,10 +68,10 @@ fn archives_contain_whole_directory() {
     for n in 0..250 {
         fs::write(source.join(format!("file {n}")), format!("{n}").repeat(n)).unwrap();
     }
-    run(&server, &["put", "-r", text(&source), "/archives/all"]).ok();
+    run(&server, &["put", "-r", path_str(&source), "/archives/all"]).ok();
     for name in ["a.tar", "a.zip"] {
-        let (file, to) = (dir.path().join(name), dir.path().join(format!("of {name}")));
-        run(&server, &["archive", "/archives/all", "-o", text(&file)]).ok();
+        let (file, to) = (dir.path().join(name), dir.path().join(format!("unpacked {name}")));
+        run(&server, &["archive", "/archives/all", "-o", path_str(&file)]).ok();
         unpack(&file, &to);
         assert_eq!(compare_trees(&source, &to), [""; 0], "{name}");
         assert!(to.join("empty/as well").is_dir(), "{name}: empty directories");
@@ -103,14 +103,15 @@ async fn archives_list_unreadable_files() {
         api.send(Method::POST, &format!("/api/nfs/{path}"), &[], body.to_string()).await.ok().json()
     };
     let share = post(&owner, "shares", json!({ "path": "/data" })).await;
-    post(&partner, "imports", json!({ "share_ref": share["share_ref"], "target_path": "/all/taken" })).await;
+    post(&partner, "imports", json!({ "share_ref": share["share_ref"], "target_path": "/all/imported" }))
+        .await;
     partner.put("all/own", "kept").await.ok();
-    // A grantee gets everything except the imported file, which the friend may not share further.
+    // A grantee gets everything except the imported file, which the partner may not share further.
     let grantee = tenant("archives-c");
     let grant = json!({ "path": "/all", "permission": "viewer", "to": "tenant:archives-c" });
     post(&partner, "permissions", grant).await;
-    let complete = archive(&grantee, "/tenant:archives-b/all", "tar").await.ok().text();
-    assert!(complete.contains("\ntaken: forbidden: ") && complete.contains("kept"), "{complete}");
+    let tar_text = archive(&grantee, "/tenant:archives-b/all", "tar").await.ok().text();
+    assert!(tar_text.contains("\nimported: forbidden: ") && tar_text.contains("kept"), "{tar_text}");
     let id = share["id"].as_str().unwrap();
     owner.send(Method::DELETE, &format!("/api/nfs/shares/{id}"), &[], "").await.ok();
 
@@ -118,16 +119,16 @@ async fn archives_list_unreadable_files() {
     let file = dir.path().join("all.tar");
     let (url, token) = (server.url(), partner.token().unwrap().to_owned());
     let env = [("HAY_SERVER", url.as_str()), ("HAY_TOKEN", token.as_str())];
-    let output = hay_with_input(&["archive", "/all", "-o", text(&file)], &env, b"");
+    let output = hay_with_input(&["archive", "/all", "-o", path_str(&file)], &env, b"");
     assert_eq!((output.code, output.stderr.contains("1 file")), (Some(6), true), "{}", output.stderr);
     unpack(&file, &dir.path().join("to"));
     let names = crate::harness::regular_files(&dir.path().join("to"));
     assert_eq!(names.len(), 2, "{names:?}");
     let (omitted, own) = (&names[0].relative, &names[1].relative);
-    assert!(text(omitted).starts_with("haystore-left-out-"), "{names:?}");
+    assert!(path_str(omitted).starts_with("haystore-left-out-"), "{names:?}");
     assert_eq!(fs::read_to_string(dir.path().join("to").join(own)).unwrap(), "kept");
     let omitted = fs::read_to_string(dir.path().join("to").join(omitted)).unwrap();
-    assert!(omitted.contains("\ntaken: share_withdrawn: "), "{omitted}");
+    assert!(omitted.contains("\nimported: share_withdrawn: "), "{omitted}");
 
     // An archive gives no access beyond what reading the individual files would.
     for format in ["tar", "zip"] {
@@ -142,7 +143,7 @@ fn archives_release_permits_on_disconnect() {
     let server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("large"), Pattern::new(seed(), 64 << 20).bytes()).unwrap();
-    run(&server, &["put", text(&dir.path().join("large")), "/folder/large"]).ok();
+    run(&server, &["put", path_str(&dir.path().join("large")), "/folder/large"]).ok();
     let body = br#"{"path":"/folder"}"#;
     let head = format!("POST /api/nfs/archive HTTP/1.1\r\nContent-Length: {}", body.len());
     let request_archive = || {
@@ -154,13 +155,13 @@ fn archives_release_permits_on_disconnect() {
         raw
     };
     // Reach the gateway's limit of concurrent archives with clients that never read.
-    let all: Vec<RawConnection> = (0..64).map(|_| request_archive()).collect();
+    let stalled_downloads: Vec<RawConnection> = (0..64).map(|_| request_archive()).collect();
     let refused = server.raw(&head, body).unwrap();
     assert_eq!((refused.status, refused.error_code().as_str()), (503, "overloaded"));
-    drop(all);
-    let complete = eventually("another archive is accepted", START_TIMEOUT, || {
+    drop(stalled_downloads);
+    let full_response = eventually("another archive is accepted", START_TIMEOUT, || {
         let response = server.raw(&head, body).map_err(|error| error.to_string())?;
         if response.status == 200 { Ok(response) } else { Err(response.text()) }
     });
-    assert!(complete.body.len() > 64 << 20, "{} bytes", complete.body.len());
+    assert!(full_response.body.len() > 64 << 20, "{} bytes", full_response.body.len());
 }

@@ -28,11 +28,11 @@ async fn audit_records_actions_and_denials_and_verifies() {
     let token =
         run(&server, &["key", "create", "acme", "laptop", "--read-only"]).ok().text().trim().to_owned();
     run(&server, &["key", "create", "acme", "phone"]).ok();
-    let tenant_view = server.api().with_token(Some(&token));
-    tenant_view.put("file", "x").await.refused(403, "forbidden");
+    let read_only_client = server.api().with_token(Some(&token));
+    read_only_client.put("file", "x").await.refused(403, "forbidden");
     run(&server, &["key", "revoke", "acme", "phone", "--yes"]).ok();
     let list = |server: &Server| records(run(server, &["audit", "list", "--tenant", "acme", "--json"]));
-    let all = [
+    let expected_records = [
         "create_tenant acme done",
         "create_key laptop done",
         "create_key phone done",
@@ -41,32 +41,33 @@ async fn audit_records_actions_and_denials_and_verifies() {
     ];
     eventually("the denial is recorded", AUDIT_TIMEOUT, || {
         let listed = list(&server);
-        if listed == all { Ok(()) } else { Err(format!("{listed:?}")) }
+        if listed == expected_records { Ok(()) } else { Err(format!("{listed:?}")) }
     });
     let keys = records(run(&server, &["audit", "list", "--tenant", "acme", "--path", "lap", "--json"]));
-    assert_eq!(keys, [all[1]]);
+    assert_eq!(keys, [expected_records[1]]);
 
     // A tenant sees only its own records.
-    let own = |args: &[&str]| hay(args, &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", &token)]);
-    assert_eq!(records(own(&["audit", "list", "--json"])), all);
+    let run_as_tenant = |args: &[&str]| hay(args, &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", &token)]);
+    assert_eq!(records(run_as_tenant(&["audit", "list", "--json"])), expected_records);
     for other in ["cluster", "default", "nobody"] {
-        assert_eq!(own(&["audit", "list", "--tenant", other]).code, Some(3), "{other}");
+        assert_eq!(run_as_tenant(&["audit", "list", "--tenant", other]).code, Some(3), "{other}");
     }
-    let seen = own(&["audit", "list"]).ok().text();
-    assert!(!seen.contains("hay_") && seen.contains("laptop"), "{seen}");
+    let table = run_as_tenant(&["audit", "list"]).ok().text();
+    assert!(!table.contains("hay_") && table.contains("laptop"), "{table}");
 
     let verified = run(&server, &["audit", "verify", "--json"]).ok().json();
     let chains = verified["chains"].as_array().unwrap();
     assert!(chains.len() >= 2 && chains.iter().all(|chain| chain["problem"].is_null()), "{verified}");
-    let tenant_view = run(&server, &["audit", "verify", "--tenant", "acme", "--json"]).ok().json();
-    assert_eq!(tenant_view["chains"][0]["stream"], "deeds");
-    let head = tenant_view["chains"][0]["head"].as_str().unwrap().to_owned();
+    let tenant_report = run(&server, &["audit", "verify", "--tenant", "acme", "--json"]).ok().json();
+    // `deeds` is the API's name for the stream of administrative actions.
+    assert_eq!(tenant_report["chains"][0]["stream"], "deeds");
+    let head = tenant_report["chains"][0]["head"].as_str().unwrap().to_owned();
     run(&server, &["key", "create", "acme", "desk"]).ok();
     server.kill();
     server.restart();
     // The saved head is still in the chain, and an altered one is rejected.
     run(&server, &["audit", "verify", "--tenant", "acme", "--head", &head]).ok();
-    let other = format!("{}0", &head[..head.len() - 1]);
-    let other = if other == head { format!("{}1", &head[..head.len() - 1]) } else { other };
-    run(&server, &["audit", "verify", "--tenant", "acme", "--head", &other]).assert_fails_with(&[&other]);
+    let last_digit = if head.ends_with('0') { '1' } else { '0' };
+    let altered = format!("{}{last_digit}", &head[..head.len() - 1]);
+    run(&server, &["audit", "verify", "--tenant", "acme", "--head", &altered]).assert_fails_with(&[&altered]);
 }

@@ -26,18 +26,18 @@ async fn backup_restores_deleted_files() {
     }
     let temp_dir = tempfile::tempdir().unwrap();
     let backup = temp_dir.path().join("backup");
-    let to = backup.to_str().unwrap();
-    let created = run(&server, &["filer", "backup", "--to", to, "--json"]).ok().json();
+    let backup_path = backup.to_str().unwrap();
+    let created = run(&server, &["filer", "backup", "--to", backup_path, "--json"]).ok().json();
     let id = created["id"].as_str().unwrap().to_owned();
     let mode = |path: &Path| std::fs::metadata(path).unwrap().mode() & 0o777;
     assert_eq!((mode(&backup), mode(&backup.join("rows"))), (0o700, 0o600), "the backup must be private");
-    run(&server, &["filer", "backup", "--to", to]).assert_fails_with(&[to]);
+    run(&server, &["filer", "backup", "--to", backup_path]).assert_fails_with(&[backup_path]);
     assert!(run(&server, &["filer", "backup", "--list"]).ok().text().contains(&id));
 
     api.send(Method::DELETE, "/api/nfs/files/d/?recursive=true", &[], "").await.ok();
     api.put("after", "the backup").await.ok();
-    // The first content may have been staged and deleted with its file. The backup then holds its bytes
-    // itself.
+    // Expect 19 of 20. The smallest content may still have been staged in the metadata store, so it has no
+    // needle to mark and the backup holds its bytes. The status field `condemned` counts the marked copies.
     eventually_async("all contents are marked for deletion", GC_TIMEOUT, async || {
         let garbage = api.status().await["filer"]["garbage"].clone();
         if garbage["condemned"].as_u64() >= Some(19) { Ok(()) } else { Err(garbage.to_string()) }
@@ -46,29 +46,29 @@ async fn backup_restores_deleted_files() {
     assert!(server.stop().success());
     let dir = server.dir().to_owned();
     std::fs::rename(dir.join("filer"), temp_dir.path().join("lost")).unwrap();
-    let restore = ["filer", "restore", "--from", to, "--dir", dir.to_str().unwrap()];
+    let restore = ["filer", "restore", "--from", backup_path, "--dir", dir.to_str().unwrap()];
     // Pretend that the backup's retention has expired.
     let manifest = backup.join("backup.json");
-    let (written, until) =
+    let (original_manifest, retention_end) =
         (std::fs::read_to_string(&manifest).unwrap(), created["kept_until"].as_str().unwrap());
-    std::fs::write(&manifest, written.replace(until, "2020-01-01T00:00:00Z")).unwrap();
+    std::fs::write(&manifest, original_manifest.replace(retention_end, "2020-01-01T00:00:00Z")).unwrap();
     hay(&restore, &[]).assert_fails_with(&["--allow-expired"]);
-    std::fs::write(&manifest, written).unwrap();
+    std::fs::write(&manifest, original_manifest).unwrap();
     hay(&restore, &[]).ok();
     hay(&restore, &[]).assert_fails_with(&["already exists"]);
 
     server.restart();
     let api = server.api();
     for (path, content) in &files {
-        assert!(content.is(&api.get(path).await.ok().body), "{path}");
+        assert!(content.matches(&api.get(path).await.ok().body), "{path}");
     }
     api.get("after").await.refused(404, "not_found");
     api.put("d/new", "written after the restore").await.ok();
     let listed = run(&server, &["filer", "backup", "--list"]).ok().text();
     assert!(listed.contains("kept until released"), "{listed}");
     run(&server, &["filer", "backup", "--release", &id]).assert_fails_with(&["--yes"]);
-    let dry = run(&server, &["filer", "backup", "--release", &id, "--dry-run"]).ok().text();
-    assert!(dry.contains("data that was stored after it"), "{dry}");
+    let dry_run = run(&server, &["filer", "backup", "--release", &id, "--dry-run"]).ok().text();
+    assert!(dry_run.contains("data that was stored after it"), "{dry_run}");
     assert_eq!(
         run(&server, &["filer", "backup", "--list"]).ok().text(),
         listed,
@@ -84,17 +84,17 @@ async fn backup_in_volumes_survives_metadata_loss() {
     let api = server.api();
     let into_volumes = ["filer", "backup", "--into-volumes", "--json"];
     api.put("first", "old").await.ok();
-    let old = run(&server, &into_volumes).ok().json();
+    let older_backup = run(&server, &into_volumes).ok().json();
     let files: Vec<(String, Pattern)> =
         (0..10u64).map(|n| (format!("d/{n}"), Pattern::new(seed() + n, 1_000 + n * n * 90_000))).collect();
     for (path, content) in &files {
         api.put(path, content.bytes()).await.ok();
     }
     // Make the backup span several parts.
-    let long = "x".repeat(150);
+    let long_name = "x".repeat(150);
     for n in 0..6_000 / 32 {
         let put = |m: usize| {
-            let (api, path) = (api.clone(), format!("many/{long}/{n}-{m}-{long}"));
+            let (api, path) = (api.clone(), format!("many/{long_name}/{n}-{m}-{long_name}"));
             async move { api.put(&path, "").await.ok() }
         };
         futures::future::join_all((0..32).map(put)).await;
@@ -109,19 +109,21 @@ async fn backup_in_volumes_survives_metadata_loss() {
     assert!(server.stop().success());
     let (dir, temp_dir) = (server.dir().to_owned(), tempfile::tempdir().unwrap());
     std::fs::remove_dir_all(dir.join("filer")).unwrap();
-    let (dir, found) = (dir.to_str().unwrap().to_owned(), temp_dir.path().join("found"));
-    let found = found.to_str().unwrap();
-    let all = hay(&["filer", "find-backup", "--dir", &dir, "--list", "--json"], &[]).ok().json();
-    let ids: Vec<_> = all["backups"].as_array().unwrap().iter().map(|b| b["backup"]["id"].clone()).collect();
-    assert_eq!(ids, [created["id"].clone(), old["id"].clone()], "the newest first: {all}");
-    hay(&["filer", "find-backup", "--dir", &dir, "--to", found], &[]).ok();
-    hay(&["filer", "find-backup", "--dir", &dir, "--to", found], &[]).assert_fails_with(&[found]);
-    hay(&["filer", "restore", "--from", found, "--dir", &dir], &[]).ok();
+    let (dir, extracted_dir) = (dir.to_str().unwrap().to_owned(), temp_dir.path().join("found"));
+    let extracted_dir = extracted_dir.to_str().unwrap();
+    let listing = hay(&["filer", "find-backup", "--dir", &dir, "--list", "--json"], &[]).ok().json();
+    let ids: Vec<_> =
+        listing["backups"].as_array().unwrap().iter().map(|b| b["backup"]["id"].clone()).collect();
+    assert_eq!(ids, [created["id"].clone(), older_backup["id"].clone()], "the newest first: {listing}");
+    hay(&["filer", "find-backup", "--dir", &dir, "--to", extracted_dir], &[]).ok();
+    hay(&["filer", "find-backup", "--dir", &dir, "--to", extracted_dir], &[])
+        .assert_fails_with(&[extracted_dir]);
+    hay(&["filer", "restore", "--from", extracted_dir, "--dir", &dir], &[]).ok();
 
     server.restart();
     let api = server.api();
     for (path, content) in &files {
-        assert!(content.is(&api.get(path).await.ok().body), "{path}");
+        assert!(content.matches(&api.get(path).await.ok().body), "{path}");
     }
     assert_eq!(api.get("first").await.ok().text(), "old");
     assert_eq!(api.list_all("many", true, 1_000).await.len(), 6_000 / 32 * 32 + 1);

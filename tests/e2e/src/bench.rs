@@ -1,5 +1,6 @@
 //! Small runs of `hay bench`. The reported memory and disk use must be within the documented bounds. Speeds
-//! are only checked for presence.
+//! are only checked for presence. In the JSON reports, a `floor` is a baseline: the same work done without
+//! Haystore.
 
 use std::fs;
 use std::time::Duration;
@@ -26,7 +27,7 @@ fn bench_store_meets_documented_bounds() {
     let figure = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
     // The memory of an unwritten batch of appends does not grow with the number of needles.
     let count = needles.parse::<f64>().unwrap();
-    let (batch_share, slack) = (BATCH_BYTES / count, SLACK_BYTES / count);
+    let (batch_bytes_per_needle, slack) = (BATCH_BYTES / count, SLACK_BYTES / count);
     for (path, min, max) in [
         ("/memory_bytes_per_needle/writable", 9.0, 12.0),
         ("/memory_bytes_per_needle/sealed", 6.5 - slack, 7.0 + slack),
@@ -38,13 +39,13 @@ fn bench_store_meets_documented_bounds() {
         ("/reads_per_get", 1.0, 1.001),
         ("/absent_read_share", 0.0, 0.001),
         // The peak must stay under this bound, which is less than 1.3 times the final size.
-        ("/memory_bytes_per_needle/peak", 9.0, batch_share + 12.0),
+        ("/memory_bytes_per_needle/peak", 9.0, batch_bytes_per_needle + 12.0),
     ] {
         let found = figure(path);
         assert!((min..=max).contains(&found), "{path}: {found} is not in {min} to {max}");
     }
     // The reported index size must match the measured one. A writable volume's appender also holds a batch.
-    for (state, slack) in [("writable", batch_share), ("sealed", slack)] {
+    for (state, slack) in [("writable", batch_bytes_per_needle), ("sealed", slack)] {
         let measured = figure(&format!("/memory_bytes_per_needle/{state}"));
         let reported = figure(&format!("/index_bytes_per_needle/{state}"));
         assert!(
@@ -91,6 +92,7 @@ fn bench_paths_reports_metadata_costs() {
         assert!(figure(path) > 0.0, "{path}");
     }
     assert_eq!((figure("/paths"), figure("/renamed/entries")), (20_000.0, 100_000.0));
+    // The rename becomes visible (`visible_s`) before all rows have moved (`whole_s`).
     assert!(figure("/renamed/visible_s") <= figure("/renamed/whole_s"));
     let commits = report["commits"].as_array().unwrap();
     let concurrency: Vec<_> = commits.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
@@ -144,6 +146,8 @@ fn bench_sharing_reports_permission_overhead() {
     ];
     let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
     println!("{report:#}");
+    // The report's readers: a user with a grant, another tenant, and another tenant whose every read
+    // writes an audit record.
     for reader in ["granted", "guest", "told"] {
         assert!(report[reader]["per_s"].as_f64() > Some(0.0) && report[reader]["adds_percent"].is_number());
     }
@@ -181,17 +185,17 @@ fn bench_large_reports_transfers_and_baselines() {
     ];
     assert_eq!(kinds, expected);
     for transfer in transfers {
-        let floors: Vec<_> = transfer["floors"]
+        let baselines: Vec<_> = transfer["floors"]
             .as_array()
             .unwrap()
             .iter()
             .filter_map(|floor| floor["name"].as_str())
             .collect();
-        let is_up = transfer["direction"] == "up";
-        assert_eq!(floors, if is_up { &["sha256", "copy", "http", "loop"][..] } else { &["http"] });
+        let is_upload = transfer["direction"] == "up";
+        assert_eq!(baselines, if is_upload { &["sha256", "copy", "http", "loop"][..] } else { &["http"] });
         let mut figures = vec!["/bytes_per_s", "/floor_ratio", "/floors/0/bytes_per_s"];
         // CPU time has a resolution of 10 ms, and such a small download may take less.
-        figures.extend(is_up.then_some(["/loop_ratio", "/cpu_s_per_gib/server"]).into_iter().flatten());
+        figures.extend(is_upload.then_some(["/loop_ratio", "/cpu_s_per_gib/server"]).into_iter().flatten());
         for figure in figures {
             assert!(
                 transfer.pointer(figure).and_then(serde_json::Value::as_f64) > Some(0.0),
@@ -222,9 +226,9 @@ fn bench_tiers_reports_consistent_figures() {
     assert_eq!(report["comparable"], false);
     assert!(report["notes"][0].as_str().unwrap().contains("minimum size"));
     let phases = report["phases"].as_array().unwrap();
-    let plan: Vec<_> =
+    let reads_by_phase: Vec<_> =
         phases.iter().map(|row| (row["name"].as_str().unwrap(), figure(row, "/reads"))).collect();
-    assert_eq!(plan, [("warm-up", 900.0), ("static", 400.0), ("change 1", 500.0)]);
+    assert_eq!(reads_by_phase, [("warm-up", 900.0), ("static", 400.0), ("change 1", 500.0)]);
     for phase in phases {
         let figure = |path| figure(phase, path);
         let served = ["/served/hot", "/served/warm", "/served/cold"].map(figure);

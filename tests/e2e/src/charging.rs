@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Api, CommandOutput, Pattern, Server, eventually_async, hay, seed, shared_server};
 
-/// The charging policy is polled every 5 seconds, and log time advances every 10.
+/// The charging policy is polled every 5 seconds, and the Raft log's clock, by which usage accrues,
+/// advances every 10.
 const CHARGING_TIMEOUT: Duration = Duration::from_secs(180);
 
 fn run(server: &Server, args: &[&str]) -> CommandOutput {
@@ -25,12 +26,13 @@ async fn get(api: &Api, path: &str) -> Value {
 }
 
 /// Sets the charging policy and waits until it is in force.
-async fn charge(server: &Server, mode: &str) {
+async fn set_charging_policy(server: &Server, mode: &str) {
     let policy = run(server, &["usage", "charging", mode, "--json"]).ok().json();
     assert_eq!(policy["charging"], mode);
     let api = server.api();
     eventually_async("the charges are recalculated", CHARGING_TIMEOUT, async || {
         let state = get(&api, "/api/nfs/usage/charging").await;
+        // `reckoning` is true while the charges are being recalculated.
         if state["in_force"] == mode && state["reckoning"] == false { Ok(()) } else { Err(state.to_string()) }
     })
     .await;
@@ -41,11 +43,11 @@ async fn charging_policies_apportion_shared_content() {
     // Use a private server, because the charging policy applies to all tenants.
     let server = Server::start();
     let (one, two) = (tenant(&server, "one"), tenant(&server, "two"));
-    let same = Pattern::new(seed(), 100_001).bytes();
+    let shared_bytes = Pattern::new(seed(), 100_001).bytes();
     let large = Pattern::new(seed() + 1, (8 << 20) + 5).bytes();
-    one.put("same", same.clone()).await.ok();
-    two.put("a/same", same.clone()).await.ok();
-    two.put("b/same", same.clone()).await.ok();
+    one.put("same", shared_bytes.clone()).await.ok();
+    two.put("a/same", shared_bytes.clone()).await.ok();
+    two.put("b/same", shared_bytes.clone()).await.ok();
     two.put("large", large).await.ok();
 
     let hash = one.head("same").await.ok().etag().trim_matches('"').to_owned();
@@ -68,14 +70,14 @@ async fn charging_policies_apportion_shared_content() {
         let content = get(&server.api(), &format!("/api/nfs/contents/{hash}")).await;
         ["tenant:one", "tenant:two"].map(|name| content["charged_bytes"][name].as_u64().unwrap_or_default())
     };
-    charge(&server, "split").await;
+    set_charging_policy(&server, "split").await;
     assert_eq!(charges().await, [50_001, 50_000]);
-    charge(&server, "first_owner").await;
+    set_charging_policy(&server, "first_owner").await;
     assert_eq!(charges().await, [100_001, 0]);
     one.delete("same").await.ok();
     assert_eq!(charges().await, [0, 100_001], "the next owner pays once the first deletes its file");
 
-    // Usage accrues by log time, which advances every ten seconds.
+    // Usage accrues by the Raft log's clock, which advances every ten seconds.
     let report = eventually_async("usage accrues", CHARGING_TIMEOUT, async || {
         let report = get(&two, "/api/nfs/usage/report").await;
         let used = report["total"]["stored_byte_hours"].as_u64().unwrap();
@@ -92,22 +94,22 @@ async fn charging_policies_apportion_shared_content() {
     assert!(lines.len() >= days + 2 && lines.last().unwrap().contains(",total,"), "{table}");
     assert!(run(&server, &["usage", "report", "two"]).ok().text().contains("total"));
     one.send(Method::GET, "/api/nfs/usage/report?tenant=two", &[], "").await.refused(403, "forbidden");
-    let mixed = "/api/nfs/usage/report?from=2026-12-31&to=2026-12-01";
-    two.send(Method::GET, mixed, &[], "").await.refused(400, "invalid_argument");
-    charge(&server, "full").await;
+    let reversed_range = "/api/nfs/usage/report?from=2026-12-31&to=2026-12-01";
+    two.send(Method::GET, reversed_range, &[], "").await.refused(400, "invalid_argument");
+    set_charging_policy(&server, "full").await;
 }
 
 #[tokio::test]
 async fn charging_reports_imports_to_both_tenants() {
     let server = shared_server();
-    let (owner, partner) = (tenant(&server, "gives-B"), tenant(&server, "gives-A"));
+    let (owner, partner) = (tenant(&server, "charged-owner"), tenant(&server, "charged-importer"));
     owner.put("data", "to be shared").await.ok();
-    let created = json!({ "path": "data", "allowed_tenants": ["tenant:gives-A"] }).to_string();
+    let created = json!({ "path": "data", "allowed_tenants": ["tenant:charged-importer"] }).to_string();
     let created = owner.send(Method::POST, "/api/nfs/shares", &[], created).await.ok().json();
-    let import = json!({ "share_ref": created["share_ref"], "target_path": "theirs" }).to_string();
+    let import = json!({ "share_ref": created["share_ref"], "target_path": "imported" }).to_string();
     partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
 
-    let hash = partner.head("theirs").await.ok().etag().trim_matches('"').to_owned();
+    let hash = partner.head("imported").await.ok().etag().trim_matches('"').to_owned();
     let imported = get(&partner, "/api/nfs/shares/contents").await;
     let owner_id = get(&owner, "/api/nfs/whoami").await["tenant"].clone();
     assert_eq!(imported["contents"][0]["content_hash"], hash);
@@ -119,12 +121,12 @@ async fn charging_reports_imports_to_both_tenants() {
     let exported = get(&owner, &format!("/api/nfs/shares/contents?to_others=true&hash={hash}")).await;
     assert_eq!(exported["contents"].as_array().unwrap().len(), 1);
     assert_eq!(get(&owner, "/api/nfs/shares/contents").await["contents"], json!([]));
-    let listed = run(&server, &["share", "contents", "--tenant", "gives-A"]).ok().text();
+    let listed = run(&server, &["share", "contents", "--tenant", "charged-importer"]).ok().text();
     assert!(listed.contains(&hash), "{listed}");
     for (api, name) in [(&partner, "shared_in_bytes"), (&owner, "shared_out_bytes")] {
         assert_eq!(get(api, "/api/nfs/usage/report").await["total"][name], 12, "{name}");
     }
-    partner.delete("theirs").await.ok();
+    partner.delete("imported").await.ok();
     assert_eq!(get(&partner, "/api/nfs/shares/contents").await["contents"], json!([]));
 
     let import = json!({ "share_ref": created["share_ref"], "target_path": "again" }).to_string();

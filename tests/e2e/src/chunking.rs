@@ -45,8 +45,9 @@ async fn chunks(api: &Api, path: &str) -> Vec<(String, u64)> {
     let reply =
         api.send(Method::GET, &format!("/api/nfs/chunks/{path}?limit=10000"), &[], "").await.ok().json();
     assert_eq!(reply["next"], Value::Null);
-    let one = |chunk: &Value| (chunk["hash"].as_str().unwrap().to_owned(), chunk["size"].as_u64().unwrap());
-    reply["chunks"].as_array().unwrap().iter().map(one).collect()
+    let parse_chunk =
+        |chunk: &Value| (chunk["hash"].as_str().unwrap().to_owned(), chunk["size"].as_u64().unwrap());
+    reply["chunks"].as_array().unwrap().iter().map(parse_chunk).collect()
 }
 
 /// The total size of the chunks in `new` that are not in `before`.
@@ -55,8 +56,8 @@ fn new_bytes(new: &[(String, u64)], before: &[(String, u64)]) -> u64 {
 }
 
 /// The required bound: less than 0.5% of the file plus one chunk.
-fn is_within_bound(bytes: u64, of: u64) -> bool {
-    bytes < of / 200 + CHUNK
+fn is_within_bound(bytes: u64, file_bytes: u64) -> bool {
+    bytes < file_bytes / 200 + CHUNK
 }
 
 /// A request body of `prefix` followed by the pattern.
@@ -75,19 +76,19 @@ async fn chunking_by_content_stores_one_chunk_for_prepended_byte() {
         api.put(&format!("{directory}/before"), prefixed_body(b"", pattern)).await.ok();
         let (before, watch) = (copy_bytes(&api).await, Stopwatch::start());
         api.put(&format!("{directory}/after"), prefixed_body(b"x", pattern)).await.ok();
-        let more = copy_bytes(&api).await - before;
+        let added_bytes = copy_bytes(&api).await - before;
         println!(
-            "{directory}: prepending a byte to {size} bytes stores {more} more, in {:.1} s",
+            "{directory}: prepending a byte to {size} bytes stores {added_bytes} more, in {:.1} s",
             watch.seconds()
         );
-        added.push(more);
+        added.push(added_bytes);
     }
     assert!(is_within_bound(added[0], size), "{added:?} of {size} bytes were added");
     assert!(added[1] >= size, "fixed chunks must all change: {added:?}");
 
     // A download verifies the file, and range reads work at any offset.
-    let back = tempfile::tempdir().unwrap();
-    let file = back.path().join("after");
+    let download_dir = tempfile::tempdir().unwrap();
+    let file = download_dir.path().join("after");
     run(&server, &["get", "/content/after", file.to_str().unwrap()]).ok();
     assert_eq!(std::fs::metadata(&file).unwrap().len(), size + 1);
     for offset in [0, 1, CHUNK - 3, size / 2, size - 9] {
@@ -121,18 +122,18 @@ async fn chunking_by_content_is_independent_of_upload_method() {
     put(&server, &longer, "/content/longer");
     let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
     assert_eq!(listed["uploads"], json!([]), "no upload remains");
-    let by_hay = chunks(&api, "content/by-hay").await;
-    let new = new_bytes(&chunks(&api, "content/longer").await, &by_hay);
-    assert!(is_within_bound(new, pattern.len), "{new} bytes are new");
+    let cli_chunks = chunks(&api, "content/by-hay").await;
+    let changed_bytes = new_bytes(&chunks(&api, "content/longer").await, &cli_chunks);
+    assert!(is_within_bound(changed_bytes, pattern.len), "{changed_bytes} bytes are new");
     run(&server, &["diff", longer.to_str().unwrap(), "/content/longer"]).ok();
 
-    let by_put = api.put("content/by-put", pattern.bytes()).await.ok().etag();
+    let put_etag = api.put("content/by-put", pattern.bytes()).await.ok().etag();
     assert_eq!(
-        by_put,
+        put_etag,
         api.head("content/by-hay").await.etag(),
         "the ETag must not depend on the upload method"
     );
-    assert_ne!(by_put, etag_of(&pattern.bytes()), "the chunks must not be fixed-size");
+    assert_ne!(put_etag, etag_of(&pattern.bytes()), "the chunks must not be fixed-size");
 
     // Single-request uploads are verified too, even if their length is unknown.
     let short = Pattern::new(seed(), 20 * MIB + 3);
@@ -146,16 +147,18 @@ async fn chunking_by_content_is_independent_of_upload_method() {
     );
     piped.ok();
     assert_eq!(api.head("content/piped").await.etag(), api.head("content/streamed").await.etag());
+    // The "sent ETag" covers the body in fixed-size chunks, so a client can compute it to verify its upload.
     let headers = [("x-haystore-want-sent-etag", "?1")];
     let response = api.put_with("content/with-sent-etag", &headers, short.bytes()).await.ok();
     assert_eq!(response.header("x-haystore-sent-etag"), Some(etag_of(&short.bytes()).as_str()));
 }
 
 /// Starts an upload, sends all of `bytes` in 8 MiB chunks, and returns the upload's URL path.
-async fn upload_all(api: &Api, bytes: &[u8], more: Value) -> String {
-    let mut begin = json!({ "path": "content/sent", "total_size": bytes.len(), "chunk_size": CHUNK });
-    begin.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    let started = api.send(Method::POST, "/api/nfs/upload/init", &[], begin.to_string()).await.ok().json();
+async fn upload_all(api: &Api, bytes: &[u8], extra_fields: Value) -> String {
+    let mut init_request = json!({ "path": "content/sent", "total_size": bytes.len(), "chunk_size": CHUNK });
+    init_request.as_object_mut().unwrap().extend(extra_fields.as_object().unwrap().clone());
+    let started =
+        api.send(Method::POST, "/api/nfs/upload/init", &[], init_request.to_string()).await.ok().json();
     let upload = format!("/api/nfs/upload/{}", started["upload_id"].as_str().unwrap());
     for (number, chunk) in bytes.chunks(CHUNK as usize).enumerate() {
         api.send(Method::PUT, &format!("{upload}/chunk/{number}"), &[], chunk.to_vec()).await.ok();
@@ -171,37 +174,40 @@ async fn complete(api: &Api, upload: &str) -> Response {
 async fn chunking_by_content_applies_to_resumable_uploads() {
     let server = start_server(StartOptions::default()).await;
     let (api, bytes) = (server.api(), Pattern::new(seed(), 18 * MIB + 1).bytes());
-    let by_put = api.put("content/by-put", bytes.clone()).await.ok().etag();
+    let put_etag = api.put("content/by-put", bytes.clone()).await.ok().etag();
 
     // The declared whole-file digest is verified during rechunking.
     let upload = upload_all(&api, &bytes, json!({ "sha256": "0".repeat(64) })).await;
     complete(&api, &upload).await.refused(400, "digest_mismatch");
     api.get("content/sent").await.refused(404, "not_found");
     let upload = upload_all(&api, &bytes, json!({ "sha256": sha256_hex(&bytes) })).await;
-    assert_eq!(complete(&api, &upload).await.ok().etag(), by_put);
+    assert_eq!(complete(&api, &upload).await.ok().etag(), put_etag);
 
     let tus = ("tus-resumable", "1.0.0");
     let (length, path) = (bytes.len().to_string(), format!("path {}", STANDARD.encode("content/by-tus")));
-    let begin = [tus, ("upload-length", length.as_str()), ("upload-metadata", path.as_str())];
-    let started = api.send(Method::POST, "/api/tus", &begin, "").await.ok();
+    let create_headers = [tus, ("upload-length", length.as_str()), ("upload-metadata", path.as_str())];
+    let started = api.send(Method::POST, "/api/tus", &create_headers, "").await.ok();
     let url = started.header("location").unwrap().to_owned();
     let mut offset = 0;
     // These parts end in the middle of chunks.
     for part in bytes.chunks(5_000_000) {
-        let (policy_at, kind) = (offset.to_string(), ("content-type", "application/offset+octet-stream"));
-        api.send(Method::PATCH, &url, &[tus, kind, ("upload-offset", &policy_at)], part.to_vec()).await.ok();
+        let (offset_header, content_type) =
+            (offset.to_string(), ("content-type", "application/offset+octet-stream"));
+        api.send(Method::PATCH, &url, &[tus, content_type, ("upload-offset", &offset_header)], part.to_vec())
+            .await
+            .ok();
         offset += part.len();
     }
-    assert_eq!(api.head("content/by-tus").await.etag(), by_put);
+    assert_eq!(api.head("content/by-tus").await.etag(), put_etag);
 
     // If the quota cannot hold the file twice, it keeps its original chunks.
     run(&server, &["tenant", "create", "full"]).ok();
     run(&server, &["chunking", "set", "/tenant:full/", "content"]).ok();
     run(&server, &["tenant", "quota", "full", "--bytes", &(bytes.len() * 3 / 2).to_string()]).ok();
     let token = run(&server, &["key", "create", "full", "first"]).ok().text();
-    let full = api.with_token(Some(token.trim()));
-    let upload = upload_all(&full, &bytes, json!({})).await;
-    assert_eq!(complete(&full, &upload).await.ok().etag(), etag_of(&bytes));
+    let full_tenant = api.with_token(Some(token.trim()));
+    let upload = upload_all(&full_tenant, &bytes, json!({})).await;
+    assert_eq!(complete(&full_tenant, &upload).await.ok().etag(), etag_of(&bytes));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -211,35 +217,36 @@ async fn chunking_by_content_survives_kill_and_concurrent_completion() {
     let pattern = Pattern::new(seed(), 5 * CHUNK + 11);
     let bytes = pattern.bytes();
     let upload = upload_all(&server.api(), &bytes, json!({})).await;
-    let complete = format!("{upload}/complete?etag={}", etag_of(&bytes).trim_matches('"'));
-    let killed = {
-        let (api, complete, before) = (server.api(), complete.clone(), copy_bytes(&server.api()).await);
+    let complete_url = format!("{upload}/complete?etag={}", etag_of(&bytes).trim_matches('"'));
+    let interrupted_completion = {
+        let (api, complete_url, before) =
+            (server.api(), complete_url.clone(), copy_bytes(&server.api()).await);
         let completion = tokio::spawn({
             let api = api.clone();
-            async move { api.try_send(Method::POST, &complete, &[], "").await.is_ok_and(|a| a.is_success()) }
+            async move { api.try_send(Method::POST, &complete_url, &[], "").await.is_ok_and(|a| a.is_success()) }
         });
         eventually_async("rechunking has started", START_TIMEOUT, || async {
-            let more = copy_bytes(&api).await - before;
-            if more > 0 { Ok(()) } else { Err(format!("{more} bytes")) }
+            let added_bytes = copy_bytes(&api).await - before;
+            if added_bytes > 0 { Ok(()) } else { Err(format!("{added_bytes} bytes")) }
         })
         .await;
         completion
     };
     server.kill();
     // If the kill came too late, the file already exists, and the response is the same.
-    println!("completed before the kill: {}", killed.await.unwrap());
+    println!("completed before the kill: {}", interrupted_completion.await.unwrap());
     server.restart();
 
     let api = server.api();
-    let send_completion = || api.send(Method::POST, &complete, &[], "");
+    let send_completion = || api.send(Method::POST, &complete_url, &[], "");
     let (one, other) = tokio::join!(send_completion(), send_completion());
     let (one, other) = (one.ok(), other.ok());
     assert_eq!(one.etag(), other.etag());
     assert_eq!(one.header("x-haystore-sent-etag"), Some(etag_of(&bytes).as_str()));
-    assert!(pattern.is(&api.get("content/sent").await.ok().body));
+    assert!(pattern.matches(&api.get("content/sent").await.ok().body));
     assert_eq!(one.etag(), api.put("content/by-put", bytes).await.ok().etag());
-    let other = format!("{upload}/complete?etag={}", "0".repeat(64));
-    api.send(Method::POST, &other, &[], "").await.refused(400, "digest_mismatch");
+    let wrong_etag_url = format!("{upload}/complete?etag={}", "0".repeat(64));
+    api.send(Method::POST, &wrong_etag_url, &[], "").await.refused(400, "digest_mismatch");
 }
 
 #[tokio::test]
@@ -256,16 +263,17 @@ async fn chunking_policy_is_per_directory_and_keyed_by_tenant_encryption() {
         tenants.push(server.api().with_token(Some(token.trim())));
         run(&server, &["chunking", "set", &format!("/tenant:{name}/"), "content"]).ok();
     }
-    let (own, bytes) = (&tenants[0], Pattern::new(seed(), 12 * MIB).bytes());
-    own.put("videos/e", "").await.ok();
+    let (first_tenant, bytes) = (&tenants[0], Pattern::new(seed(), 12 * MIB).bytes());
+    first_tenant.put("videos/e", "").await.ok();
     run(&server, &["chunking", "set", "/tenant:one/videos", "fixed"]).ok();
+    // Returns the effective policy and the directory on which it is set (`said_of` in the API).
     let policy_at = |path: &str| {
         let reply = run(&server, &["chunking", "show", &format!("/tenant:one/{path}"), "--json"]).ok().json();
         (reply["chunking"].as_str().unwrap().to_owned(), reply["said_of"].as_str().unwrap().to_owned())
     };
     assert_eq!(policy_at("x"), ("content".into(), "/tenant:one/".into()));
     assert_eq!(policy_at("videos/x"), ("fixed".into(), "/tenant:one/videos/".into()));
-    assert_eq!(own.put("videos/x", bytes.clone()).await.ok().etag(), etag_of(&bytes));
+    assert_eq!(first_tenant.put("videos/x", bytes.clone()).await.ok().etag(), etag_of(&bytes));
     let shown = run(&server, &["chunking", "show", "/tenant:one/"]).ok().text();
     assert!(shown.contains("CHUNKING") && shown.contains("videos"), "{shown}");
     run(&server, &["chunking", "set", "/tenant:one/videos", "inherit"]).ok();
@@ -273,22 +281,25 @@ async fn chunking_policy_is_per_directory_and_keyed_by_tenant_encryption() {
 
     // Only administrators may set the policy, and the change is audited.
     let request = json!({ "path": "/", "chunking": "fixed" }).to_string();
-    own.send(Method::PUT, "/api/nfs/chunking", &[], request).await.refused(403, "forbidden");
-    let reply = own.send(Method::GET, "/api/nfs/chunking?path=/x", &[], "").await.ok().json();
+    first_tenant.send(Method::PUT, "/api/nfs/chunking", &[], request).await.refused(403, "forbidden");
+    let reply = first_tenant.send(Method::GET, "/api/nfs/chunking?path=/x", &[], "").await.ok().json();
     assert_eq!((&reply["chunking"], &reply["said_of"]), (&json!("content"), &json!("/")));
     let audited = run(&server, &["audit", "list", "--tenant", "one", "--json"]).ok().text();
     assert!(audited.contains("set_chunking"), "{audited}");
 
     // Tenants that share copies get the same chunk boundaries. With `tenant` encryption each gets its own.
-    let stored = async |path: &str| {
-        let tags = [&tenants[0], &tenants[1]].map(|api| api.put(path, bytes.clone()));
-        futures::future::join_all(tags).await.into_iter().map(|put| put.ok().etag()).collect::<Vec<_>>()
+    let put_as_both_tenants = async |path: &str| {
+        let puts = [&tenants[0], &tenants[1]].map(|api| api.put(path, bytes.clone()));
+        futures::future::join_all(puts).await.into_iter().map(|put| put.ok().etag()).collect::<Vec<_>>()
     };
-    let open = stored("open").await;
-    assert_eq!(open[0], open[1]);
+    let plain_etags = put_as_both_tenants("open").await;
+    assert_eq!(plain_etags[0], plain_etags[1]);
     for name in ["one", "two"] {
         run(&server, &["encryption", "set", &format!("/tenant:{name}/"), "tenant"]).ok();
     }
-    let secret = stored("secret").await;
-    assert!(secret[0] != secret[1] && !secret.contains(&open[0]), "{secret:?}");
+    let encrypted_etags = put_as_both_tenants("secret").await;
+    assert!(
+        encrypted_etags[0] != encrypted_etags[1] && !encrypted_etags.contains(&plain_etags[0]),
+        "{encrypted_etags:?}"
+    );
 }

@@ -13,15 +13,15 @@ fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 /// Finds all commands by walking the `--help` output.
 fn commands() -> Vec<Vec<String>> {
     let mut found = vec![vec![]];
-    let mut open: Vec<Vec<String>> = vec![vec![]];
-    while let Some(prefix) = open.pop() {
+    let mut pending: Vec<Vec<String>> = vec![vec![]];
+    while let Some(prefix) = pending.pop() {
         let mut args: Vec<&str> = prefix.iter().map(String::as_str).collect();
         args.push("--help");
         let help = hay(&args, &[]).ok().text();
@@ -34,7 +34,7 @@ fn commands() -> Vec<Vec<String>> {
                 let mut command = prefix.clone();
                 command.push(name);
                 found.push(command.clone());
-                open.push(command);
+                pending.push(command);
             }
         }
     }
@@ -92,26 +92,26 @@ fn cli_usage_errors_exit_with_2() {
 fn cli_loopback_needs_no_proxy_or_certificates() {
     let server = shared_server();
     let credentials = server.credentials();
-    let own = [("HAY_CREDENTIALS", text(&credentials))];
-    hay(&["ls", "/"], &[&OFFLINE_ENV[..], &own].concat()).ok();
+    let credentials_env = [("HAY_CREDENTIALS", path_str(&credentials))];
+    hay(&["ls", "/"], &[&OFFLINE_ENV[..], &credentials_env].concat()).ok();
 }
 
 #[test]
 fn cli_put_get_cat_ls_stat_rm_of_one_file() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
-    let (source, back) = (dir.path().join("notes.txt"), dir.path().join("back.txt"));
+    let (source, downloaded) = (dir.path().join("notes.txt"), dir.path().join("back.txt"));
     fs::write(&source, "some notes").unwrap();
 
-    run(&server, &["put", text(&source), "/cli/one/notes.txt"]).ok();
-    run(&server, &["put", text(&source), "/cli/one/into/"]).ok();
-    let again = run(&server, &["put", text(&source), "/cli/one/into"]).ok().text();
+    run(&server, &["put", path_str(&source), "/cli/one/notes.txt"]).ok();
+    run(&server, &["put", path_str(&source), "/cli/one/into/"]).ok();
+    let again = run(&server, &["put", path_str(&source), "/cli/one/into"]).ok().text();
     assert!(again.starts_with("/cli/one/into/notes.txt "), "{again}");
-    run(&server, &["put", "--content-type", "text/plain", text(&source), "/cli/one/typed"]).ok();
+    run(&server, &["put", "--content-type", "text/plain", path_str(&source), "/cli/one/typed"]).ok();
 
-    run(&server, &["get", "/cli/one/notes.txt", text(&back)]).ok();
-    assert_eq!(fs::read_to_string(&back).unwrap(), "some notes");
-    run(&server, &["get", "/cli/one/into/notes.txt", text(dir.path())]).ok();
+    run(&server, &["get", "/cli/one/notes.txt", path_str(&downloaded)]).ok();
+    assert_eq!(fs::read_to_string(&downloaded).unwrap(), "some notes");
+    run(&server, &["get", "/cli/one/into/notes.txt", path_str(dir.path())]).ok();
     assert_eq!(run(&server, &["get", "/cli/one/notes.txt", "-"]).ok().text(), "some notes");
     assert_eq!(
         run(&server, &["cat", "/cli/one/notes.txt", "/cli/one/typed"]).ok().text(),
@@ -122,10 +122,10 @@ fn cli_put_get_cat_ls_stat_rm_of_one_file() {
     for name in ["notes.txt", "into", "typed"] {
         assert!(listed.contains(name), "{listed}");
     }
-    let deep = run(&server, &["ls", "-r", "/cli/one"]).ok().text();
-    assert!(deep.contains("into/notes.txt"), "{deep}");
-    let long = run(&server, &["ls", "-l", "/cli/one"]).ok().text();
-    assert!(long.contains("10"), "sizes are shown: {long}");
+    let recursive_listing = run(&server, &["ls", "-r", "/cli/one"]).ok().text();
+    assert!(recursive_listing.contains("into/notes.txt"), "{recursive_listing}");
+    let long_listing = run(&server, &["ls", "-l", "/cli/one"]).ok().text();
+    assert!(long_listing.contains("10"), "sizes are shown: {long_listing}");
 
     let stat = run(&server, &["stat", "/cli/one/typed"]).ok().text();
     assert!(stat.contains("text/plain") && stat.contains(etag_of(b"some notes").trim_matches('"')), "{stat}");
@@ -136,20 +136,24 @@ fn cli_put_get_cat_ls_stat_rm_of_one_file() {
     assert_eq!(run(&server, &["rm", "/cli/one/notes.txt"]).code, Some(3));
     assert_eq!(run(&server, &["stat", "/cli/one/notes.txt"]).code, Some(3));
     assert_eq!(run(&server, &["ls", "/cli/one/nothing"]).code, Some(3));
-    assert_eq!(run(&server, &["get", "/cli/one/nothing", text(&back)]).code, Some(3));
-    assert_eq!(fs::read_to_string(&back).unwrap(), "some notes", "a failed get leaves the old file alone");
+    assert_eq!(run(&server, &["get", "/cli/one/nothing", path_str(&downloaded)]).code, Some(3));
+    assert_eq!(
+        fs::read_to_string(&downloaded).unwrap(),
+        "some notes",
+        "a failed get leaves the old file alone"
+    );
 }
 
 #[test]
 fn cli_pipes_bytes_through_stdin_and_stdout() {
     let server = shared_server();
     let credentials = server.credentials();
-    let env = [("HAY_CREDENTIALS", text(&credentials))];
+    let env = [("HAY_CREDENTIALS", path_str(&credentials))];
     let bytes = crate::harness::Pattern::new(crate::harness::seed(), 9_000_001).bytes();
     hay_with_input(&["put", "-", "/cli/pipe"], &env, &bytes).ok();
-    let back = hay(&["cat", "/cli/pipe"], &env).ok();
-    assert!(back.stdout == bytes, "{} bytes received", back.stdout.len());
-    assert!(back.stderr.is_empty(), "{}", back.stderr);
+    let downloaded = hay(&["cat", "/cli/pipe"], &env).ok();
+    assert!(downloaded.stdout == bytes, "{} bytes received", downloaded.stdout.len());
+    assert!(downloaded.stderr.is_empty(), "{}", downloaded.stderr);
     hay_with_input(&["put", "-", "/cli/pipe-empty"], &env, b"").ok();
     assert!(hay(&["cat", "/cli/pipe-empty"], &env).ok().stdout.is_empty());
 }
@@ -162,12 +166,12 @@ fn cli_json_is_the_only_stdout_output() {
     fs::write(dir.path().join("folder/a"), "a").unwrap();
     fs::write(dir.path().join("folder/sub/b"), "bb").unwrap();
     let folder = dir.path().join("folder");
-    let back = dir.path().join("back");
+    let downloaded = dir.path().join("back");
 
-    let put = run(&server, &["put", "-r", "--json", text(&folder), "/cli/json"]).ok().json();
+    let put = run(&server, &["put", "-r", "--json", path_str(&folder), "/cli/json"]).ok().json();
     assert_eq!(put["files"].as_u64(), Some(2), "{put}");
     assert_eq!(put["bytes"].as_u64(), Some(3), "{put}");
-    let get = run(&server, &["--json", "get", "-r", "/cli/json", text(&back)]).ok().json();
+    let get = run(&server, &["--json", "get", "-r", "/cli/json", path_str(&downloaded)]).ok().json();
     assert_eq!(get["files"].as_u64(), Some(2), "{get}");
     let ls = run(&server, &["ls", "-r", "--json", "/cli/json"]).ok().json();
     let paths: Vec<&str> =
@@ -180,9 +184,9 @@ fn cli_json_is_the_only_stdout_output() {
         &["volume", "list", "--json"],
         &["usage", "--json"],
         &["rm", "-r", "--dry-run", "--json", "/cli/json"],
-        &["put", "--json", text(&folder.join("a")), "/cli/json/again"],
+        &["put", "--json", path_str(&folder.join("a")), "/cli/json/again"],
         &["mkdir", "--json", "/cli/json/dir"],
-        &["diff", "-r", "--json", text(&back), "/cli/json/sub"],
+        &["diff", "-r", "--json", path_str(&downloaded), "/cli/json/sub"],
     ] {
         run(&server, args).json();
     }
@@ -201,13 +205,13 @@ fn cli_json_is_the_only_stdout_output() {
 fn cli_recursive_rm_requires_confirmation() {
     let server = shared_server();
     let credentials = server.credentials();
-    let env = [("HAY_CREDENTIALS", text(&credentials))];
+    let env = [("HAY_CREDENTIALS", path_str(&credentials))];
     for name in ["a", "sub/b", "sub/c"] {
         hay_with_input(&["put", "-", &format!("/cli/rm/{name}")], &env, b"x").ok();
     }
-    let dry = run(&server, &["rm", "-r", "--dry-run", "/cli/rm"]).ok();
+    let dry_run = run(&server, &["rm", "-r", "--dry-run", "/cli/rm"]).ok();
     for name in ["cli/rm/a", "cli/rm/sub/b", "cli/rm/sub/c"] {
-        assert!(dry.text().contains(name), "{}", dry.text());
+        assert!(dry_run.text().contains(name), "{}", dry_run.text());
     }
     // Without a terminal to prompt on, deletion requires --yes.
     run(&server, &["rm", "-r", "/cli/rm"]).assert_fails_with(&["--yes"]);
@@ -226,21 +230,21 @@ fn cli_recursive_transfers_handle_symlinks_and_errors() {
     fs::write(folder.join("file"), "x").unwrap();
     fs::write(dir.path().join("outside"), "outside").unwrap();
     std::os::unix::fs::symlink("../outside", folder.join("link")).unwrap();
-    let put = run(&server, &["put", "-r", "--json", text(&folder), "/cli/links"]).ok().json();
+    let put = run(&server, &["put", "-r", "--json", path_str(&folder), "/cli/links"]).ok().json();
     assert_eq!(put["files"].as_u64(), Some(1), "{put}");
     assert_eq!(put["skipped"]["symlinks"].as_u64(), Some(1), "the link is counted: {put}");
     assert_eq!(run(&server, &["cat", "/cli/links/link"]).code, Some(3));
-    run(&server, &["put", "-r", "--follow", text(&folder), "/cli/followed"]).ok();
+    run(&server, &["put", "-r", "--follow", path_str(&folder), "/cli/followed"]).ok();
     assert_eq!(run(&server, &["cat", "/cli/followed/link"]).ok().text(), "outside");
-    let back = dir.path().join("back");
-    run(&server, &["get", "-r", "/cli/links", text(&back)]).ok();
-    assert!(back.join("empty").is_dir(), "empty directories are kept");
-    assert!(!back.join("link").exists());
+    let downloaded = dir.path().join("back");
+    run(&server, &["get", "-r", "/cli/links", path_str(&downloaded)]).ok();
+    assert!(downloaded.join("empty").is_dir(), "empty directories are kept");
+    assert!(!downloaded.join("link").exists());
 
     // Errors: a directory without -r in either direction, and a missing source.
-    run(&server, &["put", text(&folder), "/cli/folder"]).assert_fails_with(&["-r"]);
-    run(&server, &["put", text(&dir.path().join("missing")), "/cli/x"]).assert_fails_with(&["missing"]);
-    run(&server, &["get", "/cli/links", text(&dir.path().join("x"))]).assert_fails_with(&["-r"]);
+    run(&server, &["put", path_str(&folder), "/cli/folder"]).assert_fails_with(&["-r"]);
+    run(&server, &["put", path_str(&dir.path().join("missing")), "/cli/x"]).assert_fails_with(&["missing"]);
+    run(&server, &["get", "/cli/links", path_str(&dir.path().join("x"))]).assert_fails_with(&["-r"]);
 }
 
 #[test]
@@ -251,11 +255,11 @@ fn cli_diff_reports_differences() {
     fs::create_dir_all(&folder).unwrap();
     fs::write(folder.join("same"), "same").unwrap();
     fs::write(folder.join("other"), "one").unwrap();
-    run(&server, &["put", "-r", text(&folder), "/cli/diff"]).ok();
-    run(&server, &["diff", "-r", text(&folder), "/cli/diff"]).ok();
+    run(&server, &["put", "-r", path_str(&folder), "/cli/diff"]).ok();
+    run(&server, &["diff", "-r", path_str(&folder), "/cli/diff"]).ok();
     fs::write(folder.join("other"), "two").unwrap();
     fs::write(folder.join("only-here"), "x").unwrap();
-    let output = run(&server, &["diff", "-r", text(&folder), "/cli/diff"]);
+    let output = run(&server, &["diff", "-r", path_str(&folder), "/cli/diff"]);
     assert_eq!(output.code, Some(1), "{}", output.stderr);
     assert!(
         output.text().contains("other")
@@ -269,10 +273,10 @@ fn cli_reports_connection_and_credential_errors() {
     let server = shared_server();
     let credentials = server.credentials();
     // An address that is unused and that no other test will use.
-    let free = free_address();
-    let url = format!("http://{free}");
+    let unused_address = free_address();
+    let url = format!("http://{unused_address}");
     let failed = hay(&["ls", "/"], &[("HAY_SERVER", &url), ("HAY_TOKEN", "hay_x")])
-        .assert_fails_with(&[&free.to_string()]);
+        .assert_fails_with(&[&unused_address.to_string()]);
     assert_eq!(failed.code, Some(5));
     let denied = hay(&["ls", "/"], &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", "hay_wrong")])
         .assert_fails_with(&[]);
@@ -284,25 +288,26 @@ fn cli_reports_connection_and_credential_errors() {
 
     // A credentials file that other users can read is rejected.
     let dir = tempfile::tempdir().unwrap();
-    let open = dir.path().join("credentials.toml");
-    fs::copy(&credentials, &open).unwrap();
+    let copied_credentials = dir.path().join("credentials.toml");
+    fs::copy(&credentials, &copied_credentials).unwrap();
     for mode in [0o644, 0o640, 0o604, 0o666] {
-        fs::set_permissions(&open, fs::Permissions::from_mode(mode)).unwrap();
-        let output = hay(&["ls", "/", "--credentials", text(&open)], &[])
-            .assert_fails_with(&["chmod 600", text(&open)]);
+        fs::set_permissions(&copied_credentials, fs::Permissions::from_mode(mode)).unwrap();
+        let output = hay(&["ls", "/", "--credentials", path_str(&copied_credentials)], &[])
+            .assert_fails_with(&["chmod 600", path_str(&copied_credentials)]);
         assert_eq!(output.code, Some(2), "{mode:o}");
         assert!(!output.stderr.contains(server.token()));
     }
-    fs::set_permissions(&open, fs::Permissions::from_mode(0o600)).unwrap();
-    hay(&["ls", "/", "--credentials", text(&open)], &[]).ok();
+    fs::set_permissions(&copied_credentials, fs::Permissions::from_mode(0o600)).unwrap();
+    hay(&["ls", "/", "--credentials", path_str(&copied_credentials)], &[]).ok();
     // An explicit credentials file takes precedence over a token in the environment.
-    hay(&["ls", "/", "--credentials", text(&open)], &[("HAY_TOKEN", "hay_wrong")]).ok();
+    hay(&["ls", "/", "--credentials", path_str(&copied_credentials)], &[("HAY_TOKEN", "hay_wrong")]).ok();
 
-    fs::write(&open, format!("token = \"{}\"\nserver = 7\n", server.token())).unwrap();
-    let output = hay(&["ls", "/", "--credentials", text(&open)], &[]).assert_fails_with(&[text(&open)]);
+    fs::write(&copied_credentials, format!("token = \"{}\"\nserver = 7\n", server.token())).unwrap();
+    let output = hay(&["ls", "/", "--credentials", path_str(&copied_credentials)], &[])
+        .assert_fails_with(&[path_str(&copied_credentials)]);
     assert!(!output.stderr.contains(server.token()), "the file's token is shown: {}", output.stderr);
     let missing = dir.path().join("missing.toml");
-    hay(&["ls", "/", "--credentials", text(&missing)], &[]).assert_fails_with(&[text(&missing)]);
+    hay(&["ls", "/", "--credentials", path_str(&missing)], &[]).assert_fails_with(&[path_str(&missing)]);
 }
 
 #[test]
@@ -310,7 +315,7 @@ fn cli_get_does_not_follow_symlinks_out_of_target() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     let credentials = server.credentials();
-    let env = [("HAY_CREDENTIALS", text(&credentials))];
+    let env = [("HAY_CREDENTIALS", path_str(&credentials))];
     hay_with_input(&["put", "-", "/cli/escape/d/inner"], &env, b"theirs").ok();
     // The target has a symlink to another location where a directory would be created.
     let target = dir.path().join("target");
@@ -318,7 +323,7 @@ fn cli_get_does_not_follow_symlinks_out_of_target() {
     fs::create_dir_all(&target).unwrap();
     fs::create_dir_all(&elsewhere).unwrap();
     std::os::unix::fs::symlink(&elsewhere, target.join("d")).unwrap();
-    let output = run(&server, &["get", "-r", "/cli/escape", text(&target)]);
+    let output = run(&server, &["get", "-r", "/cli/escape", path_str(&target)]);
     let followed = elsewhere.join("inner").exists();
     assert!(!followed, "get -r wrote through a link out of its target (exit code {:?})", output.code);
 }
@@ -329,7 +334,7 @@ fn cli_wait_succeeds_or_times_out() {
     run(&server, &["wait", "--timeout", "180s"]).ok();
     let dir = tempfile::tempdir().unwrap();
     let missing_file = dir.path().join("credentials.toml");
-    hay(&["wait", "--timeout", "1s", "--credentials", text(&missing_file)], &[]).assert_fails_with(&[]);
+    hay(&["wait", "--timeout", "1s", "--credentials", path_str(&missing_file)], &[]).assert_fails_with(&[]);
 }
 
 #[test]
@@ -347,7 +352,7 @@ fn cli_closed_pipe_does_not_panic() {
     for n in 0..50 {
         hay_with_input(
             &["put", "-", &format!("/cli/pipe-many/{n}")],
-            &[("HAY_CREDENTIALS", text(&credentials))],
+            &[("HAY_CREDENTIALS", path_str(&credentials))],
             b"x",
         )
         .ok();
@@ -362,14 +367,14 @@ fn cli_closed_pipe_does_not_panic() {
     assert!(!stderr.contains("panicked"), "{stderr}");
 
     // The exit code still reports the difference when the reader closes the pipe.
-    let nothing = tempfile::tempdir().unwrap();
-    let compared = format!(
+    let empty_dir = tempfile::tempdir().unwrap();
+    let diff_script = format!(
         "{{ '{}' diff -r '{}' /cli/pipe-many; echo code $? >&2; }} | true",
         hay_binary().display(),
-        text(nothing.path())
+        path_str(empty_dir.path())
     );
     let output = std::process::Command::new("sh")
-        .args(["-c", &compared])
+        .args(["-c", &diff_script])
         .env("HAY_CREDENTIALS", &credentials)
         .output()
         .unwrap();

@@ -1,4 +1,5 @@
-//! Server-side copy, concatenation, append and range replacement.
+//! Server-side copy, concatenation, append and range replacement: operations that compose a file from
+//! data that is already stored.
 
 use futures::future::join_all;
 use reqwest::Method;
@@ -25,9 +26,10 @@ fn tenant(name: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
-async fn copy(api: &Api, from: &str, to: &str, more: &[(&str, &str)]) -> Response {
+async fn copy(api: &Api, from: &str, to: &str, extra_headers: &[(&str, &str)]) -> Response {
     let source = format!("/{}", encode_path(from));
-    let headers: Vec<_> = [("x-haystore-copy-source", source.as_str())].iter().chain(more).copied().collect();
+    let headers: Vec<_> =
+        [("x-haystore-copy-source", source.as_str())].iter().chain(extra_headers).copied().collect();
     api.put_with(to, &headers, "").await
 }
 
@@ -59,14 +61,14 @@ async fn composed_copy_appends_no_data() {
     assert!(before >= (40 << 20) as f64, "{before}");
     let copied = copy(&api, "a/large file", "b/copy", &[]).await;
     assert_eq!((copied.status, copied.etag()), (201, stored.etag()), "{}", copied.text());
-    let renamed = copy(&api, "a/large file", "b/text", &[("content-type", "text/plain")]).await.ok();
-    assert_eq!(renamed.json()["content_type"], "text/plain");
+    let retyped = copy(&api, "a/large file", "b/text", &[("content-type", "text/plain")]).await.ok();
+    assert_eq!(retyped.json()["content_type"], "text/plain");
     assert_eq!(copy(&api, "b/copy", "b/copy", &[]).await.status, 200, "copy onto itself");
     assert_eq!(appended(), before, "a copy must append no data");
 
     api.delete("a/large file").await.ok();
     let read = api.get("b/copy").await.ok();
-    assert!(large.is(&read.body));
+    assert!(large.matches(&read.body));
     let headers = [read.header("content-type"), read.header("x-haystore-meta-from")];
     assert_eq!(headers, [Some("video/x-test"), Some("camera")]);
     let usage = api.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
@@ -89,17 +91,17 @@ async fn composed_concat_joins_parts_of_any_size() {
     assert!(api.get("all").await.ok().body == parts.concat());
 
     let (first, last) = (5 * MIB + 3, 16 * MIB + 11);
-    let some = json!([
+    let ranged_parts = json!([
         { "path": "parts/1", "range": format!("bytes={first}-{last}") },
         { "path": "all", "range": "bytes=3-", "if_match": joined.etag() },
         { "path": "parts/0" },
     ]);
     let expected = [&parts[1][first..=last], &parts.concat()[3..], &parts[0]].concat();
-    concat(&api, "some", some).await.ok();
+    concat(&api, "some", ranged_parts).await.ok();
     assert!(api.get("some").await.ok().body == expected);
     let part = [("x-haystore-copy-source-range", "bytes=8388607-8388609")];
-    copy(&api, "parts/1", "cut", &part).await.ok();
-    assert_eq!(api.get("cut").await.ok().body, parts[1][8_388_607..=8_388_609]);
+    copy(&api, "parts/1", "slice", &part).await.ok();
+    assert_eq!(api.get("slice").await.ok().body, parts[1][8_388_607..=8_388_609]);
     // A small result is a single chunk, as if it had been uploaded by PUT.
     concat(&api, "small", json!([{ "path": "parts/0" }, { "path": "parts/4" }])).await.ok();
     assert_eq!(api.head("small").await.etag(), etag_of(&[&parts[0][..], &parts[4]].concat()));
@@ -112,9 +114,9 @@ async fn composed_concat_joins_parts_of_any_size() {
         (json!([{ "path": "parts/0" }, { "path": "nothing" }]), 404, "not_found"),
         (json!([{ "path": "parts/" }]), 409, "is_directory"),
     ] {
-        concat(&api, "never", parts).await.refused(status, code);
+        concat(&api, "not-created", parts).await.refused(status, code);
     }
-    assert_eq!(api.head("never").await.status, 404);
+    assert_eq!(api.head("not-created").await.status, 404);
 }
 
 #[tokio::test]
@@ -155,7 +157,7 @@ async fn composed_range_replacement_crosses_chunk_boundaries() {
     let seed = seed();
     let mut expected = Pattern::new(seed, 20 << 20).bytes();
     api.put_with("f", &[("content-type", "text/x-test")], expected.clone()).await.ok();
-    let new = Pattern::new(seed.wrapping_add(1), 9 << 20).bytes();
+    let replacement = Pattern::new(seed.wrapping_add(1), 9 << 20).bytes();
     for (first, len) in [
         (0, 1),
         (8 * MIB - 5, 12),
@@ -166,7 +168,7 @@ async fn composed_range_replacement_crosses_chunk_boundaries() {
         (20 * MIB - 100, 300),
         (20 * MIB + 200, 5),
     ] {
-        let body = &new[..len];
+        let body = &replacement[..len];
         replace(&api, "f", first, body).await.ok();
         expected.resize(expected.len().max(first + len), 0);
         expected[first..first + len].copy_from_slice(body);
@@ -175,8 +177,10 @@ async fn composed_range_replacement_crosses_chunk_boundaries() {
     assert_eq!(api.head("f").await.header("content-type"), Some("text/x-test"));
     replace(&api, "f", expected.len() + 1, b"x").await.refused(416, "range_not_satisfiable");
     replace(&api, "nothing", 0, b"x").await.refused(404, "not_found");
-    let wrong = [("content-range", "bytes 0-3/*")];
-    api.send(Method::PATCH, "/api/nfs/files/f", &wrong, "12345").await.refused(400, "invalid_argument");
+    let mismatched_range = [("content-range", "bytes 0-3/*")];
+    api.send(Method::PATCH, "/api/nfs/files/f", &mismatched_range, "12345")
+        .await
+        .refused(400, "invalid_argument");
     api.send(Method::PATCH, "/api/nfs/files/f", &[], "1").await.refused(400, "invalid_argument");
     let partial = [("upload-offset", "0"), ("content-type", "application/partial-upload")];
     let refused = api.send(Method::PATCH, "/api/nfs/files/f?append=true", &partial, "1").await;
@@ -187,13 +191,13 @@ async fn composed_range_replacement_crosses_chunk_boundaries() {
 async fn composed_writes_honor_preconditions_and_idempotency() {
     let _server = shared_server();
     let api = tenant("composed-once");
-    let first = api.put("f", "one").await.ok().etag();
-    let once = [("idempotency-key", "composed-1")];
-    let appended = append(&api, "f", &once, " two").await.ok();
-    assert_eq!(append(&api, "f", &once, " two").await.ok().etag(), appended.etag());
+    let first_etag = api.put("f", "one").await.ok().etag();
+    let idempotency_key = [("idempotency-key", "composed-1")];
+    let appended = append(&api, "f", &idempotency_key, " two").await.ok();
+    assert_eq!(append(&api, "f", &idempotency_key, " two").await.ok().etag(), appended.etag());
     assert_eq!(api.get("f").await.ok().body, "one two");
-    append(&api, "f", &once, " three").await.refused(422, "idempotency_conflict");
-    append(&api, "f", &[("if-match", &first)], "!").await.refused(412, "precondition_failed");
+    append(&api, "f", &idempotency_key, " three").await.refused(422, "idempotency_conflict");
+    append(&api, "f", &[("if-match", &first_etag)], "!").await.refused(412, "precondition_failed");
     append(&api, "new", &[("if-match", "*")], "!").await.refused(412, "precondition_failed");
     append(&api, "f", &[("if-none-match", "*")], "!").await.refused(412, "precondition_failed");
     let digest = [("x-haystore-sha256", "00".repeat(32))];
@@ -201,16 +205,16 @@ async fn composed_writes_honor_preconditions_and_idempotency() {
     append(&api, "f", &digest, "!").await.refused(400, "digest_mismatch");
     assert_eq!(api.get("f").await.ok().body, "one two");
 
-    copy(&api, "f", "g", &[("x-haystore-copy-source-if-match", &first)])
+    copy(&api, "f", "g", &[("x-haystore-copy-source-if-match", &first_etag)])
         .await
         .refused(412, "precondition_failed");
     copy(&api, "f", "f", &[("if-none-match", "*")]).await.refused(412, "precondition_failed");
-    let once = [("idempotency-key", "composed-2")];
-    let copied = copy(&api, "f", "g", &once).await.ok();
+    let idempotency_key = [("idempotency-key", "composed-2")];
+    let copied = copy(&api, "f", "g", &idempotency_key).await.ok();
     api.delete("f").await.ok();
     api.delete("g").await.ok();
-    // A move retries like this when its response was lost.
-    assert_eq!(copy(&api, "f", "g", &once).await.ok().json(), copied.json());
+    // A client that moves a file by copying and deleting it retries like this when its response was lost.
+    assert_eq!(copy(&api, "f", "g", &idempotency_key).await.ok().json(), copied.json());
     assert_eq!(api.head("g").await.status, 404, "the retry must have no effect");
     copy(&api, "f", "g", &[]).await.refused(404, "not_found");
 }
@@ -226,8 +230,8 @@ async fn composed_sources_require_read_access() {
     copy(&other, "tenant:composed-A/open/f", "mine", &[]).await.ok();
     assert!(other.get("mine").await.ok().body == large);
     for from in ["tenant:composed-A/closed/f", "tenant:composed-A/closed/none", "tenant:composed-none/f"] {
-        copy(&other, from, "never", &[]).await.refused(404, "not_found");
-        concat(&other, "never", json!([{ "path": "mine" }, { "path": from }]))
+        copy(&other, from, "not-created", &[]).await.refused(404, "not_found");
+        concat(&other, "not-created", json!([{ "path": "mine" }, { "path": from }]))
             .await
             .refused(404, "not_found");
         append(&other, from, &[], "x").await.refused(404, "not_found");
@@ -246,22 +250,22 @@ async fn composed_files_are_withdrawn_with_source_share() {
     let (owner, partner) = (tenant("composed-owner"), tenant("composed-friend"));
     let large = Pattern::new(seed(), 20 << 20).bytes();
     owner.put("f", large.clone()).await.ok();
-    let shared = json!({ "path": "f" }).to_string();
-    let shared = owner.send(Method::POST, "/api/nfs/shares", &[], shared).await.ok().json();
-    let import = json!({ "share_ref": shared["share_ref"], "target_path": "theirs" }).to_string();
+    let created_share = json!({ "path": "f" }).to_string();
+    let created_share = owner.send(Method::POST, "/api/nfs/shares", &[], created_share).await.ok().json();
+    let import = json!({ "share_ref": created_share["share_ref"], "target_path": "imported" }).to_string();
     partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
     partner.put("own", "own").await.ok();
 
-    copy(&partner, "theirs", "copy", &[]).await.ok();
-    concat(&partner, "joined", json!([{ "path": "own" }, { "path": "theirs" }])).await.ok();
-    copy(&partner, "theirs", "start", &[("x-haystore-copy-source-range", "bytes=0-99")]).await.ok();
+    copy(&partner, "imported", "copy", &[]).await.ok();
+    concat(&partner, "joined", json!([{ "path": "own" }, { "path": "imported" }])).await.ok();
+    copy(&partner, "imported", "start", &[("x-haystore-copy-source-range", "bytes=0-99")]).await.ok();
     append(&partner, "copy", &[], "more").await.ok();
     assert!(partner.get("copy").await.ok().body == [&large[..], b"more"].concat());
     assert!(partner.get("joined").await.ok().body == [b"own", &large[..]].concat());
 
-    let share = format!("/api/nfs/shares/{}", shared["id"].as_str().unwrap());
+    let share = format!("/api/nfs/shares/{}", created_share["id"].as_str().unwrap());
     owner.send(Method::DELETE, &share, &[], "").await.ok();
-    for path in ["theirs", "copy", "joined", "start"] {
+    for path in ["imported", "copy", "joined", "start"] {
         partner.get(path).await.refused(410, "share_withdrawn");
         copy(&partner, path, "again", &[]).await.refused(410, "share_withdrawn");
     }
@@ -285,10 +289,10 @@ async fn composed_cli_copies_concatenates_and_appends() {
     let joined = run(&api, &["concat", "--json", "/all", "/d/a", "/d/sub/b", "/d/a"]).ok().json();
     assert_eq!((&joined["path"], &joined["bytes"]), (&json!("/all"), &json!(4)));
     assert_eq!(api.get("all").await.ok().body, "abba");
-    let access = [("HAY_SERVER", shared_server().url()), ("HAY_TOKEN", api.token().unwrap().to_owned())];
-    let access: Vec<_> = access.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let env = [("HAY_SERVER", shared_server().url()), ("HAY_TOKEN", api.token().unwrap().to_owned())];
+    let env: Vec<_> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
     for _ in 0..2 {
-        hay_with_input(&["put", "--append", "-", "/all"], &access, b"!").ok();
+        hay_with_input(&["put", "--append", "-", "/all"], &env, b"!").ok();
     }
     assert_eq!(api.get("all").await.ok().body, "abba!!");
     let dir = tempfile::tempdir().unwrap();

@@ -16,14 +16,14 @@ const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(500);
 const FRAME: usize = 64 << 10;
 
 /// Seed-specific bytes that compress to about half.
-fn text(seed: u64, len: usize) -> Vec<u8> {
-    let mut text = hex::encode(pattern_bytes(seed, 0, len.div_ceil(2))).into_bytes();
-    text.truncate(len);
-    text
+fn compressible_bytes(seed: u64, len: usize) -> Vec<u8> {
+    let mut compressible_bytes = hex::encode(pattern_bytes(seed, 0, len.div_ceil(2))).into_bytes();
+    compressible_bytes.truncate(len);
+    compressible_bytes
 }
 
 /// Returns the bytes that gateways have appended so far, before and after compression.
-fn appended(server: &Server) -> (f64, f64) {
+fn appended_bytes(server: &Server) -> (f64, f64) {
     let bytes = server.metrics().by_label("hay_gateway_appended_bytes_total", "kind");
     (bytes["content"], bytes["stored"])
 }
@@ -34,44 +34,44 @@ async fn compression_is_transparent() {
     let seed = seed();
     let mut server = Server::start();
     let sizes = [511, 512, 4096, 60_000, FRAME, FRAME + 1, 1_000_000, CHUNK, 2 * CHUNK + 12_345];
-    let contents = sizes.map(|len| text(seed + len as u64, len));
+    let contents = sizes.map(|len| compressible_bytes(seed + len as u64, len));
     for (len, content) in sizes.iter().zip(&contents) {
         let put = server.api().put(&format!("text/{len}"), content.clone()).await.ok();
         assert_eq!(put.etag(), etag_of(content), "{len}");
         assert_eq!(put.json()["size"], *len, "{len}");
     }
-    let (content, stored) = appended(&server);
+    let (content, stored) = appended_bytes(&server);
     assert!(stored < 0.6 * content, "{stored} bytes are stored for {content}");
 
     // The same content is deduplicated by its uncompressed hash and not stored again.
     for (len, content) in sizes.iter().zip(&contents) {
         server.api().put(&format!("again/{len}"), content.clone()).await.ok();
     }
-    assert_eq!(appended(&server), (content, stored));
+    assert_eq!(appended_bytes(&server), (content, stored));
 
     // Incompressible data is stored unchanged.
     let noise = Pattern::new(seed, CHUNK as u64 + 1000);
     server.api().put("noise", noise.bytes()).await.ok();
-    let more = appended(&server);
-    assert_eq!(more.0 - content, noise.len as f64);
-    assert_eq!(more.1 - stored, noise.len as f64);
+    let after_noise = appended_bytes(&server);
+    assert_eq!(after_noise.0 - content, noise.len as f64);
+    assert_eq!(after_noise.1 - stored, noise.len as f64);
 
     // A server with compression disabled can still read everything.
     server.stop();
     let start = StartOptions {
         dir: Some(server.dir().to_owned()),
         args: vec!["--compress=off".into(), "--stage-max=0".into()],
-        port_only: false,
+        wait_for_port_only: false,
     };
-    let plain = Server::start_with(start);
+    let restarted = Server::start_with(start);
     for (len, content) in sizes.iter().zip(&contents) {
-        let got = plain.api().get(&format!("text/{len}")).await.ok();
+        let got = restarted.api().get(&format!("text/{len}")).await.ok();
         assert!(got.body == content[..], "wrong data in the file of {len} bytes");
         assert_eq!(got.etag(), etag_of(content));
     }
-    assert!(noise.is(&plain.api().get("noise").await.ok().body));
-    plain.api().put("off", text(seed + 1, 4096)).await.ok();
-    assert_eq!(appended(&plain), (4096.0, 4096.0));
+    assert!(noise.matches(&restarted.api().get("noise").await.ok().body));
+    restarted.api().put("off", compressible_bytes(seed + 1, 4096)).await.ok();
+    assert_eq!(appended_bytes(&restarted), (4096.0, 4096.0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,13 +82,13 @@ async fn compression_stays_within_memory_budget() {
     let uploads = (0..24).map(|n| {
         let api = server.api();
         async move {
-            let content = text(seed + n, 2 * CHUNK + 5);
+            let content = compressible_bytes(seed + n, 2 * CHUNK + 5);
             api.put(&format!("many/{n}"), content.clone()).await.ok();
             assert!(api.get(&format!("many/{n}")).await.ok().body == content, "{n}");
         }
     });
-    let ended = tokio::time::timeout(DEADLOCK_TIMEOUT, join_all(uploads)).await;
-    assert!(ended.is_ok(), "the uploads are deadlocked");
+    let outcome = tokio::time::timeout(DEADLOCK_TIMEOUT, join_all(uploads)).await;
+    assert!(outcome.is_ok(), "the uploads are deadlocked");
     // Poll, because a client may receive the end of a response before the server frees its buffer.
     eventually("all buffers are freed", DEADLOCK_TIMEOUT, || {
         let held = server.metrics().sum("hay_gateway_buffer_bytes");
@@ -103,7 +103,7 @@ async fn compression_stays_within_memory_budget() {
 async fn compression_preserves_range_reads() {
     let _permit = exclusive_permit().await;
     let server = Server::start();
-    let content = text(seed(), 2 * CHUNK + 3 * FRAME + 77);
+    let content = compressible_bytes(seed(), 2 * CHUNK + 3 * FRAME + 77);
     let api = server.api();
     api.put("ranges", content.clone()).await.ok();
     let end = content.len();

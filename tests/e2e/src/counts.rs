@@ -15,6 +15,7 @@ const BACKGROUND_METHODS: &[&str] = &[
     "filer_status",
     "cluster_status",
     "volume_status",
+    // Periodic maintenance of encryption keys.
     "keep_keys",
     // Each read of the metrics makes one call to authenticate.
     "whoami",
@@ -23,7 +24,8 @@ const REPEATS: u64 = 100;
 /// Allowance for retried calls on a slow machine. One extra call per request still exceeds it.
 const RETRIES_MAX: u64 = REPEATS / 2;
 
-/// Whether these calls were background work. The packer appends the contents of many requests in one call.
+/// Whether these calls were background work. The packer, which moves small staged contents to volumes,
+/// appends the contents of many requests in one call.
 fn is_background(method: &str, calls: f64) -> bool {
     BACKGROUND_METHODS.contains(&method) || (method == "append_batch" && calls < REPEATS as f64 / 8.0)
 }
@@ -94,11 +96,11 @@ async fn counts_of_internal_calls_are_bounded() {
     let seed = seed();
     wait_for_staging(&server, "staging is enabled", |staging| staging["bytes_max"] == 8192).await;
 
-    for (size, base, calls) in [(1u64, 1000, 1), (4096, 2000, 1), (65_536, 3000, 3)] {
+    for (size, seed_offset, calls) in [(1u64, 1000, 1), (4096, 2000, 1), (65_536, 3000, 3)] {
         // Wait for the packer, so that its appends are not attributed to these requests.
         wait_for_staging(&server, "all staged contents are packed", |staging| staging["contents"] == 0).await;
         // One-byte contents would repeat and be deduplicated.
-        let content = move |n: u64| Pattern::new(seed.wrapping_add(base + n), size.max(16)).bytes();
+        let content = move |n: u64| Pattern::new(seed.wrapping_add(seed_offset + n), size.max(16)).bytes();
         assert_call_count(&server, &format!("PUT of {size} new bytes"), calls, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })

@@ -14,25 +14,25 @@ use crate::harness::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Finds a number by name at any depth of the cluster status.
-fn number(value: &Value, name: &str) -> Option<u64> {
+fn find_number(value: &Value, name: &str) -> Option<u64> {
     match value {
         Value::Object(map) => {
-            map.get(name).and_then(Value::as_u64).or_else(|| map.values().find_map(|v| number(v, name)))
+            map.get(name).and_then(Value::as_u64).or_else(|| map.values().find_map(|v| find_number(v, name)))
         }
-        Value::Array(list) => list.iter().find_map(|v| number(v, name)),
+        Value::Array(list) => list.iter().find_map(|v| find_number(v, name)),
         _ => None,
     }
 }
 
-async fn status(api: &Api, name: &str) -> u64 {
+async fn status_count(api: &Api, name: &str) -> u64 {
     let status = api.status().await;
-    number(&status, name).unwrap_or_else(|| panic!("the status has no {name}: {status}"))
+    find_number(&status, name).unwrap_or_else(|| panic!("the status has no {name}: {status}"))
 }
 
 /// Waits until the named number in the status equals `expected`.
 async fn wait_for_count(api: &Api, name: &str, expected: u64) {
     eventually_async(&format!("{name} reaches {expected}"), RELEASE_TIMEOUT, || async move {
-        match status(api, name).await {
+        match status_count(api, name).await {
             found if found == expected => Ok(()),
             found => Err(found.to_string()),
         }
@@ -50,14 +50,14 @@ async fn volume_bytes(server: &mut Server) -> u64 {
             .json();
     let volumes = listed["volumes"].as_array().unwrap_or_else(|| panic!("no volumes in {listed}")).clone();
     assert!(!volumes.is_empty());
-    volumes.iter().map(|v| number(v, "size_bytes").unwrap_or_else(|| panic!("no size in {v}"))).sum()
+    volumes.iter().map(|v| find_number(v, "size_bytes").unwrap_or_else(|| panic!("no size in {v}"))).sum()
 }
 
 /// Creates 600 files of various sizes, some with equal content, and files of several chunks. Returns the size
 /// of the distinct contents, excluding the shortest, which may be equal by chance.
-fn make_folder(root: &Path, seed: u64) -> u64 {
+fn create_folder(root: &Path, seed: u64) -> u64 {
     let sizes = [0, 1, 100, 4096, 5000, 65_536, 100_000, 300_000];
-    let mut distinct = (40 << 20) + 77 + (8 << 20);
+    let mut distinct_bytes = (40 << 20) + 77 + (8 << 20);
     for n in 0..600u64 {
         let dir = root.join(format!("d{}/e{}", n % 7, n % 3));
         std::fs::create_dir_all(&dir).unwrap();
@@ -65,7 +65,7 @@ fn make_folder(root: &Path, seed: u64) -> u64 {
         let content = if n % 10 == 9 { n - 5 } else { n };
         let size = sizes[content as usize % sizes.len()];
         if content == n && size >= 4096 {
-            distinct += size;
+            distinct_bytes += size;
         }
         let pattern = Pattern::new(seed + content, size);
         std::fs::write(dir.join(format!("f{n}")), pattern.bytes()).unwrap();
@@ -74,7 +74,7 @@ fn make_folder(root: &Path, seed: u64) -> u64 {
     // A file that repeats one chunk.
     let chunk = Pattern::new(seed + 20_000, 8 << 20).bytes();
     std::fs::write(root.join("repeats"), chunk.repeat(5)).unwrap();
-    distinct
+    distinct_bytes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,46 +83,54 @@ async fn dedup_stores_repeated_folder_once() {
     let mut server = Server::start_with(StartOptions::unstaged());
     let folder = tempfile::tempdir().unwrap();
     let source = folder.path().join("source");
-    let distinct = make_folder(&source, seed());
-    let source_text = source.to_str().unwrap().to_owned();
+    let distinct_bytes = create_folder(&source, seed());
+    let source_path = source.to_str().unwrap().to_owned();
     let run = |server: &Server, args: &[&str]| {
         hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok()
     };
 
-    run(&server, &["put", "-r", &source_text, "/one"]);
-    let after_one = volume_bytes(&mut server).await;
-    let (contents, references) =
-        (status(&server.api(), "contents_owned").await, status(&server.api(), "references").await);
-
-    run(&server, &["put", "-r", &source_text, "/two"]);
-    let after_two = volume_bytes(&mut server).await;
-    println!("volumes hold {after_one} bytes after the first folder, {after_two} after the second");
-    assert!(after_one > distinct, "the folder is stored: {after_one} bytes of {distinct}");
-    assert!(
-        after_two.saturating_sub(after_one) * 50 < after_one,
-        "the volumes grew by 2% or more: {after_one} → {after_two}"
+    run(&server, &["put", "-r", &source_path, "/one"]);
+    let bytes_after_first = volume_bytes(&mut server).await;
+    let (contents, references) = (
+        status_count(&server.api(), "contents_owned").await,
+        status_count(&server.api(), "references").await,
     );
-    assert_eq!(status(&server.api(), "contents_owned").await, contents, "no content is stored twice");
-    assert_eq!(status(&server.api(), "references").await, 2 * references, "every reference is counted");
+
+    run(&server, &["put", "-r", &source_path, "/two"]);
+    let bytes_after_second = volume_bytes(&mut server).await;
+    println!(
+        "volumes hold {bytes_after_first} bytes after the first folder, {bytes_after_second} after the second"
+    );
+    assert!(
+        bytes_after_first > distinct_bytes,
+        "the folder is stored: {bytes_after_first} bytes of {distinct_bytes}"
+    );
+    assert!(
+        bytes_after_second.saturating_sub(bytes_after_first) * 50 < bytes_after_first,
+        "the volumes grew by 2% or more: {bytes_after_first} → {bytes_after_second}"
+    );
+    assert_eq!(status_count(&server.api(), "contents_owned").await, contents, "no content is stored twice");
+    assert_eq!(status_count(&server.api(), "references").await, 2 * references, "every reference is counted");
 
     run(&server, &["rm", "-r", "--yes", "/one"]);
     let api = &server.api();
     wait_for_count(api, "references", references).await;
-    let back = folder.path().join("back");
-    run(&server, &["get", "-r", "/two", back.to_str().unwrap()]);
-    let differences = compare_trees(&source, &back);
+    let downloaded = folder.path().join("back");
+    run(&server, &["get", "-r", "/two", downloaded.to_str().unwrap()]);
+    let differences = compare_trees(&source, &downloaded);
     assert!(differences.is_empty(), "the remaining folder differs: {differences:?}");
 
     run(&server, &["rm", "-r", "--yes", "/two"]);
+    // `manifests_draining` counts deleted manifests whose chunk references are still being released.
     for name in ["references", "contents_owned", "manifests_draining", "manifests_unpublished"] {
         wait_for_count(api, name, 0).await;
     }
-    assert!(status(api, "delete_queue").await > 0, "the copies wait for the collector");
-    // New writes must get live copies.
-    run(&server, &["put", "-r", &source_text, "/three"]);
-    let again = folder.path().join("again");
-    run(&server, &["get", "-r", "/three", again.to_str().unwrap()]);
-    assert!(compare_trees(&source, &again).is_empty());
+    assert!(status_count(api, "delete_queue").await > 0, "the copies await garbage collection");
+    // New writes of the same contents must not refer to copies that are about to be collected.
+    run(&server, &["put", "-r", &source_path, "/three"]);
+    let downloaded_again = folder.path().join("again");
+    run(&server, &["get", "-r", "/three", downloaded_again.to_str().unwrap()]);
+    assert!(compare_trees(&source, &downloaded_again).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,11 +164,11 @@ async fn dedup_reference_counts_are_exact_under_concurrency() {
             api.delete(&format!("same/{n}/{writer}")).await.ok();
         }))
         .await;
-        assert!(pattern.is(&api.get(&format!("same/{n}/0")).await.ok().body), "the last file is intact");
+        assert!(pattern.matches(&api.get(&format!("same/{n}/0")).await.ok().body), "the last file is intact");
         api.delete(&format!("same/{n}/0")).await.ok();
         wait_for_count(api, "references", 0).await;
         wait_for_count(api, "contents_owned", 0).await;
     }
     server.restart();
-    assert_eq!(status(&server.api(), "references").await, 0, "after a restart");
+    assert_eq!(status_count(&server.api(), "references").await, 0, "after a restart");
 }

@@ -17,14 +17,14 @@ fn tenant(server: &Server, name: &str) -> (Api, String) {
     (server.api().with_token(Some(&token)), token)
 }
 
-/// Returns the denials of a log as `ACTION OBJECT (DETAIL) ×COUNT`, sorted. Each must name `other` as the other
+/// Returns the denials of a log as `ACTION OBJECT (DETAIL) ×COUNT`, sorted. Each must name `other_tenant` as the other
 /// tenant.
-fn denials(server: &Server, token: &str, log: &str, other: &Value) -> Vec<String> {
+fn denials(server: &Server, token: &str, log: &str, other_tenant: &Value) -> Vec<String> {
     let mut counts = BTreeMap::<String, u64>::new();
     for line in run(server, token, &["audit", "list", "--tenant", log, "--json"]).lines() {
         let record: Value = serde_json::from_str(line).unwrap();
         if record["stream"] == "denials" {
-            assert!(record["other_tenant"] == *other && record["principal"].is_string(), "{record}");
+            assert!(record["other_tenant"] == *other_tenant && record["principal"].is_string(), "{record}");
             let [action, object, detail] =
                 ["action", "object", "detail"].map(|f| record[f].as_str().unwrap());
             *counts.entry(format!("{action} {object} ({detail})")).or_default() +=
@@ -73,7 +73,7 @@ async fn denials_are_logged_for_caller_and_owner() {
     // A stopping filer writes its pending denials.
     assert!(server.stop().success());
     server.restart();
-    let callers = [
+    let caller_denials = [
         "read private-name/file () ×1",
         // `hay rm` first looks for a file and for a directory.
         "read tenant:A/other () ×3",
@@ -86,7 +86,7 @@ async fn denials_are_logged_for_caller_and_owner() {
         "write tenant:C/open/file (delete) ×1",
         "write tenant:C/open/new () ×1",
     ];
-    assert_eq!(denials(&server, &d_key, "D", &Value::Null), callers);
+    assert_eq!(denials(&server, &d_key, "D", &Value::Null), caller_denials);
     assert_eq!(denials(&server, &a_key, "A", &d_id), ["read other () ×3", "write other (delete) ×1"]);
     assert_eq!(
         denials(&server, &b_key, "B", &d_id),

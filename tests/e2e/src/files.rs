@@ -32,18 +32,18 @@ fn sources() -> Vec<(&'static str, PathBuf)> {
 /// cover all kinds, starting with the largest that fit.
 pub(crate) fn sample(to: &Path, count: usize, bytes: u64) {
     let sources = sources();
-    let (share, budget) = (count / sources.len(), bytes / sources.len() as u64);
+    let (files_per_source, budget) = (count / sources.len(), bytes / sources.len() as u64);
     for (name, source) in sources {
         let mut files = regular_files(&source);
         files.sort_by_key(|f| std::cmp::Reverse(f.bytes));
-        let large = files.iter().position(|f| f.bytes <= budget / 2).unwrap_or(files.len());
-        let step = (files.len().saturating_sub(large) / share.max(1)).max(1);
-        let mut left = budget;
-        for file in files[large..].iter().step_by(step) {
-            if file.bytes > left {
+        let first_fitting = files.iter().position(|f| f.bytes <= budget / 2).unwrap_or(files.len());
+        let step = (files.len().saturating_sub(first_fitting) / files_per_source.max(1)).max(1);
+        let mut remaining_bytes = budget;
+        for file in files[first_fitting..].iter().step_by(step) {
+            if file.bytes > remaining_bytes {
                 continue;
             }
-            left -= file.bytes;
+            remaining_bytes -= file.bytes;
             let target = to.join(name).join(&file.relative);
             std::fs::create_dir_all(target.parent().unwrap()).unwrap();
             std::fs::copy(source.join(&file.relative), &target).unwrap();
@@ -52,7 +52,7 @@ pub(crate) fn sample(to: &Path, count: usize, bytes: u64) {
 }
 
 /// Uploads `source` under `name`, downloads it and compares.
-fn round_trip(server: &Server, source: &Path, name: &str, back: &Path) -> (usize, u64) {
+fn round_trip(server: &Server, source: &Path, name: &str, download_path: &Path) -> (usize, u64) {
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
     let files = regular_files(source);
@@ -61,7 +61,7 @@ fn round_trip(server: &Server, source: &Path, name: &str, back: &Path) -> (usize
     let watch = Stopwatch::start();
     hay(&["put", "-r", source.to_str().unwrap(), &remote], &env).ok();
     let put = watch.seconds();
-    let target = back.join(name);
+    let target = download_path.join(name);
     let watch = Stopwatch::start();
     hay(&["get", "-r", &remote, target.to_str().unwrap()], &env).ok();
     let get = watch.seconds();
@@ -105,7 +105,7 @@ async fn files_from_real_system_round_trip() {
         // `hay diff` must agree.
         hay(&["diff", "-r", corpus.to_str().unwrap(), "/corpus"], &env).ok();
     }
-    println!("{files} files in all");
+    println!("{files} files in total");
     assert!(
         files >= if is_soak_run() { min_files } else { min_files / 2 },
         "too few files on this machine: {files}"
@@ -149,15 +149,15 @@ async fn files_large_file_round_trips() {
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
     // A soak run uses over 2 GiB. The `make test` size still has more chunks than one manifest page.
     let bytes = test_size("HAY_LARGE_BYTES", (700 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
-    let (source, back) = (temp_dir.path().join("large"), temp_dir.path().join("back"));
+    let (source, download_path) = (temp_dir.path().join("large"), temp_dir.path().join("back"));
     make_large(&source, bytes, seed());
     let watch = Stopwatch::start();
     hay(&["put", source.to_str().unwrap(), "/large"], &env).ok();
     let put = watch.seconds();
     let watch = Stopwatch::start();
-    hay(&["get", "/large", back.to_str().unwrap()], &env).ok();
+    hay(&["get", "/large", download_path.to_str().unwrap()], &env).ok();
     println!("{bytes} bytes: put in {put:.1} s, get in {:.1} s", watch.seconds());
-    assert!(same_bytes(&source, &back), "the downloaded file differs");
+    assert!(same_bytes(&source, &download_path), "the downloaded file differs");
     let range = server.api().get_with("large", &[("range", "bytes=-14")]).await;
     assert_eq!((range.status, range.body.as_ref()), (206, b"the last bytes".as_slice()));
 }

@@ -1,4 +1,8 @@
 //! Garbage collection reclaims the space of deleted files and never deletes referenced data.
+//!
+//! In the filer's status, `condemned` counts the copies marked for deletion, `gone` those already deleted,
+//! `joined` the duplicate copies that were merged, and `manifests_draining` the deleted manifests whose chunk
+//! references are still being released.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -44,18 +48,18 @@ fn sum(volumes: &[Value], name: &str) -> u64 {
 
 /// Seals the volumes and compacts those that still hold needles. Empty ones are removed automatically once
 /// sealed.
-fn seal_and_compact(server: &Server, used: &[String]) {
-    run(server, &["volume", "seal", "--yes"], used).ok();
-    let left = eventually("the volumes are sealed", GC_TIMEOUT, || {
+fn seal_and_compact(server: &Server, used_volume_ids: &[String]) {
+    run(server, &["volume", "seal", "--yes"], used_volume_ids).ok();
+    let nonempty = eventually("the volumes are sealed", GC_TIMEOUT, || {
         let mut volumes = volumes(server);
-        volumes.retain(|volume| used.contains(&volume["id"].to_string()));
-        if let Some(open) = volumes.iter().find(|volume| volume["state"] != "sealed") {
-            return Err(open.to_string());
+        volumes.retain(|volume| used_volume_ids.contains(&volume["id"].to_string()));
+        if let Some(unsealed) = volumes.iter().find(|volume| volume["state"] != "sealed") {
+            return Err(unsealed.to_string());
         }
-        let left = volumes.iter().filter(|volume| volume["needles"] != 0);
-        Ok(left.map(|volume| volume["id"].to_string()).collect::<Vec<_>>())
+        let nonempty = volumes.iter().filter(|volume| volume["needles"] != 0);
+        Ok(nonempty.map(|volume| volume["id"].to_string()).collect::<Vec<_>>())
     });
-    run(server, &["volume", "compact", "--wait"], &left).ok();
+    run(server, &["volume", "compact", "--wait"], &nonempty).ok();
 }
 
 /// Waits until every remaining copy is referenced by a file, and returns the filer's status.
@@ -63,9 +67,10 @@ pub(crate) async fn wait_for_gc(api: &Api) -> Value {
     eventually_async("all garbage is collected", GC_TIMEOUT, || async {
         let status = api.status().await;
         let filer = &status["filer"];
-        let number = |tenant_of: &Value| tenant_of.as_u64().unwrap_or_else(|| panic!("{status}"));
-        let left = [&filer["delete_queue"], &filer["manifests_draining"], &filer["garbage"]["condemned"]];
-        let is_done = left.into_iter().all(|count| number(count) == 0);
+        let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("{status}"));
+        let pending_counts =
+            [&filer["delete_queue"], &filer["manifests_draining"], &filer["garbage"]["condemned"]];
+        let is_done = pending_counts.into_iter().all(|count| number(count) == 0);
         if is_done && number(&filer["copies"]) == number(&filer["contents_owned"]) {
             Ok(filer.clone())
         } else {
@@ -77,7 +82,7 @@ pub(crate) async fn wait_for_gc(api: &Api) -> Value {
 
 async fn assert_intact(api: &Api, files: impl IntoIterator<Item = (String, Pattern)>) {
     for (path, pattern) in files {
-        assert!(pattern.is(&api.get(&path).await.ok().body), "{path}");
+        assert!(pattern.matches(&api.get(&path).await.ok().body), "{path}");
     }
 }
 
@@ -90,38 +95,40 @@ async fn garbage_collection_reclaims_space_and_keeps_live_files() {
         let len = if n == 0 { (8 << 20) + 5 } else { [300, 40_000, 700_000][n as usize % 3] };
         (format!("reclaim/{n}"), Pattern::new(seed + n, len))
     };
-    let (kept, removed): (Vec<_>, Vec<_>) = (0..60).map(|n| (n, file(n))).partition(|(n, _)| n % 5 == 1);
+    let (live_files, deleted_files): (Vec<_>, Vec<_>) =
+        (0..60).map(|n| (n, file(n))).partition(|(n, _)| n % 5 == 1);
     let bytes =
         |files: &[(u64, (String, Pattern))]| files.iter().map(|(_, (_, pattern))| pattern.len).sum::<u64>();
-    for (_, (path, pattern)) in kept.iter().chain(&removed) {
+    for (_, (path, pattern)) in live_files.iter().chain(&deleted_files) {
         server.api().put(path, pattern.bytes()).await.ok();
     }
-    for (_, (path, _)) in &removed {
+    for (_, (path, _)) in &deleted_files {
         server.api().delete(path).await.ok();
     }
     let filer = wait_for_gc(&server.api()).await;
-    assert!(filer["garbage"]["gone_bytes"].as_u64() >= Some(bytes(&removed)), "{filer}");
+    assert!(filer["garbage"]["gone_bytes"].as_u64() >= Some(bytes(&deleted_files)), "{filer}");
     assert!(filer["garbage"]["problem"].is_null(), "{filer}");
 
-    let used = eventually("the volumes report the garbage", GC_TIMEOUT, || {
+    let used_volume_ids = eventually("the volumes report the garbage", GC_TIMEOUT, || {
         let volumes = volumes(&server);
-        let used = volumes.iter().filter(|volume| volume["needles"] != 0 || volume["garbage_bytes"] != 0);
-        let used: Vec<String> = used.map(|volume| volume["id"].to_string()).collect();
+        let used_volume_ids =
+            volumes.iter().filter(|volume| volume["needles"] != 0 || volume["garbage_bytes"] != 0);
+        let used_volume_ids: Vec<String> = used_volume_ids.map(|volume| volume["id"].to_string()).collect();
         match sum(&volumes, "garbage_bytes") {
-            garbage if garbage >= bytes(&removed) => Ok(used),
-            garbage => Err(format!("{garbage} of {} bytes: {volumes:?}", bytes(&removed))),
+            garbage if garbage >= bytes(&deleted_files) => Ok(used_volume_ids),
+            garbage => Err(format!("{garbage} of {} bytes: {volumes:?}", bytes(&deleted_files))),
         }
     });
-    seal_and_compact(&server, &used);
+    seal_and_compact(&server, &used_volume_ids);
     eventually("the volumes shrink to the remaining files", GC_TIMEOUT, || {
         let mut volumes = volumes(&server);
-        volumes.retain(|volume| used.contains(&volume["id"].to_string()));
+        volumes.retain(|volume| used_volume_ids.contains(&volume["id"].to_string()));
         let size = sum(&volumes, "size_bytes");
-        if size < bytes(&kept) + (64 << 10) { Ok(()) } else { Err(format!("{size}: {volumes:?}")) }
+        if size < bytes(&live_files) + (64 << 10) { Ok(()) } else { Err(format!("{size}: {volumes:?}")) }
     });
-    assert_intact(&server.api(), kept.iter().map(|(_, file)| file.clone())).await;
+    assert_intact(&server.api(), live_files.iter().map(|(_, file)| file.clone())).await;
     server.restart();
-    assert_intact(&server.api(), kept.into_iter().map(|(_, file)| file)).await;
+    assert_intact(&server.api(), live_files.into_iter().map(|(_, file)| file)).await;
 }
 
 /// Creates two tenants with one key each.
@@ -136,14 +143,14 @@ fn two_tenants(server: &Server) -> [Api; 2] {
 /// Writes, overwrites and deletes files until `stop` is set. There are few distinct contents, so each keeps
 /// gaining and losing its references. Returns the remaining files.
 async fn churn(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &AtomicBool) -> Files {
-    let (mut own, mut random) = (Files::new(), StdRng::seed_from_u64(seed ^ writer));
+    let (mut files, mut random) = (Files::new(), StdRng::seed_from_u64(seed ^ writer));
     while !stop.load(Ordering::Relaxed) {
         rounds.fetch_add(1, Ordering::Relaxed);
         let path = format!("again/{writer}/{}", random.random_range(0..4));
         // The file must be intact despite any merging and collection since it was written.
-        assert_intact(&api, own.get(&path).map(|pattern| (path.clone(), *pattern))).await;
+        assert_intact(&api, files.get(&path).map(|pattern| (path.clone(), *pattern))).await;
         if random.random_range(0..3) == 0 {
-            if own.remove(&path).is_some() {
+            if files.remove(&path).is_some() {
                 api.delete(&path).await.ok();
             }
             continue;
@@ -151,9 +158,9 @@ async fn churn(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &Atom
         let content = random.random_range(0..8);
         let pattern = Pattern::new(seed + content, 1_000 + content * 50_000);
         api.put(&path, pattern.bytes()).await.ok();
-        own.insert(path, pattern);
+        files.insert(path, pattern);
     }
-    own
+    files
 }
 
 /// Two tenants write, overwrite and delete the same contents, while their copies are merged and unreferenced
@@ -162,30 +169,30 @@ async fn churn(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &Atom
 async fn garbage_collection_spares_rewritten_and_merged_contents() {
     const WRITERS: u64 = 8;
     let _permit = exclusive_permit().await;
-    let mut own = StartOptions::unstaged();
-    own.args.extend(["--merge-every", "50ms"].map(str::to_owned));
-    let (server, seed) = (start(own), seed());
+    let mut options = StartOptions::unstaged();
+    options.args.extend(["--merge-every", "50ms"].map(str::to_owned));
+    let (server, seed) = (start(options), seed());
     let tenants = two_tenants(&server);
     let tenant_of = |writer: u64| tenants[writer as usize % 2].clone();
     let (rounds, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let min_rounds = test_size("HAY_ROUNDS", 300, 3_000);
-    let enough = async {
+    let stop_when_covered = async {
         eventually_async("enough copies are merged and collected", GC_TIMEOUT, || async {
             let filer = server.api().status().await["filer"].clone();
-            let done =
+            let merged_and_collected =
                 [&filer["merger"]["joined"], &filer["garbage"]["gone"]].map(|count| count.as_u64().unwrap());
             let is_enough = rounds.load(Ordering::Relaxed) >= WRITERS * min_rounds
-                && done.iter().all(|n| *n >= min_rounds / 10);
+                && merged_and_collected.iter().all(|n| *n >= min_rounds / 10);
             if is_enough { Ok(()) } else { Err(filer.to_string()) }
         })
         .await;
         stop.store(true, Ordering::Relaxed);
     };
     let writers = join_all((0..WRITERS).map(|writer| churn(tenant_of(writer), seed, writer, &rounds, &stop)));
-    let (files, ()) = tokio::join!(writers, enough);
-    for (writer, own) in (0..).zip(files) {
-        assert_intact(&tenant_of(writer), own.clone()).await;
-        for path in own.keys() {
+    let (files, ()) = tokio::join!(writers, stop_when_covered);
+    for (writer, writer_files) in (0..).zip(files) {
+        assert_intact(&tenant_of(writer), writer_files.clone()).await;
+        for path in writer_files.keys() {
             tenant_of(writer).delete(path).await.ok();
         }
     }
@@ -204,7 +211,7 @@ async fn garbage_collection_resumes_after_kill() {
     let _permit = exclusive_permit().await;
     let (mut server, seed) = (start(StartOptions::default()), seed());
     let mut random = StdRng::seed_from_u64(seed);
-    let mut kept = Vec::new();
+    let mut live_files = Vec::new();
     for round in 0..test_size("HAY_ROUNDS", 3, 50) {
         let file =
             |n: u64| (format!("killed/{round}/{n}"), Pattern::new(seed + round * 100 + n, 500 + n * 9_000));
@@ -215,25 +222,25 @@ async fn garbage_collection_resumes_after_kill() {
         for n in 0..30 {
             server.api().delete(&file(n).0).await.ok();
         }
-        kept.extend((30..40).map(file));
+        live_files.extend((30..40).map(file));
         // The garbage collector runs twice a second.
         tokio::time::sleep(Duration::from_millis(random.random_range(0..700))).await;
         server.restart();
     }
     wait_for_gc(&server.api()).await;
-    assert_intact(&server.api(), kept).await;
+    assert_intact(&server.api(), live_files).await;
 }
 
 /// Two tenants each upload their own copy of a file. After merging and compaction, the disk holds it once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_collection_of_merged_copies_keeps_both_files() {
     let _permit = exclusive_permit().await;
-    let mut own = StartOptions::unstaged();
+    let mut options = StartOptions::unstaged();
     let fast_merge = ["--merge-every", "1s", "--background-rate", "0"];
-    own.args.extend(fast_merge.map(str::to_owned));
-    let server = start(own);
+    options.args.extend(fast_merge.map(str::to_owned));
+    let server = start(options);
     let bytes = test_size("HAY_BIG_BYTES", 64 << 20, 1 << 30);
-    // Background jobs use only a small share of the time.
+    // Background jobs throttle themselves, so allow a second for every 2 MiB.
     let timeout = GC_TIMEOUT.max(Duration::from_secs(bytes >> 21));
     let file = Pattern::new(seed(), bytes);
     let tenants = two_tenants(&server);
@@ -253,19 +260,20 @@ async fn garbage_collection_of_merged_copies_keeps_both_files() {
         if counts == [2 * chunks, chunks] { Ok(()) } else { Err(filer.to_string()) }
     })
     .await;
-    let used = eventually("the volumes report the garbage", timeout, || {
+    let used_volume_ids = eventually("the volumes report the garbage", timeout, || {
         let volumes = volumes(&server);
-        let used = volumes.iter().filter(|volume| volume["needles"] != 0 || volume["garbage_bytes"] != 0);
-        let used: Vec<String> = used.map(|volume| volume["id"].to_string()).collect();
+        let used_volume_ids =
+            volumes.iter().filter(|volume| volume["needles"] != 0 || volume["garbage_bytes"] != 0);
+        let used_volume_ids: Vec<String> = used_volume_ids.map(|volume| volume["id"].to_string()).collect();
         match sum(&volumes, "garbage_bytes") {
-            garbage if garbage >= bytes => Ok(used),
+            garbage if garbage >= bytes => Ok(used_volume_ids),
             garbage => Err(format!("{garbage} of {bytes} bytes: {volumes:?}")),
         }
     });
-    seal_and_compact(&server, &used);
+    seal_and_compact(&server, &used_volume_ids);
     let on_disk = eventually("the volumes hold one copy", timeout, || {
         let mut volumes = volumes(&server);
-        volumes.retain(|volume| used.contains(&volume["id"].to_string()));
+        volumes.retain(|volume| used_volume_ids.contains(&volume["id"].to_string()));
         let size = sum(&volumes, "size_bytes");
         if size < bytes + (1 << 20) { Ok(size) } else { Err(format!("{size}: {volumes:?}")) }
     });

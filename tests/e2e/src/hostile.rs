@@ -30,11 +30,11 @@ async fn import(api: &Api, reference: &str, target: &str) -> Response {
 fn altered(secret: &str) -> Vec<String> {
     let mut all = vec![format!("{secret}0"), format!(" {secret}0"), String::new()];
     for index in 0..secret.len() {
-        let other = if secret.as_bytes()[index] == b'0' { '1' } else { '0' };
+        let replacement = if secret.as_bytes()[index] == b'0' { '1' } else { '0' };
         let (before, after) = (&secret[..index], &secret[index + 1..]);
-        all.extend([format!("{before}{other}{after}"), format!("{before}{after}")]);
+        all.extend([format!("{before}{replacement}{after}"), format!("{before}{after}")]);
     }
-    all.retain(|one| one != secret);
+    all.retain(|variant| variant != secret);
     all
 }
 
@@ -69,14 +69,14 @@ async fn hostile_tenant_names_reach_no_other_tree() {
         ["named:reports", "named%2Freports", "tenant:named", "named\\reports"].into_iter().enumerate()
     {
         let other = tenant(&server, name);
-        other.put("reports/2026", format!("of {n}")).await.ok();
-        assert_eq!(other.get("reports/2026").await.ok().body, format!("of {n}"));
-        assert_eq!(other.get(&format!("tenant:{name}/reports/2026")).await.ok().body, format!("of {n}"));
+        other.put("reports/2026", format!("content {n}")).await.ok();
+        assert_eq!(other.get("reports/2026").await.ok().body, format!("content {n}"));
+        assert_eq!(other.get(&format!("tenant:{name}/reports/2026")).await.ok().body, format!("content {n}"));
         other.get("tenant:named/reports/2026").await.refused(404, "not_found");
     }
     let grantee = tenant(&server, "named-guest");
     grantee.put("own", "own").await.ok();
-    for out in [
+    for traversal_path in [
         "tenant:named-guest/../tenant:named/reports/2026",
         "tenant:named-guest/%2e%2e/tenant:named/reports/2026",
         "tenant:named-guest%2f..%2ftenant:named%2freports%2f2026",
@@ -90,13 +90,13 @@ async fn hostile_tenant_names_reach_no_other_tree() {
             let body = if method == "PUT" { "\r\nContent-Length: 1" } else { "" };
             let token = grantee.token().unwrap();
             let request = format!(
-                "{method} /api/nfs/files/{out} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
+                "{method} /api/nfs/files/{traversal_path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
                  Authorization: Bearer {token}{body}\r\n\r\n{}",
                 if method == "PUT" { "x" } else { "" }
             );
             let response =
                 crate::harness::RawConnection::exchange(server.address(), request.as_bytes()).unwrap();
-            assert_eq!(response.status, 400, "{method} {out}: {}", response.text());
+            assert_eq!(response.status, 400, "{method} {traversal_path}: {}", response.text());
         }
     }
     // A different spelling is a different name, which no tenant has.
@@ -110,20 +110,20 @@ async fn hostile_tenant_names_reach_no_other_tree() {
 #[tokio::test]
 async fn hostile_reused_tenant_name_inherits_no_access() {
     let server = shared_server();
-    let (owner, first) = (tenant(&server, "heir-owner"), tenant(&server, "heir"));
+    let (owner, original_tenant) = (tenant(&server, "reused-owner"), tenant(&server, "reused"));
     owner.put("dir/file", "x").await.ok();
-    post(&owner, "permissions", &json!({ "path": "/dir", "permission": "owner", "to": "tenant:heir" }))
+    post(&owner, "permissions", &json!({ "path": "/dir", "permission": "owner", "to": "tenant:reused" }))
         .await
         .ok();
-    let request = json!({ "path": "dir/", "allowed_tenants": ["tenant:heir"] });
+    let request = json!({ "path": "dir/", "allowed_tenants": ["tenant:reused"] });
     let share = post(&owner, "shares", &request).await.ok().json();
-    assert_eq!(first.get("tenant:heir-owner/dir/file").await.ok().body, "x");
+    assert_eq!(original_tenant.get("tenant:reused-owner/dir/file").await.ok().body, "x");
     // Owner rights on one directory do not let a tenant grant itself access to the root.
-    let grant = json!({ "path": "/tenant:heir-owner/", "permission": "owner", "to": "tenant:heir" });
-    post(&first, "permissions", &grant).await.refused(404, "not_found");
-    admin(&server, &["tenant", "delete", "heir", "--yes"]);
-    let successor = tenant(&server, "heir");
-    successor.get("tenant:heir-owner/dir/file").await.refused(404, "not_found");
+    let grant = json!({ "path": "/tenant:reused-owner/", "permission": "owner", "to": "tenant:reused" });
+    post(&original_tenant, "permissions", &grant).await.refused(404, "not_found");
+    admin(&server, &["tenant", "delete", "reused", "--yes"]);
+    let successor = tenant(&server, "reused");
+    successor.get("tenant:reused-owner/dir/file").await.refused(404, "not_found");
     import(&successor, share["share_ref"].as_str().unwrap(), "in").await.refused(403, "forbidden");
 }
 
@@ -165,24 +165,25 @@ async fn hostile_import_racing_revocation_gains_no_access() {
 /// The concurrency limit applies per tenant, so that several tokens cannot take all permits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_tenant_with_many_tokens_cannot_take_all_permits() {
-    /// CHANGES_WAITING_MAX and HTTP2_STREAMS_MAX.
+    /// The gateway's limit on concurrent long polls of the change feed.
     const PERMITS: usize = 1_024;
+    /// The gateway's limit on streams per HTTP/2 connection.
     const STREAMS: usize = 64;
     let _permit = exclusive_permit().await;
     let server = Server::start();
-    let (first, other) = (tenant(&server, "many-tokens"), tenant(&server, "one-token"));
-    let mut tokens = vec![first.token().unwrap().to_owned()];
+    let (greedy_tenant, other) = (tenant(&server, "many-tokens"), tenant(&server, "one-token"));
+    let mut tokens = vec![greedy_tenant.token().unwrap().to_owned()];
     for n in 0..4 {
         tokens.push(admin(&server, &["key", "create", "many-tokens", &format!("k{n}")]).trim().to_owned());
     }
-    let wait = |api: &Api, seconds: u32| {
+    let long_poll = |api: &Api, seconds: u32| {
         let (api, path) = (api.clone(), format!("/api/nfs/changes?wait={seconds}"));
         async move { api.send(Method::GET, &path, &[], "").await.status }
     };
-    let connect = |n: usize| first.with_token(Some(&tokens[n % tokens.len()])).over_http2();
+    let connect = |n: usize| greedy_tenant.with_token(Some(&tokens[n % tokens.len()])).over_http2();
     let connections: Vec<Api> = (0..(PERMITS + PERMITS / 4) / STREAMS).map(connect).collect();
     let poll = |n: usize| {
-        let request = wait(&connections[n % connections.len()], 60);
+        let request = long_poll(&connections[n % connections.len()], 60);
         async move { (n, request.await) }
     };
     let mut waiting = tokio::task::JoinSet::new();
@@ -196,6 +197,6 @@ async fn hostile_tenant_with_many_tokens_cannot_take_all_permits() {
             (n, _) => drop(waiting.spawn(poll(n))),
         }
     }
-    assert_eq!(wait(&other, 1).await, 200);
+    assert_eq!(long_poll(&other, 1).await, 200);
     println!("at least {refused} of {} requests were refused", PERMITS + PERMITS / 4);
 }

@@ -46,12 +46,12 @@ fn normalized(response: &Response, bytes: &[u8]) -> String {
 }
 
 /// The server's counters of internal work.
-type Work = BTreeMap<String, u64>;
+type WorkCounters = BTreeMap<String, u64>;
 
-fn work(server: &Server) -> Work {
+fn work_counters(server: &Server) -> WorkCounters {
     let metrics = server.metrics();
     let request_methods = ["begin", "append_batch", "append", "commit_batch", "find_own"];
-    let mut all: Work = metrics
+    let mut all: WorkCounters = metrics
         .by_label("hay_rpc_client_calls_total", "method")
         .into_iter()
         .filter(|(method, _)| request_methods.contains(&method.as_str()))
@@ -64,10 +64,10 @@ fn work(server: &Server) -> Work {
 }
 
 /// Keeps the minimum increase of each counter, which filters out intermittent background work.
-fn keep_minimum(seen: &mut Work, after: &Work, before: &Work) {
+fn keep_minimum(minimums: &mut WorkCounters, after: &WorkCounters, before: &WorkCounters) {
     for (name, count) in after {
         let count = count - before.get(name).unwrap_or(&0);
-        seen.entry(name.clone()).and_modify(|min| *min = count.min(*min)).or_insert(count);
+        minimums.entry(name.clone()).and_modify(|min| *min = count.min(*min)).or_insert(count);
     }
 }
 
@@ -79,50 +79,51 @@ async fn usage(api: &Api) -> String {
 async fn indistinguishable_by_responses_work_usage_and_quota() {
     let _permit = exclusive_permit().await;
     let (server, seed) = (Server::start_with(StartOptions::unstaged()), seed());
-    let (other, own) = (tenant(&server, "other"), tenant(&server, "own"));
+    let (victim, prober) = (tenant(&server, "other"), tenant(&server, "own"));
     // A small chunk, a large chunk and two chunks.
-    for (nth, len) in [4_096, 300_000, (8 << 20) + 70_000].into_iter().enumerate() {
-        let content = |n: u64| Pattern::new(seed + nth as u64 * 1_000 + n, len).bytes();
-        let (mut seen, mut work_done) = ([BTreeSet::new(), BTreeSet::new()], [Work::new(), Work::new()]);
+    for (size_index, len) in [4_096, 300_000, (8 << 20) + 70_000].into_iter().enumerate() {
+        let content = |n: u64| Pattern::new(seed + size_index as u64 * 1_000 + n, len).bytes();
+        let (mut observations, mut work_done) =
+            ([BTreeSet::new(), BTreeSet::new()], [WorkCounters::new(), WorkCounters::new()]);
         for n in 0..2 * REPEATS {
-            let (is_known, bytes) = (n % 2 == 0, content(n));
-            if is_known {
-                other.put("theirs", bytes.clone()).await.ok();
+            let (is_stored_by_victim, bytes) = (n % 2 == 0, content(n));
+            if is_stored_by_victim {
+                victim.put("theirs", bytes.clone()).await.ok();
             }
             // Warm up sessions and leases.
-            own.put("before", content(100 + n)).await.ok();
-            let before = work(&server);
-            let stored = own.put("file", bytes.clone()).await.ok();
-            keep_minimum(&mut work_done[usize::from(is_known)], &work(&server), &before);
-            let read = own.get_with("file", &[("range", "bytes=0-0")]).await.ok();
-            let head = own.head("file").await.ok();
+            prober.put("before", content(100 + n)).await.ok();
+            let before = work_counters(&server);
+            let stored = prober.put("file", bytes.clone()).await.ok();
+            keep_minimum(&mut work_done[usize::from(is_stored_by_victim)], &work_counters(&server), &before);
+            let read = prober.get_with("file", &[("range", "bytes=0-0")]).await.ok();
+            let head = prober.head("file").await.ok();
             let normalized = [
                 normalized(&stored, &bytes),
                 normalized(&read, &bytes),
                 normalized(&head, &bytes),
-                usage(&own).await,
+                usage(&prober).await,
             ];
-            seen[usize::from(is_known)].insert(normalized);
-            own.delete("file").await.ok();
+            observations[usize::from(is_stored_by_victim)].insert(normalized);
+            prober.delete("file").await.ok();
         }
-        assert_eq!(seen[0], seen[1], "{len} bytes");
-        assert_eq!(seen[0].len(), 1, "responses must not vary: {:?}", seen[0]);
+        assert_eq!(observations[0], observations[1], "{len} bytes");
+        assert_eq!(observations[0].len(), 1, "responses must not vary: {:?}", observations[0]);
         assert_eq!(work_done[0], work_done[1], "{len} bytes");
         let appends = work_done[0]["hay_volume_appends_total"];
         assert_eq!(appends, len.div_ceil(8 << 20), "every chunk must be appended");
     }
     // The quota treats both contents the same, to the byte.
     let [known, unknown] = [50_000, 50_001].map(|n| Pattern::new(seed + n, 5_000).bytes());
-    other.put("theirs", known.clone()).await.ok();
-    own.delete("before").await.ok();
+    victim.put("theirs", known.clone()).await.ok();
+    prober.delete("before").await.ok();
     for (quota, expected) in [("4999", 413), ("5000", 201)] {
         run(&server, &["tenant", "quota", "own", "--bytes", quota]);
         let mut responses = Vec::new();
         for bytes in [&known, &unknown] {
-            let response = own.put("file", bytes.clone()).await;
+            let response = prober.put("file", bytes.clone()).await;
             assert_eq!(response.status, expected, "{}", response.text());
             responses.push(normalized(&response, bytes));
-            own.delete("file").await;
+            prober.delete("file").await;
         }
         assert_eq!(responses[0], responses[1]);
     }
@@ -134,38 +135,41 @@ fn z_score(one: &[f64], two: &[f64]) -> f64 {
         one.iter().map(|time| (*time, true)).chain(two.iter().map(|time| (*time, false))).collect();
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
     // No tie correction, since nanosecond timings are rarely equal.
-    let ranks: f64 =
-        (1..).zip(&all).filter(|(_, (_, is_one))| *is_one).map(|(rank, _)| f64::from(rank)).sum();
+    let ranks: f64 = (1..)
+        .zip(&all)
+        .filter(|(_, (_, is_first_sample))| *is_first_sample)
+        .map(|(rank, _)| f64::from(rank))
+        .sum();
     let (n, m) = (one.len() as f64, two.len() as f64);
     let (mean, deviation) = (n * (n + m + 1.0) / 2.0, (n * m * (n + m + 1.0) / 12.0).sqrt());
     (ranks - mean) / deviation
 }
 
-/// Which tenant already stores the uploaded content.
+/// Whether a tenant already stores the uploaded content, and which one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StoredBy {
-    NoTenant,
-    OtherTenant,
-    SameTenant,
+enum ContentKind {
+    New,
+    StoredByOther,
+    StoredByUploader,
 }
 
-/// Times PUTs of each kind in random order. Returns the z-scores of `OtherTenant` and `SameTenant` against `NoTenant`.
+/// Times PUTs of each kind in random order. Returns the z-scores of `StoredByOther` and `StoredByUploader` against `New`.
 async fn compare_latencies(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
-    let (other, own) = (tenant(server, "timed-other"), tenant(server, "timed-own"));
+    let (victim, prober) = (tenant(server, "timed-other"), tenant(server, "timed-own"));
     // Too large to be staged, so that a new content needs an append to a volume.
-    let content = |kind: StoredBy, n: u64| Pattern::new(seed + 3 * n + kind as u64, 16_384).bytes();
+    let content = |kind: ContentKind, n: u64| Pattern::new(seed + 3 * n + kind as u64, 16_384).bytes();
     for n in 0..samples {
-        other.put(&format!("{n}"), content(StoredBy::OtherTenant, n)).await.ok();
-        own.put(&format!("before/{n}"), content(StoredBy::SameTenant, n)).await.ok();
+        victim.put(&format!("{n}"), content(ContentKind::StoredByOther, n)).await.ok();
+        prober.put(&format!("before/{n}"), content(ContentKind::StoredByUploader, n)).await.ok();
     }
     let (mut random, mut times) = (StdRng::seed_from_u64(seed), [Vec::new(), Vec::new(), Vec::new()]);
-    let mut kinds = [StoredBy::NoTenant, StoredBy::OtherTenant, StoredBy::SameTenant];
+    let mut kinds = [ContentKind::New, ContentKind::StoredByOther, ContentKind::StoredByUploader];
     for n in 0..samples {
         kinds.shuffle(&mut random);
         for (position, kind) in kinds.into_iter().enumerate() {
             let (path, bytes) = (format!("timed/{n:06}-{position}"), content(kind, n));
             let watch = Stopwatch::start();
-            let stored = own.put(&path, bytes).await;
+            let stored = prober.put(&path, bytes).await;
             times[kind as usize].push(watch.seconds());
             assert_eq!(stored.status, 201);
         }
@@ -194,8 +198,8 @@ async fn indistinguishable_by_put_latency() {
 
     // The flag creates the timing leak that its warning describes.
     let args = vec!["--dedup-across-tenants".to_owned()];
-    let trusting = Server::start_with(StartOptions { args, ..StartOptions::default() });
-    let [other_tenant, _] = compare_latencies(&trusting, 2_000, seed + 1_000_000).await;
+    let cross_tenant_server = Server::start_with(StartOptions { args, ..StartOptions::default() });
+    let [other_tenant, _] = compare_latencies(&cross_tenant_server, 2_000, seed + 1_000_000).await;
     println!("z-score of another tenant's content with --dedup-across-tenants: {other_tenant:.1}");
     assert!(other_tenant > 5.0, "z-score {other_tenant}");
 }
@@ -204,19 +208,19 @@ async fn indistinguishable_by_put_latency() {
 async fn indistinguishable_unless_dedup_across_tenants() {
     let args = vec!["--dedup-across-tenants".to_owned(), "--stage-max=0".to_owned()];
     let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
-    let (other, own) = (tenant(&server, "trusts-a"), tenant(&server, "trusts-b"));
+    let (victim, prober) = (tenant(&server, "trusts-a"), tenant(&server, "trusts-b"));
     let warnings = server.api().status().await["warnings"].to_string();
     assert!(warnings.contains("--dedup-across-tenants"), "{warnings}");
     let seed = seed();
     for (n, len) in [5_000, (16 << 20) + 9].into_iter().enumerate() {
         let file = Pattern::new(seed + n as u64, len);
-        other.put("file", file.bytes()).await.ok();
+        victim.put("file", file.bytes()).await.ok();
         let appended = || server.metrics().sum("hay_volume_appends_total");
         let before = appended();
-        own.put("file", file.bytes()).await.ok();
+        prober.put("file", file.bytes()).await.ok();
         assert_eq!(appended(), before, "known content must not be appended again");
-        other.delete("file").await.ok();
-        assert!(file.is(&own.get("file").await.ok().body));
+        victim.delete("file").await.ok();
+        assert!(file.matches(&prober.get("file").await.ok().body));
     }
 }
 
@@ -228,8 +232,8 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         let mut sample =
             |shift: f64| -> Vec<f64> { (0..10_000).map(|_| shift + random.random_range(0.0..1.0)).collect() };
-        let (one, two, later) = (sample(0.0), sample(0.0), sample(0.05));
+        let (one, two, shifted) = (sample(0.0), sample(0.0), sample(0.05));
         assert!(z_score(&one, &two).abs() < 3.3);
-        assert!(z_score(&later, &one) > 10.0 && z_score(&one, &later) < -10.0);
+        assert!(z_score(&shifted, &one) > 10.0 && z_score(&one, &shifted) < -10.0);
     }
 }

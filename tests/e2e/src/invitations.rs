@@ -32,12 +32,13 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
     let share = post(&owner, "shares", json!({ "path": "theirs" })).await.ok().json();
     invited.put("dir/own", "own").await.ok();
     let path = "shared/invites/f";
-    let early = post(&invited, "upload/init", json!({ "path": path, "total_size": 1 })).await.ok().json();
-    let early = format!("/api/nfs/upload/{}", early["upload_id"].as_str().unwrap());
-    invited.send(Method::PUT, &format!("{early}/chunk/0"), &[], "x").await.ok();
+    let earlier_upload =
+        post(&invited, "upload/init", json!({ "path": path, "total_size": 1 })).await.ok().json();
+    let earlier_upload = format!("/api/nfs/upload/{}", earlier_upload["upload_id"].as_str().unwrap());
+    invited.send(Method::PUT, &format!("{earlier_upload}/chunk/0"), &[], "x").await.ok();
     run(&owner, &["namespace", "create", "invites", "--member", "invites-D=editor"]).ok();
 
-    let (files, metadata) = (format!("/api/nfs/files/{path}"), format!("path {}", STANDARD.encode(path)));
+    let (file_url, metadata) = (format!("/api/nfs/files/{path}"), format!("path {}", STANDARD.encode(path)));
     let tus = [("tus-resumable", "1.0.0"), ("upload-length", "1"), ("upload-metadata", metadata.as_str())];
     let import = json!({ "share_ref": share["share_ref"], "target_path": path });
     let link = json!({ "source": "tenant:invites-B/theirs", "target": path });
@@ -49,13 +50,13 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
         ("the mount path", invited.put("shared/invites", "x").await),
         ("directory", invited.put("shared/invites/", "").await),
         ("copy", invited.put_with(path, &[("x-haystore-copy-source", "/dir/own")], "").await),
-        ("append", invited.send(Method::PATCH, &format!("{files}?append=true"), &[], "x").await),
+        ("append", invited.send(Method::PATCH, &format!("{file_url}?append=true"), &[], "x").await),
         ("concat", post(&invited, "concat", json!({ "path": path, "parts": [{ "path": "dir/own" }] })).await),
         ("rename", post(&invited, "rename", json!({ "from": "dir/own", "to": path })).await),
         ("rename dir", post(&invited, "rename", json!({ "from": "dir/", "to": "shared/invites/" })).await),
         ("upload", post(&invited, "upload/init", json!({ "path": path, "total_size": 1 })).await),
-        ("earlier upload", invited.send(Method::POST, &format!("{early}/complete"), &[], "").await),
-        ("partial", invited.send(Method::POST, &files, &[("upload-complete", "?0")], "").await),
+        ("earlier upload", invited.send(Method::POST, &format!("{earlier_upload}/complete"), &[], "").await),
+        ("partial", invited.send(Method::POST, &file_url, &[("upload-complete", "?0")], "").await),
         ("tus", invited.send(Method::POST, "/api/tus", &tus, "").await),
         ("import", post(&invited, "imports", import).await),
         ("link", post(&invited, "symlinks", link).await),
@@ -63,19 +64,19 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
         let text = response.text();
         assert!(response.status == 403 && text.contains("hay namespace join invites"), "{kind}: {text}");
     }
-    let join = ["hay namespace join invites"];
-    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join);
+    let join_hint = ["hay namespace join invites"];
+    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join_hint);
     let policy = invited.send(Method::GET, "/api/nfs/chunking?path=/shared/invites/", &[], "").await;
-    assert!(policy.text().contains(join[0]), "{}", policy.text());
+    assert!(policy.text().contains(join_hint[0]), "{}", policy.text());
 
     run(&invited, &["namespace", "join", "invites"]).ok();
     run(&invited, &["put", "-", "/shared/invites/plan.txt"]).ok();
     assert_eq!(owner.get("shared/invites/plan.txt").await.ok().body, "x");
 
-    // A former member still has its closed mount when it is invited again.
+    // A former member still has its revoked mount point when it is invited again, and must also join first.
     run(&owner, &["namespace", "remove-member", "invites", "invites-D"]).ok();
     run(&owner, &["namespace", "add-member", "invites", "invites-D"]).ok();
-    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join);
+    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join_hint);
 }
 
 #[tokio::test]

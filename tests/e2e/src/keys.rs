@@ -41,8 +41,11 @@ async fn keys_rotate_with_overlap() {
     let server = shared_server();
     let first = tenant(&server, "keys-a");
     first.put("file", "x").await.ok();
-    let rotate = |more: &[&str]| {
-        client(&server, &admin(&server, &[&["key", "rotate", "keys-a", "first"], more].concat()).ok().text())
+    let rotate = |extra_args: &[&str]| {
+        client(
+            &server,
+            &admin(&server, &[&["key", "rotate", "keys-a", "first"], extra_args].concat()).ok().text(),
+        )
     };
     let second = rotate(&[]);
     assert_ne!(first.token(), second.token());
@@ -73,38 +76,39 @@ async fn keys_have_expiry() {
     let server = shared_server();
     admin(&server, &["tenant", "create", "keys-b"]).ok();
     let create =
-        |name: &str, when: &str| admin(&server, &["key", "create", "keys-b", name, "--expires", when]);
+        |name: &str, expiry: &str| admin(&server, &["key", "create", "keys-b", name, "--expires", expiry]);
     create("late", "2020-01-01").assert_fails_with(&["expiry must be in the future"]);
     create("good", "2999-12-31").ok();
     let keys = admin(&server, &["key", "list", "keys-b", "--json"]).ok().json();
-    let end = keys["keys"][0]["expires_at"].as_str().unwrap();
-    assert!(end.starts_with("3000-01-01T00:00:00"), "{end}");
+    let expires_at = keys["keys"][0]["expires_at"].as_str().unwrap();
+    assert!(expires_at.starts_with("3000-01-01T00:00:00"), "{expires_at}");
 }
 
 #[tokio::test]
 async fn keys_issue_tokens_that_are_revoked_with_them() {
     let server = shared_server();
-    let own = tenant(&server, "keys-c");
-    own.put("file", "x").await.ok();
-    let token = || {
-        let env = [("HAY_SERVER", server.url()), ("HAY_TOKEN", own.token().unwrap().to_owned())];
+    let key_client = tenant(&server, "keys-c");
+    key_client.put("file", "x").await.ok();
+    let issue_token = || {
+        let env = [("HAY_SERVER", server.url()), ("HAY_TOKEN", key_client.token().unwrap().to_owned())];
         let env = env.each_ref().map(|(name, value)| (*name, value.as_str()));
         hay(&["key", "token", "--ttl", "10m"], &env).ok().text().trim().to_owned()
     };
-    let issued = token();
+    let issued = issue_token();
     assert!(issued.starts_with("hayt_") && !server.log().contains(&issued));
-    let by_token = client(&server, &issued);
-    by_token.put("dir/more", "y").await.ok();
-    assert_eq!(own.get("dir/more").await.ok().body, "y");
-    post(&by_token, "tokens", &json!({})).await.refused(403, "forbidden");
-    let last = if issued.ends_with('0') { "1" } else { "0" };
-    let changed = format!("{}{last}", &issued[..issued.len() - 1]);
-    client(&server, &changed).get("file").await.refused(401, "unauthenticated");
+    let token_client = client(&server, &issued);
+    token_client.put("dir/more", "y").await.ok();
+    assert_eq!(key_client.get("dir/more").await.ok().body, "y");
+    post(&token_client, "tokens", &json!({})).await.refused(403, "forbidden");
+    let last_digit = if issued.ends_with('0') { "1" } else { "0" };
+    let altered_token = format!("{}{last_digit}", &issued[..issued.len() - 1]);
+    client(&server, &altered_token).get("file").await.refused(401, "unauthenticated");
 
-    let short = post(&own, "tokens?ttl=1", &json!({})).await.json();
-    wait_for_expiry("the one-second token expires", &client(&server, short["token"].as_str().unwrap())).await;
+    let short_lived = post(&key_client, "tokens?ttl=1", &json!({})).await.json();
+    wait_for_expiry("the one-second token expires", &client(&server, short_lived["token"].as_str().unwrap()))
+        .await;
     for ttl in ["0", "9999999", "soon"] {
-        post(&own, &format!("tokens?ttl={ttl}"), &json!({})).await.refused(400, "invalid_argument");
+        post(&key_client, &format!("tokens?ttl={ttl}"), &json!({})).await.refused(400, "invalid_argument");
     }
 
     // An administrator's issued token cannot create keys, or a leaked one would give permanent access.
@@ -116,5 +120,5 @@ async fn keys_issue_tokens_that_are_revoked_with_them() {
     post(&admin_client, "keys/first/rotate?tenant=keys-c", &json!({})).await.refused(403, "forbidden");
 
     admin(&server, &["key", "revoke", "keys-c", "first", "--yes"]).ok();
-    by_token.get("file").await.refused(401, "unauthenticated");
+    token_client.get("file").await.refused(401, "unauthenticated");
 }

@@ -47,22 +47,23 @@ async fn links_resolve_until_access_is_revoked() {
     assert_eq!(created.json()["permissions"], request["permissions"]);
     link(&owner, &request).await.refused(409, "already_exists");
 
-    let (path, real) = ("external/partner-report.pdf", "tenant:links-B/shared/report.pdf");
+    let (path, real_path) = ("external/partner-report.pdf", "tenant:links-B/shared/report.pdf");
     let read = partner.get(path).await.ok();
     assert_eq!((read.text().as_str(), read.header("content-type")), ("first", Some("application/pdf")));
     assert_eq!(
         (read.header("x-haystore-link"), read.etag()),
-        (Some(real), owner.get("shared/report.pdf").await.etag())
+        (Some(real_path), owner.get("shared/report.pdf").await.etag())
     );
     assert_eq!(partner.get_with(path, &[("range", "bytes=1-2")]).await.ok().body, "ir");
     assert_eq!(partner.get_with(path, &[("if-none-match", &read.etag())]).await.status, 304);
     assert_eq!(partner.head(path).await.ok().header("content-length"), Some("5"));
     let listed = partner.list_page("external", "").await.ok().json();
-    let shown = listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == path).unwrap();
-    assert_eq!((&shown["type"], &shown["target"]), (&json!("symlink"), &json!(real)));
-    let used = usage(&partner).await;
+    let link_entry =
+        listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == path).unwrap();
+    assert_eq!((&link_entry["type"], &link_entry["target"]), (&json!("symlink"), &json!(real_path)));
+    let partner_usage = usage(&partner).await;
     assert_eq!(
-        (&used["logical_bytes"], &used["files"]),
+        (&partner_usage["logical_bytes"], &partner_usage["files"]),
         (&json!(1), &json!(2)),
         "a link counts as a file of no size"
     );
@@ -107,13 +108,13 @@ async fn links_to_directory_accept_writes() {
     let large = Pattern::new(seed(), 20 << 20);
     let stored = partner.put("out/inbox/new/large", large.bytes()).await.ok().json();
     assert_eq!(stored["path"], "out/inbox/new/large");
-    let once = [("idempotency-key", "links-once")];
+    let idempotency_key = [("idempotency-key", "links-once")];
     for _ in 0..2 {
-        assert_eq!(partner.put_with("out/inbox/small", &once, "small").await.status, 201);
+        assert_eq!(partner.put_with("out/inbox/small", &idempotency_key, "small").await.status, 201);
     }
     partner.put("out/inbox/empty/", "").await.ok();
-    assert!(large.is(&owner.get("inbox/new/large").await.ok().body));
-    assert!(large.is(&partner.get("out/inbox/new/large").await.ok().body));
+    assert!(large.matches(&owner.get("inbox/new/large").await.ok().body));
+    assert!(large.matches(&partner.get("out/inbox/new/large").await.ok().body));
     assert_eq!(owner.get("inbox/small").await.ok().body, "small");
     assert_eq!(owner.head("inbox/empty/").await.status, 200);
     assert_eq!(usage(&partner).await["logical_bytes"], 0, "the folder's owner is charged");
@@ -122,9 +123,9 @@ async fn links_to_directory_accept_writes() {
     partner.delete("out/inbox/small").await.refused(409, "is_link");
     let refused = partner.send(Method::DELETE, "/api/nfs/files/out/inbox/?recursive=true", &[], "").await;
     refused.refused(409, "is_link");
-    let fetched = tempfile::tempdir().unwrap();
-    let fetched = fetched.path().to_str().unwrap();
-    assert!(run(&partner, &["get", "-r", "/out", fetched]).ok().text().contains("1 symlink skipped"));
+    let download_dir = tempfile::tempdir().unwrap();
+    let download_dir = download_dir.path().to_str().unwrap();
+    assert!(run(&partner, &["get", "-r", "/out", download_dir]).ok().text().contains("1 symlink skipped"));
     run(&partner, &["rm", "-r", "--yes", "/out"]).ok();
     assert_eq!(owner.get("inbox/small").await.ok().body, "small");
 }

@@ -25,7 +25,8 @@ enum Outcome {
 use Outcome::{Allowed as Yes, Forbidden as E403, Hidden as E404, Unauthenticated as E401};
 
 /// The kinds of caller. Those from `user` to `manager` belong to one tenant, which grants `viewer`, `editor`
-/// and `owner` those permissions on its `/common`.
+/// and `owner` those permissions on its `/common`. `reader` and `tenant` are its read-only and writable keys.
+/// `importer` has imported one of its shares, and `member` is in a shared namespace with it.
 const CALLERS: [&str; 14] = [
     "anonymous",
     "unknown",
@@ -49,6 +50,7 @@ const RULES: [(&str, [Outcome; 14]); 9] = [
     // Columns: anonymous, unknown, suspended, outsider, importer, member, user, viewer, editor, owner,
     // reader, tenant, manager, admin.
     ("open",          [Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
+    // Any authenticated caller.
     ("anybody",       [E401, E401, E403, Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
     // Access to an entry in a tree.
     ("viewer",        [E401, E401, E403, E404, E404, E404, E404, Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
@@ -62,8 +64,7 @@ const RULES: [(&str, [Outcome; 14]); 9] = [
 ];
 
 /// Sample values for parameters and fields, keyed by `operation.name` or else by name. `CALLER` is replaced
-/// by the caller's name. Except in the shared tree, they name nonexistent objects so that the calls do no
-/// harm.
+/// by the caller's name. Outside `/common`, they name nonexistent objects so that the calls do no harm.
 const SAMPLES: &[(&str, &str)] = &[
     ("writeFile.path", "tenant:matrix-a/common/new-CALLER"),
     ("removeFile.path", "tenant:matrix-a/common/gone-CALLER"),
@@ -120,10 +121,12 @@ fn has_sample(operation: &str, name: &str) -> bool {
 }
 
 fn sample(operation: &str, name: &str, caller: &str) -> String {
-    let own = format!("{operation}.{name}");
-    let found =
-        SAMPLES.iter().find(|(key, _)| *key == own).or_else(|| SAMPLES.iter().find(|(key, _)| *key == name));
-    let (_, value) = found.unwrap_or_else(|| panic!("add a value for {own} to SAMPLES"));
+    let qualified_name = format!("{operation}.{name}");
+    let found = SAMPLES
+        .iter()
+        .find(|(key, _)| *key == qualified_name)
+        .or_else(|| SAMPLES.iter().find(|(key, _)| *key == name));
+    let (_, value) = found.unwrap_or_else(|| panic!("add a value for {qualified_name} to SAMPLES"));
     value.replace("CALLER", caller)
 }
 
@@ -142,9 +145,9 @@ impl Document {
     fn minimal_value(&self, schema: &Value, name: &str, (operation, caller): (&str, &str)) -> Value {
         let schema = self.resolved(schema);
         // Use the last alternative, which is the most detailed.
-        let is_some = |one: &&Value| one["type"] != "null";
-        if let Some(one) = schema["anyOf"].as_array().and_then(|all| all.iter().rfind(is_some)) {
-            return self.minimal_value(one, name, (operation, caller));
+        let is_not_null = |alternative: &&Value| alternative["type"] != "null";
+        if let Some(alternative) = schema["anyOf"].as_array().and_then(|all| all.iter().rfind(is_not_null)) {
+            return self.minimal_value(alternative, name, (operation, caller));
         }
         if let Some(first) = schema["enum"].get(0) {
             return first.clone();
@@ -161,53 +164,56 @@ impl Document {
                     .collect()
             }
             _ => {
-                let known = schema["properties"].as_object().into_iter().flat_map(|fields| fields.keys());
+                let properties =
+                    schema["properties"].as_object().into_iter().flat_map(|fields| fields.keys());
                 let is_needed = |name: &&str| {
                     let required = schema["required"].as_array();
-                    required.is_some_and(|all| all.iter().any(|one| one == name))
+                    required.is_some_and(|names| names.iter().any(|required| required == name))
                         || has_sample(operation, name)
                 };
-                let needed = known.map(String::as_str).filter(is_needed);
+                let required_fields = properties.map(String::as_str).filter(is_needed);
                 let field = |name: &str| {
                     let value = self.minimal_value(&schema["properties"][name], name, (operation, caller));
                     (name.to_owned(), value)
                 };
-                Value::Object(needed.map(field).collect())
+                Value::Object(required_fields.map(field).collect())
             }
         }
     }
 
     /// Lists the fields of `value` that its schema does not declare, and the required ones that are missing.
-    fn schema_violations(&self, schema: &Value, value: &Value, at: &str) -> Vec<String> {
+    fn schema_violations(&self, schema: &Value, value: &Value, json_path: &str) -> Vec<String> {
         let schema = self.resolved(schema);
-        if let Some(one) = schema["anyOf"].as_array().filter(|_| !value.is_null()) {
-            return one
+        if let Some(alternatives) = schema["anyOf"].as_array().filter(|_| !value.is_null()) {
+            return alternatives
                 .iter()
-                .map(|one| self.schema_violations(one, value, at))
+                .map(|alternative| self.schema_violations(alternative, value, json_path))
                 .min_by_key(Vec::len)
                 .unwrap_or_default();
         }
         match (value, schema["properties"].as_object()) {
-            (Value::Array(items), _) => {
-                items.iter().flat_map(|item| self.schema_violations(&schema["items"], item, at)).collect()
-            }
-            (Value::Object(fields), Some(known)) => {
-                let undeclared = fields.keys().filter(|name| !known.contains_key(*name));
-                let needed = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
-                let missing = needed.filter(|name| !fields.contains_key(*name));
+            (Value::Array(items), _) => items
+                .iter()
+                .flat_map(|item| self.schema_violations(&schema["items"], item, json_path))
+                .collect(),
+            (Value::Object(fields), Some(properties)) => {
+                let undeclared = fields.keys().filter(|name| !properties.contains_key(*name));
+                let required_fields =
+                    schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
+                let missing = required_fields.filter(|name| !fields.contains_key(*name));
                 let mut found: Vec<String> =
-                    undeclared.map(|name| format!("{at}.{name} is not in the schema")).collect();
-                found.extend(missing.map(|name| format!("{at}.{name} is missing")));
-                for (name, schema) in known {
-                    let key = fields
+                    undeclared.map(|name| format!("{json_path}.{name} is not in the schema")).collect();
+                found.extend(missing.map(|name| format!("{json_path}.{name} is missing")));
+                for (name, schema) in properties {
+                    let nested = fields
                         .get(name)
-                        .map(|value| self.schema_violations(schema, value, &format!("{at}.{name}")));
-                    found.extend(key.into_iter().flatten());
+                        .map(|value| self.schema_violations(schema, value, &format!("{json_path}.{name}")));
+                    found.extend(nested.into_iter().flatten());
                 }
                 found
             }
             (Value::Object(_), None) if schema["type"] != "object" => {
-                vec![format!("{at} is not declared as an object")]
+                vec![format!("{json_path} is not declared as an object")]
             }
             _ => Vec::new(),
         }
@@ -303,13 +309,13 @@ async fn post(api: &Api, path: &str, body: Value) -> Value {
 
 /// Creates a client for each of [`CALLERS`], with the tenants, grants and files that it needs.
 async fn clients(admin: &Api) -> BTreeMap<&'static str, Api> {
-    let key = async |tenant: &str, name: &str, more: Value| {
+    let key = async |tenant: &str, name: &str, extra_fields: Value| {
         let mut request = json!({ "tenant": tenant, "name": name, "access": "write" });
-        request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        request.as_object_mut().unwrap().extend(extra_fields.as_object().unwrap().clone());
         let created = post(admin, "keys", request).await;
         admin.with_token(Some(created["token"].as_str().expect("a token")))
     };
-    let mut all = BTreeMap::from([
+    let mut clients_by_caller = BTreeMap::from([
         ("anonymous", admin.with_token(None)),
         ("unknown", admin.with_token(Some("hay_unknown"))),
         ("admin", admin.clone()),
@@ -319,34 +325,38 @@ async fn clients(admin: &Api) -> BTreeMap<&'static str, Api> {
     {
         let tenant = format!("matrix-{tenant}");
         post(admin, "tenants", json!({ "name": tenant })).await;
-        all.insert(caller, key(&tenant, "own", json!({})).await);
+        clients_by_caller.insert(caller, key(&tenant, "own", json!({})).await);
     }
-    all.insert("reader", key("matrix-a", "reader", json!({ "access": "read" })).await);
+    clients_by_caller.insert("reader", key("matrix-a", "reader", json!({ "access": "read" })).await);
     for user in ["user", "viewer", "editor", "owner", "manager"] {
         let role = if user == "manager" { user } else { "member" };
         post(admin, "users", json!({ "tenant": "matrix-a", "name": user, "role": role })).await;
-        all.insert(user, key("matrix-a", user, json!({ "user": user })).await);
+        clients_by_caller.insert(user, key("matrix-a", user, json!({ "user": user })).await);
     }
-    let (own, outsider) = (&all["tenant"], &all["outsider"]);
-    own.put("common/file", "x").await.ok();
+    let (tenant_client, outsider) = (&clients_by_caller["tenant"], &clients_by_caller["outsider"]);
+    tenant_client.put("common/file", "x").await.ok();
     outsider.put("open", "x").await.ok();
     post(outsider, "permissions", json!({ "path": "/open", "permission": "viewer", "to": "everybody" }))
         .await;
     for user in ["viewer", "editor", "owner"] {
         let request = json!({ "path": "/common", "permission": user, "to": format!("user:{user}") });
-        post(own, "permissions", request).await;
+        post(tenant_client, "permissions", request).await;
     }
     for caller in CALLERS {
-        own.put(&format!("common/gone-{caller}"), "x").await.ok();
-        own.put(&format!("common/from-{caller}"), "x").await.ok();
+        tenant_client.put(&format!("common/gone-{caller}"), "x").await.ok();
+        tenant_client.put(&format!("common/from-{caller}"), "x").await.ok();
     }
-    let share = post(own, "shares", json!({ "path": "/common/file" })).await;
-    post(&all["importer"], "imports", json!({ "share_ref": share["share_ref"], "target_path": "/imported" }))
-        .await;
+    let share = post(tenant_client, "shares", json!({ "path": "/common/file" })).await;
+    post(
+        &clients_by_caller["importer"],
+        "imports",
+        json!({ "share_ref": share["share_ref"], "target_path": "/imported" }),
+    )
+    .await;
     let members = json!({ "path": "/shared/matrix", "members": ["tenant:matrix-a", "tenant:matrix-e"] });
     post(admin, "namespaces", members).await;
     post(admin, "tenants/matrix-c/suspend", json!({})).await;
-    all
+    clients_by_caller
 }
 
 #[tokio::test]
@@ -356,9 +366,9 @@ async fn matrix_every_operation_follows_its_access_rule() {
     let document = Document(admin.send(Method::GET, "/api/nfs/openapi.json", &[], "").await.ok().json());
     let (clients, calls) = (clients(&admin).await, calls(&document.0));
     let (mut violations, mut checked) = (BTreeMap::<_, Vec<String>>::new(), 0);
-    for (at, caller) in CALLERS.iter().enumerate() {
+    for (caller_index, caller) in CALLERS.iter().enumerate() {
         for call in &calls {
-            let expected_outcome = expected_outcome(call, at);
+            let expected_outcome = expected_outcome(call, caller_index);
             let response = send(&document, call, (caller, &clients[caller])).await;
             checked += 1;
             let violations = violations.entry(call.id).or_default();

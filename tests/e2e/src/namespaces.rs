@@ -32,7 +32,7 @@ async fn rename(api: &Api, from: &str, to: &str) -> Response {
 async fn namespaces_share_files_among_current_members() {
     // Keep the shared server alive for this test.
     let _server = shared_server();
-    let (one, two, outsider) = (tenant("ns-A"), tenant("ns-B"), tenant("ns-C"));
+    let (member_a, member_b, outsider) = (tenant("ns-A"), tenant("ns-B"), tenant("ns-C"));
     // The request from the requirements. Members added by an administrator join immediately.
     let request = json!({ "path": "/shared/consortium", "members": ["tenant:ns-A", "tenant:ns-B"], "default_permission": "editor" });
     let created = create(&shared_server().api(), &request).await;
@@ -42,66 +42,73 @@ async fn namespaces_share_files_among_current_members() {
         (&namespace["path"], &namespace["default_permission"]),
         (&request["path"], &request["default_permission"])
     );
-    let joined = |member: &Value| member["joined"] == true && member["permission"] == "editor";
-    assert_eq!(namespace["members"].as_array().unwrap().iter().filter(|member| joined(member)).count(), 2);
+    let is_joined_editor = |member: &Value| member["joined"] == true && member["permission"] == "editor";
+    assert_eq!(
+        namespace["members"].as_array().unwrap().iter().filter(|member| is_joined_editor(member)).count(),
+        2
+    );
     create(&outsider, &json!({ "path": "/shared/consortium" })).await.refused(409, "already_exists");
 
     // Small and large files are immediately visible in the other members' trees.
     let large = Pattern::new(seed(), 20 << 20);
-    let stored = one.put("shared/consortium/plans/large", large.bytes()).await.ok().json();
+    let stored = member_a.put("shared/consortium/plans/large", large.bytes()).await.ok().json();
     assert_eq!(stored["path"], "shared/consortium/plans/large");
-    assert!(large.is(&two.get("shared/consortium/plans/large").await.ok().body));
-    assert_eq!(two.get_with("shared/consortium/plans/large", &[("range", "bytes=0-9")]).await.status, 206);
-    two.put("shared/consortium/plans/small", "by two").await.ok();
-    let read = one.get("shared/consortium/plans/small").await.ok();
-    assert_eq!((read.text().as_str(), read.header("x-haystore-link")), ("by two", None));
+    assert!(large.matches(&member_b.get("shared/consortium/plans/large").await.ok().body));
+    assert_eq!(
+        member_b.get_with("shared/consortium/plans/large", &[("range", "bytes=0-9")]).await.status,
+        206
+    );
+    member_b.put("shared/consortium/plans/small", "by member B").await.ok();
+    let read = member_a.get("shared/consortium/plans/small").await.ok();
+    assert_eq!((read.text().as_str(), read.header("x-haystore-link")), ("by member B", None));
     for path in ["shared/consortium/plans/small", "tenant:ns-A/shared/consortium/plans/small"] {
         outsider.get(path).await.refused(404, "not_found");
     }
-    let usage = one.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
+    let usage = member_a.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
     assert_eq!(usage["logical_bytes"], 0, "members are not charged for the namespace");
 
     // Operations inside the namespace work as in any tree, but its mount point cannot be changed this way.
-    let listed = one.list_page("shared", "").await.ok().json();
+    let listed = member_a.list_page("shared", "").await.ok().json();
     assert_eq!(
         (&listed["entries"][0]["path"], &listed["entries"][0]["type"]),
         (&json!("shared/consortium"), &json!("mount"))
     );
-    let listed = one.list_all("shared/consortium", true, 2).await;
+    let listed = member_a.list_all("shared/consortium", true, 2).await;
     assert!(listed.iter().any(|(path, _)| path == "shared/consortium/plans/small"), "{listed:?}");
-    rename(&one, "/shared/consortium/plans/small", "/shared/consortium/notes").await.ok();
-    assert_eq!(two.get("shared/consortium/notes").await.ok().body, "by two");
-    one.put("own", "private").await.ok();
-    rename(&one, "/own", "/shared/consortium/own").await.refused(400, "invalid_argument");
-    rename(&one, "/shared", "/elsewhere").await.refused(409, "is_directory");
-    rename(&one, "/shared/", "/elsewhere/").await.refused(409, "directory_not_empty");
-    one.delete("shared/consortium").await.refused(400, "invalid_path");
-    let all = one.send(Method::DELETE, "/api/nfs/files/shared/?recursive=true", &[], "").await;
-    all.refused(409, "directory_not_empty");
+    rename(&member_a, "/shared/consortium/plans/small", "/shared/consortium/notes").await.ok();
+    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "by member B");
+    member_a.put("own", "private").await.ok();
+    rename(&member_a, "/own", "/shared/consortium/own").await.refused(400, "invalid_argument");
+    rename(&member_a, "/shared", "/elsewhere").await.refused(409, "is_directory");
+    rename(&member_a, "/shared/", "/elsewhere/").await.refused(409, "directory_not_empty");
+    member_a.delete("shared/consortium").await.refused(400, "invalid_path");
+    let recursive_delete =
+        member_a.send(Method::DELETE, "/api/nfs/files/shared/?recursive=true", &[], "").await;
+    recursive_delete.refused(409, "directory_not_empty");
 
     // The namespace's quota applies to all members.
     admin(&["namespace", "quota", "consortium", "--bytes", &((20 << 20) + 10).to_string()]).ok();
-    two.put("shared/consortium/more", "more than ten").await.refused(413, "quota_exceeded");
-    two.put("shared/consortium/more", "ten").await.ok();
-    assert_eq!(run(&two, &["namespace", "quota", "consortium", "--bytes", "none"]).code, Some(4));
+    member_b.put("shared/consortium/more", "more than ten").await.refused(413, "quota_exceeded");
+    member_b.put("shared/consortium/more", "ten").await.ok();
+    assert_eq!(run(&member_b, &["namespace", "quota", "consortium", "--bytes", "none"]).code, Some(4));
 
     admin(&["namespace", "remove-member", "consortium", "ns-B"]).ok();
-    two.get("shared/consortium/notes").await.refused(410, "link_revoked");
+    member_b.get("shared/consortium/notes").await.refused(410, "link_revoked");
     // A write must not create a file in the former member's own tree either. With a larger body, the client
     // might not receive the error.
     for bytes in [b"by a former member".to_vec(), vec![7; 1 << 20]] {
-        two.put("shared/consortium/notes", bytes).await.refused(410, "link_revoked");
+        member_b.put("shared/consortium/notes", bytes).await.refused(410, "link_revoked");
     }
-    assert_eq!(one.get("shared/consortium/notes").await.ok().body, "by two");
+    assert_eq!(member_a.get("shared/consortium/notes").await.ok().body, "by member B");
     admin(&["namespace", "add-member", "consortium", "ns-B"]).ok();
-    assert_eq!(two.get("shared/consortium/notes").await.ok().body, "by two");
+    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "by member B");
     admin(&["namespace", "delete", "consortium", "--yes"]).ok();
-    for api in [&one, &two] {
+    for api in [&member_a, &member_b] {
         api.get("shared/consortium/notes").await.refused(410, "link_dangling");
     }
-    run(&one, &["rm", "/shared/consortium"]).ok();
-    run(&two, &["namespace", "leave", "consortium"]).ok();
-    for api in [&one, &two] {
+    run(&member_a, &["rm", "/shared/consortium"]).ok();
+    run(&member_b, &["namespace", "leave", "consortium"]).ok();
+    for api in [&member_a, &member_b] {
         api.get("shared/consortium/notes").await.refused(404, "not_found");
     }
 }
@@ -126,8 +133,8 @@ async fn namespaces_are_joined_by_invitation() {
     run(&partner, &["get", "-r", "/shared/lab/in", copy]).ok();
     run(&partner, &["diff", "-r", copy, "/shared/lab/in"]).ok();
     assert_eq!(std::fs::read(format!("{copy}/deep/a")).unwrap(), b"a");
-    let all = run(&partner, &["get", "-r", "/", &format!("{copy}-all")]).ok().text();
-    assert!(all.contains("1 shared namespace skipped"), "{all}");
+    let root_download = run(&partner, &["get", "-r", "/", &format!("{copy}-all")]).ok().text();
+    assert!(root_download.contains("1 shared namespace skipped"), "{root_download}");
 
     // An administrator whose tenant is not a member gets a hint with a member's path, instead of the policy
     // of the administrator's own tree.

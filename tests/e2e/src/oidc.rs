@@ -16,7 +16,7 @@ use crate::harness::{
 use issuer::{Behaviour, Issuer};
 
 const AUDIENCE: &str = "haystore";
-/// OIDC_ASK_PAUSE plus an allowance for a busy machine.
+/// The gateway's minimum interval between fetches of the issuer's keys, plus an allowance for a busy machine.
 const KEY_FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start(issuer: &Issuer) -> Server {
@@ -30,8 +30,8 @@ fn admin(server: &Server, args: &[&str]) -> CommandOutput {
 
 /// Links a user of the tenant to a subject at the issuer.
 fn map_identity(server: &Server, issuer: &Issuer, user: &str, subject: &str) -> CommandOutput {
-    let named = ["--issuer", &issuer.name(), "--subject", subject];
-    admin(server, &[&["user", "identity", "add", "acme", user][..], &named].concat())
+    let identity_flags = ["--issuer", &issuer.name(), "--subject", subject];
+    admin(server, &[&["user", "identity", "add", "acme", user][..], &identity_flags].concat())
 }
 
 async fn post(api: &Api, path: &str, body: Value) -> Response {
@@ -50,18 +50,19 @@ async fn oidc_token_acts_as_its_mapped_user() {
         admin(&server, args).ok();
     }
     let client = |token: &str| server.api().with_token(Some(token));
-    let first = issuer.token("ann-1", AUDIENCE);
-    let ann = client(&first);
-    let unknown = ann.get("file").await;
-    unknown.refused(401, "unauthenticated");
-    assert!(unknown.text().contains("not mapped to a user"), "{}", unknown.text());
+    let first_token = issuer.token("ann-1", AUDIENCE);
+    let ann = client(&first_token);
+    let unmapped = ann.get("file").await;
+    unmapped.refused(401, "unauthenticated");
+    assert!(unmapped.text().contains("not mapped to a user"), "{}", unmapped.text());
 
     map_identity(&server, &issuer, "ann", "ann-1").ok();
     map_identity(&server, &issuer, "eve", "ann-1").assert_fails_with(&["already"]);
     map_identity(&server, &issuer, "eve", "eve-1").ok();
-    let elsewhere = ["--issuer", "https://id.example", "--subject", "x"];
-    let elsewhere = [&["user", "identity", "add", "acme", "ann"][..], &elsewhere].concat();
-    admin(&server, &elsewhere).assert_fails_with(&["id.example", &issuer.name()]);
+    let untrusted_issuer_args = ["--issuer", "https://id.example", "--subject", "x"];
+    let untrusted_issuer_args =
+        [&["user", "identity", "add", "acme", "ann"][..], &untrusted_issuer_args].concat();
+    admin(&server, &untrusted_issuer_args).assert_fails_with(&["id.example", &issuer.name()]);
     let identity = ann.send(Method::GET, "/api/nfs/whoami", &[], "").await.ok().json();
     assert_eq!((&identity["tenant_name"], &identity["user"]), (&json!("acme"), &json!("ann")));
 
@@ -79,40 +80,40 @@ async fn oidc_token_acts_as_its_mapped_user() {
     post(&eve, "keys", json!({ "name": "k", "user": "ann", "access": "read" }))
         .await
         .refused(403, "forbidden");
-    let more = json!({ "issuer": issuer.name(), "subject": "more" });
-    post(&eve, "users/ann/identities", more).await.refused(403, "forbidden");
+    let extra_identity = json!({ "issuer": issuer.name(), "subject": "more" });
+    post(&eve, "users/ann/identities", extra_identity).await.refused(403, "forbidden");
 
     let other_audience = issuer.token("ann-1", "another");
-    for bad in [&other_audience, &format!("{first}A"), &first.replace('.', "")] {
-        client(bad).get("d/file").await.refused(401, "unauthenticated");
+    for invalid_token in [&other_audience, &format!("{first_token}A"), &first_token.replace('.', "")] {
+        client(invalid_token).get("d/file").await.refused(401, "unauthenticated");
     }
 
     // The issuer rotates its signing key, and later goes down.
     issuer.rotate("second");
-    let second = issuer.token("ann-1", AUDIENCE);
+    let second_token = issuer.token("ann-1", AUDIENCE);
     // The gateway limits how often it fetches new keys.
     eventually_async("the gateway fetches the new signing key", KEY_FETCH_TIMEOUT, async || {
-        let response = client(&second).get("d/file").await;
+        let response = client(&second_token).get("d/file").await;
         if response.status == 200 { Ok(()) } else { Err(response.text()) }
     })
     .await;
     ann.get("d/file").await.refused(401, "unauthenticated");
     issuer.set_behaviour(Behaviour::Down);
     issuer.rotate("third");
-    let third = client(&issuer.token("ann-1", AUDIENCE)).get("d/file").await;
-    assert!([401, 503].contains(&third.status), "{}", third.text());
-    assert_eq!(client(&second).get("d/file").await.ok().body, "x");
+    let response_during_outage = client(&issuer.token("ann-1", AUDIENCE)).get("d/file").await;
+    assert!([401, 503].contains(&response_during_outage.status), "{}", response_during_outage.text());
+    assert_eq!(client(&second_token).get("d/file").await.ok().body, "x");
 
     let listed = admin(&server, &["user", "identity", "list", "acme", "ann", "--json"]).ok().json();
     assert_eq!(listed["identities"][0]["subject"], "ann-1");
-    let gone = ["--issuer", &issuer.name(), "--subject", "ann-1"];
-    admin(&server, &[&["user", "identity", "remove", "acme", "ann"][..], &gone].concat()).ok();
-    client(&second).get("d/file").await.refused(401, "unauthenticated");
+    let identity_to_remove = ["--issuer", &issuer.name(), "--subject", "ann-1"];
+    admin(&server, &[&["user", "identity", "remove", "acme", "ann"][..], &identity_to_remove].concat()).ok();
+    client(&second_token).get("d/file").await.refused(401, "unauthenticated");
     map_identity(&server, &issuer, "ann", "ann-1").ok();
-    assert_eq!(client(&second).get("d/file").await.ok().body, "x");
+    assert_eq!(client(&second_token).get("d/file").await.ok().body, "x");
     admin(&server, &["user", "delete", "acme", "ann", "--yes"]).ok();
-    client(&second).get("d/file").await.refused(401, "unauthenticated");
-    for token in [&first, &second, &eve_token] {
+    client(&second_token).get("d/file").await.refused(401, "unauthenticated");
+    for token in [&first_token, &second_token, &eve_token] {
         assert!(!server.log().contains(token.as_str()));
     }
 }
@@ -120,10 +121,10 @@ async fn oidc_token_acts_as_its_mapped_user() {
 #[test]
 fn oidc_insecure_configuration_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let run = |more: &[&str]| {
+    let run = |extra_args: &[&str]| {
         let args =
             ["server", "--dir", dir.path().to_str().unwrap(), "--http", "127.0.0.1:0", "--oidc-issuer"];
-        hay(&[&args[..], more].concat(), &[])
+        hay(&[&args[..], extra_args].concat(), &[])
     };
     run(&["http://id.example", "--oidc-audience", "a"]).assert_fails_with(&["http://id.example", "https://"]);
     run(&["https://id.example"]).assert_fails_with(&["--oidc-audience"]);

@@ -15,7 +15,7 @@ use crate::harness::{
 
 /// Runs a server that is expected to refuse to start and exit with an error.
 #[track_caller]
-fn refused(dir: &Path, http: &str) -> CommandOutput {
+fn start_expecting_failure(dir: &Path, http: &str) -> CommandOutput {
     hay_with_timeout(STARTUP_TIMEOUT, &["server", "--dir", dir.to_str().unwrap(), "--http", http])
 }
 
@@ -27,7 +27,7 @@ fn ops_busy_port_error_names_flag() {
     let server = shared_server();
     let other = tempfile::tempdir().unwrap();
     let address = server.address().to_string();
-    refused(&other.path().join("data"), &address).assert_fails_with(&[&address, "--http"]);
+    start_expecting_failure(&other.path().join("data"), &address).assert_fails_with(&[&address, "--http"]);
     // The failed start leaves nothing that blocks the next one.
     let start = StartOptions { dir: Some(other.path().join("data")), ..StartOptions::default() };
     drop(Server::start_with(start));
@@ -36,8 +36,8 @@ fn ops_busy_port_error_names_flag() {
 #[test]
 fn ops_second_server_on_directory_is_refused() {
     let server = shared_server();
-    let named = server.dir().to_str().unwrap().to_owned();
-    let output = refused(server.dir(), "127.0.0.1:0").assert_fails_with(&[&named]);
+    let data_dir = server.dir().to_str().unwrap().to_owned();
+    let output = start_expecting_failure(server.dir(), "127.0.0.1:0").assert_fails_with(&[&data_dir]);
     assert!(output.stderr.contains("in use"), "{}", output.stderr);
     assert_eq!(
         server.raw("GET /readyz HTTP/1.1", b"").unwrap().status,
@@ -49,21 +49,21 @@ fn ops_second_server_on_directory_is_refused() {
 #[test]
 fn ops_volume_server_refuses_locked_or_emptied_directory() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let named = |name: &str| temp_dir.path().join(name).to_str().unwrap().to_owned();
-    let (dir, key) = (named("data"), named("cluster.key"));
+    let path_of = |name: &str| temp_dir.path().join(name).to_str().unwrap().to_owned();
+    let (dir, key) = (path_of("data"), path_of("cluster.key"));
     hay(&["cluster", "new-key", &key], &[]).ok();
     // No master is running; these checks do not need one.
     let role = ["volume-server", "--dir", &dir, "--cluster-key", &key];
     let args = [&role[..], &["--listen", "127.0.0.1:0", "--masters", "127.0.0.1:1"]].concat();
-    let owned = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let mut first = Process::new("the first", owned, free_address(), temp_dir.path().join("log"));
+    let owned_args = args.iter().map(|arg| (*arg).to_owned()).collect();
+    let mut first = Process::new("volume-server", owned_args, free_address(), temp_dir.path().join("log"));
     first.start();
     eventually("the first start completes", STARTUP_TIMEOUT, || {
         let format = fs::read_to_string(temp_dir.path().join("data/format")).map_err(|e| e.to_string())?;
         if format.trim() == "1" { Ok(()) } else { Err(format) }
     });
     hay_with_timeout(STARTUP_TIMEOUT, &args).assert_fails_with(&[&dir, "in use"]);
-    first.check();
+    first.assert_not_exited();
     first.kill();
 
     let volumes = temp_dir.path().join("data/volume");
@@ -90,11 +90,11 @@ fn ops_lock_is_released_on_exit() {
 fn ops_foreign_directory_is_refused_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "years of work").unwrap();
-    refused(dir.path(), "127.0.0.1:0").assert_fails_with(&[dir.path().to_str().unwrap()]);
+    start_expecting_failure(dir.path(), "127.0.0.1:0").assert_fails_with(&[dir.path().to_str().unwrap()]);
     assert_eq!(fs::read_to_string(dir.path().join("thesis.tex")).unwrap(), "years of work");
 
     let file = dir.path().join("thesis.tex");
-    refused(&file, "127.0.0.1:0").assert_fails_with(&["thesis.tex"]);
+    start_expecting_failure(&file, "127.0.0.1:0").assert_fails_with(&["thesis.tex"]);
 }
 
 #[test]
@@ -105,11 +105,12 @@ fn ops_unsupported_format_is_refused_unchanged() {
     assert!(server.stop().success());
     let format = dir.join("format");
     let original = fs::read(&format).unwrap();
-    for (text, word) in
+    for (text, expected_phrase) in
         [("999\n", "newer"), ("0\n", "upload them again"), ("one\n", "damaged"), ("", "damaged")]
     {
         fs::write(&format, text).unwrap();
-        refused(&dir, "127.0.0.1:0").assert_fails_with(&[word, dir.to_str().unwrap()]);
+        start_expecting_failure(&dir, "127.0.0.1:0")
+            .assert_fails_with(&[expected_phrase, dir.to_str().unwrap()]);
         assert_eq!(fs::read_to_string(&format).unwrap(), text, "the format file was modified");
     }
     fs::write(&format, original).unwrap();
@@ -118,7 +119,8 @@ fn ops_unsupported_format_is_refused_unchanged() {
 
 #[tokio::test]
 async fn ops_missing_or_damaged_state_prevents_startup() {
-    for (part, is_directory) in [("volume", true), ("filer", true), ("master", true), ("cluster.key", false)]
+    for (entry_name, is_directory) in
+        [("volume", true), ("filer", true), ("master", true), ("cluster.key", false)]
     {
         let temp_dir = tempfile::tempdir().unwrap();
         let dir = temp_dir.path().join("data");
@@ -126,21 +128,25 @@ async fn ops_missing_or_damaged_state_prevents_startup() {
             Server::start_with(StartOptions { dir: Some(dir.clone()), ..StartOptions::default() });
         server.api().put("kept", "kept").await.ok();
         assert!(server.stop().success());
-        let (path, moved) = (dir.join(part), temp_dir.path().join("moved"));
+        let (path, moved) = (dir.join(entry_name), temp_dir.path().join("moved"));
         fs::rename(&path, &moved).unwrap();
-        refused(&dir, "127.0.0.1:0").assert_fails_with(&[part]);
+        start_expecting_failure(&dir, "127.0.0.1:0").assert_fails_with(&[entry_name]);
         if is_directory {
             fs::create_dir_all(&path).unwrap();
-            refused(&dir, "127.0.0.1:0").assert_fails_with(&[]);
+            start_expecting_failure(&dir, "127.0.0.1:0").assert_fails_with(&[]);
             fs::remove_dir_all(&path).unwrap();
         } else {
             fs::write(&path, b"not a key").unwrap();
-            refused(&dir, "127.0.0.1:0").assert_fails_with(&[part]);
+            start_expecting_failure(&dir, "127.0.0.1:0").assert_fails_with(&[entry_name]);
             let _ = fs::remove_file(&path);
         }
         fs::rename(&moved, &path).unwrap();
         server.restart();
-        assert_eq!(server.api().get("kept").await.ok().body, "kept", "restoring {part} recovers the files");
+        assert_eq!(
+            server.api().get("kept").await.ok().body,
+            "kept",
+            "restoring {entry_name} recovers the files"
+        );
     }
 }
 
@@ -153,8 +159,8 @@ async fn ops_health_readiness_and_metrics() {
     }
     api.put("ops/metrics", "x").await.ok();
     let metrics = api.send(Method::GET, "/metrics", &[], "").await.ok();
-    let kind = metrics.header("content-type").unwrap_or("").to_owned();
-    assert!(kind.starts_with("text/plain"), "{kind}");
+    let content_type = metrics.header("content-type").unwrap_or("").to_owned();
+    assert!(content_type.starts_with("text/plain"), "{content_type}");
     let text = metrics.text();
     for name in [
         "hay_rpc_client_calls_total",
@@ -220,7 +226,7 @@ async fn ops_secrets_are_never_logged() {
 fn ops_non_loopback_address_logs_warning() {
     let mut server = Server::start_with(StartOptions {
         args: vec!["--http".into(), "0.0.0.0:0".into()],
-        port_only: true,
+        wait_for_port_only: true,
         ..StartOptions::default()
     });
     let log = server.log().to_lowercase();
@@ -241,7 +247,7 @@ fn ops_server_raises_open_file_limit() {
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let server = ChildGuard(shell.spawn().unwrap());
-    let limits = eventually("the server raises its open-file limit", STARTUP_TIMEOUT, || {
+    let soft_limit = eventually("the server raises its open-file limit", STARTUP_TIMEOUT, || {
         let limits =
             fs::read_to_string(format!("/proc/{}/limits", server.0.id())).map_err(|e| e.to_string())?;
         let line = limits.lines().find(|l| l.starts_with("Max open files")).unwrap_or("").to_owned();
@@ -249,5 +255,5 @@ fn ops_server_raises_open_file_limit() {
         let hard: u64 = line.split_whitespace().nth(4).and_then(|n| n.parse().ok()).unwrap_or(u64::MAX);
         if soft >= hard.min(524_288) && soft > 256 { Ok(soft) } else { Err(line) }
     });
-    assert!(limits > 256);
+    assert!(soft_limit > 256);
 }

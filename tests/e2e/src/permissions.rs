@@ -35,22 +35,22 @@ async fn permissions_give_access_until_revoked() {
     owner.api.put("dir/sub/small", "shared").await.ok();
     owner.api.put("dir/large", large.bytes()).await.ok();
     owner.api.put("own", "private").await.ok();
-    let closed = async |path: &str| {
+    let assert_hidden = async |path: &str| {
         let refused = grantee.api.get(&format!("tenant:perm-owner/{path}")).await;
         refused.refused(404, "not_found");
         assert_eq!(refused.text(), grantee.api.get("tenant:perm-nobody/any").await.text());
     };
     for path in ["dir/sub/small", "dir/nothing", "own", ""] {
-        closed(path).await;
+        assert_hidden(path).await;
     }
 
     owner.run(&["permission", "grant", "/dir", "--to", "tenant:perm-guest"]).ok();
     assert_eq!(grantee.api.get("tenant:perm-owner/dir/sub/small").await.ok().body, "shared");
-    assert!(large.is(&grantee.api.get("tenant:perm-owner/dir/large").await.ok().body));
+    assert!(large.matches(&grantee.api.get("tenant:perm-owner/dir/large").await.ok().body));
     let listed = grantee.run(&["ls", "/tenant:perm-owner/dir"]).ok().text();
     assert!(listed.contains("sub/") && listed.contains("large"), "{listed}");
-    closed("own").await;
-    closed("").await;
+    assert_hidden("own").await;
+    assert_hidden("").await;
     grantee.api.get("tenant:perm-owner/dir/nothing").await.refused(404, "not_found");
     grantee.api.put("tenant:perm-owner/dir/new", "x").await.refused(403, "forbidden");
     grantee.api.delete("tenant:perm-owner/dir/large").await.refused(403, "forbidden");
@@ -64,7 +64,7 @@ async fn permissions_give_access_until_revoked() {
 
     owner.run(&["permission", "revoke", "/dir", "--to", "tenant:perm-guest"]).ok();
     for path in ["dir/sub/small", "dir/large", "dir/", ""] {
-        closed(path).await;
+        assert_hidden(path).await;
     }
     assert_eq!(owner.run(&["permission", "revoke", "/dir", "--to", "tenant:perm-guest"]).code, Some(3));
 }
@@ -90,28 +90,33 @@ async fn permissions_editor_writes_are_charged_to_owner() {
     let (owner, grantee) = (Tenant::new("perm-inbox"), Tenant::new("perm-sender"));
     owner.run(&["mkdir", "/inbox"]).ok();
     let grant = json!({ "path": "/inbox", "permission": "editor", "to": "tenant:perm-sender", "expires_at": "2999-12-31" });
-    let once = [("idempotency-key", "permissions-1")];
+    let idempotency_key = [("idempotency-key", "permissions-1")];
     for _ in 0..2 {
-        let response = owner.api.send(Method::POST, "/api/nfs/permissions", &once, grant.to_string()).await;
+        let response =
+            owner.api.send(Method::POST, "/api/nfs/permissions", &idempotency_key, grant.to_string()).await;
         assert_eq!(response.status, 201, "{}", response.text());
         assert_eq!(response.json()["expires_at"], "3000-01-01T00:00:00.000Z");
     }
     let large = Pattern::new(seed(), 20 << 20);
     grantee.api.put("tenant:perm-inbox/inbox/sent/large", large.bytes()).await.ok();
     grantee.api.put("tenant:perm-inbox/inbox/small", "small").await.ok();
-    assert!(large.is(&owner.api.get("inbox/sent/large").await.ok().body));
-    let files = async |tenant: &Tenant| {
+    assert!(large.matches(&owner.api.get("inbox/sent/large").await.ok().body));
+    let file_count = async |tenant: &Tenant| {
         tenant.api.send(Method::GET, "/api/nfs/usage", &[], "").await.json()["files"].as_u64()
     };
-    assert_eq!((files(&owner).await, files(&grantee).await), (Some(2), Some(0)));
+    assert_eq!((file_count(&owner).await, file_count(&grantee).await), (Some(2), Some(0)));
     grantee.api.delete("tenant:perm-inbox/inbox/small").await.ok();
     grantee.run(&["mv", "/tenant:perm-inbox/inbox/sent/large", "/tenant:perm-inbox/inbox/large"]).ok();
-    assert!(large.is(&owner.api.get("inbox/large").await.ok().body));
-    for bad in [
+    assert!(large.matches(&owner.api.get("inbox/large").await.ok().body));
+    for invalid_body in [
         "{}",
         r#"{"path":"/inbox","permission":"king","to":"everybody"}"#,
         r#"{"path":"/inbox","permission":"viewer","to":"tenant:"}"#,
     ] {
-        owner.api.send(Method::POST, "/api/nfs/permissions", &[], bad).await.refused(400, "invalid_argument");
+        owner
+            .api
+            .send(Method::POST, "/api/nfs/permissions", &[], invalid_body)
+            .await
+            .refused(400, "invalid_argument");
     }
 }

@@ -37,7 +37,7 @@ fn number(usage: &Value, name: &str) -> u64 {
 }
 
 /// Bytes that count against the quota.
-fn counted(usage: &Value) -> u64 {
+fn quota_bytes_used(usage: &Value) -> u64 {
     number(usage, "logical_bytes") + number(usage, "uploading_bytes")
 }
 
@@ -80,8 +80,11 @@ async fn quota_is_exact_under_concurrent_writes() {
                         refused.fetch_add(1, Ordering::Relaxed)
                     }
                 };
-                let now = usage(&api).await;
-                assert!(counted(&now) <= QUOTA, "quota exceeded (seed {seed}): {now}");
+                let current_usage = usage(&api).await;
+                assert!(
+                    quota_bytes_used(&current_usage) <= QUOTA,
+                    "quota exceeded (seed {seed}): {current_usage}"
+                );
             }
         }
     };
@@ -91,20 +94,24 @@ async fn quota_is_exact_under_concurrent_writes() {
     assert!(stored > 10 && refused > 20, "some writes must succeed and some must be refused");
 
     // Uploads refused midway release their share of the quota, and the quota can be used to the last byte.
-    let left = eventually_async("no upload is in progress", RELEASE_TIMEOUT, async || {
-        let now = usage(&api).await;
-        if number(&now, "uploading_bytes") == 0 { Ok(QUOTA - counted(&now)) } else { Err(now.to_string()) }
+    let remaining_bytes = eventually_async("no upload is in progress", RELEASE_TIMEOUT, async || {
+        let current_usage = usage(&api).await;
+        if number(&current_usage, "uploading_bytes") == 0 {
+            Ok(QUOTA - quota_bytes_used(&current_usage))
+        } else {
+            Err(current_usage.to_string())
+        }
     })
     .await;
-    let mut listed = 0;
+    let mut listed_bytes = 0;
     for (path, _) in api.list_all("", true, 1_000).await.iter().filter(|(_, kind)| kind == "file") {
-        listed += api.head(path).await.header("content-length").unwrap().parse::<u64>().unwrap();
+        listed_bytes += api.head(path).await.header("content-length").unwrap().parse::<u64>().unwrap();
     }
-    assert_eq!(listed, QUOTA - left, "usage must match the listed files");
-    let fitting = left.min(8 << 20);
-    api.put("too-much", Pattern::new(1, left + 1).bytes()).await.refused(413, "quota_exceeded");
-    api.put("last", Pattern::new(2, fitting).bytes()).await.ok();
-    if fitting == left {
+    assert_eq!(listed_bytes, QUOTA - remaining_bytes, "usage must match the listed files");
+    let last_file_bytes = remaining_bytes.min(8 << 20);
+    api.put("too-much", Pattern::new(1, remaining_bytes + 1).bytes()).await.refused(413, "quota_exceeded");
+    api.put("last", Pattern::new(2, last_file_bytes).bytes()).await.ok();
+    if last_file_bytes == remaining_bytes {
         api.put("one-byte", "x").await.refused(413, "quota_exceeded");
     }
 }
@@ -135,14 +142,14 @@ async fn quota_is_checked_before_body_and_soft_limit_warns() {
         run(&server, &["tenant", "quota", "quota", "--objects", "none", "--soft-bytes", "none"]).ok().text();
     assert!(shown.contains("of 976.6 KiB") && !shown.contains("soft"), "{shown}");
     api.put("c", "").await.ok();
-    let bad = json!({ "hard_bytes": -1 }).to_string();
+    let invalid_body = json!({ "hard_bytes": -1 }).to_string();
     let path = "/api/nfs/tenants/quota/quota";
-    server.api().send(Method::PUT, path, &[], bad.clone()).await.refused(400, "invalid_argument");
-    api.send(Method::PUT, path, &[], bad).await.refused(403, "forbidden");
+    server.api().send(Method::PUT, path, &[], invalid_body.clone()).await.refused(400, "invalid_argument");
+    api.send(Method::PUT, path, &[], invalid_body).await.refused(403, "forbidden");
 }
 
-/// Otherwise each refused upload would leave at least a chunk in the volumes for a day, however full the
-/// tenant is.
+/// An upload that is refused for its quota must store nothing. Otherwise each one would leave at least a
+/// chunk in the volumes for a day, however full the tenant is.
 #[tokio::test]
 async fn quota_refusals_store_no_data() {
     let _permit = cluster_permit().await;
@@ -163,27 +170,29 @@ async fn quota_refusals_store_no_data() {
     api.put("small", Body::wrap_stream(pattern_stream(Pattern::new(21, 99_000)))).await.ok();
 }
 
-/// Otherwise a client could fill the shared disks, regardless of its quota, by repeating uploads that fail.
+/// The data of failed uploads is limited per tenant. Otherwise a client could fill the shared disks,
+/// regardless of its quota, by repeating uploads that fail.
 #[tokio::test]
 async fn quota_limits_garbage_from_refused_uploads() {
     let _permit = exclusive_permit().await;
     let server = Server::start();
     let api = tenant(&server, "careless", &["--bytes", "20MB"]);
-    let wrong = [("x-haystore-sha256", "00".repeat(32))];
-    let wrong = wrong.each_ref().map(|(name, value)| (*name, value.as_str()));
-    let mut sent = 0;
+    let wrong_digest = [("x-haystore-sha256", "00".repeat(32))];
+    let wrong_digest = wrong_digest.each_ref().map(|(name, value)| (*name, value.as_str()));
+    let mut failed_uploads = 0;
     let refused = loop {
-        let response = api.put_with("never", &wrong, Pattern::new(sent, 16 << 20).bytes()).await;
+        let response =
+            api.put_with("never", &wrong_digest, Pattern::new(failed_uploads, 16 << 20).bytes()).await;
         if response.error_code() != "digest_mismatch" {
             break response;
         }
-        sent += 1;
-        assert!(sent < 40, "{} MiB were accepted", sent * 16);
+        failed_uploads += 1;
+        assert!(failed_uploads < 40, "{} MiB were accepted", failed_uploads * 16);
     };
     refused.refused(413, "quota_exceeded");
     assert!(
-        refused.text().contains("refused or interrupted uploads") && sent > 8,
-        "after {sent}: {}",
+        refused.text().contains("refused or interrupted uploads") && failed_uploads > 8,
+        "after {failed_uploads}: {}",
         refused.text()
     );
     // The refusal comes before the body is sent, and operations that need no space still work.
@@ -219,12 +228,12 @@ async fn quota_allows_idempotent_retries() {
     let small = append("a", 2, 50_000).await.ok();
     let large = append("b", 3, 2_800_000).await.ok();
     api.put("rest", Pattern::new(6, 8_150_000).bytes()).await.ok();
-    for (again, first) in [
+    for (retry, first) in [
         (put("p", 1).await, &first),
         (append("a", 2, 50_000).await, &small),
         (append("b", 3, 2_800_000).await, &large),
     ] {
-        assert_eq!((again.status, again.text()), (first.status, first.text()));
+        assert_eq!((retry.status, retry.text()), (first.status, first.text()));
     }
     assert_eq!(api.get("log").await.ok().body.len(), 2_850_000, "nothing was appended twice");
     // A different body is a different request.

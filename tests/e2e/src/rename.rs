@@ -20,15 +20,15 @@ async fn rename_honors_preconditions_and_rejects_conflicts() {
     let api = server.api();
     let large = Pattern::new(seed(), 9 << 20);
     api.put("mv/a/large ü", large.bytes()).await.ok();
-    let tag = api.put("mv/f", "one").await.ok().etag();
+    let etag = api.put("mv/f", "one").await.ok().etag();
     api.put("mv/g", "two").await.ok();
 
     rename(&api, "mv/f", "mv/g", &[], false).await.refused(409, "already_exists");
     rename(&api, "mv/f", "mv/h", &[("if-match", "\"00\"")], false).await.refused(412, "precondition_failed");
     rename(&api, "mv/f", "mv/h", &[("if-none-match", "*")], false).await.refused(400, "invalid_argument");
-    let once = [("if-match", tag.as_str()), ("idempotency-key", "rename-1")];
+    let retry_headers = [("if-match", etag.as_str()), ("idempotency-key", "rename-1")];
     for _ in 0..2 {
-        let done = rename(&api, "mv/f", "/mv/g", &once, true).await.ok().json();
+        let done = rename(&api, "mv/f", "/mv/g", &retry_headers, true).await.ok().json();
         assert_eq!(done, json!({ "from": "mv/f", "to": "mv/g", "replaced": true }));
     }
     assert_eq!(api.get("mv/g").await.ok().body, "one");
@@ -36,7 +36,7 @@ async fn rename_honors_preconditions_and_rejects_conflicts() {
 
     let moved = rename(&api, "tenant:default/mv/a/", "tenant:default/mv/far/off/b/", &[], false).await.ok();
     assert_eq!(moved.json()["to"], "tenant:default/mv/far/off/b/");
-    assert!(large.is(&api.get("mv/far/off/b/large ü").await.ok().body));
+    assert!(large.matches(&api.get("mv/far/off/b/large ü").await.ok().body));
     for (from, to, status, code) in [
         ("mv/far/", "mv/far/", 400, "invalid_argument"),
         ("mv/far/", "mv/far/off/x/", 400, "invalid_argument"),
@@ -71,7 +71,7 @@ fn rename_cli_moves_into_existing_directory() {
     run(&["mv", "/cli-mv/out", "/cli-mv/out/dir"]).assert_fails_with(&["into itself"]);
 }
 
-/// Enough files that the background job needs several commands to move them.
+/// Enough files that the background job needs several Raft commands to move them.
 const FILES: usize = 4_500;
 
 #[tokio::test]
@@ -88,18 +88,18 @@ async fn rename_of_large_directory_is_atomic_across_kill() {
 
     // Concurrent listings of either name must see all entries or none.
     let done = Arc::new(AtomicBool::new(false));
-    let watch = |name: &'static str| {
+    let poll_listing = |name: &'static str| {
         let (api, done) = (api.clone(), done.clone());
         async move {
-            let mut seen = Vec::new();
+            let mut entry_counts = Vec::new();
             while !done.load(Ordering::Relaxed) {
                 let page = api.list_page(name, "recursive=true&limit=10000").await;
-                seen.push(match page.status {
+                entry_counts.push(match page.status {
                     404 => 0,
                     _ => page.ok().json()["entries"].as_array().unwrap().len(),
                 });
             }
-            seen
+            entry_counts
         }
     };
     let renaming = async {
@@ -113,11 +113,11 @@ async fn rename_of_large_directory_is_atomic_across_kill() {
         }
         done.store(true, Ordering::Relaxed);
     };
-    let (old, new, ()) = tokio::join!(watch("old"), watch("new/name"), renaming);
-    for seen in [old, new] {
+    let (old, new, ()) = tokio::join!(poll_listing("old"), poll_listing("new/name"), renaming);
+    for entry_counts in [old, new] {
         assert!(
-            seen.iter().all(|count| *count == 0 || *count == total),
-            "a partial rename was visible: {seen:?}"
+            entry_counts.iter().all(|count| *count == 0 || *count == total),
+            "a partial rename was visible: {entry_counts:?}"
         );
     }
 

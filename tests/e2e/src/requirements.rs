@@ -21,7 +21,7 @@ async fn post(api: &Api, route: &str, body: &str) -> Value {
 }
 
 /// Removes and returns a field that differs in each run.
-fn take(value: &mut Value, field: &str) -> String {
+fn remove_field(value: &mut Value, field: &str) -> String {
     value.as_object_mut().unwrap().remove(field).unwrap().as_str().unwrap().to_owned()
 }
 
@@ -61,9 +61,9 @@ async fn requirements_sharing_examples_work_verbatim() {
         "allowed_tenants": ["tenant:A", "tenant:C"]
     }"#;
     let mut created = post(&b, "shares", share).await;
-    let expired_ref = take(&mut created, "share_ref");
+    let expired_ref = remove_field(&mut created, "share_ref");
     for field in ["id", "created"] {
-        take(&mut created, field);
+        remove_field(&mut created, field);
     }
     let expected = json!({
         "path": "tenant:B/files/data.csv",
@@ -79,7 +79,7 @@ async fn requirements_sharing_examples_work_verbatim() {
     });
     assert_eq!(created, expected);
     let mut created = post(&b, "shares", &share.replace("2025", "2125")).await;
-    let share_ref = take(&mut created, "share_ref");
+    let share_ref = remove_field(&mut created, "share_ref");
 
     // import_shared(share_ref=share_ref, target_path="/tenant:A/imports/data.csv")
     let import = |share_ref: &str| {

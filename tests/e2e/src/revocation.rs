@@ -42,7 +42,7 @@ struct Access {
     /// The request that revokes the access.
     revocation: (Method, String),
     /// The error code after the revocation, or `None` if reads still succeed.
-    refusal: Option<&'static str>,
+    expected_error: Option<&'static str>,
 }
 
 /// Gives access by each method: a grant, a link, and shares whose imports are withdrawn or kept.
@@ -57,7 +57,7 @@ async fn grant_all(owner: &Api, grantee: &Api, round: u64) -> Vec<Access> {
         post(owner, "permissions", grant).await.ok();
         let revocation = (Method::DELETE, format!("permissions?path={}&to=tenant:guest", dir(name)));
         let source = format!("tenant:owner/{}", dir(name));
-        let (path, refusal) = match name {
+        let (path, expected_error) = match name {
             "granted" => (format!("{source}/file"), "not_found"),
             _ => {
                 let link = json!({ "source": format!("{source}/"), "target": format!("links/{round}") });
@@ -65,9 +65,9 @@ async fn grant_all(owner: &Api, grantee: &Api, round: u64) -> Vec<Access> {
                 (format!("links/{round}/file"), "link_revoked")
             }
         };
-        accesses.push(Access { path, revocation, refusal: Some(refusal) });
+        accesses.push(Access { path, revocation, expected_error: Some(expected_error) });
     }
-    for (name, on_revoke, refusal) in
+    for (name, on_revoke, expected_error) in
         [("shared", "withdraw", Some("share_withdrawn")), ("kept", "keep", None)]
     {
         let request = json!({ "path": format!("{}/", dir(name)), "on_revoke": on_revoke });
@@ -77,7 +77,7 @@ async fn grant_all(owner: &Api, grantee: &Api, round: u64) -> Vec<Access> {
             .await
             .ok();
         let revocation = (Method::DELETE, format!("shares/{}", share["id"].as_str().unwrap()));
-        accesses.push(Access { path: format!("{target}/file"), revocation, refusal });
+        accesses.push(Access { path: format!("{target}/file"), revocation, expected_error });
     }
     accesses
 }
@@ -87,33 +87,34 @@ async fn grant_all(owner: &Api, grantee: &Api, round: u64) -> Vec<Access> {
 struct ReadStats {
     /// Whether the revocation has been acknowledged.
     is_revoked: AtomicBool,
-    before: AtomicU64,
-    after: AtomicU64,
+    reads_before_revocation: AtomicU64,
+    reads_after_revocation: AtomicU64,
     stop: AtomicBool,
 }
 
-async fn read_loop(api: Api, path: String, refusal: Option<&'static str>, stats: Arc<ReadStats>) {
+async fn read_loop(api: Api, path: String, expected_error: Option<&'static str>, stats: Arc<ReadStats>) {
     while !stats.stop.load(Ordering::SeqCst) {
         // Check before sending, because a request already in flight may still succeed.
         let is_revoked = stats.is_revoked.load(Ordering::SeqCst);
         let response = api.get(&path).await;
-        match (is_revoked, refusal) {
-            (true, Some(refusal)) => {
+        match (is_revoked, expected_error) {
+            (true, Some(expected_error)) => {
                 let code = (response.status != 200).then(|| response.error_code());
                 assert_eq!(
                     code.as_deref(),
-                    Some(refusal),
+                    Some(expected_error),
                     "{path} after the revocation: {}",
                     response.status
                 );
             }
-            (false, Some(refusal)) if response.status != 200 => {
-                assert_eq!(response.error_code(), refusal, "{path}");
+            (false, Some(expected_error)) if response.status != 200 => {
+                assert_eq!(response.error_code(), expected_error, "{path}");
                 continue;
             }
             _ => assert_eq!(response.body, "readable", "{path}: {}", response.status),
         }
-        if is_revoked { &stats.after } else { &stats.before }.fetch_add(1, Ordering::SeqCst);
+        if is_revoked { &stats.reads_after_revocation } else { &stats.reads_before_revocation }
+            .fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -132,7 +133,7 @@ async fn revocation_holds_at_every_gateway_once_acknowledged() {
     let _permit = cluster_permit().await;
     let cluster = Cluster::start(Topology { filers: 1, gateways: GATEWAYS, ..Topology::FILERS }).await;
     let (owner, grantee) = (tenant(&cluster, "owner"), tenant(&cluster, "guest"));
-    let (mut served, mut refused, mut slowest) = (0, 0, 0.0f64);
+    let (mut reads_before, mut reads_after, mut slowest) = (0, 0, 0.0f64);
     for round in 0..test_size("HAY_ROUNDS", 3, 200) {
         let accesses = grant_all(&owner[0], &grantee[0], round).await;
         let stats: Vec<Arc<ReadStats>> = accesses.iter().map(|_| Arc::default()).collect();
@@ -141,12 +142,17 @@ async fn revocation_holds_at_every_gateway_once_acknowledged() {
             .zip(&stats)
             .flat_map(|(access, stats)| {
                 grantee.iter().cycle().take(GATEWAYS * READERS).map(move |api| {
-                    tokio::spawn(read_loop(api.clone(), access.path.clone(), access.refusal, stats.clone()))
+                    tokio::spawn(read_loop(
+                        api.clone(),
+                        access.path.clone(),
+                        access.expected_error,
+                        stats.clone(),
+                    ))
                 })
             })
             .collect();
         for (nth, (access, stats)) in accesses.iter().zip(&stats).enumerate() {
-            wait_for_reads("reads succeed before the revocation", &stats.before).await;
+            wait_for_reads("reads succeed before the revocation", &stats.reads_before_revocation).await;
             let (method, route) = access.revocation.clone();
             let watch = Stopwatch::start();
             // Revoke through a different gateway each time.
@@ -157,14 +163,18 @@ async fn revocation_holds_at_every_gateway_once_acknowledged() {
             slowest = slowest.max(watch.seconds());
         }
         for stats in &stats {
-            wait_for_reads("reads are checked after the revocation", &stats.after).await;
+            wait_for_reads("reads are checked after the revocation", &stats.reads_after_revocation).await;
             stats.stop.store(true, Ordering::SeqCst);
         }
         join_all(readers).await.into_iter().for_each(|reader| reader.expect("a reader failed"));
-        served += stats.iter().map(|stats| stats.before.load(Ordering::SeqCst)).sum::<u64>();
-        refused += stats.iter().map(|stats| stats.after.load(Ordering::SeqCst)).sum::<u64>();
+        reads_before +=
+            stats.iter().map(|stats| stats.reads_before_revocation.load(Ordering::SeqCst)).sum::<u64>();
+        reads_after +=
+            stats.iter().map(|stats| stats.reads_after_revocation.load(Ordering::SeqCst)).sum::<u64>();
     }
-    println!("{served} reads before and {refused} after; the slowest revocation took {slowest:.3} s");
+    println!(
+        "{reads_before} reads before and {reads_after} after; the slowest revocation took {slowest:.3} s"
+    );
 }
 
 /// Number of chunks that a gateway looks up at once. After a revocation, a download continues for at most
@@ -203,14 +213,14 @@ async fn revocation_ends_running_download() {
         let revoked = owner.send(Method::DELETE, &format!("/api/nfs/{revocation}"), &[], "").await;
         assert_eq!(revoked.status, 204);
         let before = received;
-        let end = loop {
+        let final_result = loop {
             match response.chunk().await {
                 Ok(Some(piece)) => received += piece.len() as u64,
                 other => break other,
             }
         };
         println!("{path}: received {received} of {} bytes", chunks * CHUNK);
-        assert!(end.is_err(), "a truncated body must end with an error");
+        assert!(final_result.is_err(), "a truncated body must end with an error");
         let in_flight = 4 * CHUNK;
         assert!(
             received <= before + LOOKUP_BATCH * CHUNK + in_flight,

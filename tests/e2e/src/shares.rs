@@ -43,7 +43,7 @@ async fn shares_imports_are_readable_until_withdrawn() {
     let server = shared_server();
     let (owner, partner) = (tenant(&server, "shares-B"), tenant(&server, "shares-A"));
     let outsider = tenant(&server, "shares-D");
-    // The small files are staged for a while, and this one has three chunks.
+    // This file has three chunks. The small ones are at first staged in the metadata store.
     let large = Pattern::new(seed(), 20 << 20);
     owner.put("files/large", large.bytes()).await.ok();
     owner.put_with("files/data.csv", &[("content-type", "text/csv")], "a,b\n1,2\n").await.ok();
@@ -59,21 +59,21 @@ async fn shares_imports_are_readable_until_withdrawn() {
     let created = created.json();
     assert_eq!(created["allowed_tenants"], request["allowed_tenants"]);
     assert_eq!(created["expires_at"], "2126-01-01T00:00:00.000Z");
-    let one = created["share_ref"].as_str().unwrap();
-    import(&outsider, one, "/x").await.refused(403, "forbidden");
-    let imported = import(&partner, one, "/tenant:shares-A/imports/data.csv").await;
+    let file_ref = created["share_ref"].as_str().unwrap();
+    import(&outsider, file_ref, "/x").await.refused(403, "forbidden");
+    let imported = import(&partner, file_ref, "/tenant:shares-A/imports/data.csv").await;
     assert_eq!(imported.status, 201, "{}", imported.text());
     let read = partner.get("imports/data.csv").await.ok();
     assert_eq!((read.text().as_str(), read.header("content-type")), ("a,b\n1,2\n", Some("text/csv")));
 
-    let (id, folder) = share(&owner, json!({ "path": "files/" })).await;
-    let imported = import(&partner, &folder, "theirs").await.ok().json();
+    let (id, folder_ref) = share(&owner, json!({ "path": "files/" })).await;
+    let imported = import(&partner, &folder_ref, "theirs").await.ok().json();
     let expected = json!({
         "path": "theirs/", "type": "directory", "files": 3, "directories": 3, "bytes": (20 << 20) + 8 + 1, "left_out": 0,
     });
     assert_eq!(imported, expected);
-    import(&partner, &folder, "theirs").await.refused(409, "already_exists");
-    import(&owner, &folder, "own").await.refused(400, "invalid_argument");
+    import(&partner, &folder_ref, "theirs").await.refused(409, "already_exists");
+    import(&owner, &folder_ref, "own").await.refused(400, "invalid_argument");
     let usage = partner.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
     assert_eq!(usage["logical_bytes"], (20 << 20) + 8 + 1 + 8);
     let changes =
@@ -81,15 +81,15 @@ async fn shares_imports_are_readable_until_withdrawn() {
     assert_eq!(changes.ok().json()["changes"][0]["change"], "created");
 
     // Deleting the owner's files does not affect the imports.
-    let gone = owner.send(Method::DELETE, "/api/nfs/files/files/?recursive=true", &[], "").await;
-    assert_eq!(gone.status, 200, "{}", gone.text());
+    let deletion = owner.send(Method::DELETE, "/api/nfs/files/files/?recursive=true", &[], "").await;
+    assert_eq!(deletion.status, 200, "{}", deletion.text());
     owner.get("files/large").await.refused(404, "not_found");
-    assert!(large.is(&partner.get("theirs/large").await.ok().body));
+    assert!(large.matches(&partner.get("theirs/large").await.ok().body));
     assert_eq!(partner.get("theirs/deep/er/x").await.ok().body, "x");
 
     // Once the revocation is acknowledged, the imports are unreadable, even if renamed.
-    let moved = json!({ "from": "theirs/large", "to": "mine" });
-    post(&partner, "/api/nfs/rename", &moved).await.ok();
+    let rename_request = json!({ "from": "theirs/large", "to": "mine" });
+    post(&partner, "/api/nfs/rename", &rename_request).await.ok();
     revoke(&outsider, &id).await.refused(404, "not_found");
     assert_eq!(revoke(&owner, &id).await.status, 204);
     for path in ["mine", "theirs/deep/er/x"] {
@@ -97,15 +97,16 @@ async fn shares_imports_are_readable_until_withdrawn() {
         assert_eq!(partner.head(path).await.status, 410);
         partner.get_with(path, &[("range", "bytes=0-0")]).await.refused(410, "share_withdrawn");
     }
-    import(&outsider, &folder, "late").await.refused(404, "not_found");
+    import(&outsider, &folder_ref, "late").await.refused(404, "not_found");
     assert_eq!(
         partner.get("imports/data.csv").await.ok().body,
         "a,b\n1,2\n",
         "another share's import is unaffected"
     );
     let listed = partner.list_page("", "").await.ok().json();
-    let mine = listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == "mine").unwrap();
-    assert!(mine["etag"].is_null(), "{mine}");
+    let withdrawn_entry =
+        listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == "mine").unwrap();
+    assert!(withdrawn_entry["etag"].is_null(), "{withdrawn_entry}");
     // A withdrawn file can still be replaced or deleted.
     partner.put("theirs/deep/er/x", "my own").await.ok();
     assert_eq!(partner.get("theirs/deep/er/x").await.ok().body, "my own");
@@ -124,31 +125,35 @@ async fn shares_enforce_expiry_and_import_limit() {
     import(&partner, "hays_00", "a").await.refused(404, "not_found");
 
     // The import limit holds under concurrency.
-    let (id, thrice) = share(&owner, json!({ "path": "f", "max_imports": 3 })).await;
+    let (id, limited_share) = share(&owner, json!({ "path": "f", "max_imports": 3 })).await;
     let names: Vec<String> = (0..12).map(|n| format!("many/{n}")).collect();
-    let responses = futures::future::join_all(names.iter().map(|name| import(&partner, &thrice, name))).await;
+    let responses =
+        futures::future::join_all(names.iter().map(|name| import(&partner, &limited_share, name))).await;
     let imported = responses.iter().filter(|response| response.status == 201).count();
     assert!(responses.iter().all(|response| [201, 410].contains(&response.status)));
     assert_eq!((imported, partner.list_all("many", true, 100).await.len()), (3, 3));
     let listed = owner.send(Method::GET, "/api/nfs/shares", &[], "").await.ok().json();
     let listed = listed["shares"].as_array().unwrap().clone();
-    let thrice = listed.iter().find(|share| share["id"] == id.as_str()).unwrap();
-    assert_eq!((&thrice["imports"], listed.len()), (&json!(3), 2));
-    assert!(thrice.get("share_ref").is_none(), "the reference is shown only at creation");
+    let limited_share = listed.iter().find(|share| share["id"] == id.as_str()).unwrap();
+    assert_eq!((&limited_share["imports"], listed.len()), (&json!(3), 2));
+    assert!(limited_share.get("share_ref").is_none(), "the reference is shown only at creation");
 
     // An idempotent retry counts as one import.
-    let (_, once) = share(&owner, json!({ "path": "f", "max_imports": 1, "on_revoke": "keep" })).await;
-    let body = json!({ "share_ref": once, "target_path": "once" }).to_string();
+    let (_, single_use_ref) =
+        share(&owner, json!({ "path": "f", "max_imports": 1, "on_revoke": "keep" })).await;
+    let body = json!({ "share_ref": single_use_ref, "target_path": "once" }).to_string();
     let key = [("idempotency-key", "shares-once")];
-    let again = async || partner.send(Method::POST, "/api/nfs/imports", &key, body.clone()).await;
-    let (first, second) = (again().await, again().await);
+    let import_with_key = async || partner.send(Method::POST, "/api/nfs/imports", &key, body.clone()).await;
+    let (first, second) = (import_with_key().await, import_with_key().await);
     assert_eq!((first.status, first.text()), (201, second.text()));
 
-    for bad in [json!({ "path": "" }), json!({ "path": "a/../f" })] {
-        assert_eq!(post(&owner, "/api/nfs/shares", &bad).await.status, 400, "{bad}");
+    for invalid_body in [json!({ "path": "" }), json!({ "path": "a/../f" })] {
+        assert_eq!(post(&owner, "/api/nfs/shares", &invalid_body).await.status, 400, "{invalid_body}");
     }
-    for bad in [json!({ "path": "f", "allowed_tenants": [] }), json!({ "path": "f", "more": 1 }), json!({})] {
-        post(&owner, "/api/nfs/shares", &bad).await.refused(400, "invalid_argument");
+    for invalid_body in
+        [json!({ "path": "f", "allowed_tenants": [] }), json!({ "path": "f", "more": 1 }), json!({})]
+    {
+        post(&owner, "/api/nfs/shares", &invalid_body).await.refused(400, "invalid_argument");
     }
 }
 
@@ -158,39 +163,40 @@ async fn shares_cli_supports_passwords_and_revocation() {
     let (owner, partner) = (tenant(&server, "command-B"), tenant(&server, "command-A"));
     owner.put("docs/a", "a").await.ok();
     let url = server.url();
-    let (owner_token, mine) = (owner.token().unwrap().to_owned(), partner.token().unwrap().to_owned());
+    let (owner_token, partner_token) =
+        (owner.token().unwrap().to_owned(), partner.token().unwrap().to_owned());
     let run_as = |token: &str, args: &[&str], input: &str| {
         hay_with_input(args, &[("HAY_SERVER", &url), ("HAY_TOKEN", token)], input.as_bytes())
     };
     let create = ["share", "create", "/docs", "--to", "command-A", "--password-file", "-"];
     let reference = run_as(&owner_token, &create, "open sesame\n").ok().text().trim().to_owned();
-    let denied = run_as(&mine, &["import", &reference, "/in"], "").assert_fails_with(&["password"]);
+    let denied = run_as(&partner_token, &["import", &reference, "/in"], "").assert_fails_with(&["password"]);
     assert_eq!(denied.code, Some(4));
     let import = ["import", &reference, "/in", "--password-file", "-"];
-    run_as(&mine, &import, "open barley\n").assert_fails_with(&["attempts left: 9"]);
-    run_as(&mine, &import, "open sesame\n").ok();
-    assert_eq!(run_as(&mine, &["cat", "/in/a"], "").ok().text(), "a");
+    run_as(&partner_token, &import, "open barley\n").assert_fails_with(&["attempts left: 9"]);
+    run_as(&partner_token, &import, "open sesame\n").ok();
+    assert_eq!(run_as(&partner_token, &["cat", "/in/a"], "").ok().text(), "a");
     let listed = run_as(&owner_token, &["share", "list", "--json"], "").ok().json();
     let id = listed["shares"][0]["id"].as_str().unwrap().to_owned();
     assert!(run_as(&owner_token, &["share", "list"], "").ok().text().contains(&id));
-    let dry = run_as(&owner_token, &["share", "revoke", &id, "--dry-run"], "").ok().text();
-    assert!(dry.contains("would revoke") && dry.contains("become unreadable"), "{dry}");
+    let dry_run = run_as(&owner_token, &["share", "revoke", &id, "--dry-run"], "").ok().text();
+    assert!(dry_run.contains("would revoke") && dry_run.contains("become unreadable"), "{dry_run}");
     run_as(&owner_token, &["share", "revoke", &id], "").assert_fails_with(&["--yes"]);
-    assert_eq!(run_as(&mine, &["cat", "/in/a"], "").ok().text(), "a");
+    assert_eq!(run_as(&partner_token, &["cat", "/in/a"], "").ok().text(), "a");
     run_as(&owner_token, &["share", "revoke", &id, "--yes"], "").ok();
-    run_as(&mine, &["cat", "/in/a"], "").assert_fails_with(&["has been revoked"]);
+    run_as(&partner_token, &["cat", "/in/a"], "").assert_fails_with(&["has been revoked"]);
 
     // The import appears in both tenants' audit logs.
-    for (token, object) in [(&owner_token, "docs/"), (&mine, "in/")] {
-        let words = run_as(token, &["audit", "list", "--json", "--path", object], "").ok().text();
-        assert!(words.contains("\"import_share\""), "{words}");
+    for (token, object) in [(&owner_token, "docs/"), (&partner_token, "in/")] {
+        let audit_log = run_as(token, &["audit", "list", "--json", "--path", object], "").ok().text();
+        assert!(audit_log.contains("\"import_share\""), "{audit_log}");
     }
 
     // An administrator can share from any tree, and is shown a command that revokes exactly that share.
     let created = run(&server, &["share", "create", "/tenant:command-B/docs"]).ok();
-    let words: Vec<_> = created.stderr.split('`').nth(1).unwrap().split(' ').collect();
+    let revoke_command: Vec<_> = created.stderr.split('`').nth(1).unwrap().split(' ').collect();
     let listed = || run(&server, &["share", "list", "--tenant", "command-B"]).ok().text();
-    assert!(listed().contains(words[3]), "{}", created.stderr);
-    run(&server, &[&words[1..], &["--yes"]].concat()).ok();
-    assert!(!listed().contains(words[3]));
+    assert!(listed().contains(revoke_command[3]), "{}", created.stderr);
+    run(&server, &[&revoke_command[1..], &["--yes"]].concat()).ok();
+    assert!(!listed().contains(revoke_command[3]));
 }

@@ -28,7 +28,7 @@ fn file(seed: u64, n: u64) -> (String, Pattern) {
 
 async fn assert_intact(server: &Server, seed: u64, files: std::ops::Range<u64>) {
     for (path, pattern) in files.map(|n| file(seed, n)) {
-        assert!(pattern.is(&server.api().get(&path).await.ok().body), "{path}");
+        assert!(pattern.matches(&server.api().get(&path).await.ok().body), "{path}");
         if pattern.len > 9 {
             let part = server.api().get_with(&path, &[("range", "bytes=3-8")]).await;
             assert!(part.status == 206 && part.body == pattern.bytes()[3..9], "{path}");
@@ -40,9 +40,9 @@ async fn assert_intact(server: &Server, seed: u64, files: std::ops::Range<u64>) 
 async fn staging_survives_kills_and_is_packed_after_restart() {
     let _permit = exclusive_permit().await;
     let (mut server, seed) = (Server::start(), seed());
-    let is_open = |staging: &Value| staging["bytes_max"] == 8192;
+    let is_enabled = |staging: &Value| staging["bytes_max"] == 8192;
     for round in 0..5 {
-        wait_for_staging(&server, "staging is enabled", is_open).await;
+        wait_for_staging(&server, "staging is enabled", is_enabled).await;
         for (path, pattern) in (round * 100..(round + 1) * 100).map(|n| file(seed, n)) {
             server.api().put(&path, pattern.bytes()).await.ok();
         }
@@ -57,10 +57,12 @@ async fn staging_survives_kills_and_is_packed_after_restart() {
         server.api().put(&path, pattern.bytes()).await.ok();
     }
     server.kill();
-    let closed =
+    let unstaged_server =
         Server::start_with(StartOptions { dir: Some(server.dir().to_owned()), ..StartOptions::unstaged() });
-    let left =
-        wait_for_staging(&closed, "all staged contents are packed", |staging| staging["contents"] == 0).await;
-    assert_eq!((&left["bytes_max"], &left["bytes"]), (&0.into(), &0.into()));
-    assert_intact(&closed, seed, 0..600).await;
+    let final_status = wait_for_staging(&unstaged_server, "all staged contents are packed", |staging| {
+        staging["contents"] == 0
+    })
+    .await;
+    assert_eq!((&final_status["bytes_max"], &final_status["bytes"]), (&0.into(), &0.into()));
+    assert_intact(&unstaged_server, seed, 0..600).await;
 }

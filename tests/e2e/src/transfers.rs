@@ -47,7 +47,7 @@ async fn transfers_of_large_file_resume_after_kill() {
     let before = server.metrics().sum("hay_http_sent_bytes_total") as u64;
     run(&server, &["get", "/large", target.to_str().unwrap()]).ok();
     let sent = server.metrics().sum("hay_http_sent_bytes_total") as u64 - before;
-    assert!(file.is(&fs::read(&target).unwrap()), "the downloaded file differs");
+    assert!(file.matches(&fs::read(&target).unwrap()), "the downloaded file differs");
     assert!(sent < 56 * MIB, "{sent} bytes were downloaded again");
     assert_eq!(regular_files(dir.path()).len(), 1, "no partial file remains");
 
@@ -57,10 +57,10 @@ async fn transfers_of_large_file_resume_after_kill() {
     assert_eq!(server.metrics().sum("hay_http_sent_bytes_total") as u64, before);
     fs::remove_file(&target).unwrap();
     interrupt_download(&server, &target, 8 * MIB);
-    let other = Pattern::new(seed(), 40 * MIB);
-    api.put("large", other.bytes()).await.ok();
+    let replacement = Pattern::new(seed(), 40 * MIB);
+    api.put("large", replacement.bytes()).await.ok();
     run(&server, &["get", "/large", target.to_str().unwrap()]).ok();
-    assert!(other.is(&fs::read(&target).unwrap()), "the download mixes two versions");
+    assert!(replacement.matches(&fs::read(&target).unwrap()), "the download mixes two versions");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::harness::{Server, StartOptions, hay_binary, root};
 
 /// Marks the end of each line's output.
-const MARK: &str = "-- line";
+const END_MARKER: &str = "-- line";
 
 /// An executed line, with its exit code and output.
 struct ExecutedLine {
@@ -48,20 +48,20 @@ fn blocks(page: &str, headings: &[&str]) -> Vec<String> {
 }
 
 /// Returns the indented blocks under these headings of the README, in order.
-fn blocks_of_readme(headings: &[&str]) -> Vec<String> {
+fn readme_blocks(headings: &[&str]) -> Vec<String> {
     let text = std::fs::read_to_string(root().join("README.md")).unwrap();
-    let (mut in_section, mut found, mut is_block) = (false, Vec::<String>::new(), false);
+    let (mut in_section, mut found, mut in_block) = (false, Vec::<String>::new(), false);
     for line in text.lines() {
         if let Some(heading) = line.strip_prefix("## ") {
             in_section = headings.contains(&heading);
         }
-        let executed = line.strip_prefix("    ").filter(|_| in_section);
-        match (executed, found.last_mut()) {
-            (Some(executed), Some(block)) if is_block => writeln!(block, "{executed}").unwrap(),
-            (Some(executed), _) => found.push(format!("{executed}\n")),
+        let code_line = line.strip_prefix("    ").filter(|_| in_section);
+        match (code_line, found.last_mut()) {
+            (Some(code_line), Some(block)) if in_block => writeln!(block, "{code_line}").unwrap(),
+            (Some(code_line), _) => found.push(format!("{code_line}\n")),
             (None, _) => (),
         }
-        is_block = executed.is_some();
+        in_block = code_line.is_some();
     }
     assert!(found.len() >= headings.len(), "README.md has no blocks under {headings:?}");
     found
@@ -72,7 +72,7 @@ struct Reader {
     home: tempfile::TempDir,
     server: Server,
     /// The aliases and exports of earlier blocks, which must stay in effect.
-    before: String,
+    definitions: String,
 }
 
 impl Reader {
@@ -85,7 +85,7 @@ impl Reader {
             dir: Some(home.path().join("data")),
             ..StartOptions::default()
         });
-        Self { home, server, before: String::new() }
+        Self { home, server, definitions: String::new() }
     }
 
     fn shell(&self, script: &str) -> String {
@@ -112,20 +112,20 @@ impl Reader {
         // Replay only the aliases and exports of earlier blocks, not their other commands.
         let is_definition = |line: &&&str| line.starts_with("alias ") || line.starts_with("export ");
         let mut script = String::from("shopt -s expand_aliases\nexec 2>&1\n");
-        script += &self.before;
+        script += &self.definitions;
         let lines: Vec<&str> = block.lines().filter(|line| !line.trim().is_empty()).collect();
         for line in &lines {
             // Keep each command on its own line, because an alias takes effect only from the next line.
-            writeln!(script, "{line}\nprintf '\\n{MARK} %d\\n' $?").unwrap();
+            writeln!(script, "{line}\nprintf '\\n{END_MARKER} %d\\n' $?").unwrap();
         }
         let definitions = lines.iter().filter(is_definition).map(|line| format!("{line}\n"));
-        self.before.extend(definitions);
+        self.definitions.extend(definitions);
         let text = self.shell(&script);
         let mut executed = Vec::new();
         let mut output = String::new();
-        for json in text.lines() {
-            match json.strip_prefix(MARK) {
-                None => writeln!(output, "{json}").unwrap(),
+        for output_line in text.lines() {
+            match output_line.strip_prefix(END_MARKER) {
+                None => writeln!(output, "{output_line}").unwrap(),
                 Some(code) => {
                     let line = lines[executed.len()].to_owned();
                     let code = code.trim().parse().unwrap();
@@ -134,14 +134,14 @@ impl Reader {
             }
         }
         assert_eq!(executed.len(), lines.len(), "the shell ended early: {text}");
-        let wrong: Vec<String> = executed
+        let failures: Vec<String> = executed
             .iter()
             .filter(|executed| !executed.is_as_documented())
             .map(|executed| {
                 format!("{}\n    exited with {}: {}", executed.line, executed.code, executed.output)
             })
             .collect();
-        assert!(wrong.is_empty(), "these lines do not work as documented:\n  {}", wrong.join("\n  "));
+        assert!(failures.is_empty(), "these lines do not work as documented:\n  {}", failures.join("\n  "));
         executed
     }
 }
@@ -157,7 +157,7 @@ fn tutorials_readme_examples_work() {
     for copy in ["README.md", "docs/usage.md"] {
         std::fs::write(home.join(copy), &page).unwrap();
     }
-    for block in blocks_of_readme(&["Storing files", "Tenants and sharing"]) {
+    for block in readme_blocks(&["Storing files", "Tenants and sharing"]) {
         let block = block.replace("http://127.0.0.1:8080", &reader.server.url());
         reader.run_block(&block.replace("/tmp/", "elsewhere/"));
     }

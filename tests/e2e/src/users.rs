@@ -40,7 +40,7 @@ async fn users_have_only_granted_access() {
         hay(args, &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", api.token().unwrap())])
     };
     run(&eve, &["permission", "grant", "/plans", "--to", "user:ann"]).ok();
-    assert!(large.is(&ann.get("plans/large").await.ok().body));
+    assert!(large.matches(&ann.get("plans/large").await.ok().body));
     ann.put("plans/sub/small", "changed").await.refused(403, "forbidden");
     ann.get("own").await.refused(404, "not_found");
     let shown = run(&eve, &["permission", "list", "/plans", "--json"]).ok().json();
@@ -57,7 +57,7 @@ async fn users_have_only_granted_access() {
         run(&eve, args).ok();
     }
     ann.put("plans/sub/large", large.bytes()).await.ok();
-    assert!(large.is(&eve.get("plans/sub/large").await.ok().body));
+    assert!(large.matches(&eve.get("plans/sub/large").await.ok().body));
     ann.delete("plans/sub/small").await.ok();
     let listed = run(&eve, &["group", "list", "users-a", "staff"]).ok().text();
     assert!(listed.contains("user:ann"), "{listed}");
@@ -69,11 +69,11 @@ async fn users_have_only_granted_access() {
         run(&eve, &[kind, "delete", "users-a", name, "--dry-run"]).ok();
         run(&eve, &[kind, "delete", "users-a", name]).assert_fails_with(&["--yes"]);
     }
-    assert!(large.is(&ann.get("plans/large").await.ok().body));
+    assert!(large.matches(&ann.get("plans/large").await.ok().body));
     run(&eve, &["user", "delete", "users-a", "ann", "--yes"]).ok();
     ann.get("plans/large").await.refused(401, "unauthenticated");
-    let again = user(&server, "users-a", "ann-2", "member");
-    again.get("plans/large").await.refused(404, "not_found");
+    let new_user = user(&server, "users-a", "ann-2", "member");
+    new_user.get("plans/large").await.refused(404, "not_found");
 }
 
 #[tokio::test]
@@ -81,24 +81,24 @@ async fn users_are_managed_idempotently_over_http() {
     let server = shared_server();
     admin(&server, &["tenant", "create", "users-b"]).ok();
     let eve = user(&server, "users-b", "eve", "manager");
-    let once = [("idempotency-key", "users-1")];
+    let idempotency_key = [("idempotency-key", "users-1")];
     let request = json!({ "name": "ann" }).to_string();
     let create = async |headers: &[(&str, &str)]| {
         eve.send(Method::POST, "/api/nfs/users", headers, request.clone()).await
     };
-    let (first, second) = (create(&once).await, create(&once).await);
+    let (first, second) = (create(&idempotency_key).await, create(&idempotency_key).await);
     assert_eq!((first.status, second.status), (201, 201), "{}", second.text());
     assert_eq!(first.json()["id"], second.json()["id"]);
     create(&[]).await.refused(409, "already_exists");
 
     // A token is returned only once, so the retry cannot repeat the response.
     let key = json!({ "name": "k", "user": "ann", "access": "read" }).to_string();
-    let once = [("idempotency-key", "users-2")];
-    let create_key = async || eve.send(Method::POST, "/api/nfs/keys", &once, key.clone()).await;
-    let given = create_key().await;
-    assert_eq!(given.status, 201, "{}", given.text());
+    let idempotency_key = [("idempotency-key", "users-2")];
+    let create_key = async || eve.send(Method::POST, "/api/nfs/keys", &idempotency_key, key.clone()).await;
+    let created_key = create_key().await;
+    assert_eq!(created_key.status, 201, "{}", created_key.text());
     create_key().await.refused(409, "already_exists");
-    let ann = server.api().with_token(given.json()["token"].as_str());
+    let ann = server.api().with_token(created_key.json()["token"].as_str());
     let identity = ann.send(Method::GET, "/api/nfs/whoami", &[], "").await.json();
     assert_eq!((&identity["user"], &identity["manager"]), (&json!("ann"), &json!(false)));
 
@@ -111,8 +111,8 @@ async fn users_are_managed_idempotently_over_http() {
     eve.send(Method::PUT, path, &[], role("member")).await.ok();
     ann.get("file").await.refused(404, "not_found");
     // A manager cannot create tenant-level keys or manage other tenants.
-    let own = json!({ "name": "own", "access": "read" }).to_string();
-    eve.send(Method::POST, "/api/nfs/keys", &[], own).await.refused(403, "forbidden");
-    let elsewhere = "/api/nfs/users?tenant=default";
-    eve.send(Method::GET, elsewhere, &[], "").await.refused(403, "forbidden");
+    let tenant_level_key = json!({ "name": "own", "access": "read" }).to_string();
+    eve.send(Method::POST, "/api/nfs/keys", &[], tenant_level_key).await.refused(403, "forbidden");
+    let other_tenant_url = "/api/nfs/users?tenant=default";
+    eve.send(Method::GET, other_tenant_url, &[], "").await.refused(403, "forbidden");
 }

@@ -17,7 +17,7 @@ fn volumes(server: &Server) -> Vec<Value> {
 }
 
 /// Returns the ids of the volumes in `state`.
-fn in_state(server: &Server, state: &str) -> Vec<String> {
+fn ids_in_state(server: &Server, state: &str) -> Vec<String> {
     volumes(server)
         .iter()
         .filter(|volume| volume["state"] == state)
@@ -29,13 +29,13 @@ fn in_state(server: &Server, state: &str) -> Vec<String> {
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Waits until at least `at_least` volumes are writable and none is being created, and returns them.
-fn open(server: &Server, at_least: usize) -> Vec<String> {
+fn wait_for_writable(server: &Server, at_least: usize) -> Vec<String> {
     eventually("enough volumes are writable", CHANGE_TIMEOUT, || {
-        let (open, creating) = (in_state(server, "writable"), in_state(server, "creating"));
-        if open.len() >= at_least && creating.is_empty() {
-            Ok(open)
+        let (writable, creating) = (ids_in_state(server, "writable"), ids_in_state(server, "creating"));
+        if writable.len() >= at_least && creating.is_empty() {
+            Ok(writable)
         } else {
-            Err(format!("{open:?}, {creating:?}"))
+            Err(format!("{writable:?}, {creating:?}"))
         }
     })
 }
@@ -46,15 +46,15 @@ fn seal(server: &Server, ids: &[String]) {
         ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str)).collect();
     run(server, &args).ok();
     eventually("the volumes are sealed", CHANGE_TIMEOUT, || {
-        let open = in_state(server, "writable");
-        if ids.iter().any(|id| open.contains(id)) { Err(format!("{open:?}")) } else { Ok(()) }
+        let writable = ids_in_state(server, "writable");
+        if ids.iter().any(|id| writable.contains(id)) { Err(format!("{writable:?}")) } else { Ok(()) }
     });
 }
 
 #[test]
 fn volumes_are_created_on_request_up_to_limit() {
     let server = Server::start();
-    let before = open(&server, 4).len();
+    let before = wait_for_writable(&server, 4).len();
     let created = run(&server, &["volume", "create", "--json"]).ok().json();
     let classes: Vec<&str> = created["volumes"]
         .as_array()
@@ -67,11 +67,11 @@ fn volumes_are_created_on_request_up_to_limit() {
     // If creation is slow, the output reports it as still in progress.
     let is_creation = |line: &&str| line.starts_with("creat") && line.contains("for small contents on ");
     assert_eq!(stdout.lines().filter(is_creation).count(), 2, "{stdout}");
-    assert_eq!(open(&server, before + 4).len(), before + 4);
+    assert_eq!(wait_for_writable(&server, before + 4).len(), before + 4);
     run(&server, &["volume", "create", "--class", "small", "--count", "40"])
         .assert_fails_with(&["so none was", "hay cluster status"]);
     assert_eq!(run(&server, &["volume", "create", "--count", "0"]).code, Some(2));
-    assert_eq!(in_state(&server, "writable").len(), before + 4);
+    assert_eq!(ids_in_state(&server, "writable").len(), before + 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,26 +91,29 @@ async fn volumes_sealed_under_load_lose_no_write() {
         })
     });
     let writers: Vec<_> = writers.collect();
-    let one = open(&server, 4).remove(0);
-    let dry = run(&server, &["volume", "seal", &one, "--dry-run"]).ok().text();
-    assert!(dry.contains("would be sealed") && in_state(&server, "writable").contains(&one), "{dry}");
-    run(&server, &["volume", "seal", &one]).assert_fails_with(&["--yes"]);
-    assert_eq!(run(&server, &["volume", "seal", &one, "4000000000", "--yes"]).code, Some(3));
-    assert!(in_state(&server, "writable").contains(&one), "an unknown id must prevent all sealing");
+    let volume_id = wait_for_writable(&server, 4).remove(0);
+    let dry_run = run(&server, &["volume", "seal", &volume_id, "--dry-run"]).ok().text();
+    assert!(
+        dry_run.contains("would be sealed") && ids_in_state(&server, "writable").contains(&volume_id),
+        "{dry_run}"
+    );
+    run(&server, &["volume", "seal", &volume_id]).assert_fails_with(&["--yes"]);
+    assert_eq!(run(&server, &["volume", "seal", &volume_id, "4000000000", "--yes"]).code, Some(3));
+    assert!(ids_in_state(&server, "writable").contains(&volume_id), "an unknown id must prevent all sealing");
     let mut sealed = Vec::new();
     for _ in 0..3 {
-        let all = open(&server, 1);
-        seal(&server, &all);
-        sealed.extend(all);
+        let current_ids = wait_for_writable(&server, 1);
+        seal(&server, &current_ids);
+        sealed.extend(current_ids);
     }
     for writer in writers {
         writer.await.unwrap();
     }
-    let left = open(&server, 1);
-    assert!(sealed.iter().all(|volume| !left.contains(volume)), "{sealed:?} {left:?}");
+    let still_writable = wait_for_writable(&server, 1);
+    assert!(sealed.iter().all(|volume| !still_writable.contains(volume)), "{sealed:?} {still_writable:?}");
     for (writer, n) in (0..4).flat_map(|writer| (0..200).map(move |n| (writer, n))) {
         let (path, pattern) = file(writer, n);
-        assert!(pattern.is(&server.api().get(&path).await.ok().body), "{path}");
+        assert!(pattern.matches(&server.api().get(&path).await.ok().body), "{path}");
     }
 }
 
@@ -120,6 +123,7 @@ fn corrupt_first_needle(server: &Server) -> String {
     let volumes = files.filter(|path| path.extension().is_some_and(|extension| extension == "vol"));
     let read = volumes.map(|path| (fs::read(&path).unwrap(), path));
     let (mut bytes, path) = read.max_by_key(|(bytes, _)| bytes.iter().rposition(|byte| *byte != 0)).unwrap();
+    // The first needle starts at offset 4128 and has a 40-byte header.
     let first_data = 4128 + 40;
     bytes[first_data] ^= 1;
     fs::write(&path, bytes).unwrap();
@@ -155,13 +159,13 @@ async fn volumes_verify_exit_code_reports_corruption() {
     assert!(server.stop().success());
     let damaged = corrupt_first_needle(&server);
     server.restart();
-    let found = run(&server, &["volume", "verify", &damaged, "--wait", "--json"]);
-    let report = found.json();
-    assert_eq!(found.code, Some(1), "{report}");
+    let verify_damaged = run(&server, &["volume", "verify", &damaged, "--wait", "--json"]);
+    let report = verify_damaged.json();
+    assert_eq!(verify_damaged.code, Some(1), "{report}");
     assert_eq!(report["volumes"][0]["servers"][0]["damaged"], 1, "{report}");
-    let others = run(&server, &["volume", "verify", "--all", "--wait"]);
-    assert_eq!(others.code, Some(1));
-    assert!(others.text().contains("1 corrupt record found"), "{}", others.text());
+    let verify_all = run(&server, &["volume", "verify", "--all", "--wait"]);
+    assert_eq!(verify_all.code, Some(1));
+    assert!(verify_all.text().contains("1 corrupt record found"), "{}", verify_all.text());
     // Without --wait, the command only starts the verification.
     run(&server, &["volume", "verify", &damaged]).ok();
     assert_eq!(run(&server, &["volume", "verify", "4000000000"]).code, Some(3));
@@ -175,13 +179,14 @@ async fn volumes_are_compacted_after_sealing() {
         server.api().put(&format!("compacted/{n}"), format!("content {n}")).await.ok();
     }
     let is_used = |volume: &&Value| volume["needles"].as_u64().is_some_and(|needles| needles > 0);
-    let used = eventually("a volume reports needles", CHANGE_TIMEOUT, || {
+    let used_id = eventually("a volume reports needles", CHANGE_TIMEOUT, || {
         let all = volumes(&server);
         all.iter().find(is_used).map(|volume| volume["id"].to_string()).ok_or_else(|| format!("{all:?}"))
     });
-    run(&server, &["volume", "compact", &used]).assert_fails_with(&["still takes writes", "hay volume seal"]);
-    seal(&server, std::slice::from_ref(&used));
-    let stdout = run(&server, &["volume", "compact", &used, "--wait"]).ok().text();
+    run(&server, &["volume", "compact", &used_id])
+        .assert_fails_with(&["still takes writes", "hay volume seal"]);
+    seal(&server, std::slice::from_ref(&used_id));
+    let stdout = run(&server, &["volume", "compact", &used_id, "--wait"]).ok().text();
     assert!(stdout.contains("compaction finished: "), "{stdout}");
     run(&server, &["volume", "compact", "--all", "--wait"]).ok();
     for n in 0..20 {

@@ -6,7 +6,7 @@ use super::assert_json_error;
 use crate::harness::{RawConnection, shared_server};
 
 /// The methods and routes that must require a token.
-const GUARDED: &[(&str, &str)] = &[
+const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/nfs/files/auth/file"),
     ("HEAD", "/api/nfs/files/auth/file"),
     ("PUT", "/api/nfs/files/auth/file"),
@@ -55,23 +55,30 @@ async fn http_auth_requires_valid_token_on_guarded_routes() {
     let server = shared_server();
     let api = server.api();
     api.put("auth/file", "kept").await.ok();
-    let good = server.token().to_owned();
-    let almost = format!("{}{}", &good[..good.len() - 1], if good.ends_with('0') { '1' } else { '0' });
+    let valid_token = server.token().to_owned();
+    let altered_token = format!(
+        "{}{}",
+        &valid_token[..valid_token.len() - 1],
+        if valid_token.ends_with('0') { '1' } else { '0' }
+    );
     let credentials = [
         ("no header", String::new()),
         ("another token", "Authorization: Bearer 0123456789abcdef0123456789abcdef\r\n".to_owned()),
-        ("one digit wrong", format!("Authorization: Bearer {almost}\r\n")),
-        ("a prefix of the token", format!("Authorization: Bearer {}\r\n", &good[..good.len() / 2])),
-        ("the token and more", format!("Authorization: Bearer {good}0\r\n")),
+        ("one digit wrong", format!("Authorization: Bearer {altered_token}\r\n")),
+        (
+            "a prefix of the token",
+            format!("Authorization: Bearer {}\r\n", &valid_token[..valid_token.len() / 2]),
+        ),
+        ("the token and more", format!("Authorization: Bearer {valid_token}0\r\n")),
         ("an empty token", "Authorization: Bearer \r\n".to_owned()),
-        ("no scheme", format!("Authorization: {good}\r\n")),
+        ("no scheme", format!("Authorization: {valid_token}\r\n")),
         ("basic", "Authorization: Basic YWRtaW46YWRtaW4=\r\n".to_owned()),
         ("not ASCII", "Authorization: Bearer \u{e9}\u{e9}\r\n".to_owned()),
         ("longer than any token", format!("Authorization: Bearer {}\r\n", "a".repeat(2000))),
-        ("another header", format!("X-Auth-Token: {good}\r\n")),
-        ("cookie", format!("Cookie: token={good}\r\n")),
+        ("another header", format!("X-Auth-Token: {valid_token}\r\n")),
+        ("cookie", format!("Cookie: token={valid_token}\r\n")),
     ];
-    for (method, route) in GUARDED {
+    for (method, route) in PROTECTED_ROUTES {
         for (name, header) in &credentials {
             let body = if *method == "PUT" { "Content-Length: 3\r\n\r\nbad" } else { "\r\n" };
             let request = format!(
@@ -87,10 +94,10 @@ async fn http_auth_requires_valid_token_on_guarded_routes() {
             }
             let challenge = response.header("www-authenticate").unwrap_or("");
             assert!(challenge.starts_with("Bearer"), "{context}: 401 without a challenge: {challenge:?}");
-            assert!(!response.text().contains(&good), "{context}: the response contains the token");
+            assert!(!response.text().contains(&valid_token), "{context}: the response contains the token");
         }
     }
-    let in_query = format!("/api/nfs/files/auth/file?token={good}&access_token={good}");
+    let in_query = format!("/api/nfs/files/auth/file?token={valid_token}&access_token={valid_token}");
     let response = api.with_token(None).send(Method::GET, &in_query, &[], "").await;
     response.refused(401, "unauthenticated");
 

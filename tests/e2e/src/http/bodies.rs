@@ -9,7 +9,8 @@ use crate::harness::{Pattern, etag_of, pattern_stream, seed, sha256_hex, shared_
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// Sizes around each boundary: empty, small body, small content, internal message and chunk.
+/// Sizes around each boundary: empty, the largest body that is buffered whole, the largest content of the
+/// small size class, the largest internal message, and one chunk.
 const SIZES: &[u64] = &[
     0,
     1,
@@ -57,7 +58,7 @@ async fn http_bodies_of_every_size_round_trip() {
             assert_eq!(head.etag(), expected, "{path}");
             for route in ["files", "stream"] {
                 let got = api.send(Method::GET, &format!("/api/nfs/{route}/{path}"), &[], "").await.ok();
-                assert!(pattern.is(&got.body), "{route} {path}: {} bytes received", got.body.len());
+                assert!(pattern.matches(&got.body), "{route} {path}: {} bytes received", got.body.len());
                 assert_eq!(got.etag(), expected, "{path}");
                 assert_eq!(got.header("content-length"), Some(len.to_string().as_str()), "{path}");
             }
@@ -101,11 +102,11 @@ async fn http_bodies_keep_content_type_and_user_metadata() {
     assert_eq!(api.get("bodies/meta").await.header("content-type"), Some("image/png"));
     assert_eq!(api.get("bodies/meta-2").await.header("content-type"), Some("text/plain"));
     api.put("bodies/meta-none", "y").await.ok();
-    let kind = api.get("bodies/meta-none").await;
+    let untyped_response = api.get("bodies/meta-none").await;
     assert!(
-        matches!(kind.header("content-type"), None | Some("application/octet-stream")),
+        matches!(untyped_response.header("content-type"), None | Some("application/octet-stream")),
         "{:?}",
-        kind.headers
+        untyped_response.headers
     );
 }
 
@@ -125,15 +126,19 @@ async fn http_bodies_have_modification_time() {
     let before = SystemClock::shared().wall_ms() / 1000;
     api.put("bodies/time", "x").await.ok();
     let after = SystemClock::shared().wall_ms() / 1000;
-    let shown = api.head("bodies/time").await.ok().header("last-modified").expect("Last-Modified").to_owned();
-    let parts: Vec<&str> = shown.split(' ').collect();
-    assert!(parts.len() == 6 && parts[5] == "GMT" && parts[0].ends_with(','), "an HTTP date: {shown}");
+    let last_modified =
+        api.head("bodies/time").await.ok().header("last-modified").expect("Last-Modified").to_owned();
+    let parts: Vec<&str> = last_modified.split(' ').collect();
+    assert!(
+        parts.len() == 6 && parts[5] == "GMT" && parts[0].ends_with(','),
+        "an HTTP date: {last_modified}"
+    );
     let listed = api.list_page("bodies", "after=til&limit=10").await.ok().json();
     let entry =
         listed["entries"].as_array().unwrap().iter().find(|e| e["name"] == "time").cloned().expect("listed");
     let modified = entry["modified"].to_string();
     assert!(modified.len() > 8, "{entry}");
-    // On one machine, log time is always within a minute of the wall clock.
+    // On one machine, the Raft log's clock is always within a minute of the wall clock.
     if let Some(ms) = entry["modified"].as_u64() {
         assert!(ms / 1000 + 60 >= before && ms / 1000 <= after + 60, "{before} {ms} {after}");
     }
@@ -184,7 +189,7 @@ async fn http_bodies_are_replaced_atomically() {
         while let Some(part) = parts.next().await {
             body.extend_from_slice(&part.unwrap());
         }
-        assert!(versions.iter().any(|v| v.is(&body)), "{} bytes match no version", body.len());
+        assert!(versions.iter().any(|v| v.matches(&body)), "{} bytes match no version", body.len());
         reads += 1;
     }
     writer.await.unwrap();

@@ -22,7 +22,7 @@ fn send_and_close(
     raw.response().ok()
 }
 
-fn chunk_of(bytes: &[u8]) -> Vec<u8> {
+fn http_chunk(bytes: &[u8]) -> Vec<u8> {
     let mut out = format!("{:x}\r\n", bytes.len()).into_bytes();
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
@@ -67,19 +67,19 @@ async fn http_broken_bodies_with_bad_chunking_are_not_stored() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
-    let whole = chunk_of(&Pattern::new(seed, 100).bytes());
-    let large = chunk_of(&Pattern::new(seed, 9 * MIB as u64).bytes());
-    let mut bad_size = whole.clone();
+    let valid_chunk = http_chunk(&Pattern::new(seed, 100).bytes());
+    let large_chunk = http_chunk(&Pattern::new(seed, 9 * MIB as u64).bytes());
+    let mut bad_size = valid_chunk.clone();
     bad_size.extend_from_slice(b"zz\r\nxx\r\n0\r\n\r\n");
     let mut over_long = b"5\r\nabcdefgh\r\n0\r\n\r\n".to_vec();
-    over_long.extend_from_slice(&whole);
-    let mut huge_size = whole.clone();
+    over_long.extend_from_slice(&valid_chunk);
+    let mut huge_size = valid_chunk.clone();
     huge_size.extend_from_slice(b"ffffffffffffffffff\r\nxx\r\n0\r\n\r\n");
     for (name, body) in [
-        ("no last chunk", whole.clone()),
-        ("a chunk cut in the middle", whole[..whole.len() - 30].to_vec()),
-        ("no last chunk after 9 MiB", large.clone()),
-        ("a last chunk without its line end", [whole.as_slice(), b"0\r"].concat()),
+        ("no last chunk", valid_chunk.clone()),
+        ("a chunk cut in the middle", valid_chunk[..valid_chunk.len() - 30].to_vec()),
+        ("no last chunk after 9 MiB", large_chunk.clone()),
+        ("a last chunk without its line end", [valid_chunk.as_slice(), b"0\r"].concat()),
         ("a non-numeric size", bad_size),
         ("a chunk longer than its size", over_long),
         ("a size beyond 64 bits", huge_size),
@@ -138,7 +138,7 @@ async fn http_broken_bodies_cannot_smuggle_requests() {
         let stored = api.get("broken-long/new").await;
         assert!(
             stored.status == 404 || stored.body == "0123456789",
-            "{name}: answered {response:?}, stored {:?}",
+            "{name}: response {response:?}, stored {:?}",
             stored.text()
         );
         assert_eq!(
@@ -156,11 +156,11 @@ async fn http_broken_bodies_with_wrong_digest_are_not_stored() {
     let api = server.api();
     api.put("digest/old", "old").await.ok();
     let large = Pattern::new(seed(), 17 * MIB as u64).bytes();
-    let wrong = sha256_hex(b"something else");
+    let wrong_digest = sha256_hex(b"something else");
     for (name, body) in [("small", b"small".to_vec()), ("empty", Vec::new()), ("three chunks", large)] {
-        let right = sha256_hex(&body);
+        let correct_digest = sha256_hex(&body);
         for path in ["digest/new", "digest/old"] {
-            let response = api.put_with(path, &[(super::DIGEST_HEADER, &wrong)], body.clone()).await;
+            let response = api.put_with(path, &[(super::DIGEST_HEADER, &wrong_digest)], body.clone()).await;
             assert_eq!(
                 (response.status, response.error_code().as_str()),
                 (400, "digest_mismatch"),
@@ -169,7 +169,7 @@ async fn http_broken_bodies_with_wrong_digest_are_not_stored() {
         }
         assert_eq!(api.get("digest/new").await.status, 404, "{name}");
         assert_eq!(api.get("digest/old").await.body, "old", "{name}");
-        api.put_with("digest/new", &[(super::DIGEST_HEADER, &right)], body.clone()).await.ok();
+        api.put_with("digest/new", &[(super::DIGEST_HEADER, &correct_digest)], body.clone()).await.ok();
         assert!(api.get("digest/new").await.body == body, "{name}");
         api.delete("digest/new").await.ok();
     }
@@ -178,9 +178,9 @@ async fn http_broken_bodies_with_wrong_digest_are_not_stored() {
         response.refused(400, "invalid_argument");
     }
     // The standard header (RFC 9530), with a matching and a mismatching body.
-    let field = "sha-256=:LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=:";
-    api.put_with("digest/standard", &[("content-digest", field)], "hello").await.ok();
-    api.put_with("digest/standard", &[("content-digest", field)], "other")
+    let content_digest = "sha-256=:LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=:";
+    api.put_with("digest/standard", &[("content-digest", content_digest)], "hello").await.ok();
+    api.put_with("digest/standard", &[("content-digest", content_digest)], "other")
         .await
         .refused(400, "digest_mismatch");
     assert_eq!(api.get("digest/standard").await.body, "hello");

@@ -12,7 +12,7 @@ async fn fetch(browser: &Browser, api: &Api, path: &str, cache: &str) -> String 
         api.token().map_or(json!({}), |token| json!({ "Authorization": format!("Bearer {token}") }));
     let script = format!(
         "return fetch('/api/nfs/files/{path}', {{ headers: {headers}, cache: '{cache}' }})
-             .then(async answer => {{ const text = await answer.text(); return answer.ok ? text : `${{answer.status}}` }})"
+             .then(async response => {{ const text = await response.text(); return response.ok ? text : `${{response.status}}` }})"
     );
     browser.run(&script).await.as_str().unwrap().to_owned()
 }

@@ -1,4 +1,5 @@
-//! Bodies that wrap a file, and content types that are empty.
+//! Request bodies that wrap a file in an envelope (a multipart form or a content encoding), and empty content
+//! types.
 
 use std::process::Command;
 
@@ -15,9 +16,9 @@ async fn http_envelopes_are_refused_on_every_route_that_stores_a_body() {
     let (server, api) = (shared_server(), tenant("envelopes"));
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("h.txt"), "hello\n").unwrap();
-    let curl = |method: &str, route: &str, more: &[&str]| {
+    let curl = |method: &str, route: &str, extra_args: &[&str]| {
         let mut curl = Command::new("curl");
-        curl.args(["-sS", "--noproxy", "*", "-w", " %{http_code}", "-X", method]).args(more);
+        curl.args(["-sS", "--noproxy", "*", "-w", " %{http_code}", "-X", method]).args(extra_args);
         curl.args(["-H", &format!("Authorization: Bearer {}", api.token().unwrap())]);
         let output = curl.arg(format!("{}{route}", server.url())).current_dir(dir.path()).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
@@ -62,8 +63,8 @@ async fn http_empty_content_types_count_as_absent() {
         api.send(Method::POST, "/api/tus", &headers, "").await.ok();
     }
     api.put_with("put", &[("content-type", "")], "x").await.ok();
-    let joined = json!({ "path": "concat", "parts": [{ "path": "put" }], "content_type": " " });
-    api.send(Method::POST, "/api/nfs/concat", &[], joined.to_string()).await.ok();
+    let concat_request = json!({ "path": "concat", "parts": [{ "path": "put" }], "content_type": " " });
+    api.send(Method::POST, "/api/nfs/concat", &[], concat_request.to_string()).await.ok();
     for path in ["tus", "put", "concat"] {
         assert_eq!(
             api.get(path).await.ok().header("content-type"),

@@ -15,7 +15,7 @@ async fn http_2_multiplexes_requests() {
     let api = server.api().over_http2();
     let seed = seed();
     let sizes = [0, 1, 5_000, 70_000, MIB, 9 * MIB];
-    let all = (0..48u64).map(|n| {
+    let round_trips = (0..48u64).map(|n| {
         let api = api.clone();
         async move {
             let pattern = Pattern::new(seed + n, sizes[n as usize % sizes.len()]);
@@ -26,10 +26,10 @@ async fn http_2_multiplexes_requests() {
             };
             assert_eq!(put.etag(), etag_of(&pattern.bytes()), "{path}");
             let got = api.get(&path).await.ok();
-            assert!(pattern.is(&got.body), "{path}: {} bytes received", got.body.len());
+            assert!(pattern.matches(&got.body), "{path}: {} bytes received", got.body.len());
         }
     });
-    join_all(all).await;
+    join_all(round_trips).await;
     api.with_token(Some("hay_wrong")).get("http-two/1").await.refused(401, "unauthenticated");
     api.get("http-two/missing").await.refused(404, "not_found");
     let part = api.get_with("http-two/2", &[("range", "bytes=100-199")]).await;
@@ -44,13 +44,13 @@ async fn http_2_reset_streams_store_nothing() {
         api.put("http-two/kept", "kept").await.ok();
         for parts in [0usize, 1, 40] {
             for path in ["http-two/reset", "http-two/kept"] {
-                let started = pattern_stream(Pattern::new(seed, 20 * MIB)).take(parts);
-                let broken: std::io::Result<Bytes> = Err(std::io::Error::other("the client gives up"));
-                let body = Body::wrap_stream(started.chain(stream::iter([broken])));
-                let sent = api.try_put(path, body).await;
+                let partial_body = pattern_stream(Pattern::new(seed, 20 * MIB)).take(parts);
+                let client_error: std::io::Result<Bytes> = Err(std::io::Error::other("the client gives up"));
+                let body = Body::wrap_stream(partial_body.chain(stream::iter([client_error])));
+                let result = api.try_put(path, body).await;
                 assert!(
-                    sent.as_ref().map_or(true, |response| !response.is_success()),
-                    "{name}: {path}: {sent:?}"
+                    result.as_ref().map_or(true, |response| !response.is_success()),
+                    "{name}: {path}: {result:?}"
                 );
             }
             assert_eq!(api.get("http-two/reset").await.status, 404, "{name}, after {parts} parts");

@@ -14,9 +14,9 @@ async fn http_idempotency_retried_put_applies_once() {
         let (path, key) = (format!("idempotency/put-{n}"), format!("put-key-{n}"));
         let first = api.put_with(&path, &[(KEY, &key)], content.clone()).await.ok();
         api.put(&path, "written in between").await.ok();
-        let again = api.put_with(&path, &[(KEY, &key)], content.clone()).await.ok();
+        let retry = api.put_with(&path, &[(KEY, &key)], content.clone()).await.ok();
         assert_eq!(
-            (again.status, again.etag()),
+            (retry.status, retry.etag()),
             (first.status, etag_of(&content)),
             "a retry repeats the first response"
         );
@@ -30,12 +30,12 @@ async fn http_idempotency_retried_conditional_put_succeeds() {
     let api = server.api();
     let headers: &[(&str, &str)] = &[(KEY, "create-once"), ("if-none-match", "*")];
     let first = api.put_with("idempotency/create", headers, "x").await.ok();
-    let again = api.put_with("idempotency/create", headers, "x").await;
+    let retry = api.put_with("idempotency/create", headers, "x").await;
     assert_eq!(
-        again.status,
+        retry.status,
         first.status,
         "a retry must not conflict with its first attempt: {}",
-        again.text()
+        retry.text()
     );
     api.put_with("idempotency/create", &[("if-none-match", "*")], "x")
         .await
@@ -49,8 +49,8 @@ async fn http_idempotency_retried_delete_applies_once() {
     api.put("idempotency/delete", "old").await.ok();
     let first = api.delete_with("idempotency/delete", &[(KEY, "delete-key")]).await.ok();
     api.put("idempotency/delete", "new").await.ok();
-    let again = api.delete_with("idempotency/delete", &[(KEY, "delete-key")]).await;
-    assert_eq!(again.status, first.status, "{}", again.text());
+    let retry = api.delete_with("idempotency/delete", &[(KEY, "delete-key")]).await;
+    assert_eq!(retry.status, first.status, "{}", retry.text());
     assert_eq!(api.get("idempotency/delete").await.body, "new", "the retry removed nothing");
     api.delete("idempotency/delete").await.ok();
 }
@@ -64,8 +64,8 @@ async fn http_idempotency_key_reuse_is_refused() {
     api.put_with("idempotency/conflict", key, "two").await.refused(422, "idempotency_conflict");
     api.put_with("idempotency/elsewhere", key, "one").await.refused(422, "idempotency_conflict");
     api.delete_with("idempotency/conflict", key).await.refused(422, "idempotency_conflict");
-    let typed: &[(&str, &str)] = &[(KEY, "conflict-key"), ("content-type", "text/x-other")];
-    api.put_with("idempotency/conflict", typed, "one").await.refused(422, "idempotency_conflict");
+    let with_content_type: &[(&str, &str)] = &[(KEY, "conflict-key"), ("content-type", "text/x-other")];
+    api.put_with("idempotency/conflict", with_content_type, "one").await.refused(422, "idempotency_conflict");
     assert_eq!(api.get("idempotency/conflict").await.body, "one");
     assert_eq!(api.get("idempotency/elsewhere").await.status, 404);
 }
@@ -75,8 +75,8 @@ async fn http_idempotency_key_length_is_limited() {
     let server = shared_server();
     let api = server.api();
     api.put_with("idempotency/limit", &[(KEY, &"k".repeat(128))], "x").await.ok();
-    let long = api.put_with("idempotency/limit-2", &[(KEY, &"k".repeat(129))], "x").await;
-    long.refused(400, "invalid_argument");
+    let too_long = api.put_with("idempotency/limit-2", &[(KEY, &"k".repeat(129))], "x").await;
+    too_long.refused(400, "invalid_argument");
     assert_eq!(api.get("idempotency/limit-2").await.status, 404);
 }
 
@@ -87,7 +87,7 @@ async fn http_idempotency_concurrent_retries_apply_once() {
     for round in 0..5 {
         let path = format!("idempotency/race-{round}");
         let key = format!("race-{round}");
-        let all = join_all((0..8).map(|_| {
+        let responses = join_all((0..8).map(|_| {
             let (api, path, key) = (api.clone(), path.clone(), key.clone());
             async move {
                 let headers: &[(&str, &str)] = &[(KEY, &key), ("if-none-match", "*")];
@@ -95,7 +95,7 @@ async fn http_idempotency_concurrent_retries_apply_once() {
             }
         }))
         .await;
-        for response in all {
+        for response in responses {
             // One request takes effect and the others get its result. A request that arrives meanwhile may be
             // asked to retry.
             assert!(

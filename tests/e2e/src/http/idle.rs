@@ -18,7 +18,7 @@ const EXCHANGES: u64 = 50;
 const LATENCY_MAX: Duration = Duration::from_secs(15);
 
 /// Raises the open-file limit and returns how many connections the test can open.
-fn connections() -> u64 {
+fn connection_budget() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -27,7 +27,7 @@ fn connections() -> u64 {
 }
 
 /// Opens an idle connection. Every other one makes a request first.
-fn idle(server: &Server, number: u64) -> TcpStream {
+fn open_idle_connection(server: &Server, number: u64) -> TcpStream {
     let mut stream = TcpStream::connect(server.address()).unwrap();
     if number % 2 == 1 {
         stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
@@ -62,22 +62,23 @@ fn median_latency(server: &Server, seed: u64) -> Duration {
 #[tokio::test]
 async fn http_idle_connections_use_little_memory_and_block_no_client() {
     let _permit = exclusive_permit().await;
-    let (server, seed, count) = (Server::start(), seed(), connections());
+    let (server, seed, count) = (Server::start(), seed(), connection_budget());
     let (baseline, before) = (median_latency(&server, seed), server.memory_bytes("VmRSS"));
-    let since = Stopwatch::start();
-    let all: Vec<TcpStream> = (0..count).map(|number| idle(&server, number)).collect();
-    let loaded = median_latency(&server, seed + EXCHANGES);
+    let stopwatch = Stopwatch::start();
+    let idle_streams: Vec<TcpStream> =
+        (0..count).map(|number| open_idle_connection(&server, number)).collect();
+    let loaded_latency = median_latency(&server, seed + EXCHANGES);
     let after = server.memory_bytes("VmRSS");
-    let open = all.iter().filter(|stream| is_open(stream)).count() as u64;
-    let lasted = since.seconds();
+    let still_open = idle_streams.iter().filter(|stream| is_open(stream)).count() as u64;
+    let elapsed_seconds = stopwatch.seconds();
     println!(
-        "{open} of {count} idle connections are open: a PUT and GET take {loaded:?} with them and {baseline:?} without; \
+        "{still_open} of {count} idle connections are open: a PUT and GET take {loaded_latency:?} with them and {baseline:?} without; \
          memory {} MiB, {} before",
         after >> 20,
         before >> 20
     );
     // Connections that sent nothing are closed after 30 s regardless of demand.
-    assert!(lasted > 25.0 || open > count / 10 * 9, "too many idle connections were evicted");
+    assert!(elapsed_seconds > 25.0 || still_open > count / 10 * 9, "too many idle connections were evicted");
     assert!(after.saturating_sub(before) < MEMORY_MAX, "{after} bytes, {before} before");
-    assert!(loaded < LATENCY_MAX, "{loaded:?} with idle connections, {baseline:?} without");
+    assert!(loaded_latency < LATENCY_MAX, "{loaded_latency:?} with idle connections, {baseline:?} without");
 }

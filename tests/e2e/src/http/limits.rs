@@ -8,19 +8,19 @@ fn http_limits_of_headers() {
     let get = "GET /api/nfs/list/ HTTP/1.1\r\n";
     for (name, headers) in [
         ("one header of 100 KiB", format!("X-Big: {}", "b".repeat(100 << 10))),
-        ("80 headers of 1 KiB", many(80, 1024)),
-        ("101 headers", many(101, 1)),
-        ("5,000 headers", many(5000, 1)),
+        ("80 headers of 1 KiB", filler_headers(80, 1024)),
+        ("101 headers", filler_headers(101, 1)),
+        ("5,000 headers", filler_headers(5000, 1)),
         ("a name of 100 KiB", format!("X-{}: x", "n".repeat(100 << 10))),
     ] {
         let response = server.raw(&format!("{get}{headers}"), b"").unwrap_or_else(|e| panic!("{name}: {e}"));
         assert_eq!(response.status, 431, "{name}: {}", response.text());
     }
-    let response = server.raw(&format!("{get}{}", many(60, 64)), b"").unwrap();
+    let response = server.raw(&format!("{get}{}", filler_headers(60, 64)), b"").unwrap();
     assert_eq!(response.status, 200, "60 headers: {}", response.text());
 }
 
-fn many(count: usize, bytes: usize) -> String {
+fn filler_headers(count: usize, bytes: usize) -> String {
     (0..count).map(|n| format!("X-Many-{n}: {}", "v".repeat(bytes))).collect::<Vec<_>>().join("\r\n")
 }
 

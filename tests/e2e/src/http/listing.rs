@@ -21,7 +21,7 @@ const TREE: &[&str] = &[
     "empty/",
 ];
 
-async fn store(api: &Api, root: &str) {
+async fn create_tree(api: &Api, root: &str) {
     for path in TREE {
         api.put(&format!("{root}/{path}"), if path.ends_with('/') { "" } else { path }).await.ok();
     }
@@ -36,7 +36,7 @@ fn sorted(mut paths: Vec<String>) -> Vec<String> {
 async fn http_listing_shows_direct_children() {
     let server = shared_server();
     let api = server.api();
-    store(&api, "listing").await;
+    create_tree(&api, "listing").await;
     let page = api.list_page("listing", "").await.ok().json();
     assert!(page["next"].is_null(), "expected a single page: {page}");
     let entries = page["entries"].as_array().unwrap().clone();
@@ -63,15 +63,15 @@ async fn http_listing_shows_direct_children() {
     assert!(dir["etag"].is_null(), "{dir}");
 
     // A trailing slash makes no difference.
-    let slashed = api.list_page("listing/", "").await.ok().json();
-    assert_eq!(slashed["entries"], page["entries"]);
+    let with_slash = api.list_page("listing/", "").await.ok().json();
+    assert_eq!(with_slash["entries"], page["entries"]);
 }
 
 #[tokio::test]
 async fn http_listing_recursive_is_in_byte_order() {
     let server = shared_server();
     let api = server.api();
-    store(&api, "listing-deep").await;
+    create_tree(&api, "listing-deep").await;
     let all = api.list_all("listing-deep", true, 1000).await;
     let files: Vec<String> = all.iter().filter(|(_, kind)| kind == "file").map(|(p, _)| p.clone()).collect();
     let expected: Vec<String> =
@@ -89,7 +89,7 @@ async fn http_listing_recursive_is_in_byte_order() {
 async fn http_listing_is_independent_of_page_size() {
     let server = shared_server();
     let api = server.api();
-    store(&api, "listing-pages").await;
+    create_tree(&api, "listing-pages").await;
     for recursive in [false, true] {
         let all_entries = api.list_all("listing-pages", recursive, 1000).await;
         for limit in 1..=all_entries.len() + 1 {
@@ -122,16 +122,16 @@ async fn http_listing_of_more_than_a_page() {
     let expected: Vec<String> = (0..COUNT).map(|n| format!("listing-many/f{n:05}")).collect();
     assert_eq!(all.into_iter().map(|(p, _)| p).collect::<Vec<_>>(), expected);
 
-    let some = api.list_page("listing-many", "prefix=f0070&limit=7&after=f00701").await.ok().json();
+    let filtered_page = api.list_page("listing-many", "prefix=f0070&limit=7&after=f00701").await.ok().json();
     let names: Vec<_> =
-        some["entries"].as_array().unwrap().iter().map(|entry| entry["name"].clone()).collect();
+        filtered_page["entries"].as_array().unwrap().iter().map(|entry| entry["name"].clone()).collect();
     assert_eq!(names, (702..709).map(|n| format!("f{n:05}")).collect::<Vec<_>>());
-    assert_eq!(some["next"], "f00708");
+    assert_eq!(filtered_page["next"], "f00708");
     let credentials = server.credentials();
     let ls = ["--credentials", credentials.to_str().unwrap(), "ls", "/listing-many", "--prefix", "f0070"];
     assert_eq!(crate::harness::hay(&ls, &[]).ok().text().lines().count(), 10);
 
-    // A single recursive delete that takes several commands.
+    // A single recursive delete that needs several Raft commands.
     let removed =
         api.send(reqwest::Method::DELETE, "/api/nfs/files/listing-many/?recursive=true", &[], "").await;
     assert!(removed.is_success(), "{}: {}", removed.status, removed.text());
@@ -163,6 +163,6 @@ async fn http_listing_refuses_invalid_parameters() {
         let response = api.list_page("listing-bad", query).await;
         assert!(matches!(response.status, 200 | 400), "{query}: {}", response.status);
     }
-    let beyond = api.list_page("listing-bad", "after=zzzz").await.ok().json();
-    assert!(beyond["entries"].as_array().unwrap().is_empty() && beyond["next"].is_null(), "{beyond}");
+    let past_end = api.list_page("listing-bad", "after=zzzz").await.ok().json();
+    assert!(past_end["entries"].as_array().unwrap().is_empty() && past_end["next"].is_null(), "{past_end}");
 }

@@ -32,8 +32,8 @@ fn assert_json_error(response: &RawResponse, status: u16, code: &str, context: &
         "{context}: {}",
         response.text()
     );
-    let kind = response.header("content-type").unwrap_or("");
-    assert!(kind.starts_with("application/json"), "{context}: its content type is {kind:?}");
+    let content_type = response.header("content-type").unwrap_or("");
+    assert!(content_type.starts_with("application/json"), "{context}: its content type is {content_type:?}");
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
     let message = body["error"]["message"].as_str().unwrap_or("");
     assert!(message.len() > 5, "{context}: the message is too short: {message:?}");

@@ -26,7 +26,7 @@ async fn document(api: &Api) -> Value {
 /// For each route, a valid body, one of its fields, and values on both sides of that field's limits.
 fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
     let text = |length: usize| "x".repeat(length);
-    let pairs = |count: usize| (0..count).map(|n| (format!("n{n}"), "v")).collect::<Value>();
+    let metadata_pairs = |count: usize| (0..count).map(|n| (format!("n{n}"), "v")).collect::<Value>();
     let names = json!(["", "openapi name", " a", "a ", "a/b", "a\tb", "ö", text(255), text(256)]);
     let paths = json!([
         "",
@@ -65,7 +65,7 @@ fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         ("upload/init", file.clone(), "total_size", json!([0, (8_u64 << 40) + 1])),
         ("upload/init", file.clone(), "sha256", json!(["aB".repeat(32), "a".repeat(63), text(64)])),
         ("upload/init", file.clone(), "content_type", json!([text(255), text(256)])),
-        ("upload/init", file.clone(), "metadata", json!([pairs(64), pairs(65)])),
+        ("upload/init", file.clone(), "metadata", json!([metadata_pairs(64), metadata_pairs(65)])),
         ("concat", json!({ "path": "joined" }), "parts", json!([[], vec![&file; 256], vec![&file; 257]])),
         ("shares", file.clone(), "allowed_tenants", json!([[], vec!["t"; 64], vec!["t"; 65]])),
         ("shares", file.clone(), "permissions", json!([[], ["viewer"], ["editor"]])),
@@ -96,7 +96,7 @@ fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
 #[tokio::test]
 async fn http_openapi_constraints_agree_with_the_server() {
     let server = Server::start();
-    let (api, mut cases, mut verdicts) = (server.api(), Vec::new(), Vec::new());
+    let (api, mut cases, mut responses) = (server.api(), Vec::new(), Vec::new());
     let document = document(&api).await;
     api.put("file", "x").await.ok();
     for (route, mut body, field, values) in body_cases() {
@@ -106,20 +106,20 @@ async fn http_openapi_constraints_agree_with_the_server() {
         for value in values.as_array().unwrap() {
             body[field] = value.clone();
             cases.push(json!([schema["properties"][field], value]));
-            verdicts.push(api.send(Method::POST, &route, &[], body.to_string()).await);
+            responses.push(api.send(Method::POST, &route, &[], body.to_string()).await);
         }
     }
     let parameters = document["paths"]["/api/nfs/files/{path}"]["put"]["parameters"].as_array().unwrap();
-    let x = |length: usize| "x".repeat(length);
+    let filler = |length: usize| "x".repeat(length);
     for (name, values) in [
-        ("Idempotency-Key", [x(128), x(129), "ä".to_owned()]),
-        ("Content-Type", [x(255), x(256), String::new()]),
-        ("X-Haystore-Sha256", [sha256_hex(b"x"), x(64), "a".repeat(65)]),
-        ("path", [x(255), x(256), "a//b".to_owned()]),
+        ("Idempotency-Key", [filler(128), filler(129), "ä".to_owned()]),
+        ("Content-Type", [filler(255), filler(256), String::new()]),
+        ("X-Haystore-Sha256", [sha256_hex(b"x"), filler(64), "a".repeat(65)]),
+        ("path", [filler(255), filler(256), "a//b".to_owned()]),
     ] {
         let schema = &parameters.iter().find(|parameter| parameter["name"] == name).unwrap()["schema"];
         for value in values {
-            verdicts.push(match name {
+            responses.push(match name {
                 "path" => api.put(&value, "x").await,
                 _ => api.put_with("file", &[(name, &value)], "x").await,
             });
@@ -132,7 +132,7 @@ async fn http_openapi_constraints_agree_with_the_server() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let admitted: Vec<bool> = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(admitted.len(), cases.len());
-    for ((case, response), admitted) in cases.iter().zip(verdicts).zip(admitted) {
+    for ((case, response), admitted) in cases.iter().zip(responses).zip(admitted) {
         assert!(response.status != 403 && response.status < 500, "{case}: {}", response.text());
         assert_eq!(admitted, ![400, 413].contains(&response.status), "{case}: {}", response.text());
     }

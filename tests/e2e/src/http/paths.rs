@@ -5,7 +5,7 @@ use super::assert_json_error;
 use crate::harness::shared_server;
 
 /// Malicious paths, as they appear in the request line after `/api/nfs/files/`.
-const HOSTILE: &[&str] = &[
+const MALICIOUS_PATHS: &[&str] = &[
     "..",
     "../",
     "../x",
@@ -57,8 +57,8 @@ const HOSTILE: &[&str] = &[
 #[test]
 fn http_paths_refuse_traversal_and_broken_names_in_every_encoding() {
     let server = shared_server();
-    for path in HOSTILE {
-        for (method, rest, body) in
+    for path in MALICIOUS_PATHS {
+        for (method, extra_headers, body) in
             [("GET", "", ""), ("HEAD", "", ""), ("PUT", "\r\nContent-Length: 4", "evil"), ("DELETE", "", "")]
         {
             for route in ["files", "stream"] {
@@ -66,7 +66,8 @@ fn http_paths_refuse_traversal_and_broken_names_in_every_encoding() {
                     continue;
                 }
                 let context = format!("{method} /api/nfs/{route}/{path}");
-                let response = server.raw(&format!("{context} HTTP/1.1{rest}"), body.as_bytes()).unwrap();
+                let response =
+                    server.raw(&format!("{context} HTTP/1.1{extra_headers}"), body.as_bytes()).unwrap();
                 if method == "HEAD" {
                     assert_eq!(response.status, 400, "{context}");
                 } else {
@@ -85,18 +86,18 @@ fn http_paths_refuse_traversal_and_broken_names_in_every_encoding() {
 #[tokio::test]
 async fn http_paths_hostile_puts_create_nothing() {
     let server = shared_server();
-    for path in HOSTILE {
+    for path in MALICIOUS_PATHS {
         let head = format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nContent-Length: 4");
         server.raw(&head, b"evil").unwrap();
     }
     let api = server.api();
     for (path, kind) in api.list_all("", true, 1000).await {
-        let evil = kind == "file" && api.get(&path).await.body == "evil";
-        assert!(!evil, "a hostile PUT made {path:?}");
+        let was_created = kind == "file" && api.get(&path).await.body == "evil";
+        assert!(!was_created, "a hostile PUT made {path:?}");
     }
-    let above = server.dir().parent().unwrap();
-    let names: Vec<_> = std::fs::read_dir(above).unwrap().map(|e| e.unwrap().file_name()).collect();
-    assert_eq!(names.len(), 1, "beside the data directory: {names:?}");
+    let parent_dir = server.dir().parent().unwrap();
+    let names: Vec<_> = std::fs::read_dir(parent_dir).unwrap().map(|e| e.unwrap().file_name()).collect();
+    assert_eq!(names.len(), 1, "unexpected entries next to the data directory: {names:?}");
 }
 
 #[test]
@@ -106,27 +107,27 @@ fn http_paths_have_limits() {
         server.raw(&format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nContent-Length: 1"), b"x").unwrap()
     };
     let segment = |bytes: usize| "s".repeat(bytes);
-    let deep = |segments: usize| vec!["d"; segments].join("/");
-    let long = |bytes: usize| {
+    let path_with_segments = |segments: usize| vec!["d"; segments].join("/");
+    let path_of_length = |bytes: usize| {
         let mut path = vec![segment(200); bytes / 201].join("/");
         path.push('/');
         path.push_str(&segment(bytes - path.len()));
         path
     };
-    assert_eq!(long(1024).len(), 1024);
+    assert_eq!(path_of_length(1024).len(), 1024);
     for (name, path) in [
         ("a segment of 256 bytes", format!("paths-limits/{}", segment(256))),
         ("a segment of 128 two-byte letters", format!("paths-limits/{}", "%C3%A9".repeat(128))),
-        ("a path of 1,025 bytes", long(1025)),
-        ("a path of 5,000 bytes", long(5000)),
-        ("129 segments", deep(129)),
+        ("a path of 1,025 bytes", path_of_length(1025)),
+        ("a path of 5,000 bytes", path_of_length(5000)),
+        ("129 segments", path_with_segments(129)),
     ] {
         assert_json_error(&put(&path), 400, "invalid_path", name);
     }
     for (name, path) in [
         ("a segment of 255 bytes", format!("paths-limits/{}", segment(255))),
-        ("a path of 1,024 bytes", long(1024)),
-        ("128 segments", deep(128)),
+        ("a path of 1,024 bytes", path_of_length(1024)),
+        ("128 segments", path_with_segments(128)),
     ] {
         let response = put(&path);
         assert!((200..300).contains(&response.status), "{name}: {} {}", response.status, response.text());

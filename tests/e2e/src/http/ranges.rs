@@ -116,8 +116,9 @@ async fn http_ranges_tolerate_overflowing_numbers() {
 
 /// Parses a `multipart/byteranges` body for a file of `size` bytes into each part's start, end and data.
 fn parts(response: &Response, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
-    let kind = response.header("content-type").unwrap();
-    let boundary = kind.strip_prefix("multipart/byteranges; boundary=").expect("several parts").to_owned();
+    let content_type = response.header("content-type").unwrap();
+    let boundary =
+        content_type.strip_prefix("multipart/byteranges; boundary=").expect("several parts").to_owned();
     let (mut rest, mut parts) = (&response.body[..], Vec::new());
     loop {
         let delimiter = format!("\r\n--{boundary}");
@@ -125,12 +126,12 @@ fn parts(response: &Response, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
         if rest == b"--\r\n" {
             return parts;
         }
-        let end = rest.windows(4).position(|four| four == b"\r\n\r\n").expect("the end of a head");
+        let end = rest.windows(4).position(|window| window == b"\r\n\r\n").expect("the end of a head");
         let head = std::str::from_utf8(&rest[..end]).unwrap().to_owned();
         assert!(head.contains("\r\nContent-Type: text/plain"), "{head}");
         let (_, range) = head.split_once("Content-Range: bytes ").unwrap();
-        let (range, context) = range.split_once('/').unwrap();
-        assert_eq!(context.parse(), Ok(size), "{head}");
+        let (range, total_size) = range.split_once('/').unwrap();
+        assert_eq!(total_size.parse(), Ok(size), "{head}");
         let (first, last) = range.split_once('-').unwrap();
         let (from, to) = (first.parse().unwrap(), last.parse::<u64>().unwrap() + 1);
         let (bytes, remainder) = rest[end + 4..].split_at((to - from) as usize);
@@ -156,8 +157,8 @@ async fn http_ranges_multiple_return_multipart() {
             format!("bytes={}-{},0-{},99999999-", 8 * MIB - 3, 17 * MIB, MIB),
             vec![(8 * MIB - 3, 17 * MIB + 1), (0, MIB + 1)],
         ),
-        // The first range starts in a later chunk, so the second lies before the chunks in the filer's first
-        // reply.
+        // The first range starts in a later chunk, so the second lies before the chunks that the gateway
+        // looks up first.
         (format!("bytes={}-,5-7", 18 * MIB), vec![(18 * MIB, end), (5, 8)]),
     ] {
         let response = api.get_with("ranges/list", &[("range", &range)]).await;
@@ -199,23 +200,23 @@ async fn http_ranges_multiple_honor_conditions_and_limits() {
     let content = Pattern::new(seed(), 100_000).bytes();
     let etag =
         api.put_with("ranges/some", &[("content-type", "text/plain")], content.clone()).await.ok().etag();
-    let two = ("range", "bytes=0-0,5000-5000");
-    let fitting = api.get_with("ranges/some", &[two, ("if-range", &etag)]).await;
-    assert_eq!((fitting.status, parts(&fitting, 100_000).len()), (206, 2));
-    let other = api.get_with("ranges/some", &[two, ("if-range", "\"other\"")]).await;
-    assert_eq!((other.status, other.body.as_ref()), (200, content.as_slice()));
-    let head = api.head_with("ranges/some", &[two]).await;
+    let two_ranges = ("range", "bytes=0-0,5000-5000");
+    let matching = api.get_with("ranges/some", &[two_ranges, ("if-range", &etag)]).await;
+    assert_eq!((matching.status, parts(&matching, 100_000).len()), (206, 2));
+    let mismatching = api.get_with("ranges/some", &[two_ranges, ("if-range", "\"other\"")]).await;
+    assert_eq!((mismatching.status, mismatching.body.as_ref()), (200, content.as_slice()));
+    let head = api.head_with("ranges/some", &[two_ranges]).await;
     assert_eq!((head.status, head.header("content-length")), (200, Some("100000")));
     // A header with too many ranges is ignored, and overlapping ranges never return more than the file.
-    let many = |count: usize| {
+    let range_header = |count: usize| {
         let ranges: Vec<String> = (0..count).map(|n| format!("{}-{}", n * 500, n * 500)).collect();
         format!("bytes={}", ranges.join(","))
     };
-    let response = api.get_with("ranges/some", &[("range", &many(64))]).await;
+    let response = api.get_with("ranges/some", &[("range", &range_header(64))]).await;
     assert_eq!((response.status, parts(&response, 100_000).len()), (206, 64));
-    assert_eq!(api.get_with("ranges/some", &[("range", &many(65))]).await.status, 200);
-    let same = format!("bytes={}", ["0-"; 60].join(","));
-    let response = api.get_with("ranges/some", &[("range", &same)]).await;
+    assert_eq!(api.get_with("ranges/some", &[("range", &range_header(65))]).await.status, 200);
+    let overlapping = format!("bytes={}", ["0-"; 60].join(","));
+    let response = api.get_with("ranges/some", &[("range", &overlapping)]).await;
     assert_eq!((response.status, response.body.as_ref()), (206, content.as_slice()));
 }
 
@@ -268,7 +269,7 @@ async fn http_ranges_across_chunks() {
     let suffix = api.get_with("ranges/large", &[("range", "bytes=-9000000")]).await;
     assert_eq!(suffix.status, 206);
     assert!(pattern.matches_at(pattern.len - 9_000_000, &suffix.body) && suffix.body.len() == 9_000_000);
-    let open = api.get_with("ranges/large", &[("range", "bytes=16777210-")]).await;
-    assert!(open.status == 206 && pattern.matches_at(16_777_210, &open.body));
-    assert_eq!(open.body.len() as u64, pattern.len - 16_777_210);
+    let open_ended = api.get_with("ranges/large", &[("range", "bytes=16777210-")]).await;
+    assert!(open_ended.status == 206 && pattern.matches_at(16_777_210, &open_ended.body));
+    assert_eq!(open_ended.body.len() as u64, pattern.len - 16_777_210);
 }

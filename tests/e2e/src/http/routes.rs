@@ -33,8 +33,8 @@ const ROUTES: &[(&str, &[&str])] = &[
 #[test]
 fn http_routes_refuse_unsupported_methods() {
     let server = shared_server();
-    for (route, known) in ROUTES {
-        for method in METHODS.iter().filter(|m| !known.contains(m)) {
+    for (route, supported) in ROUTES {
+        for method in METHODS.iter().filter(|m| !supported.contains(m)) {
             let context = format!("{method} {route}");
             let response = server.raw(&format!("{context} HTTP/1.1\r\nContent-Length: 0"), b"").unwrap();
             assert_json_error(&response, 405, "method_not_allowed", &context);

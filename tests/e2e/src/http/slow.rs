@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::harness::{Pattern, RawConnection, RawResponse, Server, seed, shared_server};
 
-/// BODY_RATE_WINDOW and HTTP_HEADER_TIMEOUT are 30 s, but a busy machine may check late.
+/// Time allowed for the server to disconnect a slow client. It should take 30 s, but a busy machine may
+/// check late.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(180);
 const TICK: Duration = Duration::from_secs(1);
 
@@ -29,9 +30,9 @@ fn trickle(
     raw.response().map_err(|e| e.to_string())
 }
 
-/// Starves two resumable uploads. The sequential one keeps the bytes received so far, while a numbered chunk
+/// Sends two resumable uploads below the minimum rate. The sequential one keeps the bytes received so far, while a numbered chunk
 /// is atomic.
-fn starve_uploads(server: &Server, body: &[u8]) {
+fn throttle_resumable_uploads(server: &Server, body: &[u8]) {
     let (length, burst) = (body.len(), 200 << 10);
     let begin = format!(
         "POST /api/nfs/files/slow/upload HTTP/1.1\r\nUpload-Complete: ?0\r\nUpload-Length: {length}\r\nContent-Length: 0"
@@ -40,8 +41,8 @@ fn starve_uploads(server: &Server, body: &[u8]) {
     let url = started.header("location").unwrap();
     let request = format!(r#"{{"path":"slow/chunks","total_size":{length},"chunk_size":{length}}}"#);
     let begin = format!("POST /api/nfs/upload/init HTTP/1.1\r\nContent-Length: {}", request.len());
-    let chunks = server.raw(&begin, request.as_bytes()).unwrap().json();
-    let chunks = format!("/api/nfs/upload/{}", chunks["upload_id"].as_str().unwrap());
+    let chunked_upload = server.raw(&begin, request.as_bytes()).unwrap().json();
+    let chunked_upload = format!("/api/nfs/upload/{}", chunked_upload["upload_id"].as_str().unwrap());
     let resume_head = |offset: usize| {
         format!(
             "PATCH {url} HTTP/1.1\r\nContent-Type: application/partial-upload\r\nUpload-Complete: ?1\r\n\
@@ -49,7 +50,7 @@ fn starve_uploads(server: &Server, body: &[u8]) {
             length - offset
         )
     };
-    let chunk = format!("PUT {chunks}/chunk/0 HTTP/1.1\r\nContent-Length: {length}");
+    let chunk = format!("PUT {chunked_upload}/chunk/0 HTTP/1.1\r\nContent-Length: {length}");
     thread::scope(|scope| {
         for head in [resume_head(0), chunk.clone()] {
             scope.spawn(move || {
@@ -63,7 +64,7 @@ fn starve_uploads(server: &Server, body: &[u8]) {
             });
         }
     });
-    let status = server.raw(&format!("GET {chunks} HTTP/1.1"), b"").unwrap().json();
+    let status = server.raw(&format!("GET {chunked_upload} HTTP/1.1"), b"").unwrap().json();
     assert_eq!(status["received_bytes"], 0, "{status}");
     let stored = server.raw(&format!("HEAD {url} HTTP/1.1"), b"").unwrap();
     let stored: usize = stored.header("upload-offset").unwrap().parse().unwrap();
@@ -71,7 +72,8 @@ fn starve_uploads(server: &Server, body: &[u8]) {
     let done = server.raw(&resume_head(stored), &body[stored..]).unwrap();
     assert_eq!(done.status, 201, "{}", done.text());
     assert_eq!(server.raw(&chunk, body).unwrap().status, 204);
-    let done = server.raw(&format!("POST {chunks}/complete HTTP/1.1\r\nContent-Length: 0"), b"").unwrap();
+    let done =
+        server.raw(&format!("POST {chunked_upload}/complete HTTP/1.1\r\nContent-Length: 0"), b"").unwrap();
     assert_eq!(done.status, 201, "{}", done.text());
 }
 
@@ -83,7 +85,7 @@ fn http_slow_clients_are_disconnected_only_below_minimum_rate() {
     let (length_header, body) = (format!("Content-Length: {}", body.len()), body.as_slice());
     thread::scope(|scope| {
         // Send 200 KiB at once to occupy a buffer, then 200 bytes per second.
-        let starved = scope.spawn(|| {
+        let too_slow = scope.spawn(|| {
             let head = format!("PUT /api/nfs/files/slow/starved HTTP/1.1\r\n{length_header}");
             trickle(server, &head, &body[..200 << 10], &body[200 << 10..], 200)
         });
@@ -109,8 +111,8 @@ fn http_slow_clients_are_disconnected_only_below_minimum_rate() {
             let head = format!("PUT /api/nfs/files/slow/steady HTTP/1.1\r\n{length_header}");
             trickle(server, &head, &body[..300 << 10], &body[300 << 10..], 20 << 10)
         });
-        let upload = scope.spawn(|| starve_uploads(server, body));
-        for (name, disconnected) in [("starved", starved), ("small", small)] {
+        let upload = scope.spawn(|| throttle_resumable_uploads(server, body));
+        for (name, disconnected) in [("starved", too_slow), ("small", small)] {
             // The server may disconnect with or without a response.
             if let Ok(response) = disconnected.join().unwrap() {
                 assert_eq!((response.status, response.error_code().as_str()), (408, "too_slow"), "{name}");

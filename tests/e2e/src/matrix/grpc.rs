@@ -81,16 +81,17 @@ pub async fn violations<'d>(
     let methods: Vec<MethodDescriptor> =
         pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
     let (mut violations, mut checked) = (BTreeMap::<_, Vec<String>>::new(), 0);
-    for (at, caller) in CALLERS.iter().enumerate() {
+    for (caller_index, caller) in CALLERS.iter().enumerate() {
         for call in calls {
-            let named = |method: &&MethodDescriptor| method.name().eq_ignore_ascii_case(call.id);
-            let Some(method) = methods.iter().find(named) else { continue };
+            let matches_operation = |method: &&MethodDescriptor| method.name().eq_ignore_ascii_case(call.id);
+            let Some(method) = methods.iter().find(matches_operation) else { continue };
             let response = invoke(&channel, method, fields(document, call, caller), &clients[caller]).await;
             checked += 1;
-            let expected_outcome = expected_outcome(call, at);
+            let expected_outcome = expected_outcome(call, caller_index);
             if !matches_outcome(&response, expected_outcome) {
-                let found = format!("{caller} over gRPC: expected {expected_outcome:?}, got {response:?}");
-                violations.entry(call.id).or_default().push(found.chars().take(200).collect());
+                let violation =
+                    format!("{caller} over gRPC: expected {expected_outcome:?}, got {response:?}");
+                violations.entry(call.id).or_default().push(violation.chars().take(200).collect());
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Commands behind nginx with a bare `proxy_pass`, which uses HTTP/1.0 upstream. There, a response that
-//! breaks off ends like a complete one.
+//! Commands behind nginx with a bare `proxy_pass`, which uses HTTP/1.0 upstream. In HTTP/1.0, a truncated
+//! response looks like a complete one.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -33,8 +33,8 @@ fn nginx(dir: &Path, upstream: SocketAddr) -> (ChildGuard, SocketAddr) {
 }
 
 /// Relays HTTP/1.0 requests to `gateway`. If the request line contains `route`, the connection closes after
-/// `kept(length)` bytes of the response's body, as it does when the gateway dies.
-fn relay(gateway: SocketAddr, route: &'static str, kept: fn(usize) -> usize) -> SocketAddr {
+/// `truncated_len(length)` bytes of the response's body, as it does when the gateway dies.
+fn relay(gateway: SocketAddr, route: &'static str, truncated_len: fn(usize) -> usize) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let serve = move |mut client: TcpStream| -> std::io::Result<()> {
@@ -48,7 +48,7 @@ fn relay(gateway: SocketAddr, route: &'static str, kept: fn(usize) -> usize) -> 
         upstream.read_to_end(&mut response)?;
         if line.contains(route) {
             let head = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
-            response.truncate(head + kept(response.len() - head));
+            response.truncate(head + truncated_len(response.len() - head));
         }
         client.write_all(&response)?;
         client.shutdown(Shutdown::Write)
@@ -62,9 +62,14 @@ fn relay(gateway: SocketAddr, route: &'static str, kept: fn(usize) -> usize) -> 
 }
 
 /// Runs a command through nginx and a [`relay`].
-fn run(server: &Server, route: &'static str, kept: fn(usize) -> usize, args: &[&str]) -> CommandOutput {
+fn run(
+    server: &Server,
+    route: &'static str,
+    truncated_len: fn(usize) -> usize,
+    args: &[&str],
+) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
-    let (_nginx, address) = nginx(dir.path(), relay(server.address(), route, kept));
+    let (_nginx, address) = nginx(dir.path(), relay(server.address(), route, truncated_len));
     hay(args, &[("HAY_SERVER", &format!("http://{address}")), ("HAY_TOKEN", server.token())])
 }
 
@@ -79,16 +84,16 @@ async fn transfers_of_archives_through_a_proxy_are_complete_or_fail() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("archive");
         let args = ["archive", "/proxy-archive", "--format", format, "-o", file.to_str().unwrap()];
-        let cuts: [fn(usize) -> usize; 4] =
-            [|_| 0, |all| all / 1_024 * 512, |all| all - 1_024, |all| all - 1];
-        for kept in cuts {
-            run(&server, "/archive", kept, &args).assert_fails_with(&["incomplete"]);
+        let truncations: [fn(usize) -> usize; 4] =
+            [|_| 0, |length| length / 1_024 * 512, |length| length - 1_024, |length| length - 1];
+        for truncated_len in truncations {
+            run(&server, "/archive", truncated_len, &args).assert_fails_with(&["incomplete"]);
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{format}");
-            run(&server, "/archive", kept, &args[..4]).assert_fails_with(&["incomplete"]);
+            run(&server, "/archive", truncated_len, &args[..4]).assert_fails_with(&["incomplete"]);
         }
-        run(&server, "/archive", |all| all, &args).ok();
+        run(&server, "/archive", |length| length, &args).ok();
         let complete = fs::read(&file).unwrap();
-        run(&server, "/archive", |all| all / 2, &args).assert_fails_with(&["incomplete"]);
+        run(&server, "/archive", |length| length / 2, &args).assert_fails_with(&["incomplete"]);
         assert!(fs::read(&file).unwrap() == complete, "the earlier archive is kept");
     }
 }
@@ -115,7 +120,8 @@ async fn transfers_truncated_behind_proxy_fail_and_leave_no_file() {
             let server = &server;
             scope.spawn(move || {
                 // A download resumes after any progress, so its last byte must never arrive.
-                let output = run(server, route, |all| all.saturating_sub(1), args).assert_fails_with(&[]);
+                let output =
+                    run(server, route, |length| length.saturating_sub(1), args).assert_fails_with(&[]);
                 assert_ne!(output.code, Some(2), "{}: {}", output.command, output.stderr);
             });
         }

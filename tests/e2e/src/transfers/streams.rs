@@ -1,4 +1,4 @@
-//! `hay put` of streams, and the fate of uploads that cannot be resumed.
+//! `hay put` of streams, and the cleanup of uploads that cannot be resumed.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -27,14 +27,14 @@ fn tenant(server: &Server, name: &str, quota: &str) -> Api {
 }
 
 /// Starts `hay put` with a pipe as stdin.
-fn put(server: &Server, api: &Api, args: &[&str]) -> ChildGuard {
+fn spawn_put(server: &Server, api: &Api, args: &[&str]) -> ChildGuard {
     let mut command = Command::new(hay_binary());
     command.arg("put").args(args).env("HAY_SERVER", server.url()).env("HAY_TOKEN", api.token().unwrap());
     ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
 }
 
-fn feed(put: &mut ChildGuard, bytes: &[u8]) {
-    put.0.stdin.as_mut().unwrap().write_all(bytes).unwrap();
+fn write_stdin(command: &mut ChildGuard, bytes: &[u8]) {
+    command.0.stdin.as_mut().unwrap().write_all(bytes).unwrap();
 }
 
 async fn uploads(api: &Api) -> Value {
@@ -49,7 +49,8 @@ async fn wait_for_a_chunk(api: &Api) {
     .await;
 }
 
-/// A restart during the pause shows that no request is open, so no timeout can limit the pause.
+/// Restarts the server while the input streams are paused. Their success shows that `hay put` had no request
+/// open, so no server timeout limits how long a stream may pause.
 #[tokio::test]
 async fn transfers_of_streams_hold_no_request_open_while_they_wait() {
     let args = vec!["--http".to_owned(), free_address().to_string()];
@@ -62,17 +63,17 @@ async fn transfers_of_streams_hold_no_request_open_while_they_wait() {
         (&["/dev/stdin", "/named"], 3_000_000, CHUNK),
         (&["--append", "-", "/appended"], CHUNK + 3_000_000, bytes.len()),
     ];
-    let mut running = streams.map(|(args, before, _)| {
-        let mut running = put(&server, &api, args);
-        feed(&mut running, &bytes[..before]);
+    let mut running = streams.map(|(args, bytes_before_pause, _)| {
+        let mut running = spawn_put(&server, &api, args);
+        write_stdin(&mut running, &bytes[..bytes_before_pause]);
         running
     });
     wait_for_a_chunk(&api).await;
     server.stop();
     server.restart();
     let api = server.api();
-    for (running, (args, before, all)) in running.iter_mut().zip(streams) {
-        feed(running, &bytes[before..all]);
+    for (running, (args, bytes_before_pause, total_bytes)) in running.iter_mut().zip(streams) {
+        write_stdin(running, &bytes[bytes_before_pause..total_bytes]);
         assert!(running.0.wait().unwrap().success(), "{args:?}");
     }
     for (path, size) in [("short", 3_000_004), ("long", bytes.len()), ("named", CHUNK)] {
@@ -102,8 +103,8 @@ async fn transfers_of_streams_that_fail_leave_no_upload() {
     hay_with_input(&["put", "-", "/file"], &env, &bytes).assert_fails_with(&["12582912"]);
     assert_eq!(uploads(&api).await, json!([]));
     for signal in [Signal::INT, Signal::TERM] {
-        let mut running = put(&server, &api, &["-", "/file"]);
-        feed(&mut running, &bytes[..CHUNK + 5]);
+        let mut running = spawn_put(&server, &api, &["-", "/file"]);
+        write_stdin(&mut running, &bytes[..CHUNK + 5]);
         wait_for_a_chunk(&api).await;
         kill_process(Pid::from_child(&running.0), signal).unwrap();
         assert_eq!(running.0.wait().unwrap().code(), Some(1));
@@ -119,7 +120,7 @@ async fn transfers_of_a_changed_file_do_not_block_the_retry() {
     let mut file = File::options().append(true).open(&path).unwrap();
     file.set_len(70_000_000).unwrap();
     let path = path.to_str().unwrap();
-    let mut running = put(&server, &api, &["--bandwidth", "16MiB", path, "/file"]);
+    let mut running = spawn_put(&server, &api, &["--bandwidth", "16MiB", path, "/file"]);
     wait_for_a_chunk(&api).await;
     file.write_all(b"more").unwrap();
     assert_eq!(running.0.wait().unwrap().code(), Some(1));
@@ -128,8 +129,11 @@ async fn transfers_of_a_changed_file_do_not_block_the_retry() {
     // A killed command left an upload of an earlier version of the file.
     let id = begin(&api, "file", (70_000_000, CHUNK)).await;
     send(&api, &id, 0, &vec![1; CHUNK]).await.ok();
-    let other = begin(&api, "other", (5, CHUNK)).await;
-    assert!(put(&server, &api, &[path, "/file"]).0.wait().unwrap().success());
-    let left = uploads(&api).await;
-    assert_eq!((left.as_array().unwrap().len(), &left[0]["upload_id"]), (1, &json!(other)));
+    let unrelated_id = begin(&api, "other", (5, CHUNK)).await;
+    assert!(spawn_put(&server, &api, &[path, "/file"]).0.wait().unwrap().success());
+    let remaining_uploads = uploads(&api).await;
+    assert_eq!(
+        (remaining_uploads.as_array().unwrap().len(), &remaining_uploads[0]["upload_id"]),
+        (1, &json!(unrelated_id))
+    );
 }

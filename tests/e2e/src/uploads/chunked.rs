@@ -23,13 +23,17 @@ async fn uploads_in_any_order_match_put() {
     assert_eq!(status["received"], json!([[2, 2], [4, 4]]), "{status}");
     assert_eq!(status["received_bytes"], CHUNK + 5);
     assert_eq!((&status["path"], &status["complete"]), (&json!("uploads/any-order"), &json!(false)));
-    let early = complete(&api, &id).await;
-    early.refused(409, "upload_incomplete");
-    assert!(early.text().contains("0 to 1, 3"), "the error must list the missing chunks: {}", early.text());
+    let premature = complete(&api, &id).await;
+    premature.refused(409, "upload_incomplete");
+    assert!(
+        premature.text().contains("0 to 1, 3"),
+        "the error must list the missing chunks: {}",
+        premature.text()
+    );
     api.get("uploads/any-order").await.refused(404, "not_found");
 
-    let all = chunks.iter().enumerate().map(|(number, chunk)| send(&api, &id, number, chunk));
-    for response in join_all(all).await {
+    let chunk_uploads = chunks.iter().enumerate().map(|(number, chunk)| send(&api, &id, number, chunk));
+    for response in join_all(chunk_uploads).await {
         assert_eq!(response.status, 204, "{}", response.text());
     }
     let hashes = api.send(Method::GET, &format!("/api/nfs/upload/{id}/chunks"), &[], "").await.ok().json();
@@ -42,14 +46,15 @@ async fn uploads_in_any_order_match_put() {
 
     // Concurrent and repeated completions all get the same response.
     let concurrent = join_all((0..4).map(|_| complete(&api, &id))).await;
-    let (first, again) = (&concurrent[0], complete(&api, &id).await);
+    let (first, retry) = (&concurrent[0], complete(&api, &id).await);
     assert_eq!(first.status, 201, "{}", first.text());
-    for other in concurrent.iter().chain([&again]) {
+    for other in concurrent.iter().chain([&retry]) {
         assert_eq!((other.status, other.text(), other.etag()), (first.status, first.text(), first.etag()));
     }
-    let expecting = |etag: &str| format!("/api/nfs/upload/{id}/complete?etag={}", etag.trim_matches('"'));
-    api.send(Method::POST, &expecting(&first.etag()), &[], "").await.ok();
-    let other = api.send(Method::POST, &expecting(&sha256_hex(b"other")), &[], "").await;
+    let complete_url_with_etag =
+        |etag: &str| format!("/api/nfs/upload/{id}/complete?etag={}", etag.trim_matches('"'));
+    api.send(Method::POST, &complete_url_with_etag(&first.etag()), &[], "").await.ok();
+    let other = api.send(Method::POST, &complete_url_with_etag(&sha256_hex(b"other")), &[], "").await;
     other.refused(400, "digest_mismatch");
     assert!(api.get("uploads/any-order").await.ok().body == file);
     let put = api.put("uploads/by-put", file.clone()).await.ok();
@@ -79,10 +84,10 @@ async fn uploads_allow_any_chunk_size_and_unknown_length() {
             send(&api, id, number, bytes).await.ok();
         }
         complete(&api, id).await.ok();
-        let back = api.get(&path).await.ok();
-        assert!(back.body == file, "chunks of {chunk}");
-        assert_eq!(back.header("content-type"), Some("video/mp4"));
-        assert_eq!(back.header("x-haystore-meta-made-by"), Some("a camera"));
+        let downloaded = api.get(&path).await.ok();
+        assert!(downloaded.body == file, "chunks of {chunk}");
+        assert_eq!(downloaded.header("content-type"), Some("video/mp4"));
+        assert_eq!(downloaded.header("x-haystore-meta-made-by"), Some("a camera"));
         let range = format!("bytes={}-", size - 2);
         assert_eq!(api.get_with(&path, &[("range", &range)]).await.ok().body, file[size - 2..]);
     }
@@ -112,9 +117,10 @@ async fn uploads_reject_invalid_requests() {
         let refused = init(&api, &request).await;
         assert_eq!((refused.status, refused.error_code().as_str()), (status, code), "{request}");
     }
-    let only_new = [("if-none-match", "*")];
+    let create_only = [("if-none-match", "*")];
     let request = |path: &str| json!({ "path": path, "total_size": 3 }).to_string();
-    let refused = api.send(Method::POST, "/api/nfs/upload/init", &only_new, request("uploads/there")).await;
+    let refused =
+        api.send(Method::POST, "/api/nfs/upload/init", &create_only, request("uploads/there")).await;
     refused.refused(412, "precondition_failed");
 
     let id = begin(&api, "uploads/refuses", (CHUNK + 5, CHUNK)).await;
@@ -134,8 +140,8 @@ async fn uploads_reject_invalid_requests() {
         );
     }
     let chunk = |id: &str| format!("/api/nfs/upload/{id}/chunk/1");
-    let wrong = sha256_hex(b"other");
-    let refused = api.send(Method::PUT, &chunk(&id), &[("x-haystore-sha256", &wrong)], "12345").await;
+    let wrong_digest = sha256_hex(b"other");
+    let refused = api.send(Method::PUT, &chunk(&id), &[("x-haystore-sha256", &wrong_digest)], "12345").await;
     refused.refused(400, "digest_mismatch");
     assert_eq!(
         upload_status(&api, &id).await.ok().json()["received"],
@@ -156,7 +162,7 @@ async fn uploads_reject_invalid_requests() {
 
     // If the path is taken in the meantime, the received chunks are kept.
     let started =
-        api.send(Method::POST, "/api/nfs/upload/init", &only_new, request("uploads/taken")).await.ok();
+        api.send(Method::POST, "/api/nfs/upload/init", &create_only, request("uploads/taken")).await.ok();
     let id = started.json()["upload_id"].as_str().unwrap().to_owned();
     send(&api, &id, 0, b"new").await.ok();
     api.put("uploads/taken", "old").await.ok();

@@ -34,7 +34,7 @@ async fn uploads_by_hay_put_resume_after_either_side_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), 24 * CHUNK as u64 + 11));
     std::fs::write(&file, pattern.bytes()).unwrap();
-    let (file, chunks) = (file.to_str().unwrap(), 25.0);
+    let (file, total_chunks) = (file.to_str().unwrap(), 25.0);
     let credentials = server.credentials();
     let put = || {
         let mut command = Command::new(hay_binary());
@@ -55,11 +55,11 @@ async fn uploads_by_hay_put_resume_after_either_side_is_killed() {
     wait_for_chunks(&server.api()).await;
 
     hay(&["put", file, "/large"], &[("HAY_CREDENTIALS", credentials.to_str().unwrap())]).ok();
-    assert!(pattern.is(&server.api().get("large").await.ok().body));
-    let stored = server.metrics().sum("hay_gateway_chunks_total");
-    assert!(stored < chunks, "{stored} chunks were sent, of {chunks}");
-    let left = server.api().send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
-    assert_eq!(left["uploads"], json!([]));
+    assert!(pattern.matches(&server.api().get("large").await.ok().body));
+    let chunks_sent = server.metrics().sum("hay_gateway_chunks_total");
+    assert!(chunks_sent < total_chunks, "{chunks_sent} chunks were sent, of {total_chunks}");
+    let remaining = server.api().send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
+    assert_eq!(remaining["uploads"], json!([]));
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn uploads_cli_lists_resumes_and_aborts() {
     run(&api, &["upload", "resume", &id, other.to_str().unwrap()])
         .assert_fails_with(&["does not match the upload"]);
     run(&api, &["upload", "resume", &id, file]).ok();
-    assert!(pattern.is(&api.get("deep/large").await.ok().body));
+    assert!(pattern.matches(&api.get("deep/large").await.ok().body));
 
     let id = begin(&api, "aborted", (5, CHUNK)).await;
     run(&api, &["upload", "abort", &id]).ok();
@@ -95,10 +95,11 @@ async fn uploads_cli_lists_resumes_and_aborts() {
     let token = hay(&create, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();
     let id = begin(&api.with_token(Some(token.trim())), "another's", (5, CHUNK)).await;
     run(&api, &["upload", "abort", &id]).assert_fails_with(&["upload not found"]);
-    let all = || run(&api, &["upload", "list", "--all", "--json"]).ok().json()["uploads"].clone();
-    let listed = all();
+    let list_all_uploads =
+        || run(&api, &["upload", "list", "--all", "--json"]).ok().json()["uploads"].clone();
+    let listed = list_all_uploads();
     run(&api, &["upload", "abort", listed[0]["upload_id"].as_str().unwrap()]).ok();
-    assert_eq!((&listed[0]["path"], all()), (&json!("another's"), json!([])));
+    assert_eq!((&listed[0]["path"], list_all_uploads()), (&json!("another's"), json!([])));
 }
 
 /// The ETags of these files are computed from the uploaded chunks rather than from 8 MiB chunks.
@@ -119,17 +120,22 @@ async fn uploads_in_chunks_of_any_size_are_verified_by_every_command() {
         let local = dir.path().join(size.to_string());
         let local = local.to_str().unwrap();
         run(&api, &["get", &path, local]).ok();
-        assert!(pattern.is(&std::fs::read(local).unwrap()), "{size} bytes by get");
-        assert!(pattern.is(&run(&api, &["cat", &path]).ok().stdout), "{size} bytes by cat");
+        assert!(pattern.matches(&std::fs::read(local).unwrap()), "{size} bytes by get");
+        assert!(pattern.matches(&run(&api, &["cat", &path]).ok().stdout), "{size} bytes by cat");
         run(&api, &["diff", local, &path]).ok();
         let mut other = file.clone();
         other[size - 1] ^= 1;
         std::fs::write(local, other).unwrap();
-        let differs = run(&api, &["diff", local, &path]);
-        assert_eq!((differs.code, differs.text().contains("differs")), (Some(1), true), "{}", differs.text());
+        let diff_output = run(&api, &["diff", local, &path]);
+        assert_eq!(
+            (diff_output.code, diff_output.text().contains("differs")),
+            (Some(1), true),
+            "{}",
+            diff_output.text()
+        );
 
-        let hashed = |(number, bytes): (usize, &[u8])| json!({ "hash": sha256_hex(bytes), "offset": number * chunk, "size": bytes.len() });
-        let expected: Vec<Value> = file.chunks(chunk).enumerate().map(hashed).collect();
+        let chunk_json = |(number, bytes): (usize, &[u8])| json!({ "hash": sha256_hex(bytes), "offset": number * chunk, "size": bytes.len() });
+        let expected: Vec<Value> = file.chunks(chunk).enumerate().map(chunk_json).collect();
         let stat = run(&api, &["stat", "--json", "--chunks", &path]).ok().json();
         assert_eq!(
             (&stat["chunks"], etag.trim_matches('"')),

@@ -30,15 +30,16 @@ async fn uploads_survive_crashes_and_resume_at_another_gateway() {
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let file = Pattern::new(seed(), (4 * CHUNK + 7) as u64).bytes();
     let chunks: Vec<&[u8]> = file.chunks(CHUNK).collect();
-    let (one, two) = (cluster.api(0), cluster.api(1));
+    let (gateway_1, gateway_2) = (cluster.api(0), cluster.api(1));
 
-    let id = begin(&one, "in-chunks", (file.len(), CHUNK)).await;
-    let (first, last) = tokio::join!(send(&one, &id, 0, chunks[0]), send(&two, &id, 4, chunks[4]));
+    let id = begin(&gateway_1, "in-chunks", (file.len(), CHUNK)).await;
+    let (first, last) =
+        tokio::join!(send(&gateway_1, &id, 0, chunks[0]), send(&gateway_2, &id, 4, chunks[4]));
     assert_eq!((first.status, last.status), (204, 204));
     let metadata = format!("path {}", STANDARD.encode("by-tus"));
     let length = file.len().to_string();
     let started = [TUS, ("upload-length", &length), ("upload-metadata", &metadata)];
-    let started = two.send(Method::POST, "/api/tus", &started, "").await.ok();
+    let started = gateway_2.send(Method::POST, "/api/tus", &started, "").await.ok();
     let url = started.header("location").unwrap().to_owned();
     let head = |offset: usize| {
         format!(
@@ -52,37 +53,38 @@ async fn uploads_survive_crashes_and_resume_at_another_gateway() {
 
     // Kill both gateways, each in the middle of a body of one protocol, and restart one.
     let chunk = format!("PUT /api/nfs/upload/{id}/chunk/1 HTTP/1.1");
-    let _open =
+    let _open_connections =
         (send_half(&gateway, &chunk, chunks[1]), send_half(&cluster.endpoint(1), &head(100), &file[100..]));
     for name in ["gateway-1", "gateway-2"] {
         cluster.process(name).kill();
     }
     cluster.start_one("gateway-2");
     cluster.wait_process_ready("gateway-2").await;
-    assert_eq!(upload_status(&two, &id).await.ok().json()["received"], json!([[0, 0], [4, 4]]));
-    send(&two, &id, 1, chunks[1]).await.ok();
-    let confirmed = offset(&two, &url).await;
+    assert_eq!(upload_status(&gateway_2, &id).await.ok().json()["received"], json!([[0, 0], [4, 4]]));
+    send(&gateway_2, &id, 1, chunks[1]).await.ok();
+    let confirmed = offset(&gateway_2, &url).await;
     assert!((100..file.len()).contains(&confirmed), "{confirmed}");
 
     // Then kill all processes.
     cluster.kill_all();
     cluster.start_all();
     cluster.wait_ready().await;
-    assert_eq!(upload_status(&one, &id).await.ok().json()["received"], json!([[0, 1], [4, 4]]));
-    assert_eq!(offset(&one, &url).await, confirmed, "acknowledged bytes must survive");
-    let rest = gateway
+    assert_eq!(upload_status(&gateway_1, &id).await.ok().json()["received"], json!([[0, 1], [4, 4]]));
+    assert_eq!(offset(&gateway_1, &url).await, confirmed, "acknowledged bytes must survive");
+    let final_response = gateway
         .raw(
             &format!("{}\r\nContent-Length: {}", head(confirmed), file.len() - confirmed),
             &file[confirmed..],
         )
         .unwrap();
-    assert_eq!(rest.status, 204, "{}", rest.text());
-    let (second, third) = tokio::join!(send(&one, &id, 2, chunks[2]), send(&two, &id, 3, chunks[3]));
+    assert_eq!(final_response.status, 204, "{}", final_response.text());
+    let (second, third) =
+        tokio::join!(send(&gateway_1, &id, 2, chunks[2]), send(&gateway_2, &id, 3, chunks[3]));
     assert_eq!((second.status, third.status), (204, 204));
-    let done = complete(&one, &id).await.ok();
-    assert_eq!(complete(&two, &id).await.ok().text(), done.text());
+    let done = complete(&gateway_1, &id).await.ok();
+    assert_eq!(complete(&gateway_2, &id).await.ok().text(), done.text());
     for path in ["in-chunks", "by-tus"] {
-        assert!(two.get(path).await.ok().body == file, "{path}");
-        assert_eq!(one.head(path).await.ok().etag(), done.etag(), "{path}");
+        assert!(gateway_2.get(path).await.ok().body == file, "{path}");
+        assert_eq!(gateway_1.head(path).await.ok().etag(), done.etag(), "{path}");
     }
 }

@@ -23,9 +23,9 @@ const CHUNK: usize = 1 << 18;
 /// Uploads a file through requests that may be interrupted.
 type Upload = fn(&mut Client<'_>, &str, &[u8]);
 
-/// Uploads files with `upload` while breaking `HAY_ROUNDS` connections. `chunk` is the files' stored chunk
+/// Uploads files with `upload` while breaking `HAY_ROUNDS` connections. `chunk_size` is the files' stored chunk
 /// size, and `max_bytes` the maximum file size.
-async fn run_with_disconnects(upload: Upload, chunk: usize, max_bytes: usize) {
+async fn run_with_disconnects(upload: Upload, chunk_size: usize, max_bytes: usize) {
     let _permit = cluster_permit().await;
     let server = Server::start_with(StartOptions {
         args: ["--gc-grace", "0s", "--stage-max", "4KiB"].map(str::to_owned).to_vec(),
@@ -42,8 +42,8 @@ async fn run_with_disconnects(upload: Upload, chunk: usize, max_bytes: usize) {
                 false => client.rng.random_range(1..150_000),
             };
             let file = Pattern::new(client.rng.random(), size as u64).bytes();
-            let path = format!("cut/{worker}/{}", files.len());
-            client.expect(&path, &file);
+            let path = format!("interrupted/{worker}/{}", files.len());
+            client.set_file(&path, &file);
             upload(&mut client, &path, &file);
             assert!(client.check_file(), "{path} is missing after completion");
             files.push((path, file.len()));
@@ -55,11 +55,11 @@ async fn run_with_disconnects(upload: Upload, chunk: usize, max_bytes: usize) {
         workers.into_iter().flat_map(|worker| worker.join().expect("a client failed")).collect()
     });
     println!("{} connections were broken, {} files are intact", disconnects * CLIENTS, files.len());
-    leaks::assert_no_leaks(&server, &files, chunk).await;
+    leaks::assert_no_leaks(&server, &files, chunk_size).await;
 }
 
 /// Uploads by PUT, resending the entire body after each interruption.
-fn by_put(client: &mut Client<'_>, path: &str, file: &[u8]) {
+fn upload_by_put(client: &mut Client<'_>, path: &str, file: &[u8]) {
     let key: u64 = client.rng.random();
     let head = format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nIf-None-Match: *\r\nIdempotency-Key: {key:x}");
     loop {
@@ -84,16 +84,16 @@ fn assert_interrupted(response: Option<&RawResponse>) {
 }
 
 /// Uploads by numbered chunks, resending those that the server is missing.
-fn by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
+fn upload_by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
     let key: u64 = client.rng.random();
     let begin = format!("POST /api/nfs/upload/init HTTP/1.1\r\nIf-None-Match: *\r\nIdempotency-Key: {key:x}");
     let request = json!({ "path": path, "total_size": file.len(), "chunk_size": CHUNK }).to_string();
     let started = client.retry(&begin, request.as_bytes(), 201).json();
-    let at = format!("/api/nfs/upload/{}", started["upload_id"].as_str().unwrap());
+    let upload_url = format!("/api/nfs/upload/{}", started["upload_id"].as_str().unwrap());
     let chunks: Vec<&[u8]> = file.chunks(CHUNK).collect();
     let (mut fully_sent, mut acknowledged) = (BTreeSet::new(), BTreeSet::new());
     loop {
-        let progress = client.retry(&format!("GET {at} HTTP/1.1"), b"", 200).json();
+        let progress = client.retry(&format!("GET {upload_url} HTTP/1.1"), b"", 200).json();
         let ranges: Vec<(usize, usize)> = serde_json::from_value(progress["received"].clone()).unwrap();
         let received: BTreeSet<usize> = ranges.into_iter().flat_map(|(first, last)| first..=last).collect();
         assert!(
@@ -109,7 +109,7 @@ fn by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
             break;
         }
         let number = missing[client.rng.random_range(0..missing.len())];
-        let sent = client.send(&format!("PUT {at}/chunk/{number} HTTP/1.1"), chunks[number]);
+        let sent = client.send(&format!("PUT {upload_url}/chunk/{number} HTTP/1.1"), chunks[number]);
         match sent.response {
             Some(response) if sent.is_complete => {
                 assert_eq!(response.status, 204, "{path}: {}", response.text());
@@ -123,7 +123,7 @@ fn by_chunks(client: &mut Client<'_>, path: &str, file: &[u8]) {
         assert!(!client.check_file(), "{path} is visible before completion");
     }
     client.may_exist = true;
-    client.retry(&format!("POST {at}/complete HTTP/1.1"), b"", 201);
+    client.retry(&format!("POST {upload_url}/complete HTTP/1.1"), b"", 201);
 }
 
 /// The request syntax of a sequential upload protocol.
@@ -165,16 +165,16 @@ fn offset(response: &RawResponse) -> Option<usize> {
 
 /// Uploads sequentially, resuming at the offset that the server reports.
 fn upload_sequentially(client: &mut Client<'_>, (path, file): (&str, &[u8]), protocol: &Protocol) {
-    let (url, mut max_bytes) = begin(client, (path, file), protocol);
+    let (url, mut bytes_sent) = begin(client, (path, file), protocol);
     let mut confirmed = 0;
     loop {
         let progress = client.retry(&format!("HEAD {url} HTTP/1.1\r\n{}", protocol.common_header), b"", 200);
-        let at = offset(&progress).unwrap_or_else(|| panic!("{path}: no offset: {progress:?}"));
+        let server_offset = offset(&progress).unwrap_or_else(|| panic!("{path}: no offset: {progress:?}"));
         assert!(
-            (confirmed..=max_bytes).contains(&at),
-            "{path}: offset {at} is not between the last offset {confirmed} and the {max_bytes} bytes sent"
+            (confirmed..=bytes_sent).contains(&server_offset),
+            "{path}: offset {server_offset} is not between the last offset {confirmed} and the {bytes_sent} bytes sent"
         );
-        confirmed = at;
+        confirmed = server_offset;
         if confirmed == file.len() && progress.header("upload-complete") != Some("?0") {
             return;
         }
@@ -182,21 +182,24 @@ fn upload_sequentially(client: &mut Client<'_>, (path, file): (&str, &[u8]), pro
         let head =
             format!("PATCH {url} HTTP/1.1\r\n{}\r\n{}", protocol.common_header, protocol.append_headers);
         let sent = client.send(&format!("{head}\r\nUpload-Offset: {confirmed}"), rest);
-        max_bytes = max_bytes.max(confirmed + sent.bytes);
+        bytes_sent = bytes_sent.max(confirmed + sent.bytes);
         client.may_exist |= sent.is_complete;
         match sent.response {
             // The server was still storing the data of an interrupted request.
             Some(response) if response.status == 409 => {
-                assert!(offset(&response).is_none_or(|at| at > confirmed), "{path}: {response:?}");
+                assert!(
+                    offset(&response).is_none_or(|server_offset| server_offset > confirmed),
+                    "{path}: {response:?}"
+                );
             }
             Some(response) if sent.is_complete => {
                 assert!((200..300).contains(&response.status), "{path}: {}", response.text());
             }
             response => {
                 assert_interrupted(response.as_ref());
-                let kept = response.as_ref().and_then(offset);
+                let stored_offset = response.as_ref().and_then(offset);
                 assert!(
-                    kept.is_none_or(|kept| kept == confirmed + sent.bytes),
+                    stored_offset.is_none_or(|stored_offset| stored_offset == confirmed + sent.bytes),
                     "{path}: received bytes were lost"
                 );
             }
@@ -209,9 +212,10 @@ fn upload_sequentially(client: &mut Client<'_>, (path, file): (&str, &[u8]), pro
 /// response is lost, abandons that upload and starts another.
 fn begin(client: &mut Client<'_>, (path, file): (&str, &[u8]), protocol: &Protocol) -> (String, usize) {
     loop {
-        let first = &file[..client.rng.random_range(0..=file.len())];
-        let sent = client.send(&(protocol.begin)(path, file.len()), first);
-        client.may_exist |= protocol.completes_on_create && sent.is_complete && first.len() == file.len();
+        let initial_bytes = &file[..client.rng.random_range(0..=file.len())];
+        let sent = client.send(&(protocol.begin)(path, file.len()), initial_bytes);
+        client.may_exist |=
+            protocol.completes_on_create && sent.is_complete && initial_bytes.len() == file.len();
         match sent.response {
             Some(response) if response.status == 201 => {
                 return (response.header("location").unwrap().to_owned(), sent.bytes);
@@ -225,12 +229,12 @@ fn begin(client: &mut Client<'_>, (path, file): (&str, &[u8]), protocol: &Protoc
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_by_put_retry_after_any_disconnect() {
-    run_with_disconnects(by_put, 8 << 20, 18 << 20).await;
+    run_with_disconnects(upload_by_put, 8 << 20, 18 << 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_in_chunks_resume_after_any_disconnect() {
-    run_with_disconnects(by_chunks, CHUNK, 6 * CHUNK).await;
+    run_with_disconnects(upload_by_chunks, CHUNK, 6 * CHUNK).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,7 +30,7 @@ const STARTS_MAX: u32 = 100;
 #[derive(Default)]
 struct Traffic {
     upstream: Flow,
-    back: Flow,
+    downstream: Flow,
 }
 
 /// The traffic in one direction.
@@ -62,7 +62,7 @@ async fn start_proxy(gateway: SocketAddr, traffic: Arc<Traffic>) -> String {
                     (client.into_split(), server.into_split());
                 tokio::select! {
                     () = forward(from_client, to_server, &traffic.upstream) => {}
-                    () = forward(from_server, to_client, &traffic.back) => {}
+                    () = forward(from_server, to_client, &traffic.downstream) => {}
                 }
             });
         }
@@ -71,12 +71,12 @@ async fn start_proxy(gateway: SocketAddr, traffic: Arc<Traffic>) -> String {
 }
 
 async fn forward(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin, flow: &Flow) {
-    let mut piece = vec![0; 256 << 10];
-    while let Ok(length @ 1..) = from.read(&mut piece).await {
+    let mut buffer = vec![0; 256 << 10];
+    while let Ok(length @ 1..) = from.read(&mut buffer).await {
         while flow.bytes.load(Ordering::Relaxed) >= flow.pause_at.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        if to.write_all(&piece[..length]).await.is_err() {
+        if to.write_all(&buffer[..length]).await.is_err() {
             return;
         }
         flow.bytes.fetch_add(length as u64, Ordering::Relaxed);
@@ -147,15 +147,15 @@ async fn run_with_kills(
     flow: &Flow,
     second_client: Option<Pattern>,
 ) {
-    let step = bytes / (kills + 1);
+    let bytes_per_round = bytes / (kills + 1);
     for round in 0..kills {
         let before = flow.bytes.load(Ordering::Relaxed);
-        flow.pause_at.store(before + step, Ordering::Relaxed);
+        flow.pause_at.store(before + bytes_per_round, Ordering::Relaxed);
         let mut is_done = false;
         eventually_async("the transfer makes progress", PROGRESS_TIMEOUT, || {
             is_done = command.is_done();
             let transferred = flow.bytes.load(Ordering::Relaxed) - before;
-            std::future::ready(if is_done || transferred >= step {
+            std::future::ready(if is_done || transferred >= bytes_per_round {
                 Ok(())
             } else {
                 Err(format!("{transferred} bytes"))
@@ -187,14 +187,14 @@ async fn run_with_kills(
         std::future::ready(if command.is_done() { Ok(()) } else { Err("still running".to_owned()) })
     })
     .await;
-    let last = flow.bytes.load(Ordering::Relaxed) - before;
+    let bytes_after_last_kill = flow.bytes.load(Ordering::Relaxed) - before;
     println!(
-        "hay {}: {kills} kills, {} starts, {last} of {bytes} bytes after the last kill",
+        "hay {}: {kills} kills, {} starts, {bytes_after_last_kill} of {bytes} bytes after the last kill",
         command.args[0], command.starts
     );
     assert!(
-        last < bytes / 8 * 7,
-        "the transfer restarted: {last} of {bytes} bytes were sent after the last kill"
+        bytes_after_last_kill < bytes / 8 * 7,
+        "the transfer started over: {bytes_after_last_kill} of {bytes} bytes were sent after the last kill"
     );
 }
 
@@ -218,13 +218,13 @@ async fn uploads_and_downloads_survive_gateway_and_client_kills() {
     let _permit = exclusive_permit().await;
     let (bytes, kills) = (test_size("HAY_BIG_BYTES", 256 << 20, 5 << 30), test_size("HAY_ROUNDS", 4, 40));
     let (file, dir) = (Pattern::new(seed(), bytes + 11), tempfile::tempdir().unwrap());
-    let (source, back) = (dir.path().join("source"), dir.path().join("back"));
+    let (source, download_dir) = (dir.path().join("source"), dir.path().join("back"));
     let mut out = File::create(&source).unwrap();
     for offset in (0..file.len).step_by(CHUNK as usize) {
         let length = CHUNK.min(file.len - offset) as usize;
         out.write_all(&pattern_bytes(file.seed, offset, length)).unwrap();
     }
-    std::fs::create_dir(&back).unwrap();
+    std::fs::create_dir(&download_dir).unwrap();
 
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let (traffic, mut proxies) = (Arc::new(Traffic::default()), Vec::new());
@@ -239,11 +239,11 @@ async fn uploads_and_downloads_survive_gateway_and_client_kills() {
     run_with_kills(&mut cluster, put, (bytes, kills), &traffic.upstream, Some(file)).await;
     cluster.wait_ready().await;
     let api = cluster.api(1);
-    let left = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
-    assert_eq!(left["uploads"], json!([]), "all attempts must share one upload");
+    let remaining = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
+    assert_eq!(remaining["uploads"], json!([]), "all attempts must share one upload");
 
-    let get = run(&["get", "/large", back.join("large").to_str().unwrap()]);
-    run_with_kills(&mut cluster, get, (bytes, kills), &traffic.back, None).await;
-    assert!(same_bytes(&source, &back.join("large")), "the downloaded file differs");
-    assert_eq!(regular_files(&back).len(), 1, "no partial file remains");
+    let get = run(&["get", "/large", download_dir.join("large").to_str().unwrap()]);
+    run_with_kills(&mut cluster, get, (bytes, kills), &traffic.downstream, None).await;
+    assert!(same_bytes(&source, &download_dir.join("large")), "the downloaded file differs");
+    assert_eq!(regular_files(&download_dir).len(), 1, "no partial file remains");
 }

@@ -22,13 +22,13 @@ use crate::harness::{
     seed, test_size,
 };
 
-const SMALL: Topology =
+const MINIMAL_TOPOLOGY: Topology =
     Topology { masters: 1, volume_servers: 1, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
-/// Six times the required 5 s. The actual time is printed.
+/// Time allowed for completion: six times the required 5 s. The actual time is printed.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Six times the required 100 ms.
+/// Time allowed for the first byte of a read: six times the required 100 ms.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(600);
-/// Maximum latency for another tenant in the meantime.
+/// Maximum latency for another tenant while the upload completes.
 const OTHER_TENANT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout outside soak runs, where the machine is shared and only a hang counts as a failure.
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
@@ -46,14 +46,14 @@ async fn add_chunk_records(
     (chunk, numbers): (Chunk, Range<u64>),
 ) {
     let session = filer.session().await.unwrap();
-    let one = |number| {
+    let add_record = |number| {
         let chunks = ChunkSource::Inline(vec![ChunkRef { chunk, new_copy: None }]);
         let request =
             AddChunks { upload, offset: number * u64::from(chunk.size), expected_bytes: None, chunks };
         let session = &session;
         async move { filer.add_chunks(caller, session, request).await.unwrap() }
     };
-    stream::iter(numbers).map(one).buffer_unordered(CONCURRENCY).for_each(|()| async {}).await;
+    stream::iter(numbers).map(add_record).buffer_unordered(CONCURRENCY).for_each(|()| async {}).await;
 }
 
 fn timeout_for(soak_timeout: Duration) -> Duration {
@@ -70,24 +70,26 @@ async fn byte_at(api: &Api, path: &str, offset: u64) -> (u8, Duration) {
     (read.body[0], watch.elapsed())
 }
 
-/// Writes and reads a small file as another tenant until `end` is set. Returns the maximum latency.
-async fn other_tenant_load(api: Api, end: Arc<AtomicBool>) -> Duration {
-    let mut longest = Duration::ZERO;
-    while !end.load(Ordering::Relaxed) {
+/// Writes and reads a small file as another tenant until `stop` is set. Returns the maximum latency.
+async fn other_tenant_load(api: Api, stop: Arc<AtomicBool>) -> Duration {
+    let mut max_latency = Duration::ZERO;
+    while !stop.load(Ordering::Relaxed) {
         let watch = Stopwatch::start();
-        let both = async {
+        let put_and_get = async {
             api.put("small", "a few bytes").await.ok();
             api.get("small").await.ok();
         };
-        timeout(timeout_for(OTHER_TENANT_TIMEOUT), both).await.expect("another tenant's request timed out");
-        longest = longest.max(watch.elapsed());
+        timeout(timeout_for(OTHER_TENANT_TIMEOUT), put_and_get)
+            .await
+            .expect("another tenant's request timed out");
+        max_latency = max_latency.max(watch.elapsed());
     }
-    longest
+    max_latency
 }
 
 /// Waits until the filer's total number of content references is `expected`.
 async fn wait_for_references(cluster: &mut Cluster, expected: u64) {
-    let filer = Api::new(&format!("http://{}", cluster.process("filer-1").operations), None);
+    let filer = Api::new(&format!("http://{}", cluster.process("filer-1").operations_address), None);
     eventually_async("the reference count settles", Duration::from_secs(600), || async {
         let reply =
             filer.try_send(reqwest::Method::GET, "/metrics", &[], "").await.map_err(|e| e.to_string())?;
@@ -101,37 +103,37 @@ async fn wait_for_references(cluster: &mut Cluster, expected: u64) {
 async fn uploads_of_many_chunks_complete_quickly() {
     let _permit = cluster_permit().await;
     let count = test_size("HAY_CHUNKS", u64::from(FILE_CHUNKS_MAX) / 32 + 70, FILE_CHUNKS_MAX.into());
-    let mut cluster = Cluster::start(SMALL).await;
+    let mut cluster = Cluster::start(MINIMAL_TOPOLOGY).await;
     let environment = cluster.environment();
-    let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));
+    let environment = environment.each_ref().map(|(upload_id, value)| (*upload_id, value.as_str()));
     hay(&["tenant", "create", "other"], &environment).ok();
     let key = hay(&["key", "create", "other", "first"], &environment).ok().text();
     let (api, other) = (cluster.api(0), cluster.api(0).with_token(Some(key.trim())));
 
     let bytes = Pattern::new(seed(), CHUNK_BYTES_MAX as u64).bytes();
-    let name = begin(&api, "large", (count as usize * CHUNK_BYTES_MAX, CHUNK_BYTES_MAX)).await;
-    send(&api, &name, 0, &bytes).await.ok();
-    let upload = UploadId::from_slice(&hex::decode(&name).unwrap()).unwrap();
+    let upload_id = begin(&api, "large", (count as usize * CHUNK_BYTES_MAX, CHUNK_BYTES_MAX)).await;
+    send(&api, &upload_id, 0, &bytes).await.ok();
+    let upload = UploadId::from_slice(&hex::decode(&upload_id).unwrap()).unwrap();
     let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
     let caller = Caller { token: TokenHash(Sha256::digest(api.token().unwrap()).into()), tree: None };
     let watch = Stopwatch::start();
     add_chunk_records(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
-    let created = watch.elapsed();
+    let creation_time = watch.elapsed();
 
-    let end = Arc::<AtomicBool>::default();
-    let other_tenant_load = tokio::spawn(other_tenant_load(other, end.clone()));
+    let stop = Arc::<AtomicBool>::default();
+    let other_tenant_load = tokio::spawn(other_tenant_load(other, stop.clone()));
     let watch = Stopwatch::start();
-    let done = timeout(timeout_for(COMPLETE_TIMEOUT), complete(&api, &name)).await;
+    let done = timeout(timeout_for(COMPLETE_TIMEOUT), complete(&api, &upload_id)).await;
     let done = done.expect("the completion timed out").ok();
-    let completed = watch.elapsed();
-    let (first, read) = byte_at(&api, "large", 0).await;
-    end.store(true, Ordering::Relaxed);
-    let longest = other_tenant_load.await.unwrap();
+    let completion_time = watch.elapsed();
+    let (first_byte, first_byte_latency) = byte_at(&api, "large", 0).await;
+    stop.store(true, Ordering::Relaxed);
+    let max_latency = other_tenant_load.await.unwrap();
     println!(
-        "{count} chunks: records made in {created:.1?}, complete after {completed:.2?}, first byte after {read:.1?}; \
-         another tenant's longest PUT and GET meanwhile {longest:.1?}"
+        "{count} chunks: records made in {creation_time:.1?}, complete after {completion_time:.2?}, first byte after {first_byte_latency:.1?}; \
+         another tenant's longest PUT and GET meanwhile {max_latency:.1?}"
     );
-    assert_eq!(first, bytes[0]);
+    assert_eq!(first_byte, bytes[0]);
     let mut root = RootBuilder::new();
     (0..count).for_each(|_| root.push(chunk));
     assert_eq!(done.etag(), format!("\"{}\"", root.finish().unwrap()));
@@ -140,8 +142,9 @@ async fn uploads_of_many_chunks_complete_quickly() {
     cluster.process("filer-1").kill();
     cluster.start_one("filer-1");
     cluster.wait_ready().await;
-    let one_leaf = MANIFEST_FANOUT as u64;
-    wait_for_references(&mut cluster, one_leaf + count % one_leaf + OTHER_TENANT_REFERENCES).await;
+    let chunks_per_leaf = MANIFEST_FANOUT as u64;
+    wait_for_references(&mut cluster, chunks_per_leaf + count % chunks_per_leaf + OTHER_TENANT_REFERENCES)
+        .await;
     for number in [0, count / 2, count - 1] {
         let (byte, _) = byte_at(&api, "large", number * CHUNK_BYTES_MAX as u64 + 77).await;
         assert_eq!(byte, bytes[77], "chunk {number}");

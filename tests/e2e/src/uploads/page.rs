@@ -22,8 +22,7 @@ fn file(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
 }
 
 /// A script that returns the page's destination folder and tenant.
-const DESTINATION_SCRIPT: &str =
-    "return `${document.getElementById('folder').value}: ${document.getElementById('whose').textContent}`";
+const DESTINATION_SCRIPT: &str = "return `${document.getElementById('folder').value}: ${document.getElementById('destination-owner').textContent}`";
 
 /// Waits until the list shows `count` files in `state`.
 async fn wait_for_rows(browser: &Browser, count: usize, state: &str) {
@@ -39,17 +38,17 @@ async fn uploads_page_stores_files_and_asks_before_replacing() {
 
     browser.open(&page).await;
     browser.write("#token", "hay_wrong").await;
-    browser.click("#door button").await;
+    browser.click("#sign-in button").await;
     let refused =
         api.with_token(Some("hay_wrong")).send(Method::GET, "/api/nfs/whoami", &[], "").await.json();
-    let message = browser.until("return document.getElementById('door-problem').textContent").await;
+    let message = browser.until("return document.getElementById('sign-in-problem').textContent").await;
     let reason = refused["error"]["message"].as_str().unwrap().to_lowercase();
     assert!(message.as_str().unwrap().to_lowercase().contains(&reason), "{message} instead of {reason}");
 
     // A token passed in the URL is removed from it and stored only for this tab.
     let token = api.token().unwrap();
     browser.open(&format!("{page}#token={token}&path=/in/the%20page")).await;
-    browser.until("return !document.getElementById('room').hidden").await;
+    browser.until("return !document.getElementById('uploader').hidden").await;
     assert_eq!(browser.run("return location.href").await, page.as_str());
     assert_eq!(browser.run("return JSON.stringify(localStorage)").await, "{}");
 
@@ -60,22 +59,25 @@ async fn uploads_page_stores_files_and_asks_before_replacing() {
         [("#decline", "/in/the page", "tenant page"), ("#accept", "/theirs", "tenant page-other")]
     {
         browser.open(&link).await;
-        let offered = "return !document.getElementById('offer').hidden && document.getElementById('offered').textContent";
-        assert_eq!(browser.until(offered).await, "tenant page-other, into the folder /theirs");
+        let prompt_script = "return !document.getElementById('link-prompt').hidden && document.getElementById('link-destination').textContent";
+        assert_eq!(browser.until(prompt_script).await, "tenant page-other, into the folder /theirs");
         assert_eq!(browser.run(DESTINATION_SCRIPT).await, "/in/the page: tenant page");
         browser.click(button).await;
-        browser.until(&format!("return document.getElementById('whose').textContent === '{owner}'")).await;
+        browser
+            .until(&format!("return document.getElementById('destination-owner').textContent === '{owner}'"))
+            .await;
         assert_eq!(browser.run(DESTINATION_SCRIPT).await, format!("{folder}: {owner}"));
     }
     // A link that changes only the folder needs confirmation too.
     browser.open(&format!("{page}#path=/tenant:page/in")).await;
-    browser.until("return !document.getElementById('offer').hidden").await;
+    browser.until("return !document.getElementById('link-prompt').hidden").await;
     assert_eq!(browser.run(DESTINATION_SCRIPT).await, "/theirs: tenant page-other");
     browser.open(&format!("{page}#token={token}&path=/in/the%20page")).await;
-    let offered = "return document.getElementById('offered').textContent.endsWith('/in/the page')";
-    browser.until(offered).await;
+    let prompt_script =
+        "return document.getElementById('link-destination').textContent.endsWith('/in/the page')";
+    browser.until(prompt_script).await;
     browser.click("#accept").await;
-    browser.until("return document.getElementById('whose').textContent === 'tenant page'").await;
+    browser.until("return document.getElementById('destination-owner').textContent === 'tenant page'").await;
 
     let large = Pattern::new(seed(), 10 * MIB as u64 + 1);
     let files = [
@@ -89,13 +91,13 @@ async fn uploads_page_stores_files_and_asks_before_replacing() {
     let markup = get(MARKUP_NAME).await;
     assert_eq!((markup.text().as_str(), markup.header("content-type")), ("strange", Some("text/plain")));
     assert_eq!(get("empty").await.body.len(), 0);
-    assert!(large.is(&get("large").await.body));
-    let shown = browser.run("return document.querySelector('#list .file').textContent").await;
-    assert_eq!(shown, MARKUP_NAME);
+    assert!(large.matches(&get("large").await.body));
+    let displayed_name = browser.run("return document.querySelector('#list .file').textContent").await;
+    assert_eq!(displayed_name, MARKUP_NAME);
 
     file(dir.path(), "folder/one", b"1");
     file(dir.path(), "folder/deep/er/two", b"2");
-    browser.drop_on("#zone", &dir.path().join("folder")).await;
+    browser.drop_on("#drop-zone", &dir.path().join("folder")).await;
     wait_for_rows(&browser, 5, "stored").await;
     assert_eq!(
         (get("folder/one").await.text(), get("folder/deep/er/two").await.text()),
@@ -121,27 +123,29 @@ async fn uploads_page_stores_files_and_asks_before_replacing() {
     browser.choose("#files", &[&file(dir.path(), "slow", &large.bytes())]).await;
     wait_for_rows(&browser, 1, "running").await;
     browser.open(&link).await;
-    browser.until("return !document.getElementById('offer').hidden").await;
+    browser.until("return !document.getElementById('link-prompt').hidden").await;
     browser.click("#accept").await;
-    browser.until("return document.getElementById('whose').textContent === 'tenant page-other'").await;
+    browser
+        .until("return document.getElementById('destination-owner').textContent === 'tenant page-other'")
+        .await;
     wait_for_rows(&browser, 1, "paused").await;
 
     let log = browser.log().await;
     assert!(log.iter().any(|line| line.contains("401")), "the console must log the rejected token: {log:?}");
-    let broken = |log: &[String]| log.iter().any(|line| line.contains("Content Security Policy"));
-    assert!(!broken(&log), "{log:?}");
+    let has_csp_violation = |log: &[String]| log.iter().any(|line| line.contains("Content Security Policy"));
+    assert!(!has_csp_violation(&log), "{log:?}");
     // Check that a violation of the policy would have been logged.
     let script = "const script = document.createElement('script'); script.textContent = 'window.ran = true';
                   document.head.append(script); return window.ran === true";
     assert_eq!(browser.run(script).await, false, "an inline script ran");
-    assert!(broken(&browser.log().await));
+    assert!(has_csp_violation(&browser.log().await));
 }
 
 /// Waits until the page's only unfinished upload has `bytes` on the server, and returns its URL path.
 async fn wait_for_upload(browser: &Browser, api: &Api, bytes: usize) -> String {
-    let kept =
+    let saved_url_script =
         "const kept = Object.values(localStorage); return kept.length === 1 && JSON.parse(kept[0]).uploadUrl";
-    let url = browser.until(kept).await;
+    let url = browser.until(saved_url_script).await;
     let (_, name) = url.as_str().unwrap().split_once("/api/tus/").expect("an upload by tus");
     let path = format!("/api/tus/{name}");
     eventually_async("the first bytes are kept", Duration::from_secs(120), || async {
@@ -162,29 +166,29 @@ async fn uploads_page_resumes_after_kill_and_reload() {
     let content = Pattern::new(seed(), 40 * MIB as u64 + 5);
     let path = file(dir.path(), "large", &content.bytes());
     browser.open(&format!("{}/ui/upload#token={}", server.url(), server.token())).await;
-    browser.until("return !document.getElementById('room').hidden").await;
+    browser.until("return !document.getElementById('uploader').hidden").await;
     browser.limit_upload_rate(2 << 20).await;
 
     browser.choose("#files", &[&path]).await;
     let upload = wait_for_upload(&browser, &api, 8 * MIB).await;
     server.kill();
     // The page shows the interruption and resumes automatically.
-    wait_for_rows(&browser, 1, "held").await;
+    wait_for_rows(&browser, 1, "retrying").await;
     // Throttle it, so that it does not finish before it is paused.
     browser.limit_upload_rate(1 << 18).await;
     server.restart();
-    browser.until("return document.querySelector('#list .running:not(.held)') !== null").await;
+    browser.until("return document.querySelector('#list .running:not(.retrying)') !== null").await;
     assert_eq!(wait_for_upload(&browser, &api, 8 * MIB).await, upload, "the same upload must resume");
 
     browser.click("#pause-all").await;
     wait_for_rows(&browser, 1, "paused").await;
     browser.refresh().await;
-    let before = browser.until("return document.getElementById('before-list').textContent").await;
-    assert_eq!(before, "/large");
+    let unfinished = browser.until("return document.getElementById('unfinished-list').textContent").await;
+    assert_eq!(unfinished, "/large");
     browser.limit_upload_rate(1 << 30).await;
     browser.choose("#files", &[&path]).await;
     wait_for_rows(&browser, 1, "stored").await;
-    assert!(content.is(&api.get("large").await.ok().body));
+    assert!(content.matches(&api.get("large").await.ok().body));
     let requested =
         "return performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)";
     let requested = browser.run(requested).await;

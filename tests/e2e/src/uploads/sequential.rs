@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 
-use super::limits::{limit, wait_for_quota_release};
+use super::limits::{set_quota, wait_for_quota_release};
 use super::{MIB, tenant};
 use crate::harness::{Api, Pattern, Response, seed, shared_server};
 
@@ -16,11 +16,17 @@ enum Protocol {
 }
 use Protocol::{Ietf, Tus};
 
-const BOTH: [Protocol; 2] = [Tus, Ietf];
+const PROTOCOLS: [Protocol; 2] = [Tus, Ietf];
 
 impl Protocol {
     /// Starts an upload of `length` bytes, or of unknown length.
-    async fn begin(self, api: &Api, path: &str, length: Option<&str>, more: &[(&str, &str)]) -> Response {
+    async fn begin(
+        self,
+        api: &Api,
+        path: &str,
+        length: Option<&str>,
+        extra_headers: &[(&str, &str)],
+    ) -> Response {
         let length = length.map(|length| ("upload-length", length));
         let (url, metadata) = match self {
             Tus => ("/api/tus".to_owned(), format!("path {}", STANDARD.encode(path))),
@@ -31,7 +37,7 @@ impl Protocol {
             Ietf => vec![("upload-complete", "?0")],
         };
         headers.extend(length.or((self == Tus).then_some(("upload-defer-length", "1"))));
-        headers.extend(more);
+        headers.extend(extra_headers);
         api.send(Method::POST, &url, &headers, "").await
     }
 
@@ -72,8 +78,8 @@ async fn uploads_sequential_resume_after_quota_increase() {
     let api = tenant("uploads-in-order");
     let file = Pattern::new(seed(), 3 * MIB as u64).bytes();
     let length = file.len().to_string();
-    for protocol in BOTH {
-        limit("uploads-in-order", 2 * MIB);
+    for protocol in PROTOCOLS {
+        set_quota("uploads-in-order", 2 * MIB);
         protocol.begin(&api, "large", Some(&length), &[]).await.refused(413, "quota_exceeded");
         let url = url(&protocol.begin(&api, "large", None, &[]).await);
         assert_eq!(protocol.append(&api, &url, "0", None, &file[..MIB]).await.status, 204);
@@ -81,9 +87,9 @@ async fn uploads_sequential_resume_after_quota_increase() {
         let refused = protocol.append(&api, &url, &confirmed, None, &file[MIB..]).await;
         refused.refused(413, "quota_exceeded");
         assert_eq!(refused.header("upload-offset"), Some(confirmed.as_str()), "{protocol:?}");
-        let kept = protocol.request(&api, Method::HEAD, &url).await.ok();
-        assert_eq!(kept.header("upload-offset"), Some(confirmed.as_str()), "{protocol:?}");
-        limit("uploads-in-order", 3 * MIB);
+        let state = protocol.request(&api, Method::HEAD, &url).await.ok();
+        assert_eq!(state.header("upload-offset"), Some(confirmed.as_str()), "{protocol:?}");
+        set_quota("uploads-in-order", 3 * MIB);
         protocol.append(&api, &url, &confirmed, Some(&length), &file[MIB..]).await.ok();
         assert!(api.get("large").await.ok().body == file, "{protocol:?}");
         api.delete("large").await.ok();
@@ -95,7 +101,7 @@ async fn uploads_sequential_resume_after_quota_increase() {
 async fn uploads_sequential_reject_invalid_requests() {
     let _server = shared_server();
     let (api, other) = (tenant("uploads-strict"), tenant("uploads-stranger"));
-    for protocol in BOTH {
+    for protocol in PROTOCOLS {
         for (length, status, code) in [
             ("8796093022209", 413, "too_large"),
             ("18446744073709551615", 413, "too_large"),
@@ -124,17 +130,17 @@ async fn uploads_sequential_reject_invalid_requests() {
             let refused = protocol.append(&api, &url, offset, None, body.as_bytes()).await;
             assert_eq!(refused.status, status, "{protocol:?} {offset} {body:?}: {}", refused.text());
         }
-        let kept = protocol.request(&api, Method::HEAD, &url).await.ok();
+        let state = protocol.request(&api, Method::HEAD, &url).await.ok();
         assert_eq!(
-            kept.header("upload-offset"),
+            state.header("upload-offset"),
             Some("0"),
             "{protocol:?}: refused requests must store nothing"
         );
 
         // The upload is invisible to anyone who did not start it.
         let unknown = format!("{}{}", protocol.url_prefix(), "0".repeat(32));
-        let odd = format!("{}x", protocol.url_prefix());
-        for (api, url) in [(&other, &url), (&api, &unknown), (&api, &odd)] {
+        let malformed = format!("{}x", protocol.url_prefix());
+        for (api, url) in [(&other, &url), (&api, &unknown), (&api, &malformed)] {
             for method in [Method::HEAD, Method::DELETE] {
                 assert_eq!(protocol.request(api, method, url).await.status, 404, "{protocol:?} {url}");
             }
@@ -150,9 +156,9 @@ async fn uploads_sequential_reject_invalid_requests() {
 async fn uploads_sequential_keep_data_after_failed_precondition() {
     let _server = shared_server();
     let api = tenant("uploads-taken");
-    for protocol in BOTH {
-        let only_new = [("if-none-match", "*")];
-        let url = url(&protocol.begin(&api, "taken", Some("3"), &only_new).await);
+    for protocol in PROTOCOLS {
+        let create_only = [("if-none-match", "*")];
+        let url = url(&protocol.begin(&api, "taken", Some("3"), &create_only).await);
         api.put("taken", "old").await.ok();
         protocol.append(&api, &url, "0", Some("3"), b"new").await.refused(412, "precondition_failed");
         assert_eq!(api.get("taken").await.body, "old");

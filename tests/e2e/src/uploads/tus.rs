@@ -11,7 +11,7 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::{MIB, tenant};
 use crate::harness::{Api, Pattern, Response, seed, shared_server};
 
-const BYTES: (&str, &str) = ("content-type", "application/offset+octet-stream");
+const CONTENT_TYPE: (&str, &str) = ("content-type", "application/offset+octet-stream");
 const DEFERRED: (&str, &str) = ("upload-defer-length", "1");
 
 async fn tus_request(
@@ -38,9 +38,15 @@ async fn create(api: &Api, headers: &[(&str, &str)], body: &[u8]) -> String {
     response.header("location").unwrap().to_owned()
 }
 
-async fn append(api: &Api, url: &str, offset: usize, more: &[(&str, &str)], body: &[u8]) -> Response {
+async fn append(
+    api: &Api,
+    url: &str,
+    offset: usize,
+    extra_headers: &[(&str, &str)],
+    body: &[u8],
+) -> Response {
     let offset = offset.to_string();
-    let headers = [&[BYTES, ("upload-offset", &offset)], more].concat();
+    let headers = [&[CONTENT_TYPE, ("upload-offset", &offset)], extra_headers].concat();
     tus_request(api, Method::PATCH, url, &headers, body).await
 }
 
@@ -66,7 +72,7 @@ async fn uploads_by_tus_support_extensions() {
     // Covers creation with data, a deferred length, and method override for clients limited to GET and POST.
     create(
         &api,
-        &[BYTES, ("upload-length", "5"), ("upload-metadata", &metadata_for("tus/at-once"))],
+        &[CONTENT_TYPE, ("upload-length", "5"), ("upload-metadata", &metadata_for("tus/at-once"))],
         b"hello",
     )
     .await;
@@ -76,13 +82,13 @@ async fn uploads_by_tus_support_extensions() {
     let url = create(&api, &[DEFERRED, ("upload-metadata", &metadata)], b"").await;
     let response = append(&api, &url, 0, &[], b"hello ").await;
     assert_eq!((response.status, response.header("upload-offset")), (204, Some("6")));
-    assert!(response.header("upload-expires").is_some_and(|when| when.ends_with(" GMT")), "{response:?}");
+    assert!(response.header("upload-expires").is_some_and(|date| date.ends_with(" GMT")), "{response:?}");
     let head = tus_request(&api, Method::HEAD, &url, &[], b"").await.ok();
     assert_eq!(head.header("upload-defer-length"), Some("1"));
     assert_eq!(head.header("upload-metadata"), Some(metadata.as_str()));
     append(&api, &url, 0, &[], b"again").await.refused(409, "upload_conflict");
     let headers =
-        [("x-http-method-override", "PATCH"), BYTES, ("upload-offset", "6"), ("upload-length", "11")];
+        [("x-http-method-override", "PATCH"), CONTENT_TYPE, ("upload-offset", "6"), ("upload-length", "11")];
     assert_eq!(tus_request(&api, Method::POST, &url, &headers, b"world").await.status, 204);
     assert_eq!(api.get("tus/later").await.ok().body, "hello world");
     assert_eq!(offset(&api, &url).await, Some(11), "a completed upload still reports its offset");
@@ -108,11 +114,11 @@ async fn uploads_by_tus_with_checksum_append_atomically() {
     for part in [10, 3_000_000, 12 * MIB, 1, usize::MAX] {
         let rest = &file[confirmed..];
         let part = &rest[..part.min(rest.len())];
-        let wrong = append(&api, &url, confirmed, &[("upload-checksum", &sha1(b"other"))], part).await;
-        wrong.refused(460, "digest_mismatch");
+        let mismatched = append(&api, &url, confirmed, &[("upload-checksum", &sha1(b"other"))], part).await;
+        mismatched.refused(460, "digest_mismatch");
         assert_eq!(offset(&api, &url).await, Some(confirmed));
-        let right = append(&api, &url, confirmed, &[("upload-checksum", &sha1(part))], part).await;
-        assert_eq!(right.status, 204, "{}", right.text());
+        let accepted = append(&api, &url, confirmed, &[("upload-checksum", &sha1(part))], part).await;
+        assert_eq!(accepted.status, 204, "{}", accepted.text());
         confirmed += part.len();
     }
     let stored = api.get("tus/checked").await.ok();
@@ -131,25 +137,32 @@ async fn uploads_by_tus_concatenate_parts() {
         let length = part.len().to_string();
         let url = create(&api, &[("upload-concat", "partial"), ("upload-length", &length)], b"").await;
         urls.push(url.clone());
-        let all = format!("final;{}", urls.join(" "));
-        let joined = [("upload-concat", all.as_str()), ("upload-metadata", &metadata_for("tus/joined"))];
+        let concat_header = format!("final;{}", urls.join(" "));
+        let final_headers =
+            [("upload-concat", concat_header.as_str()), ("upload-metadata", &metadata_for("tus/joined"))];
         if !part.is_empty() {
-            tus_request(&api, Method::POST, "/api/tus", &joined, b"").await.refused(409, "upload_incomplete");
+            tus_request(&api, Method::POST, "/api/tus", &final_headers, b"")
+                .await
+                .refused(409, "upload_incomplete");
             append(&api, &url, 0, &[], part).await.ok();
         }
     }
-    let all = format!("final;{}", urls.join(" "));
-    let joined = [("upload-concat", all.as_str()), ("upload-metadata", &metadata_for("tus/joined"))];
-    tus_request(&other, Method::POST, "/api/tus", &joined, b"").await.refused(404, "not_found");
-    let url = create(&api, &joined, b"").await;
+    let concat_header = format!("final;{}", urls.join(" "));
+    let final_headers =
+        [("upload-concat", concat_header.as_str()), ("upload-metadata", &metadata_for("tus/joined"))];
+    tus_request(&other, Method::POST, "/api/tus", &final_headers, b"").await.refused(404, "not_found");
+    let url = create(&api, &final_headers, b"").await;
     assert!(api.get("tus/joined").await.ok().body == file);
     let range = format!("bytes={}-{}", split - 2, split + 7);
     assert_eq!(api.get_with("tus/joined", &[("range", &range)]).await.ok().body, file[split - 2..split + 8]);
-    assert_eq!(create(&api, &joined, b"").await, url, "a retry returns the same URL");
-    let elsewhere = [("upload-concat", all.as_str()), ("upload-metadata", &metadata_for("tus/elsewhere"))];
-    tus_request(&api, Method::POST, "/api/tus", &elsewhere, b"").await.refused(409, "upload_conflict");
+    assert_eq!(create(&api, &final_headers, b"").await, url, "a retry returns the same URL");
+    let other_path_headers =
+        [("upload-concat", concat_header.as_str()), ("upload-metadata", &metadata_for("tus/elsewhere"))];
+    tus_request(&api, Method::POST, "/api/tus", &other_path_headers, b"")
+        .await
+        .refused(409, "upload_conflict");
     let head = tus_request(&api, Method::HEAD, &url, &[], b"").await.ok();
-    assert_eq!(head.header("upload-concat"), Some(all.as_str()));
+    assert_eq!(head.header("upload-concat"), Some(concat_header.as_str()));
     assert_eq!(offset(&api, &urls[0]).await, None, "the parts are consumed");
 }
 
@@ -159,23 +172,31 @@ async fn uploads_by_tus_of_many_small_parts_are_readable() {
     let server = shared_server();
     let api = server.api();
     // The filer returns at most `REFS_PER_ROW_MAX` chunks per lookup.
-    let known = REFS_PER_ROW_MAX * PART;
-    let file = Pattern::new(seed(), (known + 3 * PART) as u64).bytes();
+    let first_lookup_bytes = REFS_PER_ROW_MAX * PART;
+    let file = Pattern::new(seed(), (first_lookup_bytes + 3 * PART) as u64).bytes();
     let mut urls = Vec::new();
     for part in file.chunks(PART) {
         let length = part.len().to_string();
-        let partial = [BYTES, ("upload-concat", "partial"), ("upload-length", length.as_str())];
+        let partial = [CONTENT_TYPE, ("upload-concat", "partial"), ("upload-length", length.as_str())];
         urls.push(create(&api, &partial, part).await);
     }
-    let all = format!("final;{}", urls.join(" "));
-    create(&api, &[("upload-concat", &all), ("upload-metadata", &metadata_for("tus/small-parts"))], b"")
-        .await;
+    let concat_header = format!("final;{}", urls.join(" "));
+    create(
+        &api,
+        &[("upload-concat", &concat_header), ("upload-metadata", &metadata_for("tus/small-parts"))],
+        b"",
+    )
+    .await;
     assert!(api.get("tus/small-parts").await.ok().body == file);
     // The second range starts in the last chunk of the first lookup and extends past it.
-    let range = format!("bytes=0-9,{}-{}", known - 5, known + 4);
+    let range = format!("bytes=0-9,{}-{}", first_lookup_bytes - 5, first_lookup_bytes + 4);
     let parts = api.get_with("tus/small-parts", &[("range", &range)]).await;
-    let has = |part: &[u8]| parts.body.windows(part.len()).any(|bytes| bytes == part);
-    assert!(parts.status == 206 && has(&file[..10]) && has(&file[known - 5..known + 5]));
+    let body_contains = |part: &[u8]| parts.body.windows(part.len()).any(|bytes| bytes == part);
+    assert!(
+        parts.status == 206
+            && body_contains(&file[..10])
+            && body_contains(&file[first_lookup_bytes - 5..first_lookup_bytes + 5])
+    );
 }
 
 #[tokio::test]
@@ -193,5 +214,5 @@ async fn uploads_by_third_party_tus_client_succeed() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(pattern.is(&server.api().get("tus/by-client").await.ok().body));
+    assert!(pattern.matches(&server.api().get("tus/by-client").await.ok().body));
 }

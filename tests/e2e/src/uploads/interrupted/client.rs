@@ -18,7 +18,7 @@ pub struct Client<'s> {
 }
 
 /// The outcome of a request.
-pub struct Sent {
+pub struct SendOutcome {
     /// Number of body bytes sent.
     pub bytes: usize,
     /// Whether the entire request was sent.
@@ -33,7 +33,7 @@ impl<'s> Client<'s> {
     }
 
     /// Sets the file that is uploaded next.
-    pub fn expect(&mut self, path: &str, file: &[u8]) {
+    pub fn set_file(&mut self, path: &str, file: &[u8]) {
         (self.path, self.file, self.may_exist) = (path.to_owned(), file.to_owned(), false);
     }
 
@@ -51,23 +51,23 @@ impl<'s> Client<'s> {
 
     /// Sends a request, possibly breaking the connection at a random byte: in the head, in the body or after
     /// the end.
-    pub fn send(&mut self, head: &str, body: &[u8]) -> Sent {
+    pub fn send(&mut self, head: &str, body: &[u8]) -> SendOutcome {
         let request = self.server.request(&format!("{head}\r\nContent-Length: {}", body.len()), body);
         if self.disconnects == 0 || self.rng.random_ratio(1, 4) {
             let response = RawConnection::exchange(self.server.address(), &request);
             let response = response.unwrap_or_else(|error| panic!("{head}: {error}"));
-            return Sent { bytes: body.len(), is_complete: true, response: Some(response) };
+            return SendOutcome { bytes: body.len(), is_complete: true, response: Some(response) };
         }
         self.disconnects -= 1;
-        let before = request.len() - body.len();
-        let at = match self.rng.random_range(0..8) {
-            0 | 1 => self.rng.random_range(0..before),
+        let head_len = request.len() - body.len();
+        let break_offset = match self.rng.random_range(0..8) {
+            0 | 1 => self.rng.random_range(0..head_len),
             2 => request.len(),
             _ => self.rng.random_range(0..=request.len()),
         };
         let mut raw = RawConnection::connect(self.server.address()).unwrap();
         // The server may refuse the request before it has all been sent.
-        let _ = raw.send(&request[..at]);
+        let _ = raw.send(&request[..break_offset]);
         let response = match self.rng.random_range(0..3) {
             0 => {
                 raw.reset();
@@ -80,7 +80,11 @@ impl<'s> Client<'s> {
                 raw.response().ok()
             }
         };
-        Sent { bytes: at.saturating_sub(before), is_complete: at == request.len(), response }
+        SendOutcome {
+            bytes: break_offset.saturating_sub(head_len),
+            is_complete: break_offset == request.len(),
+            response,
+        }
     }
 
     /// Repeats a request until it gets a response, which must have `status`.
@@ -90,8 +94,8 @@ impl<'s> Client<'s> {
             match sent.response {
                 Some(response) if sent.is_complete => {
                     // Accept 204 in place of 200.
-                    let is_right = response.status == status || (status == 200 && response.status == 204);
-                    assert!(is_right, "{head}: {} {}", response.status, response.text());
+                    let is_expected = response.status == status || (status == 200 && response.status == 204);
+                    assert!(is_expected, "{head}: {} {}", response.status, response.text());
                     return response;
                 }
                 Some(response) => assert_eq!(response.status, 400, "{head}: {}", response.text()),

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use crate::harness::{Api, Server, eventually, eventually_async, hay};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
-/// GC_INTERVAL_MIN.
+/// The shortest interval between runs of the garbage collector.
 const GC_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asserts that the server has exactly these files, given as path and size, and has leaked no memory,
 /// uploads, references or needles.
-pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: usize) {
+pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk_size: usize) {
     let api = server.api();
     eventually("all memory is free", RELEASE_TIMEOUT, || {
         let metrics = server.metrics();
@@ -24,7 +24,7 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: 
 
     let mut expected: Vec<String> = files.iter().map(|(path, _)| path.clone()).collect();
     expected.sort();
-    let listed = api.list_all("cut", true, 1_000).await;
+    let listed = api.list_all("interrupted", true, 1_000).await;
     let file_entries = listed.into_iter().filter(|(_, kind)| kind == "file");
     let mut listed: Vec<String> =
         file_entries.map(|(path, _)| path.trim_start_matches('/').to_owned()).collect();
@@ -33,7 +33,7 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: 
 
     let filer = wait_for_gc(&api).await;
     let bytes: usize = files.iter().map(|(_, size)| size).sum();
-    let chunks: usize = files.iter().map(|(_, size)| size.div_ceil(chunk)).sum();
+    let chunks: usize = files.iter().map(|(_, size)| size.div_ceil(chunk_size)).sum();
     let usage = api.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
     let stored = ["logical_bytes", "files", "uploading_bytes"].map(|name| usage[name].clone());
     assert_eq!(stored, [json!(bytes), json!(files.len()), json!(0)], "{usage}");
@@ -45,6 +45,8 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: 
     })
     .await;
     let orphans = orphans(server);
+    // In the report, `strays` counts orphan needles, `young` unreferenced needles that are too recent to
+    // count as orphans, and `unread_copies` volume replicas that could not be checked.
     assert_eq!(orphans["strays"], 0, "{orphans}");
     // A hedged append may leave its needle in two volumes.
     let hedges = server.metrics().sum("hay_gateway_hedges_total") as u64;
@@ -52,23 +54,27 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: 
     assert_eq!(orphans["unread_copies"], 0, "{orphans}");
 }
 
-/// Waits until every collectable copy is gone. Copies of refused commands that may still be retried remain
-/// until their sessions end.
+/// Waits until every collectable copy is gone. If the filer refused a commit that may still be retried, its
+/// copies remain until the gateway's session ends.
 async fn wait_for_gc(api: &Api) -> Value {
-    let poll = || async {
+    let read_counters = || async {
         let filer = api.status().await["filer"].clone();
         let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("{filer}"));
         let counts = [&filer["copies"], &filer["contents_owned"], &filer["delete_queue"]].map(number);
-        let open = number(&filer["manifests_unpublished"]) + number(&filer["manifests_draining"]);
-        let busy = open + number(&filer["garbage"]["condemned"]);
-        (filer, counts, busy)
+        // `manifests_draining` counts deleted manifests that still hold references, and `condemned` the copies
+        // marked for deletion.
+        let pending_manifests =
+            number(&filer["manifests_unpublished"]) + number(&filer["manifests_draining"]);
+        let pending = pending_manifests + number(&filer["garbage"]["condemned"]);
+        (filer, counts, pending)
     };
     eventually_async("all garbage is collected", RELEASE_TIMEOUT, || async {
-        let (_, before, _) = poll().await;
+        let (_, before, _) = read_counters().await;
         tokio::time::sleep(GC_INTERVAL * 3).await;
-        let (filer, now, busy) = poll().await;
-        // A copy that was refused and later accepted is also in the delete queue.
-        if now == before && busy == 0 && now[0] <= now[1] + now[2] {
+        let (filer, counts, pending) = read_counters().await;
+        let [copies, contents, delete_queue] = counts;
+        // A copy whose commit was refused and later retried is both in use and in the delete queue.
+        if counts == before && pending == 0 && copies <= contents + delete_queue {
             Ok(filer)
         } else {
             Err(filer.to_string())
