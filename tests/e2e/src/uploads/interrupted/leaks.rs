@@ -46,7 +46,7 @@ pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk_s
     .await;
     let orphans = orphans(server);
     // In the report, `strays` counts orphan needles, `young` unreferenced needles that are too recent to
-    // count as orphans, and `unread_copies` volume replicas that could not be checked.
+    // count as orphans, and `unread_copies` the stored contents that could not be read.
     assert_eq!(orphans["strays"], 0, "{orphans}");
     // A hedged append may leave its needle in two volumes.
     let hedges = server.metrics().sum("hay_gateway_hedges_total") as u64;
