@@ -45,11 +45,12 @@ impl Core {
                 contents_owned(rows, caller, &hashes)
             };
             let found = hashes.iter().copied().zip(found?).collect();
-            let (owned, seal) = query::filter_by_encryption(rows, caller, path.as_deref(), found)?;
+            let (owned, required_encryption) =
+                query::filter_by_encryption(rows, caller, path.as_deref(), found)?;
             let relied_on =
                 hashes.iter().zip(&owned).filter(|(_, is_owned)| incoming.is_some() && **is_owned);
-            let openers = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
-            Ok(OwnedContents { owned, seal, openers })
+            let required_secrets = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
+            Ok(OwnedContents { owned, required_encryption, required_secrets })
         };
         self.reader.query(Effort::Small, query).await
     }

@@ -30,7 +30,7 @@ pub(super) async fn join_as(
     let deps = FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random };
     let peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
     let address = config.address.clone();
-    let network = FilerNetwork { peers, transport: memory_network.from(&address) };
+    let network = FilerNetwork { peers, transport: memory_network.transport_for(&address) };
     let filer = Filer::join(config, deps, network).await?;
     memory_network.attach(&address, filer.group().unwrap().clone());
     Ok(filer)

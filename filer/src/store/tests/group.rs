@@ -68,7 +68,7 @@ impl TestGroup {
             disk: RealDisk::shared(),
             random: SeededRandom::shared(index as u64 + 10 + self.restarts as u64),
             clock: SystemClock::shared(),
-            transport: self.network.from(address),
+            transport: self.network.transport_for(address),
         };
         let config = config.with_slot(index);
         let group = self.runtime.block_on(Group::open(config, Box::new(machine), deps)).unwrap();
