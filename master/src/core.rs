@@ -29,7 +29,7 @@ use crate::plan::{
 use crate::state::{Command, Configuration, Member, MemberRole, Outcome, State, Volume};
 
 /// The problem text shown for each replica of a mixed volume.
-const MIXED_PROBLEM: &str =
+const UNRECONCILED_PROBLEM: &str =
     "the replica may hold needles that no other has, and is kept until all replicas match";
 
 /// The problem text shown for a replica that its server does not report.
@@ -429,6 +429,7 @@ impl MasterCore {
         };
         let view = self.view(state, live);
         let divergent = divergent(&view, id, volume);
+        // Each replica of a mixed volume may hold needles that no other has, until they are reconciled.
         let is_mixed = state.mixed.contains(&id);
         let is_missing = |member: &Member| {
             let is_expected = volume.state != VolumeState::Creating && member.role == MemberRole::Replica;
@@ -447,7 +448,7 @@ impl MasterCore {
                 .report(member.node, id, now)
                 .and_then(|report| problem(report, volume))
                 .or_else(|| is_missing(member).then(|| MISSING_PROBLEM.to_owned()))
-                .or_else(|| is_mixed.then(|| MIXED_PROBLEM.to_owned())),
+                .or_else(|| is_mixed.then(|| UNRECONCILED_PROBLEM.to_owned())),
             damaged: live.report(member.node, id, now).map_or(0, |report| report.damaged),
             scrubbed_ms: live.report(member.node, id, now).map_or(0, |report| report.scrubbed_ms),
             diverges: divergent.contains(&member.node),

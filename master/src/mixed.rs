@@ -46,7 +46,7 @@ impl MasterCore {
             progress.last_repairs.remove(id);
         }
         for chunk in matching.chunks(PROPOSAL_COMMANDS_MAX) {
-            if let Err(error) = self.clear_mixed(chunk).await {
+            if let Err(error) = self.mark_reconciled(chunk).await {
                 tracing::warn!(%error, "cannot clear the mixed mark, will retry");
                 return;
             }
@@ -72,8 +72,8 @@ impl MasterCore {
         }
     }
 
-    async fn clear_mixed(&self, volumes: &[(VolumeId, Epoch)]) -> Result<(), ChangeError> {
-        match self.change(&Command::ClearMixed(volumes.to_vec())).await {
+    async fn mark_reconciled(&self, volumes: &[(VolumeId, Epoch)]) -> Result<(), ChangeError> {
+        match self.change(&Command::MarkReconciled(volumes.to_vec())).await {
             Ok(_) => {
                 let ids = comma_list(volumes.iter().map(|(id, _)| id));
                 tracing::info!(ids, "mixed volumes reconciled");

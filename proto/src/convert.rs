@@ -172,7 +172,7 @@ impl From<model::Copy> for v1::Copy {
             id: copy.id.to_wire(),
             location: Some(copy.location.into()),
             codec: copy.codec.number().into(),
-            seal: copy.codec.seal().map(Into::into),
+            seal: copy.codec.encryption_params().map(Into::into),
             stored_bytes: copy.stored_bytes,
             // On the wire, `condemned` means marked for deletion.
             condemned: copy.state == model::CopyState::PendingDeletion,

@@ -33,8 +33,13 @@ struct AllJobs {
 }
 
 async fn list(context: &Context) -> Result<Exit, CommandError> {
-    let moves = context.client.jobs().await?;
-    let all = AllJobs { moves, background: background_jobs::fetch(&context.client).await? };
+    let (moves, background) = tokio::join!(context.client.jobs(), background_jobs::fetch(&context.client));
+    let background = background?;
+    // Moves need a master. Without one, the other servers' jobs still help to find the cause.
+    if moves.is_err() && !context.out.json() {
+        context.out.line(background_jobs::describe(&background))?;
+    }
+    let all = AllJobs { moves: moves?, background };
     print_unsorted(context.out, &all, |all| {
         format!("{}\n\n{}", background_jobs::describe(&all.background), moves_text(&all.moves))
     })

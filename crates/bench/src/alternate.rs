@@ -92,7 +92,7 @@ impl Alternation<'_> {
             self.print_round(&round);
             if schedule.record(measurement.ops, steal_percent) == Verdict::Repeat {
                 let label = self.label;
-                self.out.note(format_args!("{label}: {steal_percent:.0} % steal; repeating the pair"));
+                self.out.note(format_args!("{label}: {steal_percent:.0} % steal; repeating the round"));
                 continue;
             }
             round_results

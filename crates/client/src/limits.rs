@@ -15,7 +15,7 @@ pub const VOLUME_JOB_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of volume servers that one client tracks.
 pub const PEERS_MAX: usize = 4_096;
 /// Maximum content bytes in one append message. These bytes are in memory twice until the server has them.
-pub const APPEND_COPIED_BYTES_MAX: usize = 256 * KIB;
+pub const APPEND_PART_BYTES_MAX: usize = 256 * KIB;
 /// Capacity of the location cache, in volumes. A full cache is cleared.
 pub const LOCATIONS_CACHED_MAX: usize = 65_536;
 /// Number of volume locations fetched by one call.

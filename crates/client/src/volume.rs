@@ -15,7 +15,7 @@ use hay_common::model::{Codec, LeasedVolume, SizeClass, VolumeState};
 
 use crate::grpc;
 use crate::hedges::HedgeBudget;
-use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_COPIED_BYTES_MAX};
+use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_PART_BYTES_MAX};
 use crate::peers::Peers;
 
 pub use jobs::{VolumeJob, VolumeJobState, VolumeJobStatus};
@@ -120,7 +120,7 @@ impl VolumeClient {
         let length = needle.data.len();
         let is_small = length <= APPEND_UNARY_BYTES_MAX;
         let call = async {
-            match length <= APPEND_COPIED_BYTES_MAX {
+            match length <= APPEND_PART_BYTES_MAX {
                 true => grpc::volume::append_unary(&server, target, lease_token, needle).await,
                 false => grpc::volume::append_stream(&server, target, lease_token, needle).await,
             }

@@ -88,7 +88,7 @@ codes! {
     QuotaExceeded = "quota_exceeded", 413, FixRequest;
     /// The `Idempotency-Key` was already used for a different request.
     IdempotencyConflict = "idempotency_conflict", 422, FixRequest;
-    /// The client sent too slowly to keep its buffer.
+    /// The request body arrived so slowly that the server aborted the upload to free its buffer.
     TooSlow = "too_slow", 408, FixRequest;
     /// Free space has fallen to the reserve.
     StorageFull = "storage_full", 507, RetryLater;

@@ -26,8 +26,12 @@ pub enum UnitError {
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let trimmed = text.trim();
     // A bare prefix is binary here, whereas bytesize would read it as decimal.
-    let is_bare_prefix = trimmed.to_ascii_lowercase().ends_with(['k', 'm', 'g', 't', 'p']);
+    let is_bare_prefix = trimmed.to_ascii_lowercase().ends_with(['k', 'm', 'g', 't', 'p', 'e']);
+    // Most likely the unit was forgotten.
+    let is_fraction_of_a_byte =
+        trimmed.contains('.') && trimmed.trim_end_matches(['b', 'B', ' ']).parse::<f64>().is_ok();
     match format!("{trimmed}{}", if is_bare_prefix { "iB" } else { "" }).parse::<ByteSize>() {
+        _ if is_fraction_of_a_byte => Err(UnitError::Size(text.to_owned())),
         // bytesize saturates on overflow, unless the text is a plain number.
         Ok(ByteSize(bytes)) if bytes < u64::MAX || trimmed.parse::<u64>().is_ok() => Ok(bytes),
         _ => Err(UnitError::Size(text.to_owned())),
@@ -43,7 +47,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
         let span: Span = trimmed.parse().ok().filter(|_| !trimmed.contains(['M', ':']))?;
         Duration::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?).ok()
     };
-    let duration = trimmed.parse().ok().map(Duration::from_secs).or_else(with_units);
+    // jiff stops at 20,000 years, but a larger number of days or hours is a common way to write "forever".
+    let seconds = [("", 1), ("h", 3_600), ("d", 86_400)]
+        .into_iter()
+        .find_map(|(unit, seconds)| trimmed.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds));
+    let duration = seconds.map(Duration::from_secs).or_else(with_units);
     duration
         .filter(|duration| {
             duration.subsec_nanos() % 1_000_000 == 0 && u64::try_from(duration.as_millis()).is_ok()
@@ -121,7 +129,7 @@ mod tests {
         ] {
             assert_eq!(parse_size(text).unwrap(), bytes, "{text}");
         }
-        for text in ["", "KiB", "-1", "1.5.1GiB", "4XiB", "99999999999TiB"] {
+        for text in ["", "KiB", "-1", "1.5.1GiB", "1.5", "0.5 B", "4XiB", "99999999999TiB"] {
             assert!(parse_size(text).is_err(), "{text}");
         }
     }
@@ -133,6 +141,7 @@ mod tests {
         assert_eq!(parse_duration("250ms").unwrap(), Duration::from_millis(250));
         assert_eq!(parse_duration("2m").unwrap(), Duration::from_secs(120));
         assert_eq!(parse_duration("14d").unwrap(), Duration::from_secs(14 * 24 * 3600));
+        assert_eq!(parse_duration("9999999d").unwrap().as_secs(), 9_999_999 * 86_400);
         assert_eq!(parse_duration("1h30m").unwrap(), Duration::from_secs(5400));
         assert_eq!(parse_duration(" 5 min ").unwrap(), Duration::from_secs(300));
         for text in ["soon", "", "-5s", "5M", "1y", "2mo", "1ns", "1:30:00", "18446744073709551615"] {

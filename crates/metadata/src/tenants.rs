@@ -70,7 +70,7 @@ pub enum Change {
     },
     /// Creates or changes a shared namespace. Any principal that acts for a tenant may create one.
     Namespace(ChangeNamespace),
-    /// Sets the cluster's charging mode.
+    /// Sets how tenants are billed for contents that several of them store.
     SetCharging { mode: Charging },
     /// Sets a directory's encryption policy.
     Encryption(SetEncryption),

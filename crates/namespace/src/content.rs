@@ -89,7 +89,7 @@ pub(super) fn add_reference_with_mode(
                         encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?;
                     check_encryption_mode(context, tenant, new, required)?;
                     add_copy(context, &hash, new)?;
-                    context.batch.put(keys::holder(new.id, tenant), &Mark);
+                    context.batch.put(keys::copy_tenant(new.id, tenant), &Mark);
                     let old = std::mem::replace(&mut reference_row.copy, new.id);
                     release_copy(context, tenant, &hash, old)?;
                     Some(new.codec.encryption())
@@ -116,7 +116,7 @@ pub(super) fn add_reference_with_mode(
             let Some(new) = &new else { return copy_gone(&hash) };
             check_encryption_mode(context, tenant, new, min_mode)?;
             add_copy(context, &hash, new)?;
-            context.batch.put(keys::holder(new.id, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(new.id, tenant), &Mark);
             context.batch.put(key, &ContentRefRow::new(size, new.id, acquired_ms(context)));
             context.update_counters(|c| {
                 c.contents_owned += 1;
@@ -144,7 +144,7 @@ pub(super) fn add_imported_reference(
     };
     let mut reference_row = match context.read::<ContentRefRow>(&key)? {
         None => {
-            context.batch.put(keys::holder(source_ref.copy, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &Mark);
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
             context.update_counters(|c| c.contents_owned += 1)?;
             ContentRefRow::new(source_ref.size, source_ref.copy, acquired_ms(context))
@@ -156,7 +156,7 @@ pub(super) fn add_imported_reference(
                 && !is_live(context.batch, hash, reference_row.copy)?
                 && is_live(context.batch, hash, source_ref.copy)? =>
         {
-            context.batch.put(keys::holder(source_ref.copy, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &Mark);
             release_copy(context, tenant, hash, reference_row.copy)?;
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
             ContentRefRow { references: reference_row.references + 1, copy: source_ref.copy, ..reference_row }
@@ -216,7 +216,7 @@ fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Op
 
 fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
     let mut row = CopyRow { copy: *new, key: None };
-    if let Some(seal) = new.codec.seal() {
+    if let Some(seal) = new.codec.encryption_params() {
         // A copy encrypted with a tenant's own secret is private to that tenant.
         row.key = (new.codec.encryption() == Encryption::Tenant).then(|| seal.key.0.as_u128());
         context.batch.put(encrypted_needle(seal.needle, new.id), &EncryptedNeedleRow { hash: *hash });
@@ -278,7 +278,7 @@ fn queue_at(
 
 /// Removes the needle index row of a deleted encrypted copy.
 pub(super) fn remove_needle_index(context: &mut Context<'_, '_>, copy: &Copy) {
-    if let Some(seal) = copy.codec.seal() {
+    if let Some(seal) = copy.codec.encryption_params() {
         context.batch.remove(encrypted_needle(seal.needle, copy.id));
     }
 }
@@ -318,7 +318,7 @@ pub(super) fn release_copy(
     hash: &ContentHash,
     copy: CopyId,
 ) -> Result<(), RowsError> {
-    context.batch.remove(keys::holder(copy, tenant));
+    context.batch.remove(keys::copy_tenant(copy, tenant));
     let row: Option<CopyRow> = context.read(&keys::copy(hash, copy))?;
     if row.is_some_and(|row| row.copy.codec.encryption() == Encryption::Tenant) {
         encryption::remove_dependency(context, tenant, hash)?;

@@ -126,8 +126,11 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
     let is_held = is_held(context.batch, *winner)?;
     // Encrypted copies are interchangeable only if they have the same secret and needle key.
-    let is_same =
-        |row: &CopyRow| survivor.is_some_and(|survivor| survivor.copy.codec.seal() == row.copy.codec.seal());
+    let is_same = |row: &CopyRow| {
+        survivor.is_some_and(|survivor| {
+            survivor.copy.codec.encryption_params() == row.copy.codec.encryption_params()
+        })
+    };
     if winner == loser
         || !is_held
         || !read_copy(context, *loser)?.is_some_and(|row| may_merge(&row) && is_same(&row))
@@ -154,7 +157,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
         };
         reference_row.copy = *winner;
         context.batch.put(reference_key, &reference_row);
-        context.batch.put(keys::holder(*winner, tenant), &Mark);
+        context.batch.put(keys::copy_tenant(*winner, tenant), &Mark);
         release_copy(context, tenant, hash, *loser)?;
         done += 1;
     }

@@ -127,8 +127,8 @@ pub(super) fn put_with_share(
     if !request.user_metadata.is_empty() {
         attributes.push(Attribute::UserMetadata(request.user_metadata.clone()));
     }
-    if target.existing.as_ref().is_some_and(EntryRow::is_granted) {
-        attributes.push(Attribute::Granted);
+    if target.existing.as_ref().is_some_and(EntryRow::has_grants) {
+        attributes.push(Attribute::HasGrants);
     }
     attributes.extend(source_share.map(Attribute::Imported));
     write_entry(context, tenant, (request, target), (content, attributes), before)

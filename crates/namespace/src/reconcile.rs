@@ -28,7 +28,7 @@ fn is_referenced(
     let mut found = false;
     rows.walk(&keys::copies_of_key(key), Order::Forward, &mut |_, value| {
         let copy = CopyRow::decode(value)?.copy;
-        found = copy.codec.seal().is_none() && copy.location == location;
+        found = copy.codec.encryption_params().is_none() && copy.location == location;
         Ok(if found { Walk::Stop } else { Walk::Continue })
     })?;
     if found {

@@ -32,7 +32,7 @@ pub use replay::{Damage, Outcome, Replay, ScannedRecord};
 pub use rows::RowKeys;
 pub use scan::{CorruptRange, Step, Verified, resync, step, verify};
 pub use scrub::{Scrub, ScrubError};
-pub use seeds::{NameHash, Seeds};
+pub use seeds::{NeedleIdHash, Seeds};
 pub use state::{State, StateError};
 pub use stub::{STUB_CODEC, Stub};
 pub use superblock::{SUPERBLOCK_BYTES, Superblock, SuperblockError};

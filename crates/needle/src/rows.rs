@@ -19,7 +19,7 @@ use hay_common::limits::VOLUME_BYTES_MAX;
 
 use crate::codec::{FieldReader, push_crc, verify_crc};
 use crate::index::{Entry, Lengths, entry, locations};
-use crate::{ALIGN_BYTES, Checkpoint, CheckpointError, Index, NameHash, SUPERBLOCK_BYTES, Totals};
+use crate::{ALIGN_BYTES, Checkpoint, CheckpointError, Index, NeedleIdHash, SUPERBLOCK_BYTES, Totals};
 
 const VERSION: u16 = 1;
 const KEY_PREFIX_BYTES: usize = 12;
@@ -59,7 +59,7 @@ impl RowKeys {
     }
 
     /// The key of the row for a name hash.
-    pub fn of(&self, name: NameHash) -> Vec<u8> {
+    pub fn of(&self, name: NeedleIdHash) -> Vec<u8> {
         [&self.0[..], &[name.shard], &name.hash.to_be_bytes()].concat()
     }
 
@@ -71,10 +71,10 @@ impl RowKeys {
     }
 
     /// Extracts the name hash from the key of a needle row.
-    pub fn name(key: &[u8]) -> Option<NameHash> {
+    pub fn name(key: &[u8]) -> Option<NeedleIdHash> {
         let (_, name) = key.split_at_checked(KEY_PREFIX_BYTES)?;
         let [shard, a, b, c, d] = <[u8; 5]>::try_from(name).ok()?;
-        Some(NameHash { shard, hash: u32::from_be_bytes([a, b, c, d]) })
+        Some(NeedleIdHash { shard, hash: u32::from_be_bytes([a, b, c, d]) })
     }
 }
 

@@ -39,8 +39,8 @@ impl Seeds {
     }
 
     /// Hashes a needle's name in this volume.
-    pub fn name(self, key: NeedleKey, cookie: Cookie) -> NameHash {
-        NameHash::new(self.volume, key, cookie)
+    pub fn name(self, key: NeedleKey, cookie: Cookie) -> NeedleIdHash {
+        NeedleIdHash::new(self.volume, key, cookie)
     }
 }
 
@@ -48,14 +48,14 @@ impl Seeds {
 /// every replica, so replicas can be compared by it. The hash needs no secret: clients do not know the
 /// cookie, so they cannot choose hash values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NameHash {
+pub struct NeedleIdHash {
     /// The index shard, from 0 to 255.
     pub(crate) shard: u8,
     /// The remaining 32 bits, which identify the needle within the shard.
     pub(crate) hash: u32,
 }
 
-impl NameHash {
+impl NeedleIdHash {
     /// This function is part of the file format, because checkpoints store its result.
     pub fn new(volume: VolumeId, key: NeedleKey, cookie: Cookie) -> Self {
         let volume_and_cookie = u64::from(volume.0) << 32 | u64::from(cookie.0);

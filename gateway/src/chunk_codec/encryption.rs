@@ -27,13 +27,14 @@ impl ChunkCodec {
         hash: &ContentHash,
         chunk: &mut BufferedChunk,
     ) -> Result<(), Failure> {
-        let current_key = chunk.codec.seal().map(|params| (params.key, chunk.codec.encryption()));
+        let current_key =
+            chunk.codec.encryption_params().map(|params| (params.key, chunk.codec.encryption()));
         if current_key == chunk.required_encryption.as_ref().map(|policy| (policy.key.id, policy.encryption))
         {
             return Ok(());
         }
         // The policy has changed since the chunk was encrypted, so decrypt it first.
-        if let Some((params, key)) = chunk.codec.seal().zip(chunk.key.take()) {
+        if let Some((params, key)) = chunk.codec.encryption_params().zip(chunk.key.take()) {
             let needle_bytes = chunk.data.len() as u32;
             let span =
                 FrameSpan::new(0..plaintext_bytes(needle_bytes).map_err(encryption_failed)?, needle_bytes);

@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
     fn is_encoded(&self) -> Result<bool, Failure> {
         let codec = self.range.located.copy.codec;
         match codec.inner() {
-            Codec::PLAIN => Ok(codec.seal().is_some()),
+            Codec::PLAIN => Ok(codec.encryption_params().is_some()),
             Codec::ZSTD => Ok(true),
             _ => {
                 let message = format!(

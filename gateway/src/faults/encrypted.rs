@@ -142,7 +142,10 @@ async fn chunk_is_reencrypted_when_the_secret_changes() {
         for required in [Some(&first), Some(&second), None, Some(&first)] {
             buffered.required_encryption = required.cloned().map(Box::new);
             app.chunk_codec.encrypt(&app.secrets, &hash, &mut buffered).await.unwrap();
-            assert_eq!(buffered.codec.seal().map(|seal| seal.key), required.map(|required| required.key.id));
+            assert_eq!(
+                buffered.codec.encryption_params().map(|seal| seal.key),
+                required.map(|required| required.key.id)
+            );
             encodings.push(buffered.data.clone());
         }
         assert_eq!((&encodings[2], &encodings[3]), (&bytes, &encodings[0]));

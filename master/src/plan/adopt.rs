@@ -216,7 +216,7 @@ fn merge(view: &View<'_>, id: VolumeId, holders: &[(NodeId, &VolumeReport)]) -> 
     if free_slots == 0 {
         return Err(SkipReason::TooManyReplicas);
     }
-    let command = Command::AdoptMixed {
+    let command = Command::AdoptUnreconciled {
         volume: id,
         size: volume.class.size,
         replicas: volume.class.replicas,
@@ -274,7 +274,14 @@ fn adoption(
     // Replicas that differ could be two volumes with the same id, so mark the volume as mixed.
     let command = match existing.is_none() && have_same_needles(&chosen) {
         true => Command::Adopt { volume: id, size, replicas: target_replicas, epoch, is_sealed, nodes },
-        false => Command::AdoptMixed { volume: id, size, replicas: target_replicas, epoch, is_sealed, nodes },
+        false => Command::AdoptUnreconciled {
+            volume: id,
+            size,
+            replicas: target_replicas,
+            epoch,
+            is_sealed,
+            nodes,
+        },
     };
     let present = existing.map_or(0, |volume| {
         replica_states(view, id, volume).iter().filter(|replica| replica.counts_as_replica()).count()

@@ -22,7 +22,7 @@ impl State {
             | Command::RepairInPlace { volume, .. }
             | Command::Adopt { volume, .. }
             | Command::Merge { volume, .. }
-            | Command::AdoptMixed { volume, .. } => Some(volume),
+            | Command::AdoptUnreconciled { volume, .. } => Some(volume),
             _ => None,
         };
         let result = match command {
@@ -61,10 +61,10 @@ impl State {
             }
             Command::ForceRecovery => self.force_recovery(),
             Command::Merge { volume, epoch, nodes } => self.merge(volume, epoch, &nodes),
-            Command::AdoptMixed { volume, size, replicas, epoch, is_sealed, nodes } => {
-                self.adopt_mixed(volume, (size, replicas), (epoch, is_sealed), nodes)
+            Command::AdoptUnreconciled { volume, size, replicas, epoch, is_sealed, nodes } => {
+                self.adopt_unreconciled(volume, (size, replicas), (epoch, is_sealed), nodes)
             }
-            Command::ClearMixed(volumes) => self.clear_mixed(volumes),
+            Command::MarkReconciled(volumes) => self.mark_reconciled(volumes),
             Command::RemoveLostMember { volume, epoch, node } => self.remove_lost_member(volume, epoch, node),
             Command::Move { volume, step } => self.move_step(volume, step),
         };

@@ -156,7 +156,7 @@ pub enum Command {
     ForceRecovery,
     /// Adds servers that hold data under a sealed volume's id as members.
     ///
-    /// The planner now uses [`Command::AdoptMixed`] instead. After this command, a repair could drop one of
+    /// The planner now uses [`Command::AdoptUnreconciled`] instead. After this command, a repair could drop one of
     /// the new members before the others had copied its needles.
     Merge {
         volume: VolumeId,
@@ -168,7 +168,7 @@ pub enum Command {
     /// Like [`Command::Adopt`], adds a volume or adds members to a sealed one, but for replicas that may
     /// belong to different volumes with the same id. The volume stays in [`crate::state::State::mixed`] until
     /// every member holds the needles of all.
-    AdoptMixed {
+    AdoptUnreconciled {
         volume: VolumeId,
         /// The size class of its contents.
         size: SizeClass,
@@ -182,7 +182,7 @@ pub enum Command {
         nodes: Vec<NodeId>,
     },
     /// Clears the mixed mark of these volumes, whose members all hold the same needles in the given epochs.
-    ClearMixed(Vec<(VolumeId, Epoch)>),
+    MarkReconciled(Vec<(VolumeId, Epoch)>),
     /// Removes a member that an operator has declared permanently lost from a mixed volume, although it may
     /// hold needles that no other has.
     RemoveLostMember {
@@ -261,7 +261,7 @@ impl Command {
         let format = match self {
             Self::SkipIds { .. } | Self::Adopt { .. } | Self::ForceRecovery => 2,
             Self::Merge { .. } => 3,
-            Self::AdoptMixed { .. } | Self::ClearMixed(_) | Self::RemoveLostMember { .. } => 4,
+            Self::AdoptUnreconciled { .. } | Self::MarkReconciled(_) | Self::RemoveLostMember { .. } => 4,
             Self::Move { .. } => FORMAT,
             _ => FIRST_FORMAT,
         };

@@ -7,7 +7,7 @@ use hay_common::model::{SizeClass, VolumeState};
 use super::{Outcome, Rejection, State};
 
 impl State {
-    pub(super) fn adopt_mixed(
+    pub(super) fn adopt_unreconciled(
         &mut self,
         id: VolumeId,
         class: (SizeClass, u8),
@@ -28,7 +28,7 @@ impl State {
     }
 
     /// Clears the mixed marks. A volume whose epoch has changed is skipped and compared again later.
-    pub(super) fn clear_mixed(&mut self, volumes: Vec<(VolumeId, Epoch)>) -> Result<Outcome, Rejection> {
+    pub(super) fn mark_reconciled(&mut self, volumes: Vec<(VolumeId, Epoch)>) -> Result<Outcome, Rejection> {
         let is_eligible = |(id, epoch): &(VolumeId, Epoch)| {
             let volume = self.volumes.get(id).filter(|volume| volume.state == VolumeState::Sealed);
             self.mixed.contains(id)

@@ -100,7 +100,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             }
         ),
         (0u32..12, (0u8..3, 0u64..5, any::<bool>()), prop::collection::vec(0u8..4, 0..3)).prop_map(
-            |(id, (replicas, epoch, is_sealed), nodes)| Command::AdoptMixed {
+            |(id, (replicas, epoch, is_sealed), nodes)| Command::AdoptUnreconciled {
                 volume: VolumeId(id),
                 size: SizeClass::Small,
                 replicas,
@@ -109,7 +109,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 nodes: nodes.into_iter().map(node).collect(),
             }
         ),
-        prop::collection::vec((1u32..4, 0u64..5_000), 0..3).prop_map(|entry| Command::ClearMixed(
+        prop::collection::vec((1u32..4, 0u64..5_000), 0..3).prop_map(|entry| Command::MarkReconciled(
             entry.into_iter().map(|(id, epoch)| (VolumeId(id), Epoch(epoch))).collect()
         )),
         (0u8..3).prop_map(|replicas| Command::Configure(Configuration { replicas })),
@@ -221,7 +221,7 @@ fn golden_bytes_of_commands() {
     assert_eq!(Command::ForceRecovery.encode().unwrap().as_ref(), [2, 17]);
     let merge = Command::Merge { volume: VolumeId(7), epoch: Epoch(2), nodes: vec![target] };
     assert_eq!(merge.encode().unwrap().as_ref(), [&[3, 18, 7, 2, 1, 16][..], &[9; 16]].concat());
-    let adopt_mixed = Command::AdoptMixed {
+    let adopt_unreconciled = Command::AdoptUnreconciled {
         volume: VolumeId(7),
         size: SizeClass::Large,
         replicas: 2,
@@ -230,9 +230,9 @@ fn golden_bytes_of_commands() {
         nodes: vec![target],
     };
     let expected = [&[4, 19, 7, 1, 2, 0xac, 2, 1, 1, 16][..], &[9; 16]].concat();
-    assert_eq!(adopt_mixed.encode().unwrap().as_ref(), expected);
+    assert_eq!(adopt_unreconciled.encode().unwrap().as_ref(), expected);
     assert_eq!(
-        Command::ClearMixed(vec![(VolumeId(7), Epoch(2))]).encode().unwrap().as_ref(),
+        Command::MarkReconciled(vec![(VolumeId(7), Epoch(2))]).encode().unwrap().as_ref(),
         [4, 20, 1, 7, 2]
     );
     let remove_lost_member = Command::RemoveLostMember { volume: VolumeId(7), epoch: Epoch(2), node: target };
@@ -348,7 +348,7 @@ fn snapshot_uses_oldest_sufficient_format() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, shared) = Machine::new(RealDisk::shared());
     *shared.state.write() = populated();
-    let adopt_mixed = Command::AdoptMixed {
+    let adopt_unreconciled = Command::AdoptUnreconciled {
         volume: VolumeId(9),
         size: SizeClass::Small,
         replicas: 2,
@@ -358,7 +358,7 @@ fn snapshot_uses_oldest_sufficient_format() {
     };
     let begin = Command::Move { volume: VolumeId(1), step: MoveStep::Begin(goal(None)) };
     for (format, next) in
-        [(1, Command::ForceRecovery), (2, adopt_mixed), (3, begin), (4, Command::ForceRecovery)]
+        [(1, Command::ForceRecovery), (2, adopt_unreconciled), (3, begin), (4, Command::ForceRecovery)]
     {
         machine.snapshot(dir.path()).unwrap();
         assert_eq!(std::fs::read(dir.path().join("state")).unwrap()[8..12], [format, 0, 0, 0]);

@@ -190,7 +190,7 @@ impl From<PutStaged> for v1::PutFile {
             copy: put.copy.to_wire(),
             codec: put.codec.number().into(),
             data: Some(put.data.into()),
-            seal: put.codec.seal().map(Into::into),
+            seal: put.codec.encryption_params().map(Into::into),
         };
         Self { staged: Some(staged), ..put.file.into() }
     }

@@ -110,6 +110,7 @@ struct State {
     /// Maximum simulated latency of one blocking disk task.
     latency_max: Duration,
     calls: u64,
+    /// A running hash of all calls, for checking that a run is deterministic.
     trace: u64,
     snapshots: Option<Vec<Snapshot>>,
 }
@@ -178,13 +179,13 @@ impl SimulatedDisk {
         }
     }
 
-    /// Whether the process has crashed, and no new one has started or been announced with `power_on`.
+    /// Whether the process has crashed, and neither `start` nor `clear_crashed` has been called since.
     pub fn has_crashed(&self) -> bool {
         self.0.lock().has_crashed
     }
 
-    /// Announces that a new process will start soon.
-    pub fn power_on(&self) {
+    /// Clears the crashed flag before the next process starts.
+    pub fn clear_crashed(&self) {
         self.0.lock().has_crashed = false;
     }
 

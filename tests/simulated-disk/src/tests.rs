@@ -273,7 +273,7 @@ fn scheduled_power_loss_keeps_synced_data() {
         let is_published = atomic_publish(process.as_ref(), &path("f"), b"two!").is_ok();
         disk.crash(CrashKind::PowerLost);
         assert!(disk.has_crashed() && process.file_len(&path("f")).is_err());
-        disk.power_on();
+        disk.clear_crashed();
         assert!(!disk.has_crashed());
         let survivor = content(disk.start().as_ref(), "f").unwrap();
         assert!(survivor == b"two!" || survivor == b"one" && !is_published, "{survivor:?}");

@@ -127,7 +127,7 @@ fn for_each_power_loss(
                 let ended_before_crash = !machine.has_crashed();
                 machine.crash(CrashKind::PowerLost);
                 drop(store);
-                machine.power_on();
+                machine.clear_crashed();
                 let store = open(&machine, 3);
                 assert_eq!(store.broken(), [], "{when}");
                 check(&machine, &store, is_done, &when).await;

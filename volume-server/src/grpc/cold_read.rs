@@ -73,7 +73,8 @@ impl VolumeServer {
                 if request.locate {
                     return Ok(self.serving_tier(&request).await);
                 }
-                let promoted = match request.weight {
+                // Only clients' reads have a weight. Repairs and checks must read the volume itself.
+                let promoted = match request.tiering_weight {
                     Some(weight) => self.tiers.read_promoted(request.id, request.span, weight).await,
                     None => None,
                 };

@@ -35,7 +35,7 @@ pub(super) struct ReadRequest {
     pub span: Span,
     checksum: bool,
     /// How much the read counts towards tiering decisions. `None` unless a client is reading.
-    pub weight: Option<u32>,
+    pub tiering_weight: Option<u32>,
     /// For a cold-tier needle, return its stub (the pointer into the bucket) instead of its data.
     pub stub: bool,
     /// Return only the tier that would serve the read.
@@ -47,7 +47,7 @@ impl ReadRequest {
         let key = NeedleKey::from_wire("read_item.key", &item.key)?;
         Ok(Self {
             id: NeedleId { volume: VolumeId(item.volume), key, cookie: Cookie(item.cookie) },
-            weight: is_client.then(|| item.weight.unwrap_or(1)),
+            tiering_weight: is_client.then(|| item.weight.unwrap_or(1)),
             stub: item.stub,
             locate: item.locate,
             span: match item.length {
@@ -136,7 +136,7 @@ impl VolumeServer {
         if request.locate {
             return Ok(Box::pin(self.serving_tier(&request)).await);
         }
-        if let (Some(weight), Some(_)) = (request.weight, self.tiers.promoted())
+        if let (Some(weight), Some(_)) = (request.tiering_weight, self.tiers.promoted())
             && let Some(needle) = Box::pin(self.tiers.read_promoted(request.id, request.span, weight)).await
         {
             return Ok(request.result(needle));
@@ -157,7 +157,7 @@ impl VolumeServer {
 
     /// Records a client's read for tiering. Reads of promoted (hot-tier cached) copies are counted separately.
     pub(super) fn count_read(&self, request: &ReadRequest, needle: &Needle) {
-        if let Some(weight) = request.weight {
+        if let Some(weight) = request.tiering_weight {
             let full_needle = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);
             self.tiers.count_read(request.id, weight, (needle.data.len(), needle.length), full_needle);
         }
@@ -165,7 +165,7 @@ impl VolumeServer {
 
     /// Reads a stream's range from a promoted copy, if there is one.
     async fn promoted_source(&self, request: &ReadRequest) -> Option<Source> {
-        let (weight, promoted) = (request.weight?, self.tiers.promoted()?);
+        let (weight, promoted) = (request.tiering_weight?, self.tiers.promoted()?);
         let bytes = request.span.bytes_max(promoted.length_max(request.id).await?);
         let permit = promoted.budget().clone().acquire_many_owned(bytes as u32).await.ok()?;
         let needle = self.tiers.read_promoted(request.id, request.span, weight).await?;
@@ -198,7 +198,7 @@ impl VolumeServer {
             }
             None => {
                 let parts = located.parts(span).await.map_err(|error| self.read_failure(error))?;
-                if let Some(weight) = request.weight {
+                if let Some(weight) = request.tiering_weight {
                     self.tiers.count_read(request.id, weight, (parts.range_len(), parts.length()), None);
                 }
                 let budget = self.read_budget.clone();

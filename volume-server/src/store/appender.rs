@@ -233,7 +233,7 @@ impl Appender {
         let epoch = volume.state.load().epoch;
         let start = volume.content.read().end;
         // A volume that is not zeroed ahead has its `zeroed_to` below the end.
-        let zeroed_to = volume.zero.zeroed_to().max(start);
+        let zeroed_to = volume.preallocator.zeroed_to().max(start);
         // This duplicate check almost never reads the disk, because the hash is not in the index.
         let contains = |key, cookie| {
             volume.find_slots(key, cookie).map(|found_slots| !found_slots.is_empty()).map_err(|error| {
@@ -267,8 +267,8 @@ impl Appender {
 
     fn commit(&mut self, builder: &mut BatchBuilder) -> Result<(), AppendError> {
         let volume = self.volume.clone();
-        let is_preallocated = builder.end() <= volume.zero.zeroed_to();
-        volume.zero.claim_up_to(builder.end());
+        let is_preallocated = builder.end() <= volume.preallocator.zeroed_to();
+        volume.preallocator.claim_up_to(builder.end());
         let synced =
             if is_disabled(Rule::SyncedLengthRecorded) { SUPERBLOCK_BYTES as u64 } else { self.synced };
         builder.close(synced, volume.shared.clock.wall_ms());
@@ -357,7 +357,7 @@ impl Appender {
         volume.writable()?;
         let found_slots = volume.slots_to_delete(names)?;
         if found_slots.is_empty() {
-            return volume.deleted(names, &found_slots);
+            return volume.delete_result(names, &found_slots);
         }
         let mut builder = BatchBuilder::new(volume.seeds, volume.content.read().end);
         found_slots.iter().for_each(|(key, cookie, slot)| builder.delete(*key, *cookie, slot.offset));
@@ -372,7 +372,7 @@ impl Appender {
         if volume.content.read().index.has_many_changes(false) {
             housekeeping::checkpoint_now(&volume);
         }
-        volume.deleted(names, &found_slots)
+        volume.delete_result(names, &found_slots)
     }
 
     fn unwritable(&self) -> AppendError {
@@ -429,10 +429,11 @@ impl Appender {
     /// disk.
     fn finish_seal(&self) {
         let volume = &self.volume;
-        volume.zero.stop();
+        volume.preallocator.stop();
         if volume.state.load().read_only.is_none() {
             housekeeping::truncate(volume, volume.content.read().end);
             housekeeping::checkpoint_now(volume);
+            // `filling` is set while this replica is being copied from other servers.
             if !volume.state.load().filling {
                 housekeeping::pack(volume);
                 (volume.shared.config.trim)();
@@ -455,7 +456,7 @@ impl Appender {
             }
         }
         self.sync_if_dirty();
-        self.volume.zero.stop();
+        self.volume.preallocator.stop();
         if self.volume.state.load().read_only.is_none() {
             housekeeping::checkpoint_now(&self.volume);
         }
@@ -465,7 +466,7 @@ impl Appender {
 
 /// Truncates the partial write that a full disk left after the last record.
 fn undo(volume: &Volume, builder: &BatchBuilder) -> io::Result<()> {
-    volume.zero.truncate_to(builder.start(), || {
+    volume.preallocator.truncate_to(builder.start(), || {
         volume.data.set_len(builder.start())?;
         volume.data.sync_data()
     })

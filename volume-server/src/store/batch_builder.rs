@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashSet;
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
 use hay_needle::{
-    ALIGN_BYTES, Batch, HEADER_BYTES, Header, NameHash, NeedleHeader, Seeds, prefix_len, record_len,
+    ALIGN_BYTES, Batch, HEADER_BYTES, Header, NeedleHeader, NeedleIdHash, Seeds, prefix_len, record_len,
 };
 
 use super::error::AppendError;
@@ -31,7 +31,7 @@ pub(crate) struct Admission<'a> {
 
 /// An index entry to insert once the batch is written.
 pub(crate) struct Entry {
-    pub name: NameHash,
+    pub name: NeedleIdHash,
     pub offset: u64,
     pub length: u32,
 }

@@ -19,20 +19,20 @@ pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
         return;
     }
     let end = volume.content.read().end;
-    let Some(target) = volume.zero.due(end, volume.shared.config.volume_bytes_max) else { return };
+    let Some(target) = volume.preallocator.due(end, volume.shared.config.volume_bytes_max) else { return };
     let this = volume.clone();
     let disk = volume.shared.disk.as_ref();
     let started =
         hay_blocking::spawn_background(disk, format!("zero-{}", volume.id), move || zero(&this, target));
     if let Err(error) = started {
-        volume.zero.abandon();
+        volume.preallocator.abandon();
         tracing::warn!(volume = %volume.id, %error, "cannot start zeroing thread");
     }
 }
 
 fn zero(volume: &Volume, target: u64) {
     let shared = &volume.shared;
-    let zeroed = volume.zero.run(target, |from, to| {
+    let zeroed = volume.preallocator.run(target, |from, to| {
         if !shared.space.has_space_for(to - from) {
             return Err(io::ErrorKind::StorageFull.into());
         }

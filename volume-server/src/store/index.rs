@@ -8,7 +8,7 @@
 use std::io;
 use std::sync::Arc;
 
-use hay_needle::{Changes, Checkpoint, Index, IndexWriter, NameHash, RowKeys, Slot, Superblock, Totals};
+use hay_needle::{Changes, Checkpoint, Index, IndexWriter, NeedleIdHash, RowKeys, Slot, Superblock, Totals};
 
 use super::index_db::IndexDb;
 use crate::limits::{INDEX_CHANGES_MAX, INDEX_CHANGES_SEALED_MAX};
@@ -55,7 +55,7 @@ impl NeedleIndex {
     }
 
     /// Inserts a needle that was just stored.
-    pub fn insert_stored(&mut self, name: NameHash, offset: u64, length: u32) {
+    pub fn insert_stored(&mut self, name: NeedleIdHash, offset: u64, length: u32) {
         match self {
             Self::Memory(index) => index.insert(name, offset, length),
             Self::Disk(index) => index.changes.insert(name, offset, length),
@@ -63,7 +63,7 @@ impl NeedleIndex {
     }
 
     /// Removes a needle that was found at `slot`.
-    pub fn remove_stored(&mut self, name: NameHash, slot: Slot) -> Option<Slot> {
+    pub fn remove_stored(&mut self, name: NeedleIdHash, slot: Slot) -> Option<Slot> {
         match self {
             Self::Memory(index) => index.remove(name, slot.offset),
             Self::Disk(index) => {
@@ -103,7 +103,7 @@ impl NeedleIndex {
 
 /// For replay, with exclusive access to the index. These methods block.
 impl IndexWriter for NeedleIndex {
-    fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
+    fn insert(&mut self, name: NeedleIdHash, offset: u64, length: u32) -> bool {
         match self {
             Self::Memory(index) => index.insert(name, offset, length),
             Self::Disk(index) => {
@@ -116,7 +116,7 @@ impl IndexWriter for NeedleIndex {
         }
     }
 
-    fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
+    fn remove(&mut self, name: NeedleIdHash, offset: u64) -> Option<Slot> {
         let index = match self {
             Self::Memory(index) => return index.remove(name, offset),
             Self::Disk(index) => index,

@@ -161,7 +161,7 @@ pub(super) fn retire(volume: &Volume) {
         // The appender has exited, whether or not it replied.
         let _ = closed.recv();
     }
-    volume.zero.stop();
+    volume.preallocator.stop();
     drop(volume.checkpointing.lock());
     let _state_guard = volume.state_change.lock();
     volume.retired.store(true, Ordering::Release);

@@ -28,7 +28,7 @@ use super::rules::{Rule, is_disabled};
 use super::scrub;
 use super::tombstones::Journal;
 use super::volume::{Content, Shared, Volume};
-use super::zero::ZeroAhead;
+use super::zero::Preallocator;
 use crate::limits::CHECKPOINT_PIECE_BYTES;
 
 pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
@@ -408,7 +408,7 @@ pub(super) fn assemble(
         shared: shared.clone(),
         data,
         background_file,
-        zero: ZeroAhead::new(content.end, ahead),
+        preallocator: Preallocator::new(content.end, ahead),
         content: RwLock::new(content),
         state: ArcSwap::from_pointee(state),
         state_change: Mutex::new(()),
@@ -472,7 +472,7 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
     if outcome.end > covered {
         rewrite_and_sync(volume.data.as_ref(), volume.seeds, outcome.synced, outcome.end).at(path)?;
     }
-    volume.zero.claim_up_to(len);
+    volume.preallocator.claim_up_to(len);
     Ok(())
 }
 

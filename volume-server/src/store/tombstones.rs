@@ -232,7 +232,7 @@ impl Volume {
 
     /// Returns the result of a delete that removed the needles at `found_slots`. In an incomplete volume, a
     /// needle that was not found may be among the unreadable records and reappear later.
-    pub(super) fn deleted(
+    pub(super) fn delete_result(
         &self,
         names: &[(NeedleKey, Cookie)],
         found_slots: &NeedleSlots,
@@ -260,7 +260,7 @@ impl Volume {
         }
         let found_slots = self.slots_to_delete(names)?;
         if found_slots.is_empty() {
-            return self.deleted(names, &found_slots);
+            return self.delete_result(names, &found_slots);
         }
         let written =
             if is_disabled(Rule::TombstoneWritten) { Ok(()) } else { journal.append(self, &found_slots) };
@@ -268,7 +268,7 @@ impl Volume {
             Ok(()) => {
                 self.remove_entries(&found_slots);
                 self.clear_damage(&found_slots);
-                self.deleted(names, &found_slots)
+                self.delete_result(names, &found_slots)
             }
             Err(error) if is_full(&error) => Err(AppendError::StorageFull.into()),
             Err(source) => {

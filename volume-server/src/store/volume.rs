@@ -27,7 +27,7 @@ use super::read_polling::ReadPolling;
 use super::rules::{Rule, is_disabled};
 use super::space::FreeSpace;
 use super::tombstones::Journal;
-use super::zero::ZeroAhead;
+use super::zero::Preallocator;
 use crate::limits::{BLOCKING_READS_MAX, READ_PART_BUFFERS_POOLED, READ_PART_BYTES};
 
 /// State shared by all volumes of a store.
@@ -102,7 +102,7 @@ pub(crate) struct Volume {
     /// Held by the appender from the seal until it has truncated the file. The file must not be written to
     /// again before then.
     pub sealing: Mutex<()>,
-    pub zero: ZeroAhead,
+    pub preallocator: Preallocator,
     /// The file length that the latest checkpoint covers.
     pub checkpoint_at: AtomicU64,
     /// A checkpoint thread has been started.

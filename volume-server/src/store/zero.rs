@@ -22,14 +22,14 @@ struct Boundary {
 
 /// The zeroed extent of a volume.
 #[derive(Debug)]
-pub(crate) struct ZeroAhead {
+pub(crate) struct Preallocator {
     boundary: Mutex<Boundary>,
     moved: Condvar,
     /// The maximum distance to zero ahead. 0 disables zeroing.
     ahead: u64,
 }
 
-impl ZeroAhead {
+impl Preallocator {
     pub fn new(zeroed_to: u64, ahead: u64) -> Self {
         let boundary = Boundary { to: zeroed_to, running: false, stop: false };
         Self { boundary: Mutex::new(boundary), moved: Condvar::new(), ahead }
@@ -53,7 +53,7 @@ impl ZeroAhead {
     }
 
     /// Call after writing up to `end`. Returns the offset to zero up to, if more is needed. The caller must
-    /// then start a thread that calls [`ZeroAhead::run`].
+    /// then start a thread that calls [`Preallocator::run`].
     pub fn due(&self, end: u64, file_max: u64) -> Option<u64> {
         let ahead = self.ahead.min(end.max(ZERO_AHEAD_BYTES_INITIAL));
         let target = end.saturating_add(ahead).min(file_max);
@@ -110,7 +110,7 @@ impl ZeroAhead {
         Ok(())
     }
 
-    /// Call if [`ZeroAhead::due`] returned a target but no thread could be started.
+    /// Call if [`Preallocator::due`] returned a target but no thread could be started.
     pub fn abandon(&self) {
         drop(StopGuard(self));
     }
@@ -125,7 +125,7 @@ impl ZeroAhead {
     }
 }
 
-struct StopGuard<'a>(&'a ZeroAhead);
+struct StopGuard<'a>(&'a Preallocator);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn zeroed_distance_grows_with_the_volume() {
         let zeroed = |end: u64, ahead: u64| {
-            let zero = ZeroAhead::new(end, ahead);
+            let zero = Preallocator::new(end, ahead);
             let target = zero.due(end, VOLUME_BYTES_MAX)?;
             zero.run(target, |_, _| Ok(())).unwrap();
             assert_eq!(zero.due(end, VOLUME_BYTES_MAX), None, "a second call does nothing");

@@ -101,7 +101,7 @@ impl GeneratedFile {
     }
 
     fn holder(&self) -> KeyAndValue {
-        (keys::holder(self.copy.id, self.tenant), Mark.encode())
+        (keys::copy_tenant(self.copy.id, self.tenant), Mark.encode())
     }
 }
 

@@ -26,6 +26,7 @@ pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Res
         volumes.into_iter().map(TryInto::try_into).collect::<Result<_, ConvertError>>()
     };
     let (volumes, fallback) = (decode(lease.volumes)?, decode(lease.fallback)?);
+    // `demoting` means that volumes are moving to a colder tier, which will free space.
     Ok(WriteLease { volumes, fallback, demoting: lease.demoting, token: lease.token, ttl_ms: lease.ttl_ms })
 }
 

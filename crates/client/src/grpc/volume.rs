@@ -15,7 +15,7 @@ use hay_proto::v1::{self, append_part::Part};
 use tonic::Request;
 
 use super::single_result;
-use crate::limits::APPEND_COPIED_BYTES_MAX;
+use crate::limits::APPEND_PART_BYTES_MAX;
 use crate::replicas::{ListCursor, ListedNeedle, ListedPage};
 use crate::volume::{
     NeedleRange, Parts, VolumeJob, VolumeJobState, VolumeJobStatus, VolumeReport, VolumeServerStatus,
@@ -116,7 +116,7 @@ fn parts(
             let needs_end = !std::mem::replace(&mut has_ended, true);
             return needs_end.then_some(Part::End(v1::AppendEnd { length, crc32c }));
         }
-        let part = data.split_to(data.len().min(APPEND_COPIED_BYTES_MAX));
+        let part = data.split_to(data.len().min(APPEND_PART_BYTES_MAX));
         // Checksum each part just before it is sent, so that it is still in the CPU cache when the transport
         // or the server reads it.
         crc32c = crc32c_append(crc32c, &part);
@@ -132,7 +132,7 @@ fn read_item(range: NeedleRange, weight: u32) -> v1::ReadItem {
         cookie: range.cookie.0,
         offset: range.offset,
         length: range.length,
-        // A missing weight means 1, which keeps most requests short.
+        // `weight` is how many reads this counts as for tiering. It is omitted if it is 1.
         weight: (weight != 1).then_some(weight),
         ..Default::default()
     }

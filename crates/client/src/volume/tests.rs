@@ -7,7 +7,7 @@ use hay_proto::rpc::{RequestContext, RequestId};
 
 use super::*;
 use crate::addresses::ReplicaAddresses;
-use crate::limits::{APPEND_COPIED_BYTES_MAX, READ_HEDGE_AFTER};
+use crate::limits::{APPEND_PART_BYTES_MAX, READ_HEDGE_AFTER};
 use crate::testing::FakeVolume;
 
 const KEY: NeedleKey = NeedleKey(77);
@@ -82,7 +82,7 @@ async fn small_needle_uses_unary_calls_without_copying() {
 #[tokio::test]
 async fn large_needle_is_streamed_in_parts() {
     let fixture = fixture(1);
-    const PART: usize = APPEND_COPIED_BYTES_MAX;
+    const PART: usize = APPEND_PART_BYTES_MAX;
     for (bytes, parts) in [(PART + 1, vec![PART, 1]), (8 << 20, vec![PART; (8 << 20) / PART])] {
         fixture.servers[0].needles.lock().clear();
         let data = content(bytes);

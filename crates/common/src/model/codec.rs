@@ -47,7 +47,7 @@ impl Codec {
     }
 
     /// The encryption parameters, if the data is encrypted.
-    pub fn seal(self) -> Option<EncryptionParams> {
+    pub fn encryption_params(self) -> Option<EncryptionParams> {
         self.params
     }
 
@@ -147,12 +147,15 @@ mod tests {
     #[test]
     fn encryption_parameters_must_match_the_flags() {
         for inner in [Codec::PLAIN, Codec::ZSTD] {
-            assert_eq!((inner.encryption(), inner.seal(), inner.inner()), (Encryption::None, None, inner));
+            assert_eq!(
+                (inner.encryption(), inner.encryption_params(), inner.inner()),
+                (Encryption::None, None, inner)
+            );
             for encryption in [Encryption::Content, Encryption::Tenant] {
                 let sealed = inner.sealed(encryption, params());
                 assert!(sealed.number() <= u16::from(u8::MAX), "volume servers keep one byte");
                 assert_eq!(
-                    (sealed.encryption(), sealed.seal(), sealed.inner()),
+                    (sealed.encryption(), sealed.encryption_params(), sealed.inner()),
                     (encryption, Some(params()), inner)
                 );
                 assert_eq!(Codec::of(sealed.number(), Some(params())), Some(sealed));

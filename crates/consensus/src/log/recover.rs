@@ -117,7 +117,7 @@ fn read(disk: &SharedDisk, config: &LogConfig, generation: u64) -> Result<Scanne
     })?;
     let salt = segment::check_header(&path, &bytes, config.cluster, generation)?;
     let segment = Segment { generation, salt, file, path, capacity: bytes.len() as u64 };
-    let scan = segment::scan(&bytes, segment.mark());
+    let scan = segment::scan(&bytes, segment.record_tag());
     Ok(ScannedSegment { segment: Arc::new(segment), scan })
 }
 

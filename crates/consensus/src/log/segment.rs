@@ -42,9 +42,9 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// The value that identifies this segment's records. Generations are never reused, so the mark differs
+    /// The `mark` in the headers of this segment's records. Generations are never reused, so the tag differs
     /// even if a salt repeats.
-    pub(crate) fn mark(&self) -> u64 {
+    pub(crate) fn record_tag(&self) -> u64 {
         self.salt.unwrap_or_default().wrapping_add(self.generation)
     }
 }

@@ -71,7 +71,7 @@ fn read_entry(id: LogId, location: &Location) -> io::Result<Entry> {
     };
     let mut bytes = vec![0; HEADER_BYTES + location.length as usize];
     read_exact_at(location.segment.file.as_ref(), &mut bytes, location.offset)?;
-    let ParsedHeader::Header(header) = Header::find(&bytes, location.segment.mark()) else {
+    let ParsedHeader::Header(header) = Header::find(&bytes, location.segment.record_tag()) else {
         return Err(corrupt("invalid record header"));
     };
     let leader = id.leader_id;

@@ -292,7 +292,7 @@ impl Writer {
             .iter()
             .map(|record| {
                 let header = Header {
-                    mark: segment.mark(),
+                    mark: segment.record_tag(),
                     index: record.id.index,
                     term: record.id.leader_id.term,
                     leader: record.id.leader_id.node_id,

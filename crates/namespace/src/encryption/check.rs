@@ -19,7 +19,7 @@ pub fn missing_metadata(
     hash: &ContentHash,
     copy: &Copy,
 ) -> Result<Option<String>, RowsError> {
-    let Some(seal) = copy.codec.seal() else { return Ok(None) };
+    let Some(seal) = copy.codec.encryption_params() else { return Ok(None) };
     if rows.get(&encrypted_needle(seal.needle, copy.id))?.is_none() {
         let text = "the encrypted needle has no index row, so `hay fsck --cluster --repair` would delete \
              it as an orphan";

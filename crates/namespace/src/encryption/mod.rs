@@ -131,7 +131,7 @@ pub(super) fn key_material_for(
     hash: &ContentHash,
     copy: &Copy,
 ) -> Result<Option<Box<KeyMaterial>>, RowsError> {
-    let Some(seal) = copy.codec.seal() else { return Ok(None) };
+    let Some(seal) = copy.codec.encryption_params() else { return Ok(None) };
     let missing_secret = || missing_secret(format_args!("content {hash}"));
     let is_own = |row: &DomainKeyRow| row.owner.is_none_or(|owner| owner == tenant);
     if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(seal.key))?.filter(is_own) {
@@ -145,7 +145,7 @@ pub(super) fn key_material_for(
 
 /// Whether a new copy is plaintext or uses the current secret for its mode.
 pub(super) fn uses_current_secret(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
-    let Some(seal) = new.codec.seal() else { return Ok(true) };
+    let Some(seal) = new.codec.encryption_params() else { return Ok(true) };
     let required = secret_for(rows, tenant, new.codec.encryption())?;
     Ok(required.is_some_and(|key| key.id == seal.key))
 }

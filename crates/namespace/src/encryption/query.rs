@@ -249,7 +249,8 @@ fn load_dependency(
         return Ok(None);
     };
     let Some(row) = read::<CopyRow>(rows, &keys::copy(&hash, reference_row.copy))? else { return Ok(None) };
-    let Some((seal, material)) = row.copy.codec.seal().zip(key_material_for(rows, tenant, &hash, &row.copy)?)
+    let Some((seal, material)) =
+        row.copy.codec.encryption_params().zip(key_material_for(rows, tenant, &hash, &row.copy)?)
     else {
         return Ok(None);
     };

@@ -71,7 +71,9 @@ pub(crate) fn add_dependency(
         return Ok(());
     }
     let codec = context.read::<CopyRow>(&keys::copy(hash, copy))?.map(|row| row.copy.codec);
-    let Some((codec, seal)) = codec.and_then(|codec| Some((codec, codec.seal()?))) else { return Ok(()) };
+    let Some((codec, seal)) = codec.and_then(|codec| Some((codec, codec.encryption_params()?))) else {
+        return Ok(());
+    };
     if codec.encryption() != Encryption::Tenant {
         return Ok(());
     }

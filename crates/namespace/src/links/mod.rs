@@ -46,8 +46,11 @@ pub(super) fn create(
     (token, auth): (TokenHash, &TokenRow),
     request: &CreateLink,
 ) -> OpResult<SharingAnswer> {
-    let (tenant, source_tree) = (auth.tenant, request.source_tree);
-    if source_tree == tenant {
+    // The request names its paths as a copy would: `source` is what the link points to, and `target` is the
+    // link itself.
+    let (tenant, target_tree) = (auth.tenant, request.source_tree);
+    let link_path = &request.target;
+    if target_tree == tenant {
         let text =
             "the link and its target are in the same tenant; a link must point into another tenant's tree";
         return refuse(ErrorCode::InvalidArgument, text);
@@ -57,13 +60,13 @@ pub(super) fn create(
             "links cannot be created in a shared namespace, because other members could not follow them";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let (home_overlay, source_overlay) =
-        (RenameOverlay::load(context.batch, tenant)?, RenameOverlay::load(context.batch, source_tree)?);
-    context.batch.set_overlay(source_overlay);
-    let link_target = prepare_source(context, (token, tenant), request)?;
-    context.batch.set_overlay(home_overlay);
+    let (receiver_overlay, target_overlay) =
+        (RenameOverlay::load(context.batch, tenant)?, RenameOverlay::load(context.batch, target_tree)?);
+    context.batch.set_overlay(target_overlay);
+    let link_target = resolve_target(context, (token, tenant), request)?;
+    context.batch.set_overlay(receiver_overlay);
 
-    let path = check_unused_name(context.batch, tenant, &request.target)?.to_owned();
+    let path = check_unused_name(context.batch, tenant, link_path)?.to_owned();
     let file = PutFile {
         path,
         condition: Condition::default(),
@@ -76,7 +79,7 @@ pub(super) fn create(
     };
     let before = quota::usage(context.batch, tenant)?;
     let target_state = put::check_target(context.batch, tenant, &file)?;
-    let detail = format!("leads to {:?} of tenant {source_tree}", link_target.path);
+    let detail = format!("leads to {:?} of tenant {target_tree}", link_target.path);
     let mut attributes = vec![Attribute::StoredTarget(link_target)];
     if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
         attributes.push(Attribute::ReadOnly);
@@ -84,40 +87,40 @@ pub(super) fn create(
     put::write_entry(context, tenant, (&file, target_state), (Content::Link, attributes), &before)?;
     let subject = (file.path.clone(), Some(request.entry_id), detail);
     let event =
-        audit::share_event(context, auth, (tenant, Some(source_tree)), (AuditAction::CreateLink, subject));
+        audit::share_event(context, auth, (tenant, Some(target_tree)), (AuditAction::CreateLink, subject));
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?;
     Ok(SharingAnswer::Linked)
 }
 
-/// Resolves the link's source, and grants the receiving tenant the requested access if it lacks it. A caller
+/// Resolves the link's target, and grants the receiving tenant the requested access if it lacks it. A caller
 /// who may not grant must have that access itself. The link then works only for callers who already have
 /// access.
-fn prepare_source(
+fn resolve_target(
     context: &mut Context<'_, '_>,
-    (token, home): (TokenHash, TenantId),
+    (token, receiving_tenant): (TokenHash, TenantId),
     request: &CreateLink,
 ) -> OpResult<StoredTarget> {
-    let (tree, source, relation) = (request.source_tree, request.source.as_str(), request.relation);
+    let (tree, target_path, relation) = (request.source_tree, request.source.as_str(), request.relation);
     let now_ms = context.wall_ms.max(context.log_ms);
     let requester = identify(context.batch, Caller { token, tree: Some(tree) })?;
-    requester.authorize(context.batch, RequiredAccess::Read(source), now_ms)?;
-    if let Some((link, _)) = find_link(context.batch, tree, EntryPath::parse(source)?)? {
+    requester.authorize(context.batch, RequiredAccess::Read(target_path), now_ms)?;
+    if let Some((link, _)) = find_link(context.batch, tree, EntryPath::parse(target_path)?)? {
         return refuse(
             ErrorCode::IsLink,
             format!("{link:?} is itself a link, and links cannot be chained; link to its target instead"),
         );
     }
-    let (path, entry) = lookup_entry(context.batch, tree, source)?;
+    let (path, entry) = lookup_entry(context.batch, tree, target_path)?;
     if entry.source_share().is_some() {
         let text = format!(
             "{path:?} was imported from a revocable share; only the share's owner can give access to it"
         );
         return refuse(ErrorCode::Forbidden, text);
     }
-    if !tenant_has_access(context.batch, (tree, &path), home, relation)? {
+    if !tenant_has_access(context.batch, (tree, &path), receiving_tenant, relation)? {
         let permission = SetPermission {
             path: path.clone(),
-            to: Grantee::Tenant { name: home.to_string() },
+            to: Grantee::Tenant { name: receiving_tenant.to_string() },
             change: PermissionChange::Grant { relation, expires_ms: None },
             idempotency: None,
         };
@@ -125,9 +128,9 @@ fn prepare_source(
             Ok(()) => drop(permit(context, &requester.auth, &permission)?),
             Err(Refusal::Failure(_)) => {
                 let need = match relation {
-                    Relation::VIEWER => RequiredAccess::Read(source),
-                    Relation::EDITOR => RequiredAccess::Write(source),
-                    _ => RequiredAccess::Share(source),
+                    Relation::VIEWER => RequiredAccess::Read(target_path),
+                    Relation::EDITOR => RequiredAccess::Write(target_path),
+                    _ => RequiredAccess::Share(target_path),
                 };
                 requester.authorize(context.batch, need, now_ms)?;
             }

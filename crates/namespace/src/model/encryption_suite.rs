@@ -48,7 +48,7 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
     let mut needles: BTreeSet<_> =
         all.range(keys::all(Family::EncryptedNeedle)).map(|(key, _)| key.clone()).collect();
     for (key, row) in rows_of::<CopyRow>(all, Family::Copy) {
-        if let Some(seal) = row.copy.codec.seal() {
+        if let Some(seal) = row.copy.codec.encryption_params() {
             let name = encrypted_needle(seal.needle, row.copy.id);
             assert!(needles.remove(&name), "encrypted needle has no index row");
             let EncryptedNeedleRow { hash } = Row::decode(&all[&name]).unwrap();
@@ -66,10 +66,10 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
         let exists = all.contains_key(&keys::tenant(tenant));
         match copy.codec.encryption() {
             Encryption::None => {}
-            Encryption::Content => assert!(secret(copy.codec.seal().unwrap().key).is_some()),
+            Encryption::Content => assert!(secret(copy.codec.encryption_params().unwrap().key).is_some()),
             Encryption::Tenant => match all.get(&imported_key(tenant, &hash)) {
                 None => {
-                    let row = secret(copy.codec.seal().unwrap().key);
+                    let row = secret(copy.codec.encryption_params().unwrap().key);
                     assert!(
                         !exists || row.unwrap().owner == Some(tenant),
                         "{hash} can no longer be decrypted"
@@ -162,7 +162,7 @@ fn check_needles_collected_without_secret(driver: &mut MultiTenant<'_>) {
     driver.sweep();
     let (marked, _) = view(driver.engine, |rows| marked_copies(rows, &Cursor::start(), 9).unwrap()).unwrap();
     let names = view(driver.engine, |rows| needles(rows, marked.clone()).unwrap());
-    let needle = encrypted_copy(5100, Encryption::Tenant, 5).codec.seal().unwrap().needle;
+    let needle = encrypted_copy(5100, Encryption::Tenant, 5).codec.encryption_params().unwrap().needle;
     assert_eq!(names.into_iter().map(|(_, name)| name).collect::<Vec<_>>(), [needle]);
 }
 

@@ -358,7 +358,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         assert_eq!(expected_refs.remove(&(tenant, hash)), Some(own.references), "references to {hash}");
         assert!(all.contains_key(&keys::copy(&hash, own.copy)), "reference row of {hash} has no copy");
         assert!(
-            all.contains_key(&keys::holder(own.copy, tenant)),
+            all.contains_key(&keys::copy_tenant(own.copy, tenant)),
             "reference row of {hash} has no holder row"
         );
         if let Some(from) = own.from {

@@ -158,9 +158,9 @@ pub(super) fn permit(
                 path: path.clone(),
             };
             insert_grant(context, tenant, &tuple(relation, subject), grant)?;
-            if !row.is_granted() {
+            if !row.has_grants() {
                 let mut row = row;
-                row.attributes.push(Attribute::Granted);
+                row.attributes.push(Attribute::HasGrants);
                 context.batch.put(keys::entry(tenant, path.as_bytes()), &row);
             }
         }
@@ -251,8 +251,8 @@ pub(super) fn set_member_relation(
     let row =
         GrantRow { expires_ms: None, created_ms: context.timestamp_ms(), granted_by, holder: member, path };
     insert_grant(context, namespace, &tuple(relation), row)?;
-    if !root.is_granted() {
-        root.attributes.push(Attribute::Granted);
+    if !root.has_grants() {
+        root.attributes.push(Attribute::HasGrants);
         context.batch.put(keys::entry(namespace, b""), &root);
     }
     Ok(())
@@ -292,7 +292,7 @@ fn remove(context: &mut Context<'_, '_>, key: Key) -> Result<bool, RowsError> {
 
 /// Queues a deleted entry's grants for background removal, since there may be many.
 pub(super) fn queue_grant_removal(context: &mut Context<'_, '_>, tenant: TenantId, row: &EntryRow) {
-    if row.is_granted() {
+    if row.has_grants() {
         let prefix = grants::grants_on(tenant, &object_of(row)).start;
         context.batch.put(grants::grant_expiry(context.log_ms, &prefix), &Mark);
     }

@@ -30,7 +30,7 @@ const LIMITS: Limits =
 struct PathEntry {
     id: Id,
     /// Whether the entry may have tuples.
-    is_granted: bool,
+    has_grants: bool,
 }
 
 /// The tuples relevant to one principal and one path: stored grants, plus the implied membership and parent
@@ -54,7 +54,7 @@ impl<'r> PathTuples<'r> {
         let found = entries_on_path(self.rows, self.tenant, path, include_self)?;
         let path_entries = found
             .iter()
-            .map(|(_, row)| PathEntry { id: Id(*row.id.as_bytes()), is_granted: row.is_granted() });
+            .map(|(_, row)| PathEntry { id: Id(*row.id.as_bytes()), has_grants: row.has_grants() });
         Ok(Self { path_entries: path_entries.collect(), ..*self })
     }
 
@@ -76,7 +76,7 @@ impl<'r> PathTuples<'r> {
         relation: Relation,
         now_ms: u64,
     ) -> Result<bool, RowsError> {
-        let is_implied = known_grant.relation <= relation && self.is_granted(&known_grant.object);
+        let is_implied = known_grant.relation <= relation && self.has_grants(&known_grant.object);
         Ok(is_implied || self.has(relation, now_ms)?)
     }
 
@@ -166,7 +166,7 @@ impl Tuples for PathTuples<'_> {
         if let Some(is_member) = self.subject_set.is_member(&tuple.userset, &tuple.subject) {
             return Ok(is_member.then(Grant::default));
         }
-        if !self.is_granted(&tuple.userset.object) {
+        if !self.has_grants(&tuple.userset.object) {
             return Ok(None);
         }
         self.stored(tuple)
@@ -190,7 +190,7 @@ impl Tuples for PathTuples<'_> {
         }
         // Look up only this principal's subjects, so that a check's cost does not depend on the number of
         // grantees.
-        if !self.is_granted(&userset.object) {
+        if !self.has_grants(&userset.object) {
             return Ok(());
         }
         let mut is_exhausted = false;
@@ -219,8 +219,8 @@ impl PathTuples<'_> {
         Ok(row.map(|row| Grant { expires_ms: row.expires_ms }))
     }
 
-    fn is_granted(&self, object: &Object) -> bool {
+    fn has_grants(&self, object: &Object) -> bool {
         object.kind == Kind::Entry
-            && self.path_entries.iter().any(|path_entry| path_entry.id == object.id && path_entry.is_granted)
+            && self.path_entries.iter().any(|path_entry| path_entry.id == object.id && path_entry.has_grants)
     }
 }

@@ -129,7 +129,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
         GrantSelector::At(path) => {
             let tree = TreeView::new(rows, tenant)?;
             for (path, row) in entries_on_path(&tree, tenant, EntryPath::parse(path)?, true)? {
-                if row.is_granted() {
+                if row.has_grants() {
                     match requester.authorize_now(rows, RequiredAccess::Share(&path)) {
                         Ok(()) => {}
                         Err(Refusal::Failure(_)) => break,

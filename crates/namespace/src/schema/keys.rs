@@ -347,7 +347,7 @@ pub fn copy_in(key: &[u8]) -> Option<(ContentHash, CopyId)> {
 }
 
 /// The marker that a tenant references a copy.
-pub fn holder(copy: CopyId, tenant: TenantId) -> Key {
+pub fn copy_tenant(copy: CopyId, tenant: TenantId) -> Key {
     key(Family::Holder, &[copy.as_bytes(), tenant.as_bytes()])
 }
 

@@ -346,7 +346,7 @@ pub enum Attribute {
         digest: Vec<u8>,
     },
     /// The entry may have permission tuples. Without this flag, checks skip the lookup.
-    Granted,
+    HasGrants,
     /// The file was imported from this share, and is readable until the share is revoked.
     Imported(ShareId),
     /// The target of a link or mount.
@@ -413,8 +413,8 @@ impl EntryRow {
     }
 
     /// Whether the entry may have permission tuples.
-    pub fn is_granted(&self) -> bool {
-        self.attributes.contains(&Attribute::Granted)
+    pub fn has_grants(&self) -> bool {
+        self.attributes.contains(&Attribute::HasGrants)
     }
 
     /// Converts the row to the form that callers receive.
@@ -426,7 +426,7 @@ impl EntryRow {
                 Attribute::UserMetadata(pairs) => user_metadata = pairs,
                 Attribute::EntityTag { .. }
                 | Attribute::Checksum { .. }
-                | Attribute::Granted
+                | Attribute::HasGrants
                 | Attribute::Imported(_)
                 | Attribute::StoredTarget(_)
                 | Attribute::ReadOnly => {}

@@ -77,7 +77,7 @@ pub fn shared_files(
     let imports: BTreeSet<ShareId> = files().filter_map(|(_, entry, _)| entry.source_share()).collect();
 
     let mut audiences: BTreeMap<&str, Audience> = BTreeMap::new();
-    for (path, entry) in files_and_ancestors.iter().filter(|(_, entry)| entry.is_granted()) {
+    for (path, entry) in files_and_ancestors.iter().filter(|(_, entry)| entry.has_grants()) {
         audiences.insert(path, grant_audience(rows, tenant, entry.id, now_ms)?);
     }
     let entry_ids: Vec<EntryId> = files_and_ancestors.values().map(|entry| entry.id).collect();

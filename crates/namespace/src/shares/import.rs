@@ -400,7 +400,7 @@ fn describes_content(attribute: &Attribute) -> bool {
         | Attribute::EntityTag { .. }
         | Attribute::Checksum { .. } => true,
         // Grants in the owner's tree must not carry over to the importer's.
-        Attribute::Granted | Attribute::Imported(_) | Attribute::StoredTarget(_) | Attribute::ReadOnly => {
+        Attribute::HasGrants | Attribute::Imported(_) | Attribute::StoredTarget(_) | Attribute::ReadOnly => {
             false
         }
     }

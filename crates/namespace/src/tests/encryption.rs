@@ -60,7 +60,12 @@ fn check_reports_missing_secrets() {
         [theirs].into(),
         "the secret would be destroyed with its tenant"
     );
-    let seal = CopyRow::decode(&rows[&keys::copy(&own, copy(200).id)]).unwrap().copy.codec.seal().unwrap();
+    let seal = CopyRow::decode(&rows[&keys::copy(&own, copy(200).id)])
+        .unwrap()
+        .copy
+        .codec
+        .encryption_params()
+        .unwrap();
     assert_eq!(without(encrypted_needle(seal.needle, copy(200).id)), [own].into());
 }
 

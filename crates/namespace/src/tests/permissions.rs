@@ -401,7 +401,7 @@ fn grantees_read_only_irrevocable_imports() {
     world.a(import(1, "dir/gift")).unwrap();
     world.a(import(2, "dir/kept")).unwrap();
     let row = EntryRow::decode(&world.rows[&keys::entry(id(1), b"dir/gift")]).unwrap();
-    assert!(!row.is_granted(), "the owner's grants do not apply to the import");
+    assert!(!row.has_grants(), "the owner's grants do not apply to the import");
     assert_eq!(world.b_reads("dir/gift"), Err(ErrorCode::NotFound));
     world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
     assert_eq!((world.b_reads("dir/gift"), world.b_reads("dir/kept")), (Err(ErrorCode::Forbidden), Ok(131)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::mutable::hash_of;
 use super::{Candidates, Lengths, Slot, Totals, location_of, offset_of, to_offset_units};
-use crate::{Index, NameHash};
+use crate::{Index, NeedleIdHash};
 
 /// Size of one entry in a row: length class and offset / 8.
 const LOCATION_BYTES: usize = 5;
@@ -12,7 +12,7 @@ const LOCATION_BYTES: usize = 5;
 /// The insertion or removal of one needle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Change {
-    pub name: NameHash,
+    pub name: NeedleIdHash,
     offset_units: u32,
     class: Option<u8>,
 }
@@ -46,7 +46,7 @@ pub(crate) fn locations(row: &[u8]) -> impl Iterator<Item = (u8, u32)> + '_ {
 pub struct Changes {
     /// Keyed by name hash and offset / 8. The value is the length class of an inserted needle, or `None` for
     /// a removed one.
-    pending: BTreeMap<(NameHash, u32), Option<u8>>,
+    pending: BTreeMap<(NeedleIdHash, u32), Option<u8>>,
     totals: Totals,
 }
 
@@ -67,13 +67,13 @@ impl Changes {
 
     /// Approximate memory use, assuming that the map's nodes are two thirds full.
     pub fn memory_bytes(&self) -> usize {
-        let entry_bytes = size_of::<((NameHash, u32), Option<u8>)>();
+        let entry_bytes = size_of::<((NeedleIdHash, u32), Option<u8>)>();
         size_of::<Self>() + size_of_val(self.totals.digests()) + self.pending.len() * entry_bytes * 3 / 2
     }
 
     /// Inserts a needle that is not in the rows. Returns false and changes nothing if the offset is invalid
     /// or the needle was already inserted.
-    pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
+    pub fn insert(&mut self, name: NeedleIdHash, offset: u64, length: u32) -> bool {
         let Some(offset_units) = to_offset_units(offset) else { return false };
         if self.pending.get(&(name, offset_units)).is_some_and(Option::is_some) {
             return false;
@@ -85,14 +85,14 @@ impl Changes {
     }
 
     /// Removes the needle with this name hash at `offset`. `row` is the stored row for `name`.
-    pub fn remove(&mut self, name: NameHash, offset: u64, row: &[u8]) -> Option<Slot> {
+    pub fn remove(&mut self, name: NeedleIdHash, offset: u64, row: &[u8]) -> Option<Slot> {
         let slot = self.candidates(name, row).find(|slot| slot.offset == offset)?;
         self.remove_known(name, offset);
         Some(slot)
     }
 
     /// Removes a needle that is known to be in the index.
-    pub fn remove_known(&mut self, name: NameHash, offset: u64) {
+    pub fn remove_known(&mut self, name: NeedleIdHash, offset: u64) {
         let Some(offset_units) = to_offset_units(offset) else { return };
         // Always record the removal: a write that reported failure may still have stored the needle's row.
         if self.pending.insert((name, offset_units), None) != Some(None) {
@@ -101,7 +101,7 @@ impl Changes {
     }
 
     /// Like [`Index::candidates`]. `row` is the stored row for `name`.
-    pub fn candidates(&self, name: NameHash, row: &[u8]) -> Candidates {
+    pub fn candidates(&self, name: NeedleIdHash, row: &[u8]) -> Candidates {
         let stored =
             locations(row).filter(|(_, offset_units)| !self.pending.contains_key(&(name, *offset_units)));
         let pending = self.pending.range((name, 0)..=(name, u32::MAX));
@@ -117,7 +117,7 @@ impl Changes {
     }
 
     /// Calls `visit` with the offset of each needle in `row` that has no pending change.
-    pub fn for_each_row_offset(&self, name: NameHash, row: &[u8], visit: &mut dyn FnMut(u64)) {
+    pub fn for_each_row_offset(&self, name: NeedleIdHash, row: &[u8], visit: &mut dyn FnMut(u64)) {
         let unchanged =
             locations(row).filter(|(_, offset_units)| !self.pending.contains_key(&(name, *offset_units)));
         unchanged.for_each(|(_, offset_units)| visit(offset_of(offset_units)));
@@ -125,7 +125,7 @@ impl Changes {
 
     /// Calls `visit` with the offset of each pending insertion in one shard.
     pub fn for_each_pending_offset(&self, shard: usize, visit: &mut dyn FnMut(u64)) {
-        let name = |hash| NameHash { shard: shard as u8, hash };
+        let name = |hash| NeedleIdHash { shard: shard as u8, hash };
         let pending = self.pending.range((name(0), 0)..=(name(u32::MAX), u32::MAX));
         pending
             .filter(|(_, class)| class.is_some())
@@ -134,7 +134,7 @@ impl Changes {
 
     /// Returns all changes, sorted by name hash.
     pub fn list(&self) -> Vec<Change> {
-        let change = |(&(name, offset_units), &class): (&(NameHash, u32), &Option<u8>)| Change {
+        let change = |(&(name, offset_units), &class): (&(NeedleIdHash, u32), &Option<u8>)| Change {
             name,
             offset_units,
             class,
@@ -150,7 +150,7 @@ impl Changes {
     /// Adds the needles of an unpacked shard as pending insertions. The totals must already include them.
     pub fn add_shard(&mut self, index: &Index, shard: usize) {
         for entry in index.entries(shard).into_iter().flatten() {
-            let name = NameHash { shard: shard as u8, hash: hash_of(&entry) };
+            let name = NeedleIdHash { shard: shard as u8, hash: hash_of(&entry) };
             let (class, offset_units) = location_of(&entry);
             self.pending.insert((name, offset_units), Some(class));
         }

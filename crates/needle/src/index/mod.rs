@@ -21,7 +21,7 @@ use std::vec;
 
 use hay_common::limits::VOLUME_BYTES_MAX;
 
-use crate::{ALIGN_BYTES, NameHash, SUPERBLOCK_BYTES};
+use crate::{ALIGN_BYTES, NeedleIdHash, SUPERBLOCK_BYTES};
 
 pub(crate) use changes::locations;
 pub use changes::{Change, Changes};
@@ -95,9 +95,9 @@ enum Shard {
 /// An index that a replay can update.
 pub trait IndexWriter {
     /// Like [`Index::insert`].
-    fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool;
+    fn insert(&mut self, name: NeedleIdHash, offset: u64, length: u32) -> bool;
     /// Like [`Index::remove`].
-    fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot>;
+    fn remove(&mut self, name: NeedleIdHash, offset: u64) -> Option<Slot>;
 }
 
 /// The in-memory index of one volume's live needles.
@@ -115,11 +115,11 @@ impl Default for Index {
 }
 
 impl IndexWriter for Index {
-    fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
+    fn insert(&mut self, name: NeedleIdHash, offset: u64, length: u32) -> bool {
         Self::insert(self, name, offset, length)
     }
 
-    fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
+    fn remove(&mut self, name: NeedleIdHash, offset: u64) -> Option<Slot> {
         Self::remove(self, name, offset)
     }
 }
@@ -133,7 +133,7 @@ impl Index {
 
     /// Inserts a needle. Returns false and changes nothing if the offset is invalid, the entry already exists
     /// or its shard is packed.
-    pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
+    pub fn insert(&mut self, name: NeedleIdHash, offset: u64, length: u32) -> bool {
         let Some(offset_units) = to_offset_units(offset) else { return false };
         let class = Lengths::class(length);
         let Some(Shard::Mutable(shard)) = self.shards.get_mut(usize::from(name.shard)) else { return false };
@@ -146,7 +146,7 @@ impl Index {
 
     /// Returns the possible locations of a needle. A crash can leave two needles with the same name; they are
     /// returned in the order written.
-    pub fn candidates(&self, name: NameHash) -> Candidates {
+    pub fn candidates(&self, name: NeedleIdHash) -> Candidates {
         let (mut next, mut more) = (None, Vec::new());
         let mut add_candidate = |offset_units: u32, length_max: u32| {
             let slot = Slot { offset: offset_of(offset_units), length_max };
@@ -174,7 +174,7 @@ impl Index {
     }
 
     /// Removes the needle with this name hash at `offset`.
-    pub fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
+    pub fn remove(&mut self, name: NeedleIdHash, offset: u64) -> Option<Slot> {
         let offset_units = to_offset_units(offset)?;
         let length_max = match self.shards.get_mut(usize::from(name.shard))? {
             Shard::Mutable(shard) => self.totals.lengths.max(shard.remove(name.hash, offset_units)?),
@@ -185,7 +185,7 @@ impl Index {
     }
 
     /// Whether the index has an entry with this name hash at `offset`.
-    pub fn holds(&self, name: NameHash, offset: u64) -> bool {
+    pub fn holds(&self, name: NeedleIdHash, offset: u64) -> bool {
         self.candidates(name).any(|slot| slot.offset == offset)
     }
 
@@ -301,7 +301,7 @@ impl Index {
         if target.len() > 0 || !is_sorted {
             return false;
         }
-        let name = |entry: &Entry| NameHash { shard: shard as u8, hash: mutable::hash_of(entry) };
+        let name = |entry: &Entry| NeedleIdHash { shard: shard as u8, hash: mutable::hash_of(entry) };
         *digest = entries.iter().fold(0, |sum, entry| sum ^ name(entry).digest());
         self.totals.digest ^= *digest;
         self.totals.len += entries.len();

@@ -1,9 +1,9 @@
 //! Aggregate values of an index.
 
 use super::Lengths;
-use crate::{Index, NameHash};
+use crate::{Index, NeedleIdHash};
 
-/// The needle count, name digests and length bounds of one volume.
+/// The needle count, digests of needle ids (key and cookie) and length bounds of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Totals {
     /// One digest per shard.
@@ -21,7 +21,7 @@ impl Default for Totals {
 }
 
 impl Totals {
-    /// An order-independent digest of the names in each shard. Replicas with the same needles have equal
+    /// An order-independent digest of the needle ids in each shard. Replicas with the same needles have equal
     /// digests.
     pub fn digests(&self) -> &[u64] {
         &self.digests
@@ -41,18 +41,18 @@ impl Totals {
         self.len == 0
     }
 
-    pub(super) fn record_insert(&mut self, name: NameHash, class: u8, length: u32) {
-        self.lengths.record(class, length);
+    pub(super) fn record_insert(&mut self, name: NeedleIdHash, length_class: u8, length: u32) {
+        self.lengths.record(length_class, length);
         self.len += 1;
         self.toggle(name);
     }
 
-    pub(super) fn record_removal(&mut self, name: NameHash) {
+    pub(super) fn record_removal(&mut self, name: NeedleIdHash) {
         self.len = self.len.saturating_sub(1);
         self.toggle(name);
     }
 
-    fn toggle(&mut self, name: NameHash) {
+    fn toggle(&mut self, name: NeedleIdHash) {
         if let Some(digest) = self.digests.get_mut(usize::from(name.shard)) {
             *digest ^= name.digest();
             self.digest ^= name.digest();

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::{decode, encode, superblock};
 use crate::*;
 
-fn name(n: u64) -> NameHash {
+fn name(n: u64) -> NeedleIdHash {
     // Sequential keys. Real keys are random, but the hash must spread these too.
     superblock()
         .seeds()

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
 
-use crate::{Change, Changes, Checkpoint, CheckpointError, Index, NameHash, RowKeys, SUPERBLOCK_BYTES};
+use crate::{Change, Changes, Checkpoint, CheckpointError, Index, NeedleIdHash, RowKeys, SUPERBLOCK_BYTES};
 
 const VOLUME: VolumeId = VolumeId(7);
 
 /// Uses few distinct names, so that several needles share one.
-fn name(n: u64) -> NameHash {
-    NameHash::new(VOLUME, NeedleKey(u128::from(n) % 200), Cookie(1))
+fn name(n: u64) -> NeedleIdHash {
+    NeedleIdHash::new(VOLUME, NeedleKey(u128::from(n) % 200), Cookie(1))
 }
 
 fn offset(n: u64) -> u64 {

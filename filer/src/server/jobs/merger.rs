@@ -143,8 +143,9 @@ async fn merge_duplicates(
     candidates: &Duplicates,
 ) -> Result<u64, Failure> {
     let (mut merged, mut remaining) = (0, candidates.copies.clone());
-    while let Some(encryption) = remaining.first().map(|copy| copy.codec.seal()) {
-        let (same, others) = remaining.into_iter().partition(|copy| copy.codec.seal() == encryption);
+    while let Some(encryption) = remaining.first().map(|copy| copy.codec.encryption_params()) {
+        let (same, others) =
+            remaining.into_iter().partition(|copy| copy.codec.encryption_params() == encryption);
         merged += merge_group(core, replicas, candidates.chunk, same).await?;
         remaining = others;
     }
@@ -222,7 +223,7 @@ async fn read_if_intact(replicas: &dyn ReadReplicas, chunk: Chunk, located: &Loc
     let content = content?;
     // Only gateways can decrypt, so an encrypted copy's hash cannot be checked. Each server has verified its
     // own checksums.
-    let is_encrypted = located.copy.codec.seal().is_some();
+    let is_encrypted = located.copy.codec.encryption_params().is_some();
     (is_encrypted || hash(content.clone()).await? == chunk.hash.0).then_some(content)
 }
 
@@ -234,7 +235,7 @@ async fn is_replaceable(
     content: &Bytes,
     loser: &LocatedCopy,
 ) -> bool {
-    let (is_encrypted, mut is_same) = (loser.copy.codec.seal().is_some(), false);
+    let (is_encrypted, mut is_same) = (loser.copy.codec.encryption_params().is_some(), false);
     for member in loser.volume.members.iter().filter(|member| member.alive) {
         let Ok(bytes) = read(replicas, chunk, &loser.copy, &member.address).await else { continue };
         is_same |= bytes == *content;
@@ -293,7 +294,7 @@ async fn read(
                 decoded.map_err(|_| Failure::new(ErrorCode::Internal, "decompression was aborted"))?;
             decoded.map(Bytes::from).map_err(|error| Failure::new(ErrorCode::Corrupt, error.to_string()))
         }
-        codec if codec.seal().is_some() && data.len() == copy.stored_bytes as usize => Ok(data),
+        codec if codec.encryption_params().is_some() && data.len() == copy.stored_bytes as usize => Ok(data),
         _ => Err(Failure::new(ErrorCode::Corrupt, "the copy has an unexpected size or codec")),
     }
 }

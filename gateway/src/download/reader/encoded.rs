@@ -60,7 +60,7 @@ impl Reader<'_> {
     async fn read_frames(&mut self) -> Result<Frames, Failure> {
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
         let size = chunk.size;
-        let stored_bytes = match copy.codec.seal() {
+        let stored_bytes = match copy.codec.encryption_params() {
             None => copy.stored_bytes,
             Some(_) => plaintext_bytes(copy.stored_bytes)
                 .map_err(|cipher_error| Failure::new(ErrorCode::Corrupt, cipher_error.to_string()))?,
@@ -74,7 +74,7 @@ impl Reader<'_> {
     /// Reads a range of the needle's data, and decrypts it if necessary.
     async fn read_stored(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
         let LocatedChunk { chunk, copy, key_material, .. } = &self.range.located;
-        let Some(params) = copy.codec.seal() else { return self.read_raw(stored).await };
+        let Some(params) = copy.codec.encryption_params() else { return self.read_raw(stored).await };
         if stored.is_empty() {
             return Ok(Bytes::new());
         }

@@ -164,7 +164,7 @@ impl MixedCluster {
     fn reconcile(&mut self) {
         let MixedScan { matching, due_for_catch_up, .. } = scan_mixed(&self.world.view(), VolumeId(0), 99);
         if !matching.is_empty() {
-            assert_eq!(self.world.state.apply(Command::ClearMixed(matching)), Outcome::Done);
+            assert_eq!(self.world.state.apply(Command::MarkReconciled(matching)), Outcome::Done);
         }
         for (volume, _) in due_for_catch_up {
             self.run_plan(catch_up(&self.world.view(), volume));

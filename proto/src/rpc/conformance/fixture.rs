@@ -25,10 +25,10 @@ pub enum Binding {
     /// Over loopback TCP, with small calls multiplexed.
     Wire,
     /// Over loopback TCP to an older server without multiplexing, so each call has its own stream.
-    Older,
+    LegacyServer,
 }
 
-pub const BINDINGS: [Binding; 3] = [Binding::Direct, Binding::Wire, Binding::Older];
+pub const BINDINGS: [Binding; 3] = [Binding::Direct, Binding::Wire, Binding::LegacyServer];
 
 /// The identity that a client presents.
 #[derive(Clone)]
@@ -65,7 +65,7 @@ impl Cluster {
         let peer = Self::peer(role);
         match binding {
             Binding::Direct => ClientLayer::in_process(peer),
-            Binding::Wire | Binding::Older => {
+            Binding::Wire | Binding::LegacyServer => {
                 ClientLayer::remote(Credentials::new(self.key.clone(), peer, self.clock.clone()))
             }
         }
@@ -102,7 +102,7 @@ pub async fn listen() -> (TcpListenerStream, String) {
 
 /// Defines the test fixture of one service.
 macro_rules! fixture {
-    ($fixture:ident, $core:ty, $dyn:ty, $remote:ident, $serve:ident, $older:ty) => {
+    ($fixture:ident, $core:ty, $dyn:ty, $remote:ident, $serve:ident, $legacy_server:ty) => {
         pub struct $fixture {
             pub core: std::sync::Arc<$core>,
             pub cluster: $crate::rpc::conformance::fixture::Cluster,
@@ -122,14 +122,16 @@ macro_rules! fixture {
                         std::sync::Arc::new($crate::rpc::Layered { inner: core.clone(), layer: guard }),
                         None,
                     ),
-                    Binding::Wire | Binding::Older => {
+                    Binding::Wire | Binding::LegacyServer => {
                         let (incoming, address) = listen().await;
                         let mut server = $crate::rpc::transport::server();
                         let router = if binding == Binding::Wire {
                             server.add_service($crate::rpc::$serve(core.clone(), guard))
                         } else {
-                            let older =
-                                <$older>::new($crate::rpc::Layered { inner: core.clone(), layer: guard });
+                            let older = <$legacy_server>::new($crate::rpc::Layered {
+                                inner: core.clone(),
+                                layer: guard,
+                            });
                             let older = older.max_decoding_message_size($crate::rpc::MESSAGE_BYTES_MAX);
                             server
                                 .add_service(older.max_encoding_message_size($crate::rpc::MESSAGE_BYTES_MAX))

@@ -157,7 +157,7 @@ async fn deletes_are_durable_in_writable_and_sealed_volumes() {
 
 /// Finds two names with the same index hash.
 fn colliding_names(volume: VolumeId) -> (NeedleKey, NeedleKey) {
-    let hash = |key| hay_needle::NameHash::new(volume, NeedleKey(key), Cookie(1));
+    let hash = |key| hay_needle::NeedleIdHash::new(volume, NeedleKey(key), Cookie(1));
     let mut all: Vec<_> = (0..4_000_000).map(|key| (hash(key), key)).collect();
     all.sort_unstable();
     let same = all.windows(2).find(|two| two[0].0 == two[1].0).unwrap();

@@ -95,7 +95,7 @@ pub(crate) enum Call {
     Read,
     Write,
     Sync,
-    ZeroAhead,
+    Preallocator,
     SetLen,
     Publish,
 }
@@ -277,7 +277,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        self.disk.check(Call::ZeroAhead, &self.path)?;
+        self.disk.check(Call::Preallocator, &self.path)?;
         self.inner.preallocate_zeros(from, to)
     }
 

@@ -111,7 +111,7 @@ async fn failed_write_or_zeroing_makes_the_volume_read_only() {
     disk.set(Fault { ends_with: "8.vol", kind: ErrorKind::Other, once: true, ..EVERY_TIME });
     assert!(matches!(put(&store, LARGE, 1, 10).await, Err(AppendError::ReadOnly { .. })));
     assert!(read_only(&store, LARGE).unwrap().contains("write failed"));
-    disk.set(Fault { call: Call::ZeroAhead, kind: ErrorKind::Other, ..EVERY_TIME });
+    disk.set(Fault { call: Call::Preallocator, kind: ErrorKind::Other, ..EVERY_TIME });
     let mut key = 0;
     while put(&store, SMALL, key, 100_000).await.is_ok() {
         key += 1;
@@ -125,7 +125,7 @@ async fn failed_write_or_zeroing_makes_the_volume_read_only() {
 #[tokio::test]
 async fn full_disk_only_stops_zeroing() {
     let (dir, disk, store) = faulty();
-    disk.set(Fault { call: Call::ZeroAhead, ..EVERY_TIME });
+    disk.set(Fault { call: Call::Preallocator, ..EVERY_TIME });
     for key in 0..60 {
         put(&store, SMALL, key, 50_000).await.unwrap();
     }

@@ -32,7 +32,7 @@ fn golden_keys() {
         (keys::entry(tenant(), b"a/b"), format!("20{T}612f62")),
         (keys::content_ref(tenant(), &hash), format!("21{T}{h}")),
         (keys::copy(&hash, copy), format!("22{h}{M}")),
-        (keys::holder(copy, tenant()), format!("23{M}{T}")),
+        (keys::copy_tenant(copy, tenant()), format!("23{M}{T}")),
         (keys::manifest(tenant(), manifest()), format!("24{T}{M}")),
         (keys::refs(tenant(), manifest(), 258), format!("25{T}{M}00000102")),
         (keys::manifest_expiry(ms, tenant(), manifest()), format!("26{time}{T}{M}")),
@@ -82,7 +82,7 @@ fn keys_round_trip() {
     let queued = keys::delete_queue(5, &hash, copy);
     assert_eq!((keys::queued_copy(&queued), keys::time_in(&queued)), (Some((hash, copy)), Some(5)));
     assert_eq!(keys::copy_in(&keys::copy(&hash, copy)), Some((hash, copy)));
-    assert_eq!(keys::holder_tenant(&keys::holder(copy, tenant())), Some(tenant()));
+    assert_eq!(keys::holder_tenant(&keys::copy_tenant(copy, tenant())), Some(tenant()));
     let marked = keys::marked(VolumeId(7), &hash, copy);
     assert_eq!(keys::parse_marked(&marked), Some((VolumeId(7), hash, copy)));
     assert!(keys::marked_in(VolumeId(7)).contains(&marked));

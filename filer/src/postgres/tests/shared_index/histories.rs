@@ -106,7 +106,7 @@ impl History<'_> {
             }
             _ => {
                 let granted = view(self.driver.engine, |rows| entries(rows, tree));
-                let granted: Vec<_> = granted.into_iter().filter(|(_, entry)| entry.is_granted()).collect();
+                let granted: Vec<_> = granted.into_iter().filter(|(_, entry)| entry.has_grants()).collect();
                 let Some((path, _)) = granted.choose(&mut self.random) else { return };
                 for _ in 0..3 {
                     let action = revoke(path.trim_end_matches('/'), self.grantee());

@@ -265,7 +265,7 @@ impl Faults {
         world.trace.record(format_args!("{} starts", machine.name));
         // With a full disk, a volume that needs recovery would stay unusable until the next restart.
         machine.disk.set_full(false);
-        machine.disk.power_on();
+        machine.disk.clear_crashed();
         sim.bounce(machine.name.as_str());
         self.links.end_silence(sim, world, index);
         // Some processes crash again during or soon after recovery.
