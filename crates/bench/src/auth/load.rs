@@ -265,16 +265,16 @@ impl Dataset {
 
     fn entries(&self, tenant: u64) -> Vec<KeyAndValue> {
         let (id, grant_kind, mut rows) = (tenant_id(tenant), GrantKind::for_tenant(tenant), Vec::new());
-        let mut add = |path: &str, mut row: EntryRow, is_granted: bool| {
-            row.attributes.extend(is_granted.then_some(Attribute::Granted));
+        let mut add = |path: &str, mut row: EntryRow, has_grants: bool| {
+            row.attributes.extend(has_grants.then_some(Attribute::HasGrants));
             rows.push((keys::entry(id, path.as_bytes()), row.encode()));
         };
         for File { number, path, new_directories } in self.files(tenant) {
             let slashes = path.rmatch_indices('/').take(new_directories).enumerate();
             for (nth, (slash, _)) in slashes {
                 let row = EntryRow::directory(directory_id(number, nth), self.created_ms);
-                let is_granted = grant_kind == GrantKind::Directories && nth == DEPTH - 1;
-                add(path.get(..=slash).unwrap_or_default(), row, is_granted);
+                let has_grants = grant_kind == GrantKind::Directories && nth == DEPTH - 1;
+                add(path.get(..=slash).unwrap_or_default(), row, has_grants);
             }
             let row = EntryRow::directory(file_id(number), self.created_ms);
             add(&path, EntryRow { content: Content::Empty, ..row }, grant_kind != GrantKind::Directories);
