@@ -146,16 +146,16 @@ impl Verification {
                 (parse_head(&part.last_expired)?, parse_head(&part.head)?);
             let mut verifier = match self.in_progress.take() {
                 Some((current, mut verifier)) if current == chain => {
-                    verifier.pass(last_expired);
+                    verifier.skip_expired(last_expired);
                     verifier
                 }
                 _ => Verifier::after(chain, last_expired),
             };
-            self.saved_heads.see(&last_expired);
+            self.saved_heads.mark_found(&last_expired);
             for record in records.by_ref().take(part.records) {
                 let chained = decode_proof(record)?;
-                if let Some(record) = verifier.take(&chained) {
-                    self.saved_heads.see(&Head { number: record.number, hash: chained.hash });
+                if let Some(record) = verifier.verify_next(&chained) {
+                    self.saved_heads.mark_found(&Head { number: record.number, hash: chained.hash });
                 }
             }
             if part.end {

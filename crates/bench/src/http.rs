@@ -25,7 +25,7 @@ const OBJECTS_PER_DIRECTORY: u64 = 1_000;
 #[derive(Debug, Clone, Copy)]
 pub enum Reads {
     /// Pseudo-randomly among the first `stored`, to defeat caching.
-    Stored { stored: u64, seed: u64 },
+    Random { object_count: u64, seed: u64 },
     /// Sequentially, each once.
     Sequential,
     /// Always object 0, which the baseline holds in memory.
@@ -109,7 +109,7 @@ impl Load for HttpLoad {
             }
             Operation::Read(reads) => {
                 let object = match reads {
-                    Reads::Stored { stored, seed } => scatter(number, seed) % stored.max(1),
+                    Reads::Random { object_count, seed } => scatter(number, seed) % object_count.max(1),
                     Reads::Sequential => number,
                     Reads::First => 0,
                 };

@@ -42,7 +42,7 @@ impl Peer {
 
     /// Returns a load that reads the objects written so far.
     pub fn reads(&self, contents: Contents, seed: u64) -> HttpLoad {
-        self.load(contents, Operation::Read(Reads::Stored { stored: self.next.get(), seed }))
+        self.load(contents, Operation::Read(Reads::Random { object_count: self.next.get(), seed }))
     }
 
     fn load(&self, contents: Contents, operation: Operation) -> HttpLoad {

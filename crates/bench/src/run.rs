@@ -239,7 +239,7 @@ impl<'a> Bench<'a> {
         baselines.extend(
             peer.map(|peer| RunningBaseline::Peer(peer, peer.reads(self.contents.clone(), self.seed))),
         );
-        let workload = self.load(Operation::Read(Reads::Stored { stored, seed: self.seed }));
+        let workload = self.load(Operation::Read(Reads::Random { object_count: stored, seed: self.seed }));
         self.run_rounds("read", &workload, &mut baselines, &mut 0)
     }
 

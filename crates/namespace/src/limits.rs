@@ -11,7 +11,7 @@ pub const DELETE_BATCH_MAX: usize = 500;
 
 // ---- filer ----
 
-/// Ingest sessions last at most this long, in log time.
+/// Ingest sessions last at most this long, on the replicated clock.
 pub const SESSION_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Sessions granted by one call.
 pub const SESSIONS_PER_GRANT_MAX: u32 = 16;

@@ -49,7 +49,7 @@ impl ChunkCodec {
         let (encrypted, _reservations) =
             self.transform(chunk, ciphertext_bytes(chunk.data.len()), encrypt).await?;
         let (params, data) = encrypted.map_err(encryption_failed)?;
-        chunk.recode(codec.sealed(policy.encryption, params), data.into());
+        chunk.recode(codec.with_encryption(policy.encryption, params), data.into());
         chunk.key = Some(key);
         Ok(())
     }

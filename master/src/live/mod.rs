@@ -337,8 +337,8 @@ impl LiveState {
         self.pair_backoffs.remaining(&pair(one, other), now).is_some()
     }
 
-    /// Whether any two of these servers must not be paired.
-    pub fn has_blocked_pair(&self, servers: &[NodeId], now: Duration) -> bool {
+    /// Whether replication between any two of these servers has recently failed.
+    pub fn has_failing_link(&self, servers: &[NodeId], now: Duration) -> bool {
         let later = |at: usize| servers.iter().skip(at + 1);
         servers
             .iter()
@@ -349,7 +349,7 @@ impl LiveState {
     /// Whether a volume on these servers is likely to fail its first append, because one is unhealthy or two
     /// must not be paired.
     pub fn is_at_risk(&self, servers: &[NodeId], now: Duration) -> bool {
-        servers.iter().any(|node| !self.is_healthy(*node, now)) || self.has_blocked_pair(servers, now)
+        servers.iter().any(|node| !self.is_healthy(*node, now)) || self.has_failing_link(servers, now)
     }
 
     /// Records a newly created volume, and tracks it if its servers are suspected.

@@ -106,13 +106,14 @@ fn grow(
     new_volumes: &mut Vec<NewVolume>,
 ) {
     let domains = domains(view, servers);
-    let has_no_blocked_pair = |nodes: &Vec<NodeId>| !view.live.has_blocked_pair(nodes, view.now);
+    let can_replicate_to_each_other = |nodes: &Vec<NodeId>| !view.live.has_failing_link(nodes, view.now);
     for node in healthy {
         let count = census.count(*node, size);
         let missing = view.policy.active_per_class.saturating_sub(count.ready);
         let allowed = view.policy.active_per_class_max.saturating_sub(count.all);
         for _ in 0..missing.min(allowed) {
-            let Some(nodes) = placement(view, census, *node, size, healthy).filter(has_no_blocked_pair)
+            let Some(nodes) =
+                placement(view, census, *node, size, healthy).filter(can_replicate_to_each_other)
             else {
                 break;
             };
@@ -127,7 +128,8 @@ fn grow(
         if census.has_volume_avoiding(*node, size) {
             continue;
         }
-        let nodes = placement_avoiding(view, census, *node, size, healthy).filter(has_no_blocked_pair);
+        let nodes =
+            placement_avoiding(view, census, *node, size, healthy).filter(can_replicate_to_each_other);
         if let Some(nodes) = nodes.filter(|nodes| !is_poorly_spread(view, nodes, domains)) {
             census.add(size, &nodes);
             new_volumes.push(new_volume(view, size, nodes));

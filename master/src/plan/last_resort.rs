@@ -44,7 +44,7 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
             servers.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
         let mut placements = primaries.filter_map(|node| placement(view, &census, *node, size, &servers));
         placements
-            .find(|nodes| !view.live.has_blocked_pair(nodes, view.now))
+            .find(|nodes| !view.live.has_failing_link(nodes, view.now))
             .map(|nodes| new_volume(view, size, nodes))
     };
     SIZE_CLASSES.into_iter().filter_map(plan).collect()

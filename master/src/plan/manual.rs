@@ -53,7 +53,7 @@ fn next_placement(
     primaries.into_iter().find_map(|(_, primary, servers)| {
         let healthy: Vec<NodeId> = servers.iter().copied().filter(is_eligible).collect();
         let is_good = |nodes: &Vec<NodeId>| {
-            !view.live.has_blocked_pair(nodes, view.now)
+            !view.live.has_failing_link(nodes, view.now)
                 && !is_poorly_spread(view, nodes, domains(view, servers))
         };
         placement(view, census, primary, size, &healthy).filter(is_good)

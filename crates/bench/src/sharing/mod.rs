@@ -175,7 +175,9 @@ impl SharingBench<'_> {
         // Only a key's first read of a file is audited, so read each file once.
         let (reads, count_max) = match reader {
             Reader::Audited => (Reads::Sequential, count),
-            Reader::Granted | Reader::Foreign => (Reads::Stored { stored: count, seed: self.seed }, u64::MAX),
+            Reader::Granted | Reader::Foreign => {
+                (Reads::Random { object_count: count, seed: self.seed }, u64::MAX)
+            }
         };
         let foreign_path = format!("tenant:{}/{READ_DIRECTORY}", self.owner);
         let (tenant, user, path) = match reader {

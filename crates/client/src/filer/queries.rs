@@ -95,7 +95,7 @@ impl FilerClient {
         self.call((caller, query).into(), |filer, request| filer.read_manifest(request)).await
     }
 
-    /// Reports which of these contents the tenant owns through a live copy. See [`OwnedQuery`].
+    /// Reports which of these contents the tenant already stores intact. See [`OwnedQuery`].
     pub async fn find_owned(
         &self,
         caller: Caller,

@@ -35,7 +35,7 @@ fn chain(records: usize) -> (Vec<ChainedRecord>, Vec<Head>) {
 fn verify(records: &[ChainedRecord], heads: &[Head]) -> Result<(), Fault> {
     let mut verifier = Verifier::after(CHAIN, heads[0]);
     for chained in records {
-        verifier.take(chained);
+        verifier.verify_next(chained);
     }
     verifier.end(*heads.last().unwrap())
 }
@@ -135,7 +135,7 @@ proptest! {
         if n > 0 {
             let other = Chain { tenant: CLUSTER, ..CHAIN };
             let mut verifier = Verifier::after(other, Head::empty_chain(other));
-            verifier.take(&records[0]);
+            verifier.verify_next(&records[0]);
             prop_assert_eq!(verifier.end(heads[1]), Err(Fault::Changed(1)));
         }
     }
@@ -192,7 +192,7 @@ proptest! {
             let mut expected = SavedHeads::new([saved]);
             for chained in records {
                 let number = Record::decode(&chained.record).unwrap().number;
-                expected.see(&Head { number, hash: chained.hash });
+                expected.mark_found(&Head { number, hash: chained.hash });
             }
             expected.missing().next()
         };

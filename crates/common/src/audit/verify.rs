@@ -21,7 +21,7 @@ pub enum Fault {
     CutOff(u64),
     /// This record and any later ones lie past the chain's stored head.
     #[error("record {0} lies past the end of the chain")]
-    Beyond(u64),
+    PastHead(u64),
 }
 
 /// Verifies the records of a chain one at a time.
@@ -36,21 +36,21 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Verifies the records after `dropped`, the last expired record. Pass [`Head::empty_chain`] if none has
+    /// Verifies the records after `last_expired`, the last expired record. Pass [`Head::empty_chain`] if none has
     /// expired.
-    pub fn after(chain: Chain, dropped: Head) -> Self {
-        Self { chain, last: dropped, last_was_verified: false, fault: None }
+    pub fn after(chain: Chain, last_expired: Head) -> Self {
+        Self { chain, last: last_expired, last_was_verified: false, fault: None }
     }
 
-    /// Skips the records up to `dropped`, which expired during the verification.
-    pub fn pass(&mut self, dropped: Head) {
-        if self.fault.is_none() && dropped.number > self.last.number {
-            (self.last, self.last_was_verified) = (dropped, false);
+    /// Skips the records up to `last_expired`, which expired during the verification.
+    pub fn skip_expired(&mut self, last_expired: Head) {
+        if self.fault.is_none() && last_expired.number > self.last.number {
+            (self.last, self.last_was_verified) = (last_expired, false);
         }
     }
 
     /// Verifies the next stored record, and returns it if it can be decoded.
-    pub fn take(&mut self, chained: &ChainedRecord) -> Option<Record> {
+    pub fn verify_next(&mut self, chained: &ChainedRecord) -> Option<Record> {
         let next = self.last.number.saturating_add(1);
         let record = Record::decode(&chained.record).ok();
         let is_intact = chained_hash(&chained.before, &chained.record) == chained.hash;
@@ -87,7 +87,7 @@ impl Verifier {
         match self.fault {
             Some(fault) => Err(fault),
             None if self.last.number < head.number => Err(Fault::CutOff(self.last.number.saturating_add(1))),
-            None if self.last.number > head.number => Err(Fault::Beyond(head.number.saturating_add(1))),
+            None if self.last.number > head.number => Err(Fault::PastHead(head.number.saturating_add(1))),
             None if self.last.hash != head.hash => Err(Fault::Changed(head.number)),
             None => Ok(()),
         }
@@ -104,7 +104,7 @@ impl SavedHeads {
     }
 
     /// Marks `head` as found: a chain contains this record, or has it as its last expired record.
-    pub fn see(&mut self, head: &Head) {
+    pub fn mark_found(&mut self, head: &Head) {
         self.0.remove(&(head.number, head.hash));
     }
 

@@ -66,7 +66,7 @@ impl Codec {
     }
 
     /// This codec with the given encryption applied on top.
-    pub fn sealed(self, encryption: Encryption, params: EncryptionParams) -> Self {
+    pub fn with_encryption(self, encryption: Encryption, params: EncryptionParams) -> Self {
         let bits = match encryption {
             Encryption::None => return self.inner(),
             Encryption::Content => ENCRYPTED_CONTENT,
@@ -140,8 +140,14 @@ mod tests {
         check(Codec::PLAIN, &[0]);
         check(Codec::ZSTD, &[1]);
         let trailing = [&[16][..], &[7; 16], &[3]].concat();
-        check(Codec::PLAIN.sealed(Encryption::Content, params()), &[&[0x40][..], &trailing].concat());
-        check(Codec::ZSTD.sealed(Encryption::Tenant, params()), &[&[0x81, 0x01][..], &trailing].concat());
+        check(
+            Codec::PLAIN.with_encryption(Encryption::Content, params()),
+            &[&[0x40][..], &trailing].concat(),
+        );
+        check(
+            Codec::ZSTD.with_encryption(Encryption::Tenant, params()),
+            &[&[0x81, 0x01][..], &trailing].concat(),
+        );
     }
 
     #[test]
@@ -152,15 +158,15 @@ mod tests {
                 (Encryption::None, None, inner)
             );
             for encryption in [Encryption::Content, Encryption::Tenant] {
-                let sealed = inner.sealed(encryption, params());
-                assert!(sealed.number() <= u16::from(u8::MAX), "volume servers keep one byte");
+                let encrypted = inner.with_encryption(encryption, params());
+                assert!(encrypted.number() <= u16::from(u8::MAX), "volume servers keep one byte");
                 assert_eq!(
-                    (sealed.encryption(), sealed.encryption_params(), sealed.inner()),
+                    (encrypted.encryption(), encrypted.encryption_params(), encrypted.inner()),
                     (encryption, Some(params()), inner)
                 );
-                assert_eq!(Codec::of(sealed.number(), Some(params())), Some(sealed));
-                assert_eq!(Codec::of(sealed.number(), None), None);
-                assert_eq!(sealed.needle_key(&ContentHash([1; 32])), NeedleKey(3));
+                assert_eq!(Codec::of(encrypted.number(), Some(params())), Some(encrypted));
+                assert_eq!(Codec::of(encrypted.number(), None), None);
+                assert_eq!(encrypted.needle_key(&ContentHash([1; 32])), NeedleKey(3));
             }
             assert_eq!(Codec::of(inner.number(), Some(params())), None);
         }

@@ -24,7 +24,7 @@ pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
         for part in page.parts {
             let begin = || (Verifier::after(part.chain, part.dropped), Vec::new());
             let (mut verifier, mut records) = pending.remove(&part.chain).unwrap_or_else(begin);
-            records.extend(part.records.iter().filter_map(|record| verifier.take(record)));
+            records.extend(part.records.iter().filter_map(|record| verifier.verify_next(record)));
             if part.is_end {
                 all.insert(part.chain, verifier.end(part.head).map(|()| records));
             } else {

@@ -32,7 +32,7 @@ pub fn key(n: u8) -> WrappedKey {
 /// A copy encrypted with the secret `key(n)`.
 fn encrypted_copy(id: u128, encryption: Encryption, n: u8) -> Copy {
     let seal = EncryptionParams { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
-    Copy { codec: Codec::PLAIN.sealed(encryption, seal), ..copy(id) }
+    Copy { codec: Codec::PLAIN.with_encryption(encryption, seal), ..copy(id) }
 }
 
 /// Content `n` with a new encrypted copy.

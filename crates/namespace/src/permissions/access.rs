@@ -23,7 +23,7 @@ use crate::schema::values::{TenantRow, TokenRow};
 use crate::shared_namespaces::is_owner;
 use crate::shares::{Sharing, SharingChange};
 use crate::staging::PutStaged;
-use crate::tenants::is_open;
+use crate::tenants::is_active;
 use crate::uploads::{AddChunks, UploadOp};
 
 /// An authenticated caller and the tree that it addresses. A restricted caller is not yet authorised: see
@@ -304,7 +304,7 @@ impl Requester {
         // reveals nothing.
         let minimum = if let RequiredAccess::Transfer(relation) = need { relation } else { Relation::VIEWER };
         let Some(known_grant) = tuples.any(minimum, now_ms)? else { return no_access() };
-        if !is_open(rows, tenant)? {
+        if !is_active(rows, tenant)? {
             return no_access();
         }
         let (path, include_self) = match need {

@@ -12,7 +12,7 @@ pub struct BackupRow {
     pub since_ms: u64,
     /// The start time shown to users, in ms since the Unix epoch.
     pub taken_ms: u64,
-    /// The expiry, in log time. With `None`, the backup is kept until it is released.
+    /// The expiry, on the replicated clock. With `None`, the backup is kept until it is released.
     pub expires_ms: Option<u64>,
 }
 

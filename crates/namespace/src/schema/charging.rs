@@ -149,7 +149,7 @@ pub struct ChargingRow {
     pub effective_round: u64,
     /// The mode of round `effective_round`.
     pub effective_mode: Charging,
-    /// When round `effective_round` completed, in log time.
+    /// When round `effective_round` completed, on the replicated clock.
     pub effective_since_ms: u64,
     /// The cursor of the round in progress.
     pub cursor: Option<RoundCursor>,

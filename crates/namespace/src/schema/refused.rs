@@ -15,7 +15,7 @@ pub fn refused(tenant: TenantId) -> Key {
 /// Refused bytes, counted in the current and the previous time window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RefusedRow {
-    /// The start of the current window, in log time.
+    /// The start of the current window, on the replicated clock.
     pub since_ms: u64,
     /// Bytes in the current window.
     pub bytes: u64,

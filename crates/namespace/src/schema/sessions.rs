@@ -61,7 +61,7 @@ pub fn expiring_idempotency(expiry: &[u8]) -> Option<Key> {
 /// An ingest session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRow {
-    /// The expiry, in log time.
+    /// The expiry, on the replicated clock.
     pub expires_ms: u64,
     /// The highest sequence number that was applied.
     pub highest: u64,
@@ -94,7 +94,7 @@ impl Row for SessionRow {
 pub struct IdempotencyRow {
     /// SHA-256 of the request's identifying fields.
     pub fingerprint: [u8; 32],
-    /// The expiry, in log time.
+    /// The expiry, on the replicated clock.
     pub expires_ms: u64,
     pub answer: Answer,
 }

@@ -91,7 +91,7 @@ pub struct UploadRow {
     pub started_ms: u64,
     /// How long the upload is kept after data last arrived.
     pub ttl_ms: u64,
-    /// The expiry, in log time.
+    /// The expiry, on the replicated clock.
     pub expires_ms: u64,
     /// Number of times that received data was replaced.
     pub replaced: u64,
@@ -108,7 +108,7 @@ pub struct UploadDoneRow {
     pub content_type: Option<String>,
     /// As in [`UploadRow::client_metadata`].
     pub client_metadata: String,
-    /// The expiry, in log time.
+    /// The expiry, on the replicated clock.
     pub expires_ms: u64,
 }
 

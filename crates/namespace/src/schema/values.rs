@@ -264,7 +264,7 @@ pub struct QueueStartRow {
 pub struct MarkedRow {
     /// The needle's cookie.
     pub cookie: Cookie,
-    /// When the copy was marked, in log time.
+    /// When the copy was marked, on the replicated clock.
     pub since_ms: u64,
 }
 
@@ -467,7 +467,7 @@ pub struct CopyRow {
 pub enum ManifestState {
     /// Chunks are still arriving.
     Unpublished {
-        /// The expiry, in log time. Each batch extends it.
+        /// The expiry, on the replicated clock. Each batch extends it.
         expires_ms: u64,
         /// Chunks received so far.
         chunks: u32,
@@ -476,7 +476,8 @@ pub enum ManifestState {
     },
     /// In use by entries.
     Published {
-        /// The reference count: entries, or for a shared leaf, rows of files. Never 0.
+        /// The number of directory entries that use this manifest. For a leaf that files share, the number of
+        /// their manifest rows that point to it. Never 0.
         entries: u64,
         /// The root of the hash tree.
         root: ContentHash,

@@ -3,6 +3,8 @@
 //! The first commit imports up to [`IMPORT_BATCH_MAX`] files, directories and chunks, so a small import is
 //! atomic. For a larger one, the gateway sends further commands in turn, which continue from a progress row.
 //! Each file is imported in the state that it has when the import reaches it.
+//!
+//! A share's *reference* is the secret token that an importer presents.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::encryption::Encryption;
@@ -27,7 +29,7 @@ use crate::schema::shares::{self, ImportRow, ImportTotals, ReferenceRow, ShareRo
 use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, ManifestRow, ManifestState, Row, TokenRow,
 };
-use crate::tenants::is_open;
+use crate::tenants::is_active;
 use crate::{audit, charging, content, leaves, put, quota};
 
 /// Starts an import. A wrong password gives a reply instead of a refusal, because a refusal would roll back
@@ -86,9 +88,9 @@ pub(super) fn resume(
         return refuse(ErrorCode::NotFound, text);
     };
     if import.next.is_some() {
-        let exists = is_open(context.batch, import.owner)?;
+        let is_owner_active = is_active(context.batch, import.owner)?;
         let share = context.read::<ShareRow>(&shares::share(import.owner, import.share))?;
-        let Some(share) = share.filter(|_| exists) else {
+        let Some(share) = share.filter(|_| is_owner_active) else {
             let text =
                 "the import is incomplete: the share was revoked, or its owner was deleted or suspended";
             return refuse(ErrorCode::ShareWithdrawn, text);
@@ -117,7 +119,7 @@ fn find_share(
     let Some(ReferenceRow { tenant, share }) = context.read(&shares::reference(&request.reference))? else {
         return Ok(None);
     };
-    if !is_open(context.batch, tenant)? {
+    if !is_active(context.batch, tenant)? {
         return Ok(None);
     }
     Ok(context.read(&shares::share(tenant, share))?.map(|row| (tenant, share, row)))

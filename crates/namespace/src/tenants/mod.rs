@@ -80,7 +80,7 @@ fn tenant_not_found<T>(tenant: TenantId) -> OpResult<T> {
 }
 
 /// Whether a tenant exists and is not suspended, so that its grants and shares apply.
-pub(super) fn is_open(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
+pub(super) fn is_active(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
     Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.suspended_ms.is_none()))
 }
 

@@ -273,7 +273,7 @@ impl Index {
     }
 
     /// Whether this index's length bounds are at least those of `other` in every class.
-    pub fn bounds_lengths_of(&self, other: &Self) -> bool {
+    pub fn has_length_bounds_covering(&self, other: &Self) -> bool {
         self.totals.lengths.0.iter().zip(&other.totals.lengths.0).all(|(ours, theirs)| ours >= theirs)
     }
 

@@ -1,4 +1,5 @@
-//! Tests the index against a model that stores full names, at all sizes, both growing and packed.
+//! Tests the index against a model that stores full needle names (key and cookie), at all sizes, both while
+//! it grows and after it is compressed for a sealed volume.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -120,7 +121,7 @@ fn differences_list_unmatched_offsets() {
     only_in_one.sort_unstable();
     only_in_other.sort_unstable();
     assert_eq!((only_in_one, only_in_other), (vec![offset(5), offset(77)], vec![offset(5), offset(9000)]));
-    assert!(other.bounds_lengths_of(&one) && !one.bounds_lengths_of(&other));
+    assert!(other.has_length_bounds_covering(&one) && !one.has_length_bounds_covering(&other));
 }
 
 #[test]
@@ -155,7 +156,7 @@ fn checkpoint_restores_the_index_as_of_its_start() {
     let covered = offset(90_000);
     let head = Checkpoint { volume: block.volume, incarnation: block.incarnation, covered, garbage: 7 };
     let bytes = encode(&head, &index);
-    // Nine bytes per needle, so at most 50 bytes of overhead together with the record.
+    // A checkpoint takes 9 bytes per needle, plus its headers.
     assert!(bytes.len() < 90_000 * 9 + 4096);
     let (decoded, mut loaded) = decode(&bytes, block.volume, block.incarnation).unwrap();
     assert_eq!((decoded, loaded.len()), (head, 90_000));

@@ -1,4 +1,5 @@
-//! Golden bytes, truncation at every length, and every bit of a small volume flipped.
+//! Golden bytes, truncation at every length, and every bit of a small volume flipped. A needle's *name* is its
+//! key and cookie.
 
 mod fuzz;
 mod indexes;

@@ -1,4 +1,6 @@
 //! Tests fills, which copy a replica from other servers or complete it in place.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use hay_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;

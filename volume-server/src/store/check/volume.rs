@@ -311,7 +311,7 @@ impl Check<'_> {
         if let Some(offset) = phantom {
             mismatches.push(format!("it lists a needle at volume offset {offset} that does not exist"));
         }
-        if mismatches.is_empty() && !startup_index.bounds_lengths_of(replayed) {
+        if mismatches.is_empty() && !startup_index.has_length_bounds_covering(replayed) {
             mismatches.push("its length bounds are too small for some needles".to_owned());
         }
         let findings = mismatches.into_iter().map(|message| {

@@ -1,4 +1,6 @@
 //! Tests the offline check and repair on intact directories and on each kind of damage.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,6 @@
 //! Tests compaction with concurrent reads, deletes, seals and fills.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};

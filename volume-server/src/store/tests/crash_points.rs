@@ -2,6 +2,8 @@
 //! a fill (a copy from other servers), rewritten or removed.
 //!
 //! The process dies before its nth change. Earlier changes persist, and later ones never happen.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::ops::Deref;
 

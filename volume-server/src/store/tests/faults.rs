@@ -1,4 +1,6 @@
 //! Tests full and failing disks.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::io::ErrorKind;
 

@@ -1,5 +1,7 @@
 //! Tests fills, which copy a replica from other servers: in-place fills, rejected fills, and deletes during a
 //! fill.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::io::ErrorKind;
 

@@ -1,5 +1,7 @@
 //! Data-loss bugs known from other storage systems that no other test covers. docs/testing.md has the full
 //! table.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::fs;
 

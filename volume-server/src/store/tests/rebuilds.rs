@@ -1,4 +1,6 @@
 //! Tests rebuilds of unwritable volumes: failing steps, lack of space, and recovery at the next startup.
+//!
+//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 use std::io::ErrorKind;
 
@@ -7,7 +9,7 @@ use hay_common::limits::{GIB, VOLUME_HEADROOM_BYTES};
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
-const LATER: Epoch = Epoch(EPOCH.0 + 1);
+const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
 const NEEDLES: u128 = 5;
 
 /// A store with a sealed, read-only volume and a second, healthy one.
@@ -28,11 +30,11 @@ async fn damaged(config: impl FnOnce(&Path) -> StoreConfig) -> (tempfile::TempDi
 }
 
 fn begin(store: &Store, size_bytes: u64) -> Result<FillStart, StoreError> {
-    store.begin_fill(SMALL, LATER, SizeClass::Small, &[], size_bytes)
+    store.begin_fill(SMALL, LATER_EPOCH, SizeClass::Small, &[], size_bytes)
 }
 
 fn copy(key: u128) -> NewNeedle {
-    NewNeedle::new(LATER, NeedleKey(key), Cookie(1), 2, vec![data(key, 3000)], None).unwrap()
+    NewNeedle::new(LATER_EPOCH, NeedleKey(key), Cookie(1), 2, vec![data(key, 3000)], None).unwrap()
 }
 
 /// Runs a rebuild up to, but not including, `finish_fill`.
@@ -56,18 +58,22 @@ async fn failed_rebuild_step_succeeds_on_retry() {
             let (dir, disk, store) = damaged(config).await;
             run_rebuild(&store).await;
             disk.fail_directory_op_after(ops_before_failure);
-            let finished = store.finish_fill(SMALL, LATER, incomplete);
+            let finished = store.finish_fill(SMALL, LATER_EPOCH, incomplete);
             let is_last_case = disk.is_directory_failure_pending();
             disk.heal();
             if finished.is_err() {
                 assert_holds_all(&store).await;
                 assert_holds_all(&open(crash_copy(dir.path()).path())).await;
                 run_rebuild(&store).await;
-                store.finish_fill(SMALL, LATER, incomplete).unwrap();
+                store.finish_fill(SMALL, LATER_EPOCH, incomplete).unwrap();
             }
             let state = store.state(SMALL).unwrap();
             assert!(state.read_only.is_none() && !state.filling, "after {ops_before_failure}: {state:?}");
-            assert_eq!((state.epoch, state.incomplete), (LATER, incomplete), "after {ops_before_failure}");
+            assert_eq!(
+                (state.epoch, state.incomplete),
+                (LATER_EPOCH, incomplete),
+                "after {ops_before_failure}"
+            );
             assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "after {ops_before_failure}");
             assert_eq!(
                 files_like(dir.path(), ".replaced-").len(),
@@ -100,7 +106,7 @@ async fn failed_cancellation_can_be_retried_or_restarted() {
             assert_holds_all(&open(crash_copy(dir.path()).path())).await;
             if restarts_rebuild {
                 run_rebuild(&store).await;
-                store.finish_fill(SMALL, LATER, false).unwrap();
+                store.finish_fill(SMALL, LATER_EPOCH, false).unwrap();
             } else if !is_cancelled {
                 store.abort_fill(SMALL).unwrap();
             }
@@ -123,7 +129,7 @@ async fn before_rename(moved: bool) -> tempfile::TempDir {
         partial: 0,
         once: false,
     });
-    assert!(store.finish_fill(SMALL, LATER, moved).is_err());
+    assert!(store.finish_fill(SMALL, LATER_EPOCH, moved).is_err());
     assert_eq!(vol(dir.path(), SMALL).exists(), !moved);
     crash_copy(dir.path())
 }
@@ -168,7 +174,7 @@ async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
             assert_holds_all(&store).await;
             assert_eq!(
                 (read_only(&store, SMALL), store.state(SMALL).unwrap().epoch),
-                (None, LATER),
+                (None, LATER_EPOCH),
                 "{when}"
             );
         }
@@ -200,7 +206,7 @@ async fn rebuild_requires_space_for_itself_and_writers() {
     assert_holds_all(&store).await;
     // A fill of a new volume does not start either.
     let new = VolumeId(9);
-    assert!(store.begin_fill(new, LATER, SizeClass::Small, &[], 1 << 20).is_err());
+    assert!(store.begin_fill(new, LATER_EPOCH, SizeClass::Small, &[], 1 << 20).is_err());
     assert_eq!(store.state(new), None);
 }
 
@@ -212,7 +218,7 @@ async fn cancelled_fill_cannot_change_the_volume() {
     store.abort_fill(SMALL).unwrap();
     // The fill task has not noticed the cancellation.
     assert_eq!(store.fill(SMALL, vec![copy(99)]).await, [Err(AppendError::Sealed(SMALL))]);
-    let refused = store.finish_fill(SMALL, LATER, false);
+    let refused = store.finish_fill(SMALL, LATER_EPOCH, false);
     assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{refused:?}");
     assert_eq!(store.state(SMALL).unwrap(), before);
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
@@ -230,12 +236,12 @@ async fn finished_rebuild_cannot_be_cancelled() {
         partial: 0,
         once: false,
     });
-    assert!(store.finish_fill(SMALL, LATER, false).is_err());
+    assert!(store.finish_fill(SMALL, LATER_EPOCH, false).is_err());
     store.abort_fill(SMALL).unwrap();
     let copy = crash_copy(dir.path());
     assert!(!files_like(copy.path(), ".anew.").is_empty());
     let store = open(copy.path());
-    assert_eq!((read_only(&store, SMALL), store.state(SMALL).unwrap().epoch), (None, LATER));
+    assert_eq!((read_only(&store, SMALL), store.state(SMALL).unwrap().epoch), (None, LATER_EPOCH));
     assert_holds_all(&store).await;
 }
 
@@ -252,7 +258,7 @@ async fn old_journal_does_not_apply_to_the_new_file() {
     store.volume(SMALL).unwrap().fail("a sync failed");
     assert_eq!(begin(&store, 0).unwrap(), FillStart::Rebuilding);
     assert!(store.fill(SMALL, (0..deleted).map(copy).collect()).await.iter().all(Result::is_ok));
-    store.finish_fill(SMALL, LATER, false).unwrap();
+    store.finish_fill(SMALL, LATER_EPOCH, false).unwrap();
     let killed = crash_copy(dir.path());
     let restarted = open(killed.path());
     for store in [&store, &restarted] {
@@ -276,7 +282,7 @@ async fn retired_volume_object_makes_no_changes() {
     assert_holds_all(&store).await;
     let reads = store.infos()[0].reads;
     run_rebuild(&store).await;
-    store.finish_fill(SMALL, LATER, false).unwrap();
+    store.finish_fill(SMALL, LATER_EPOCH, false).unwrap();
     assert!(
         store.infos()[0].reads >= reads && reads >= NEEDLES as u64,
         "the read count continues across files"

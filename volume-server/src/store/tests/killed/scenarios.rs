@@ -23,7 +23,7 @@ pub(super) const SCENARIOS: [NamedScenario; 7] = [
     ("indexes", indexes),
 ];
 
-const LATER: Epoch = Epoch(EPOCH.0 + 1);
+const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
 /// A marker file beside the operation log: the scenario made a volume read-only on purpose.
 const FAILED: &str = "failed";
 /// A marker file: the scenario deleted a state file, which only `hay fsck --repair` recreates.
@@ -59,7 +59,7 @@ pub(super) fn verify_after_restart(dir: &Path) {
         } else if info.state == VolumeState::Sealed {
             compact(&store, info.id).unwrap();
         } else {
-            assert_eq!(block_on(store.append(info.id, vec![needle_for(LATER, 1000)])), [Ok(())]);
+            assert_eq!(block_on(store.append(info.id, vec![needle_for(LATER_EPOCH, 1000)])), [Ok(())]);
         }
     }
     check_against_log(&store, dir);
@@ -145,7 +145,7 @@ fn corrupt(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 /// checkpoints, with sync and async durability.
 fn appends(env: &ScenarioEnv) {
     let store = env.start_with_needles(SMALL, SizeClass::Small);
-    env.put(&store, SMALL, LATER, &[5, 6]);
+    env.put(&store, SMALL, LATER_EPOCH, &[5, 6]);
     env.delete(&store, SMALL, 2).unwrap();
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
     env.put(&store, LARGE, EPOCH, &[1]);
@@ -183,12 +183,15 @@ fn repair(env: &ScenarioEnv) {
     env.write_marker(FAILED);
     env.fails_once(Call::Sync, "8.vol", ErrorKind::Other);
     block_on(store.append(LARGE, vec![needle_for(EPOCH, 5)])).remove(0).unwrap_err();
-    assert_eq!(store.begin_fill(LARGE, LATER, SizeClass::Large, &[], 0).unwrap(), FillStart::Rebuilding);
+    assert_eq!(
+        store.begin_fill(LARGE, LATER_EPOCH, SizeClass::Large, &[], 0).unwrap(),
+        FillStart::Rebuilding
+    );
     for keys in [[1, 2], [3, 4]] {
-        let results = block_on(store.fill(LARGE, keys.map(|key| needle_for(LATER, key)).into()));
+        let results = block_on(store.fill(LARGE, keys.map(|key| needle_for(LATER_EPOCH, key)).into()));
         assert_eq!(results, [Ok(()), Ok(())]);
     }
-    store.finish_fill(LARGE, LATER, true).unwrap();
+    store.finish_fill(LARGE, LATER_EPOCH, true).unwrap();
     stop(store);
 }
 
