@@ -194,8 +194,8 @@ fn gc_lines(filer: &api::FilerStatus) -> Vec<String> {
     };
     let oldest = gc.oldest_ms.map(|ms| format!(" (oldest {})", format_duration(ms))).unwrap_or_default();
     let line = format!(
-        "garbage     {} contents in the grace period of {}{oldest}; {} ({}) being deleted, {} ({}) deleted",
-        filer.delete_queue,
+        "garbage     {} in the grace period of {}{oldest}; {} ({}) being deleted, {} ({}) deleted",
+        pluralize(filer.delete_queue, "content", "contents"),
         format_duration(grace_ms),
         gc.marked,
         format_bytes(gc.marked_bytes),

@@ -24,7 +24,7 @@ const OBJECTS_PER_DIRECTORY: u64 = 1_000;
 /// How reads choose their objects.
 #[derive(Debug, Clone, Copy)]
 pub enum Reads {
-    /// Pseudo-randomly among the first `stored`, to defeat caching.
+    /// Pseudo-randomly among the first `object_count`, to defeat caching.
     Random { object_count: u64, seed: u64 },
     /// Sequentially, each once.
     Sequential,

@@ -17,7 +17,7 @@ use super::{cross_tenant, encryption, staging};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
 use crate::schema::keys;
-use crate::schema::values::{Answer, ContentRefRow, CopyRow, Mark, TokenRow};
+use crate::schema::values::{Answer, ContentRefRow, CopyRow, EmptyValue, TokenRow};
 
 /// Returns the tenant's reference row for a content, if its copy is live.
 pub(super) fn live_reference(
@@ -89,7 +89,7 @@ pub(super) fn add_reference_with_mode(
                         encryption::mode_for_new_copy(context.batch, tenant, min_mode, current_mode)?;
                     check_encryption_mode(context, tenant, new, required)?;
                     add_copy(context, &hash, new)?;
-                    context.batch.put(keys::copy_tenant(new.id, tenant), &Mark);
+                    context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
                     let old = std::mem::replace(&mut reference_row.copy, new.id);
                     release_copy(context, tenant, &hash, old)?;
                     Some(new.codec.encryption())
@@ -116,7 +116,7 @@ pub(super) fn add_reference_with_mode(
             let Some(new) = &new else { return copy_gone(&hash) };
             check_encryption_mode(context, tenant, new, min_mode)?;
             add_copy(context, &hash, new)?;
-            context.batch.put(keys::copy_tenant(new.id, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
             context.batch.put(key, &ContentRefRow::new(size, new.id, acquired_ms(context)));
             context.update_counters(|c| {
                 c.contents_owned += 1;
@@ -144,7 +144,7 @@ pub(super) fn add_imported_reference(
     };
     let mut reference_row = match context.read::<ContentRefRow>(&key)? {
         None => {
-            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &EmptyValue);
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
             context.update_counters(|c| c.contents_owned += 1)?;
             ContentRefRow::new(source_ref.size, source_ref.copy, acquired_ms(context))
@@ -156,7 +156,7 @@ pub(super) fn add_imported_reference(
                 && !is_live(context.batch, hash, reference_row.copy)?
                 && is_live(context.batch, hash, source_ref.copy)? =>
         {
-            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &Mark);
+            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &EmptyValue);
             release_copy(context, tenant, hash, reference_row.copy)?;
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
             ContentRefRow { references: reference_row.references + 1, copy: source_ref.copy, ..reference_row }
@@ -270,7 +270,7 @@ fn queue_at(
 ) -> Result<(), RowsError> {
     let key = keys::delete_queue(ms, hash, copy);
     if !context.exists(&key)? {
-        context.batch.put(key, &Mark);
+        context.batch.put(key, &EmptyValue);
         context.update_counters(|c| c.delete_queue += 1)?;
     }
     Ok(())

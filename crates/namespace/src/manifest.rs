@@ -15,7 +15,7 @@ use super::{content, encryption, leaves, quota};
 use crate::limits::MANIFEST_TTL;
 use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys;
-use crate::schema::values::{Answer, ManifestRow, ManifestState, Mark, RefsRow, Row, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, ManifestRow, ManifestState, RefsRow, Row, TokenRow};
 
 /// The encryption mode of an empty manifest: the strictest, which each added chunk can only lower.
 pub(super) const STRICTEST_ENCRYPTION: Encryption = Encryption::Tenant;
@@ -110,7 +110,7 @@ pub(super) fn add(
     let state = ManifestState::Unpublished { expires_ms, chunks, bytes };
     let source_share = origin.and_then(|origin| origin.source_share);
     context.batch.put(keys::manifest(tenant, id), &ManifestRow { state, source_share, min_encryption });
-    context.batch.put(keys::manifest_expiry(expires_ms, tenant, id), &Mark);
+    context.batch.put(keys::manifest_expiry(expires_ms, tenant, id), &EmptyValue);
     Ok(())
 }
 
@@ -293,6 +293,6 @@ pub(super) fn discard_unpublished(
 
 fn queue_drain(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId) -> Result<(), RowsError> {
     context.batch.put(keys::manifest(tenant, id), &ManifestRow::new(ManifestState::Draining));
-    context.batch.put(keys::drain_queue(context.log_ms, tenant, id), &Mark);
+    context.batch.put(keys::drain_queue(context.log_ms, tenant, id), &EmptyValue);
     context.update_counters(|c| c.manifests_draining += 1)
 }

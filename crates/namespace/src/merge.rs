@@ -15,7 +15,7 @@ use super::gc::is_held;
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use crate::limits::MERGE_COPIES_MAX;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{ContentRefRow, CopyRow, Mark, Row};
+use crate::schema::values::{ContentRefRow, CopyRow, EmptyValue, Row};
 
 /// Replaces one copy of a content with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,7 +157,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
         };
         reference_row.copy = *winner;
         context.batch.put(reference_key, &reference_row);
-        context.batch.put(keys::copy_tenant(*winner, tenant), &Mark);
+        context.batch.put(keys::copy_tenant(*winner, tenant), &EmptyValue);
         release_copy(context, tenant, hash, *loser)?;
         done += 1;
     }

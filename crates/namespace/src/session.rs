@@ -16,7 +16,7 @@ use super::command::{Action, ClientCommand, Idempotency, SessionsOpened};
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::limits::{SESSION_IDLE_MIN, SESSION_TTL, SESSIONS_MAX, SESSIONS_PER_GRANT_MAX};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{Answer, IdempotencyRow, Mark, Row, SessionRow, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, IdempotencyRow, Row, SessionRow, TokenRow};
 
 /// The result of checking a command for duplicates.
 pub(super) enum Admission {
@@ -54,7 +54,7 @@ pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> OpR
         ensure_capacity(context, sessions)?;
         let row = SessionRow { expires_ms, highest: 0, used_ms: context.log_ms };
         context.batch.put(keys::session(*id), &row);
-        context.batch.put(keys::session_expiry(expires_ms, *id), &Mark);
+        context.batch.put(keys::session_expiry(expires_ms, *id), &EmptyValue);
         context.update_counters(|c| c.sessions += 1)?;
     }
     Ok(SessionsOpened { expires_ms, log_ms: context.log_ms })
@@ -109,7 +109,7 @@ fn evict(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> 
         tracing::warn!(session = %id, used_ms = row.used_ms, "idle ingest session evicted");
         context.batch.remove(keys::session_expiry(row.expires_ms, id));
         row.expires_ms = context.log_ms;
-        context.batch.put(keys::session_expiry(row.expires_ms, id), &Mark);
+        context.batch.put(keys::session_expiry(row.expires_ms, id), &EmptyValue);
         context.batch.put(key, &row);
     }
     Ok(())
@@ -267,7 +267,9 @@ pub(super) fn record(
         let expires_ms = context.expiry_after(IDEMPOTENCY_KEY_TTL);
         let row = IdempotencyRow { fingerprint: idempotency.fingerprint, expires_ms, answer };
         context.batch.put(keys::idempotency(auth.principal, &idempotency.key), &row);
-        context.batch.put(keys::idempotency_expiry(expires_ms, auth.principal, &idempotency.key), &Mark);
+        context
+            .batch
+            .put(keys::idempotency_expiry(expires_ms, auth.principal, &idempotency.key), &EmptyValue);
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ impl Core {
         let Reply::Progress { .. } = self.propose(Op::ActivateVersion { version }).await? else {
             return Err(unexpected_reply());
         };
-        tracing::info!(version, before = active, "state-machine version raised");
+        tracing::info!(version, before = active, "state-machine version activated");
         Ok(version)
     }
 

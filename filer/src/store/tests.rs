@@ -730,7 +730,8 @@ fn queue_poll_skips_old_tombstones() {
     let mut engine = TestStore::open(&dir.path().join("filer"));
     let mut apply_op = |op| engine.apply_counting(op);
     apply_op(Op::Tick);
-    let expiry_row = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
+    let expiry_row =
+        |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), EmptyValue.encode());
     apply_op(Op::Load { rows: (0..3_000).map(expiry_row).collect() });
     while let (Reply::Progress { more: true, .. }, _) = apply_op(Op::Expire) {}
     // This call skips the tombstones of the previous one.

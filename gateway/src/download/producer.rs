@@ -54,7 +54,7 @@ where
     let rest = futures::stream::unfold((receiver, task), |(mut receiver, task)| async move {
         let piece = receiver.recv().await?;
         if let Err(failure) = &piece {
-            tracing::warn!(code = %failure.code, message = %failure.message, "download aborted");
+            tracing::warn!(code = %failure.code, reason = %failure.message, "download aborted");
         }
         Some((piece.map_err(|f| StreamError(f.message)), (receiver, task)))
     });

@@ -230,7 +230,7 @@ fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 method,
                 caller = caller(),
                 code,
-                message = failure.message,
+                reason = failure.message,
                 "internal call failed"
             );
         }
@@ -244,7 +244,7 @@ fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 method,
                 caller = caller(),
                 code,
-                message = failure.message,
+                reason = failure.message,
                 "internal call rejected"
             );
         }
@@ -254,7 +254,7 @@ fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 method,
                 caller = caller(),
                 code,
-                message = failure.message,
+                reason = failure.message,
                 "internal call failed"
             )
         }

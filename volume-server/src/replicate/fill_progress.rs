@@ -158,7 +158,7 @@ impl FillProgress {
 
     pub fn record_unreadable(&mut self, name: Name, failure: &Failure) {
         let (volume, code) = (self.volume, failure.code);
-        tracing::warn!(%volume, key = %name.0, %code, message = failure.message, "cannot read needle from source replica");
+        tracing::warn!(%volume, key = %name.0, %code, reason = failure.message, "cannot read needle from source replica");
         let transient_error = match code {
             ErrorCode::Corrupt | ErrorCode::NotFound | ErrorCode::DigestMismatch => None,
             _ => Some(failure.message.clone()),

@@ -11,7 +11,7 @@ use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, TenantId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_filer::store::{Machine, SortedRows};
 use hay_namespace::schema::keys;
-use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EntryRow, Mark, Row};
+use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EmptyValue, EntryRow, Row};
 
 use super::{LARGE_DIRECTORY_FILES, SMALL_DIRECTORY_FILES, TENANT, file_path, local_error};
 
@@ -101,7 +101,7 @@ impl GeneratedFile {
     }
 
     fn holder(&self) -> KeyAndValue {
-        (keys::copy_tenant(self.copy.id, self.tenant), Mark.encode())
+        (keys::copy_tenant(self.copy.id, self.tenant), EmptyValue.encode())
     }
 }
 

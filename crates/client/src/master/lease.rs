@@ -452,7 +452,7 @@ impl Leases {
                 }
                 tracing::warn!(
                     code = failure.code.as_str(),
-                    message = failure.message,
+                    reason = failure.message,
                     "write lease renewal failed"
                 );
                 (Some(failure), None)

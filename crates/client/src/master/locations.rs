@@ -169,7 +169,7 @@ impl Locations {
             match self.fetch_confirmed(master, volume).await {
                 Ok(found) => return Ok(found),
                 Err(failure) => {
-                    tracing::debug!(message = failure.message, "volume location not confirmed by a quorum");
+                    tracing::debug!(reason = failure.message, "volume location not confirmed by a quorum");
                 }
             }
         }
@@ -230,7 +230,7 @@ impl Locations {
         let (this, master) = (self.clone(), master.clone());
         tokio::spawn(async move {
             if let Err(failure) = this.fetch_confirmed(&master, volume).await {
-                tracing::debug!(message = failure.message, "volume location refresh failed");
+                tracing::debug!(reason = failure.message, "volume location refresh failed");
             }
             this.is_refreshing.store(false, Ordering::Release);
         });
@@ -294,7 +294,7 @@ impl Locations {
                                 self.apply_changes(page);
                             }
                             Err(failure) => {
-                                tracing::debug!(message = failure.message, "volume map watch interrupted");
+                                tracing::debug!(reason = failure.message, "volume map watch interrupted");
                                 break;
                             }
                         }
@@ -302,7 +302,7 @@ impl Locations {
                     // The master that sent the changes is down or no longer leads.
                     *self.confirm_not_before.lock() = Duration::MAX;
                 }
-                Err(failure) => tracing::debug!(message = failure.message, "volume map watch failed"),
+                Err(failure) => tracing::debug!(reason = failure.message, "volume map watch failed"),
             }
             attempt += 1;
             tokio::time::sleep(RETRY.pause(attempt, random.as_ref()).unwrap_or(RETRY.max_delay)).await;

@@ -12,7 +12,7 @@ use super::command::{Reply, TokenHash};
 use super::retention;
 use super::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{AuditChainRow, AuditRow, Mark, Row, TenantRow};
+use crate::schema::values::{AuditChainRow, AuditRow, EmptyValue, Row, TenantRow};
 
 mod denials;
 mod events;
@@ -71,7 +71,7 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
     let ms = context.timestamp_ms().max(row.last_ms);
     if row.retained() == 0 {
         row.oldest_ms = ms;
-        context.batch.put(keys::audit_expiry(ms, chain), &Mark);
+        context.batch.put(keys::audit_expiry(ms, chain), &EmptyValue);
     }
     let chained = row.head.append(chain, ms, event);
     context.batch.put(keys::audit_record(chain, row.head.number), &AuditRow { ms, chained });
@@ -163,7 +163,7 @@ fn drop_oldest(
     match next_ms {
         Some(ms) => {
             row.oldest_ms = ms;
-            context.batch.put(keys::audit_expiry(ms, chain), &Mark);
+            context.batch.put(keys::audit_expiry(ms, chain), &EmptyValue);
         }
         // The tenant is deleted, so the chain will not grow again.
         None if chain.tenant != hay_common::audit::CLUSTER

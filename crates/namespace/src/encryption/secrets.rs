@@ -18,7 +18,7 @@ use crate::schema::encryption::{
     secret_dependency,
 };
 use crate::schema::keys;
-use crate::schema::values::{ContentRefRow, CopyRow, Mark, TenantRow};
+use crate::schema::values::{ContentRefRow, CopyRow, EmptyValue, TenantRow};
 
 pub use hay_metadata::policies::{KeyMaintenance, RewrappedContentKey, RewrappedSecret};
 
@@ -81,7 +81,7 @@ pub(crate) fn add_dependency(
     let source_keys =
         source_keys.unwrap_or_else(|| ImportedKeyRow { secret: seal.key, content_key: to_stored(&[]) });
     if !is_owned_by(context, source_keys.secret, tenant)? {
-        context.batch.put(secret_dependency(source_keys.secret, tenant, hash), &Mark);
+        context.batch.put(secret_dependency(source_keys.secret, tenant, hash), &EmptyValue);
     } else if source_keys.secret == seal.key {
         // The tenant is importing a copy encrypted with its own secret.
         return Ok(());

@@ -12,7 +12,7 @@ use super::command::Reply;
 use super::retention;
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{ChangeRow, FeedRow, Mark, Row, TreeChange};
+use crate::schema::values::{ChangeRow, EmptyValue, FeedRow, Row, TreeChange};
 
 pub mod query;
 
@@ -30,7 +30,7 @@ pub(super) fn append_changes(
     let mut feed: FeedRow = context.read(&key)?.unwrap_or_default();
     let ms = context.timestamp_ms();
     if feed.last == feed.expired {
-        context.batch.put(keys::change_expiry(ms, tenant), &Mark);
+        context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);
     }
     for change in changes {
         feed.last += 1;
@@ -85,7 +85,7 @@ pub(super) fn drop_oldest(
     }
     context.batch.remove(keys::change_expiry(oldest_ms, tenant));
     if let Some(ms) = next_ms {
-        context.batch.put(keys::change_expiry(ms, tenant), &Mark);
+        context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);
     }
     context.batch.put(keys::feed(tenant), &feed);
     Ok(dropped)

@@ -128,6 +128,6 @@ pub fn audit_feeds(all: &MemoryRows) {
     assert!(retained_changes.is_empty(), "changes without a feed: {retained_changes:?}");
     queued.sort();
     let found: Vec<Vec<u8>> =
-        rows_of::<Mark>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
+        rows_of::<EmptyValue>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
     assert_eq!(found, queued, "expiry index of the feeds");
 }

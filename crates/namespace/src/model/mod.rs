@@ -374,8 +374,8 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     }
     assert!(expected_refs.is_empty(), "contents without a reference row: {expected_refs:?}");
     assert!(shared.is_empty(), "stale rows of imported contents: {shared:?}");
-    assert_eq!(rows_of::<Mark>(&all, Family::Holder).len() as u64, counted.contents_owned, "holders");
-    let queued: BTreeSet<CopyId> = rows_of::<Mark>(&all, Family::DeleteQueue)
+    assert_eq!(rows_of::<EmptyValue>(&all, Family::Holder).len() as u64, counted.contents_owned, "holders");
+    let queued: BTreeSet<CopyId> = rows_of::<EmptyValue>(&all, Family::DeleteQueue)
         .iter()
         .map(|(key, _)| CopyId::from_slice(&key[1 + 8 + 32..]).unwrap())
         .collect();
@@ -450,15 +450,15 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let expiry_keys = uploads.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms));
     let expiry_keys = expiry_keys
         .chain(done.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms)));
-    let expiring = rows_of::<Mark>(&all, Family::UploadExpiry).into_iter().map(|(key, _)| key);
+    let expiring = rows_of::<EmptyValue>(&all, Family::UploadExpiry).into_iter().map(|(key, _)| key);
     assert_eq!(expiry_keys.collect::<BTreeSet<_>>(), expiring.collect(), "uploads and their expiry");
-    let expiring = rows_of::<Mark>(&all, Family::ManifestExpiry).len() + uploads.len();
+    let expiring = rows_of::<EmptyValue>(&all, Family::ManifestExpiry).len() + uploads.len();
     assert_eq!(expiring as u64, counted.manifests_unpublished);
-    assert_eq!(rows_of::<Mark>(&all, Family::DrainQueue).len() as u64, counted.manifests_draining);
-    counted.delete_queue = rows_of::<Mark>(&all, Family::DeleteQueue).len() as u64;
+    assert_eq!(rows_of::<EmptyValue>(&all, Family::DrainQueue).len() as u64, counted.manifests_draining);
+    counted.delete_queue = rows_of::<EmptyValue>(&all, Family::DeleteQueue).len() as u64;
     counted.sessions = rows_of::<SessionRow>(&all, Family::Session).len() as u64;
     let idempotency = rows_of::<IdempotencyRow>(&all, Family::Idempotency).len();
-    assert_eq!(rows_of::<Mark>(&all, Family::IdempotencyExpiry).len(), idempotency);
+    assert_eq!(rows_of::<EmptyValue>(&all, Family::IdempotencyExpiry).len(), idempotency);
     let row = all.get(&keys::counters()).map(|bytes| Counters::decode(bytes).unwrap()).unwrap_or_default();
     assert_eq!(row, counted);
     counted

@@ -111,7 +111,7 @@ pub fn audit_namespaces(all: &MemoryRows) {
             assert_eq!(has_grant, row.has_joined && relation == row.relation, "{relation}");
         }
     }
-    let index_keys = rows_of::<Mark>(all, Family::Membership).into_iter();
+    let index_keys = rows_of::<EmptyValue>(all, Family::Membership).into_iter();
     let index_keys = index_keys.filter(|(key, _)| exists(tenant_in(key)) && exists(last_id(key).unwrap()));
     let index_keys: Vec<_> =
         index_keys.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in(&key))).collect();

@@ -12,7 +12,7 @@ use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::schema::grants;
 use crate::schema::keys::{Family, Key};
 use crate::schema::principals::principal;
-use crate::schema::values::{GrantIndexRow, GrantRow, Mark, TokenRow};
+use crate::schema::values::{EmptyValue, GrantIndexRow, GrantRow, TokenRow};
 
 fn group(id: Id) -> Object {
     Object { kind: Kind::Group, id }
@@ -101,7 +101,7 @@ pub(crate) fn remove_principal_grants(
     }
     if let (id, true) = deleted {
         // A group may have many members, so their tuples are removed in the background.
-        context.batch.put(grants::grant_expiry(context.log_ms, &members(tenant, id).start), &Mark);
+        context.batch.put(grants::grant_expiry(context.log_ms, &members(tenant, id).start), &EmptyValue);
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use crate::schema::grants::{self, NO_TENANT};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::principals;
 use crate::schema::values::{
-    Answer, Attribute, EntryRow, GrantIndexRow, GrantRow, Mark, PrincipalRow, TenantNameRow, TenantRow,
+    Answer, Attribute, EmptyValue, EntryRow, GrantIndexRow, GrantRow, PrincipalRow, TenantNameRow, TenantRow,
     TokenRow,
 };
 
@@ -226,7 +226,7 @@ fn insert_grant(
     // An existing tuple may have a different expiry.
     remove(context, key.clone())?;
     if let Some(end) = row.expires_ms {
-        context.batch.put(grants::grant_expiry(end, &key), &Mark);
+        context.batch.put(grants::grant_expiry(end, &key), &EmptyValue);
     }
     context
         .batch
@@ -294,7 +294,7 @@ fn remove(context: &mut Context<'_, '_>, key: Key) -> Result<bool, RowsError> {
 pub(super) fn queue_grant_removal(context: &mut Context<'_, '_>, tenant: TenantId, row: &EntryRow) {
     if row.has_grants() {
         let prefix = grants::grants_on(tenant, &object_of(row)).start;
-        context.batch.put(grants::grant_expiry(context.log_ms, &prefix), &Mark);
+        context.batch.put(grants::grant_expiry(context.log_ms, &prefix), &EmptyValue);
     }
 }
 

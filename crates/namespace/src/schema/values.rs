@@ -171,7 +171,7 @@ rows! {
     GcCountersRow = "gc-counters",
     MarkedRow = "deletion-mark",
     QueueStartRow = "queue-start",
-    Mark = "mark",
+    EmptyValue = "mark",
 }
 
 impl Row for Counters {
@@ -181,7 +181,7 @@ impl Row for Counters {
 
 /// The empty value of a row whose key holds all its information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark;
+pub struct EmptyValue;
 
 /// The version of the database layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ use crate::schema::shared_namespaces::{
     MemberRow, SharedNamespaceRow, last_id, member, members, membership, memberships, mount_path,
     namespace_key,
 };
-use crate::schema::values::{Answer, DeletedTenantRow, Mark, Row, TenantRow, TokenRow};
+use crate::schema::values::{Answer, DeletedTenantRow, EmptyValue, Row, TenantRow, TokenRow};
 
 mod grants;
 mod invitation;
@@ -268,7 +268,7 @@ fn add_member(
     let since_ms =
         before.filter(|_| was_member == has_joined).map_or(context.timestamp_ms(), |row| row.since_ms);
     context.batch.remove(membership(tenant, !has_joined, id));
-    context.batch.put(membership(tenant, has_joined, id), &Mark);
+    context.batch.put(membership(tenant, has_joined, id), &EmptyValue);
     context.batch.put(member(id, tenant), &MemberRow { relation, since_ms, has_joined });
     if has_joined {
         set_member_relation(context, auth.principal, id, (tenant, relation))?;

@@ -21,7 +21,7 @@ use super::{audit, links};
 use crate::limits::{AUDIT_SHARES_KEPT_MAX, SHARE_TENANTS_MAX, SHARES_BYTES_MAX, SHARES_PER_TENANT_MAX};
 use crate::schema::keys;
 use crate::schema::shares::{self, Allowed, ReferenceRow, ShareRow, SharingAnswer};
-use crate::schema::values::{Answer, Mark, Row, TenantNameRow, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, Row, TenantNameRow, TokenRow};
 
 pub use hay_metadata::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
@@ -155,7 +155,7 @@ fn revoke(context: &mut Context<'_, '_>, auth: &TokenRow, share: ShareId) -> OpR
     context.batch.remove(shares::reference(&row.reference));
     if !row.keep && row.imports > 0 {
         // The marker is kept forever, because the imported entries are not counted.
-        context.batch.put(shares::revoked_share(share), &Mark);
+        context.batch.put(shares::revoked_share(share), &EmptyValue);
     }
     audit_share(context, auth, AuditAction::RevokeShare, (share, &row))?;
     Ok(SharingAnswer::Revoked)

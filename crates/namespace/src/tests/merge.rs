@@ -139,7 +139,7 @@ fn merge_tolerates_inconsistent_rows() {
     for n in 0..2 {
         world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
-    world.rows.insert(keys::copy_tenant(copy(101).id, other(2)), Mark.encode());
+    world.rows.insert(keys::copy_tenant(copy(101).id, other(2)), EmptyValue.encode());
     let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
     assert_eq!(world.op(Op::Merge(merge)), Reply::Progress { done: 1, more: false });
     assert_eq!(world.used_by(1, 7), copy(100).id);

@@ -105,7 +105,7 @@ impl World {
         }
         let index_row = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
         assert_eq!(index_row, granted.len());
-        [granted.len(), index_row, rows_of::<Mark>(&all, Family::GrantExpiry).len()]
+        [granted.len(), index_row, rows_of::<EmptyValue>(&all, Family::GrantExpiry).len()]
     }
 }
 

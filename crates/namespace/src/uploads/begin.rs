@@ -16,7 +16,7 @@ use crate::command::{NewContent, PutFile};
 use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
 use crate::rows::{Order, collect_keys};
 use crate::schema::uploads::{self, UploadKey, UploadMode, UploadRow};
-use crate::schema::values::{Answer, Mark};
+use crate::schema::values::{Answer, EmptyValue};
 use crate::{put, quota};
 
 pub(super) fn begin(
@@ -58,7 +58,7 @@ pub(super) fn begin(
         replaced: 0,
     };
     context.batch.put(upload_key.upload(), &row);
-    context.batch.put(upload_key.expiry(expires_ms), &Mark);
+    context.batch.put(upload_key.expiry(expires_ms), &EmptyValue);
     store_totals(context, upload_key, (0, 0, Encryption::None));
     context.update_counters(|c| c.manifests_unpublished += 1)?;
     Ok(Answer::Upload { id: upload_key.id })

@@ -13,7 +13,7 @@ use crate::apply::{Context, OpResult, refuse};
 use crate::command::{ChunkRef, NewContent, PutFile};
 use crate::limits::UPLOAD_RESULT_RETENTION;
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
-use crate::schema::values::{Answer, Mark, RefsRow, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, RefsRow, TokenRow};
 use crate::{content, encryption, manifest, put, quota};
 
 pub(super) fn complete(
@@ -173,5 +173,5 @@ pub(super) fn store_result(
     context
         .batch
         .put(upload_key.done(), &UploadDoneRow { answer, path, content_type, client_metadata, expires_ms });
-    context.batch.put(upload_key.expiry(expires_ms), &Mark);
+    context.batch.put(upload_key.expiry(expires_ms), &EmptyValue);
 }

@@ -22,7 +22,7 @@ use super::rows::{Order, Rows, RowsError, collect_keys, read};
 use crate::limits::UPLOAD_RENEWAL_MIN;
 use crate::schema::keys::{self, Family};
 use crate::schema::uploads::{self, UploadDoneRow, UploadKey, UploadMode, UploadRow};
-use crate::schema::values::{Answer, ManifestRow, ManifestState, Mark, TokenRow};
+use crate::schema::values::{Answer, EmptyValue, ManifestRow, ManifestState, TokenRow};
 
 mod add_chunks;
 mod begin;
@@ -116,7 +116,7 @@ fn renew(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: &mut Upload
     if is_renewed {
         context.batch.remove(upload_key.expiry(row.expires_ms));
         row.expires_ms = expires_ms;
-        context.batch.put(upload_key.expiry(expires_ms), &Mark);
+        context.batch.put(upload_key.expiry(expires_ms), &EmptyValue);
     }
     if is_renewed || is_changed {
         context.batch.put(upload_key.upload(), row);

@@ -134,7 +134,7 @@ fn golden_values() {
     let old = SessionRow::decode(&[1, 0x80, 0xb8, 0x99, 0x29, 0xac, 0x02]).unwrap();
     assert_eq!(old, SessionRow { expires_ms: 86_400_000, highest: 300, used_ms: 0 });
     assert!(SessionRow::decode(&[1, 5]).is_err());
-    check(Mark, "01");
+    check(EmptyValue, "01");
     check(
         GcCountersRow { marked: 1, marked_bytes: 300, collected: 2, collected_bytes: 500 },
         "0101ac0202f403",
