@@ -2,6 +2,9 @@
 //!
 //! A volume is *ready* if it is writable or being created, has space, and is not being avoided after a failed
 //! write. It is *active* as long as it is neither full nor being sealed and its servers are alive.
+//!
+//! An *open* volume is one that is writable or being created. A volume is *avoided* if a writer recently
+//! failed to write to it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use super::view::{FillLevel, View};
 #[derive(Default, Clone, Copy)]
 pub(super) struct Count {
     pub ready: usize,
-    pub all: usize,
+    pub active: usize,
 }
 
 /// Counts of the open volumes by server, including those still being created.
@@ -46,7 +49,7 @@ impl Census {
             count.ready += usize::from(is_ready);
             // A volume with a dead member may become writable again, but must not block the creation of
             // others meanwhile.
-            count.all +=
+            count.active +=
                 usize::from(fullness != FillLevel::Full && view.state.sealing(id).is_none() && all_alive);
             if is_ready {
                 census.ready.push((volume.class.size, nodes));
@@ -59,7 +62,7 @@ impl Census {
         if let Some(primary) = nodes.first() {
             let count = self.counts.entry((*primary, size)).or_default();
             count.ready += 1;
-            count.all += 1;
+            count.active += 1;
         }
         self.ready.push((size, nodes.to_vec()));
     }
@@ -69,7 +72,7 @@ impl Census {
     }
 
     /// Number of ready volumes of a class that have `primary` as their primary and `other` as a member.
-    pub fn pairs(&self, primary: NodeId, other: NodeId, size: SizeClass) -> usize {
+    pub fn shared_volume_count(&self, primary: NodeId, other: NodeId, size: SizeClass) -> usize {
         let shared = |(_, nodes): &&(SizeClass, Vec<NodeId>)| {
             nodes.first() == Some(&primary) && nodes.contains(&other)
         };
@@ -87,7 +90,7 @@ impl Census {
     }
 
     /// Whether some ready volume of the class has its primary among `servers`.
-    pub fn has_any(&self, size: SizeClass, servers: &[NodeId]) -> bool {
+    pub fn has_ready_volume(&self, size: SizeClass, servers: &[NodeId]) -> bool {
         let is_usable = |nodes: &[NodeId]| nodes.first().is_some_and(|primary| servers.contains(primary));
         self.ready.iter().any(|(class, nodes)| *class == size && is_usable(nodes))
     }

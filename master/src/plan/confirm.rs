@@ -11,14 +11,14 @@ use crate::live::Confirmed;
 
 /// The confirmations for volumes that `node` has reported, excluding those already sent.
 pub fn confirm(view: &View<'_>, node: NodeId, volumes: impl IntoIterator<Item = VolumeId>) -> Vec<Confirmed> {
-    volumes.into_iter().filter_map(|id| confirmed(view, node, id)).collect()
+    volumes.into_iter().filter_map(|id| unsent_confirmation(view, node, id)).collect()
 }
 
 /// Sentinel map version for a dropped volume. Its entry never changes again, unless a replica turns up and is
 /// adopted.
 const DROPPED_VERSION: u64 = u64::MAX;
 
-fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
+fn unsent_confirmation(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
     let Some(volume) = view.state.volumes.get(&id) else {
         // An unassigned id may still be assigned, and a later map version is then sent.
         let dropped = view.state.is_dropped(id);
@@ -64,7 +64,7 @@ pub(super) fn changes(view: &View<'_>) -> Vec<(NodeId, Vec<Confirmed>)> {
     due.extend(view.live.empty_replicas().filter(|(_, id)| !view.state.volumes.contains_key(id)));
     let mut by_server: BTreeMap<NodeId, Vec<Confirmed>> = BTreeMap::new();
     for (node, id) in due {
-        if let Some(confirmed) = confirmed(view, node, id) {
+        if let Some(confirmed) = unsent_confirmation(view, node, id) {
             by_server.entry(node).or_default().push(confirmed);
         }
     }

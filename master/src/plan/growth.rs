@@ -1,4 +1,9 @@
 //! Creates volumes ahead of demand and chooses their servers.
+//!
+//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
+//! ones, which are neither full nor being sealed. A server is *suspected* if another recently reported that
+//! it failed as a replica. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily. A
+//! *bucket server* is a volume server of the cold tier, whose data is in an object store (the *bucket*).
 
 use std::collections::BTreeMap;
 
@@ -110,14 +115,14 @@ fn grow(
     for node in healthy {
         let count = census.count(*node, size);
         let missing = view.policy.active_per_class.saturating_sub(count.ready);
-        let allowed = view.policy.active_per_class_max.saturating_sub(count.all);
+        let allowed = view.policy.active_per_class_max.saturating_sub(count.active);
         for _ in 0..missing.min(allowed) {
             let Some(nodes) =
                 placement(view, census, *node, size, healthy).filter(can_replicate_to_each_other)
             else {
                 break;
             };
-            if is_poorly_spread(view, &nodes, domains) && census.has_any(size, servers) {
+            if is_poorly_spread(view, &nodes, domains) && census.has_ready_volume(size, servers) {
                 break;
             }
             census.add(size, &nodes);
@@ -146,7 +151,7 @@ fn placement_avoiding(
     usable: &[NodeId],
 ) -> Option<Vec<NodeId>> {
     let others: Vec<NodeId> = usable.iter().copied().filter(|other| *other != node).collect();
-    let allowed = |primary: &&NodeId| census.count(**primary, size).all < view.policy.active_per_class_max;
+    let allowed = |primary: &&NodeId| census.count(**primary, size).active < view.policy.active_per_class_max;
     let primary = *others.iter().filter(allowed).min_by_key(|other| census.count(**other, size).ready)?;
     placement(view, census, primary, size, &others)
 }
@@ -160,13 +165,13 @@ fn grow_fallback(
     servers: &[NodeId],
     new_volumes: &mut Vec<NewVolume>,
 ) {
-    if census.has_any(size, servers) {
+    if census.has_ready_volume(size, servers) {
         return;
     }
     let is_paused = view.live.growth_backoff(tier, size, view.now).is_some();
     let is_allowed = |nodes: &Vec<NodeId>| !is_paused || !view.live.is_at_risk(nodes, view.now);
     for node in servers {
-        if census.count(*node, size).all < view.policy.active_per_class_max
+        if census.count(*node, size).active < view.policy.active_per_class_max
             && let Some(nodes) = placement(view, census, *node, size, servers).filter(is_allowed)
         {
             census.add(size, &nodes);

@@ -1,4 +1,9 @@
 //! Validates the moves that operators request, and describes moves as jobs for `hay job list`.
+//!
+//! A move's *goal* is its destination, and a *transfer* is the copy of one replica from a source to a target
+//! server. A *release* is the pending deletion of the old replica on a server that a volume has left. A
+//! *purge* is the pending deletion of a volume's objects from the bucket. A *bucket server* is a volume
+//! server of the cold tier, whose data is in an object store (the *bucket*).
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
@@ -67,11 +72,11 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
         leaving_members.extend(volume.members.iter().map(|member| member.node));
         leaving_members.sort_by_key(|node| available_bytes(view, *node));
     }
-    let is_releasing = view.state.moves.releases.keys().any(|(other, _)| *other == id);
+    let has_pending_release = view.state.moves.releases.keys().any(|(other, _)| *other == id);
     match best_transfers(view, (id, volume), &goal, &leaving_members) {
         Ok(found) => goal.source = found.first().filter(|_| is_within_tier).map(|transfer| transfer.source),
         // The target may be about to delete its old replica. The job then waits for that.
-        Err(_) if is_releasing && !is_within_tier => {}
+        Err(_) if has_pending_release && !is_within_tier => {}
         Err(reason) => return Err(MoveRejection::Blocked(reason)),
     }
     Ok(goal)
@@ -136,7 +141,7 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
 /// Lists the moves in progress, and then the pending deletions of old data.
 pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
     let moves = &view.state.moves;
-    let releasing =
+    let deletion_job =
         move |job: u64, id: VolumeId, from: Tier, server: Option<NodeId>, problem: Option<&str>| Job {
             id: Some(job),
             volume: id,
@@ -159,11 +164,11 @@ pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
         .iter()
         .filter_map(|(id, job)| Some(describe_job(view, *id, view.state.volumes.get(id)?, job)));
     let releases = moves.releases.iter().map(move |(&(id, node), pending)| {
-        releasing(pending.job, id, tier_of(view, node), Some(node), release_blocker(view, id, node))
+        deletion_job(pending.job, id, tier_of(view, node), Some(node), release_blocker(view, id, node))
     });
     let purges = moves.purges.iter().map(move |(&id, pending)| {
         let purge_server = purge_server(view, id);
-        releasing(pending.job, id, Tier::Cold, purge_server.ok(), purge_server.err())
+        deletion_job(pending.job, id, Tier::Cold, purge_server.ok(), purge_server.err())
     });
     running.chain(releases).chain(purges)
 }

@@ -2,6 +2,10 @@
 //!
 //! [`growth`](super::growth) needs much free space for a volume. Without this fallback, a disk with less
 //! would stay unwritable once its volumes are sealed, however much was deleted.
+//!
+//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
+//! ones, which are neither full nor being sealed. A volume is *avoided* if a writer recently failed to write
+//! to it. *Demotion* moves volumes to a slower tier.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -40,8 +44,9 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
         if view.state.open_volumes().any(is_usable) {
             return None;
         }
-        let primaries =
-            servers.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
+        let primaries = servers
+            .iter()
+            .filter(|node| census.count(**node, size).active < view.policy.active_per_class_max);
         let mut placements = primaries.filter_map(|node| placement(view, &census, *node, size, &servers));
         placements
             .find(|nodes| !view.live.has_failing_link(nodes, view.now))

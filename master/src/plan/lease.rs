@@ -1,4 +1,8 @@
 //! Selects the volumes for a write lease.
+//!
+//! A server is *suspected* if another recently reported that it failed as a replica. A volume is *poorly
+//! spread* if its replicas share a zone or rack unnecessarily. *Demotion* moves volumes to a slower tier. A
+//! *draining* server is a retired directory that is being emptied.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Finds leftovers: servers that are permanently gone, and stale replica files.
+//!
+//! A *release* is the pending deletion of the old replica on a server that a volume has left. A server is
+//! *reporting* if it is alive and has sent the full list of its volumes.
 
 use hay_common::ids::{NodeId, VolumeId};
 
@@ -60,8 +63,8 @@ pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
             volume.is_some_and(|volume| volume.members.iter().any(|member| member.node == node))
         };
         let is_stale = |report: &&VolumeReport| {
-            let is_released = view.state.moves.releases.contains_key(&(report.id, node));
-            !is_member(report.id) && !is_released && !is_unknown(view.state, report)
+            let has_pending_release = view.state.moves.releases.contains_key(&(report.id, node));
+            !is_member(report.id) && !has_pending_release && !is_unknown(view.state, report)
         };
         let mut stale_replicas: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
         stale_replicas.sort_unstable_by_key(|report| report.id);

@@ -1,4 +1,9 @@
 //! Plans for operator commands: creating extra volumes and sealing a healthy one.
+//!
+//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
+//! ones, which are neither full nor being sealed. A volume is *poorly spread* if its replicas share a zone or
+//! rack unnecessarily. A seal *fences* a volume: it raises the epoch, so that appends under older leases
+//! fail.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -45,8 +50,9 @@ fn next_placement(
     let mut primaries = Vec::new();
     for servers in tiers {
         let healthy: Vec<NodeId> = servers.iter().copied().filter(is_eligible).collect();
-        let allowed =
-            healthy.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
+        let allowed = healthy
+            .iter()
+            .filter(|node| census.count(**node, size).active < view.policy.active_per_class_max);
         primaries.extend(allowed.map(|node| (census.count(*node, size).ready, *node, servers)));
     }
     primaries.sort_unstable_by_key(|(ready, node, _)| (*ready, *node));

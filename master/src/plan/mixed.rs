@@ -1,6 +1,11 @@
 //! Planning for mixed volumes, in which each member may hold needles that no other has; see
-//! [`State::mixed`](crate::state::State::mixed). Members copy from each other one at a time, and the mark is
-//! cleared once all match. Until then, a replica's own claim to be complete is ignored.
+//! [`State::mixed`](crate::state::State::mixed). Members copy from each other one at a time, and the volume
+//! stops being mixed once all match. Until then, a replica's own claim to be complete is ignored.
+//!
+//! A *member* is a server that the volume map lists for a volume. A replica's *names digest* is a hash of the
+//! names (key and cookie) of its needles. A *catch-up* is a repair in which an existing replica copies the
+//! needles that it is missing. In a *backfill*, a target server copies the needles that it is missing from
+//! other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -62,9 +67,9 @@ fn present_replicas<'a>(
 /// A replica's needle digest, if it is sealed in the volume's current epoch. Such a replica accepts no
 /// appends and is not stale.
 fn names_digest(report: &VolumeReport, volume: &Volume) -> Option<u64> {
-    let is_closed =
+    let is_sealed_in_current_epoch =
         report.state == VolumeState::Sealed && !report.backfilling && report.epoch == volume.epoch;
-    report.names_digest.filter(|_| is_closed)
+    report.names_digest.filter(|_| is_sealed_in_current_epoch)
 }
 
 /// Whether all members are present and hold the same needles. An incomplete replica does not matter then,
@@ -174,7 +179,7 @@ pub fn plan_member_loss(
     if !replica_states(view, id, volume).iter().any(|replica| replica.node != node && replica.is_present()) {
         return Err(Irreparable::NoSource);
     }
-    let last = view.live.node(node).and_then(|known| known.volumes.get(id));
+    let last = view.live.node(node).and_then(|live_node| live_node.volumes.get(id));
     let lost_amount =
         last.map_or_else(|| "amount unknown".to_owned(), |last| format!("up to {} needles", last.needles));
     let reason = format!(

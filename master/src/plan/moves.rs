@@ -2,6 +2,13 @@
 //!
 //! A *bucket server* is a directory of the cold tier. Its data is in an object store, and its volume file
 //! holds only a *stub* for each needle, which points to the data.
+//!
+//! A *member* is a server that the volume map lists for a volume. A move's *goal* is its destination, and a
+//! *transfer* is the copy of one replica from a source to a target server. In a *backfill*, a target server
+//! copies the needles that it is missing from other replicas. A *release* is the pending deletion of the old
+//! replica on a server that a volume has left. A *purge* is the pending deletion of a volume's objects from
+//! the bucket. A volume is *mixed* if each of its servers may hold needles that no other has. A *draining*
+//! server is a retired directory that is being emptied.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -119,13 +126,13 @@ pub(super) fn next_step(
     if volume.state != VolumeState::Sealed || view.is_empty(id, volume) {
         return Next::Wait("the volume is being sealed");
     }
-    let has_releases = view.state.moves.releases.keys().any(|(other, node)| {
+    let has_pending_release = view.state.moves.releases.keys().any(|(other, node)| {
         *other == id && is_in_tier(view, *node, &goal.tier) && view.live.alive(*node, view.now)
     });
     if goal.tier == BUCKET_LABEL && view.state.moves.purges.contains_key(&id) {
         return Next::Blocked("its earlier objects have not been deleted yet".to_owned());
     }
-    if has_releases {
+    if has_pending_release {
         return Next::Wait("the data of an earlier move is being deleted");
     }
     match best_transfers(view, (id, volume), goal, &leaving_members) {
@@ -285,7 +292,8 @@ fn advance_copy(
     if sources_are_ready && view.live.is_command_due(target, id, epoch, view.now) {
         let members = volume.members.iter().filter(|member| member.node != source);
         let mut heat = report(source).map_or(Heat::default(), |report| report.tiering.heat);
-        // A volume that has moved up stays there for a full idle period, unless it is only being compacted.
+        // A volume that moves to a faster tier stays there for a full idle period, unless it is only being
+        // compacted.
         if Tier::from_label(&goal.tier) < Tier::from_label(&volume.class.tier)
             && goal.reason != MoveReason::Garbage
         {
@@ -331,7 +339,7 @@ fn copy_failure(
     if !view.live.is_reporting(target, view.now) {
         return None;
     }
-    // A server of an older release would not verify the copy.
+    // A server of an older version would not verify the copy.
     let Some(tiering) = view.live.tiering(target) else {
         return Some(format!("the target {} does not support moves", address(target)));
     };

@@ -1,4 +1,8 @@
 //! Chooses the servers for a new volume.
+//!
+//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
+//! ones, which are neither full nor being sealed. A server is *suspected* if another recently reported that
+//! it failed as a replica.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +68,8 @@ pub(super) fn placement(
             let info = nodes.get(node).filter(|info| info.tier == *tier)?;
             let free_gib = view.live.node(*node).map_or(0, |live| live.free_bytes / GIB);
             let shared = shared_domains(info, chosen.clone());
-            let (shared_volumes, load) = (census.pairs(primary, *node, size), census.load(*node, size));
+            let (shared_volumes, load) =
+                (census.shared_volume_count(primary, *node, size), census.load(*node, size));
             let blocked_pairs =
                 placed.iter().filter(|chosen| view.live.is_pair_blocked(**chosen, *node, view.now)).count();
             let risk = (blocked_pairs, suspicion_score(view, *node));

@@ -11,6 +11,12 @@
 //!
 //! A new replica is planned only on a server with space for all of it above the reserve. The server makes the
 //! final check.
+//!
+//! A *member* is a server that the volume map lists for a volume. A volume is *mixed* if each of its servers
+//! may hold needles that no other has. A *catch-up* is a repair in which an existing replica copies the
+//! needles that it is missing. A repair is *in place* if its target already is one of the volume's servers. A
+//! replica's *names digest* is a hash of the names (key and cookie) of its needles. *Skipped ids* are volume
+//! ids that earlier, lost masters may have assigned.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
@@ -300,10 +306,11 @@ impl<'a> Planner<'a> {
     /// Number of replicas that will still be missing after the planned steps.
     fn missing_replica_count(&self) -> usize {
         let steps = &self.plan.steps;
-        let leaves = |replica: &ReplicaState| steps.iter().any(|step| step.replaces == Some(replica.node));
+        let is_replaced =
+            |replica: &ReplicaState| steps.iter().any(|step| step.replaces == Some(replica.node));
         let remaining =
-            self.replicas.iter().filter(|replica| replica.counts_as_replica() && !leaves(replica));
-        let counts = |node: NodeId| {
+            self.replicas.iter().filter(|replica| replica.counts_as_replica() && !is_replaced(replica));
+        let is_counted = |node: NodeId| {
             self.replicas.iter().any(|replica| replica.node == node && replica.counts_as_replica())
         };
         // In a mixed volume, a backfill may have to stay although its target is absent. Do not count it, so
@@ -311,7 +318,7 @@ impl<'a> Planner<'a> {
         let is_unreachable =
             |node: NodeId| self.is_mixed && !self.view.live.is_reporting(node, self.view.now);
         let incoming = steps.iter().filter(|step| !(step.running && is_unreachable(step.target)));
-        let incoming = incoming.filter(|step| !step.in_place || !counts(step.target));
+        let incoming = incoming.filter(|step| !step.in_place || !is_counted(step.target));
         self.plan.target_replicas.saturating_sub(remaining.count() + incoming.count())
     }
 

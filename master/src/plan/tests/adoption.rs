@@ -1,4 +1,11 @@
 //! Tests of masters whose map is missing volumes that servers hold.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. *Adoption* adds volumes that servers hold to a volume map that is missing them. A *confirmation* is
+//! the master's message that tells a server what the volume map says about one of its replicas: the epoch,
+//! state and members, or that the volume was dropped. *Skipped ids* are volume ids that earlier, lost masters
+//! may have assigned. *Forced recovery* restarts the cluster from one surviving master, whose map may be
+//! outdated.
 
 use super::*;
 use crate::limits::VOLUME_IDS_SKIPPED;
@@ -16,7 +23,7 @@ pub(super) fn by_id(reports: impl IntoIterator<Item = VolumeReport>) -> BTreeMap
 /// New masters with an empty map, and servers that already hold the given volumes.
 pub(super) fn world_with_new_masters(replicas: u8, servers: Vec<Vec<VolumeReport>>) -> World {
     let mut world = World::new(0, replicas);
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     for (n, reports) in servers.into_iter().enumerate() {
         world.connect(n as u8, by_id(reports));
     }
@@ -60,8 +67,8 @@ fn reported_ids_are_never_assigned() {
     );
     // An empty replica of a skipped id is not reported as dropped, because an absent server may hold data for
     // it.
-    let sent = confirm(&world.view(), id(3), [VolumeId(5)]);
-    assert!(!sent[0].dropped);
+    let confirmations = confirm(&world.view(), node_id(3), [VolumeId(5)]);
+    assert!(!confirmations[0].dropped);
 }
 
 #[test]
@@ -87,7 +94,7 @@ fn adoption_picks_holders_with_highest_epoch() {
         ],
     );
     assert_eq!(adopt(&mut world), [1, 2, 3, 4].map(VolumeId));
-    let mut expected_members = vec![id(0), id(1)];
+    let mut expected_members = vec![node_id(0), node_id(1)];
     expected_members.sort_unstable();
     for volume in 1..4 {
         assert_eq!(members(&world, volume), expected_members, "volume {volume}");
@@ -146,7 +153,7 @@ fn late_server_replicas_are_adopted() {
 #[test]
 fn duplicate_id_goes_to_the_volume_with_data() {
     let mut world = World::new(1, 1);
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     assert!(world.state.volumes.contains_key(&VolumeId(3)));
     world.connect(1, by_id([report_with_data(3, 1, WRITABLE), report_with_data(500, 1, WRITABLE)]));
     world.settle();
@@ -154,21 +161,21 @@ fn duplicate_id_goes_to_the_volume_with_data() {
     assert!(!world.servers[&0].volumes.contains_key(&VolumeId(3)), "the empty replica is deleted");
     assert_eq!(unknown_volumes(&world.view()), [VolumeId(3), VolumeId(500)]);
     // The server reports the volume again.
-    let sent = confirm(&world.view(), id(1), [VolumeId(3)]);
-    assert!(sent[0].dropped, "the masters dropped their own volume");
+    let confirmations = confirm(&world.view(), node_id(1), [VolumeId(3)]);
+    assert!(confirmations[0].dropped, "the masters dropped their own volume");
     let now = world.now;
-    world.live.send(id(1), ServerCommand::Confirm(sent), now);
+    world.live.send(node_id(1), ServerCommand::Confirm(confirmations), now);
     assert_eq!(adopt(&mut world), [VolumeId(3), VolumeId(500)]);
-    assert_eq!(members(&world, 3), [id(1)]);
-    assert_eq!(confirm(&world.view(), id(1), [VolumeId(3)]), [], "the adoption has been confirmed");
-    assert!(!world.live.was_confirmed(id(1), VolumeId(3), u64::MAX));
+    assert_eq!(members(&world, 3), [node_id(1)]);
+    assert_eq!(confirm(&world.view(), node_id(1), [VolumeId(3)]), [], "the adoption has been confirmed");
+    assert!(!world.live.was_confirmed(node_id(1), VolumeId(3), u64::MAX));
 }
 
 /// As above, but no server has a higher id that would reveal the collision.
 #[test]
 fn duplicate_id_is_detected_without_higher_ids() {
     let mut world = World::new(2, 2);
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     assert!(world.state.volumes.contains_key(&VolumeId(3)));
     world.connect(2, by_id([report_with_data(3, 1, WRITABLE)]));
     world.settle();
@@ -224,7 +231,7 @@ fn merge_joins_two_volumes_with_one_id() {
 fn new_masters_await_full_reports_before_creating() {
     let mut world = World::new(0, 1);
     let (commands, _received) = mpsc::channel(100);
-    world.live.connect(id(1), commands, world.now);
+    world.live.connect(node_id(1), commands, world.now);
     world.connect(0, BTreeMap::new());
     world.settle();
     assert!(world.state.volumes.is_empty(), "the other server has not finished its report");
@@ -239,7 +246,7 @@ fn new_masters_await_full_reports_before_creating() {
 fn after_forced_recovery() -> World {
     let mut world = World::new(0, 2);
     for n in 0..3 {
-        world.state.apply(Command::Register { node: id(n), info: info(n) });
+        world.state.apply(Command::Register { node: node_id(n), info: node_info(n) });
     }
     let volume = |nodes: Vec<NodeId>| {
         let replicas = nodes.len() as u8;
@@ -247,10 +254,10 @@ fn after_forced_recovery() -> World {
             Class { size: SizeClass::Small, replicas, tier: String::new(), collection: String::new() };
         NewVolume { class, nodes }
     };
-    let both = || volume(vec![id(0), id(1)]);
+    let both = || volume(vec![node_id(0), node_id(1)]);
     let (first, epoch) = (VolumeId(1), Epoch(1));
     let commands = [
-        Command::Create(vec![both(), both(), volume(vec![id(0)])]),
+        Command::Create(vec![both(), both(), volume(vec![node_id(0)])]),
         Command::Opened { volume: first, epoch },
         Command::Opened { volume: VolumeId(2), epoch },
         Command::Seal { volume: first, epoch, fence: epoch },
@@ -272,9 +279,9 @@ fn forced_recovery_does_not_resume_creation() {
     world.settle();
     assert!(!world.servers[&0].volumes.contains_key(&VolumeId(3)), "creating it would duplicate the id");
     assert_eq!(unknown_volumes(&world.view()), [VolumeId(3)]);
-    assert!(!confirm(&world.view(), id(1), [VolumeId(3)])[0].dropped);
+    assert!(!confirm(&world.view(), node_id(1), [VolumeId(3)])[0].dropped);
     adopt(&mut world);
-    assert_eq!(members(&world, 3), [id(2)]);
+    assert_eq!(members(&world, 3), [node_id(2)]);
 }
 
 /// Repairs by the lost masters moved the replicas, and the servers in the survivor's map are gone.
@@ -286,7 +293,7 @@ fn replicas_moved_by_lost_masters_are_adopted() {
     assert_eq!(adopt(&mut world), [1, 2].map(VolumeId));
     for (volume, epoch) in [(1, 5), (2, 6)] {
         let known = &world.state.volumes[&VolumeId(volume)];
-        assert!(known.members.iter().any(|member| member.node == id(2)), "volume {volume}");
+        assert!(known.members.iter().any(|member| member.node == node_id(2)), "volume {volume}");
         assert!(known.state == SEALED && known.epoch > Epoch(epoch), "{known:?}");
     }
     assert_eq!(adopt(&mut world), [], "a repeat has no effect");

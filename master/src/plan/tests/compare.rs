@@ -1,4 +1,12 @@
 //! Tests of corrupt replicas and of replicas that hold different needles.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A *catch-up* is a repair in which an existing replica copies the needles that it is missing. A
+//! replica is *rolled back* if it is shorter than previously reported, as after a restore of an old disk
+//! image. A replica's *names digest* is a hash of the names (key and cookie) of its needles. A *confirmation*
+//! is the master's message that tells a server what the volume map says about one of its replicas: the epoch,
+//! state and members, or that the volume was dropped. The *survey* is the master's summary of the volumes
+//! that need attention.
 
 use super::*;
 use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
@@ -16,7 +24,8 @@ impl World {
     fn seal_one(&mut self) -> (VolumeId, u8, u8) {
         let mut writable = self.state.volumes.iter().filter(|(_, v)| v.state == VolumeState::Writable);
         let (volume, members) = writable.next().map(|(id, volume)| (*id, volume.members.clone())).unwrap();
-        let server_number = |at: usize| *self.servers.keys().find(|n| id(**n) == members[at].node).unwrap();
+        let server_number =
+            |at: usize| *self.servers.keys().find(|n| node_id(**n) == members[at].node).unwrap();
         let (a, b) = (server_number(0), server_number(1));
         self.change_report(a, volume, |report| report.state = VolumeState::Sealed);
         self.settle();
@@ -70,7 +79,7 @@ fn divergent_replicas_catch_up_then_warn() {
     assert_eq!((world.due_for_catch_up(), world.survey().divergent), (vec![volume], 0));
     let steps = catch_up(&world.view(), volume).unwrap().steps;
     assert_eq!(steps.len(), 1);
-    assert_eq!((steps[0].target, steps[0].in_place, steps[0].replaces), (id(a), true, None));
+    assert_eq!((steps[0].target, steps[0].in_place, steps[0].replaces), (node_id(a), true, None));
     assert_eq!(
         repair(&world.view(), volume).unwrap().steps,
         steps,
@@ -78,16 +87,19 @@ fn divergent_replicas_catch_up_then_warn() {
     );
     // The catch-up repair did not run or did not help.
     world.advance(DIVERGENCE_WARN_AFTER);
-    assert_eq!(world.divergent(volume), [id(a)]);
+    assert_eq!(world.divergent(volume), [node_id(a)]);
     let summary = world.survey();
     assert_eq!((summary.divergent, summary.first_divergent, summary.under_replicated), (1, vec![volume], 0));
     assert_eq!(world.health.repairable(&world.view(), VolumeId(0), 9), [volume]);
     assert_eq!(world.health.repairable(&world.view(), volume, 9), []);
     let epoch = world.state.volumes[&volume].epoch;
-    assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
+    assert_eq!(
+        world.state.apply(Command::RepairInPlace { volume, epoch, target: node_id(a) }),
+        Outcome::Done
+    );
     assert!(world.divergent(volume).is_empty(), "a repair target is not compared");
     let is_sent = |(node, server_command): &(NodeId, ServerCommand)| {
-        *node == id(a) && matches!(server_command, ServerCommand::Backfill { .. })
+        *node == node_id(a) && matches!(server_command, ServerCommand::Backfill { .. })
     };
     assert!(
         decide(&world.view()).server_commands.iter().any(is_sent),
@@ -101,7 +113,7 @@ fn divergent_replicas_catch_up_then_warn() {
     // The repaired replica had a needle that the larger one was missing.
     world.set_needles(a, volume, 6, 79);
     world.advance(DIVERGENCE_WARN_AFTER);
-    assert_eq!(repair(&world.view(), volume).unwrap().steps[0].target, id(b));
+    assert_eq!(repair(&world.view(), volume).unwrap().steps[0].target, node_id(b));
     world.set_needles(b, volume, 6, 79);
     world.advance(DIVERGENCE_WARN_AFTER);
     assert!(repair(&world.view(), volume).unwrap().steps.is_empty());
@@ -113,7 +125,7 @@ fn rolled_back(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let volume = world.leased(&[])[0];
     let members = world.state.volumes[&volume].members.clone();
-    let server_number = |at: usize| (0..servers).find(|n| id(*n) == members[at].node).unwrap();
+    let server_number = |at: usize| (0..servers).find(|n| node_id(*n) == members[at].node).unwrap();
     let (a, b) = (server_number(0), server_number(1));
     let old = world.servers[&a].volumes.clone();
     for n in [a, b] {
@@ -135,7 +147,7 @@ fn rolled_back_replica_catches_up_immediately() {
     );
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.complete_replicas, plan.all_incomplete, plan.steps.len()), (1, false, 1));
-    assert_eq!((plan.steps[0].target, plan.steps[0].in_place), (id(a), true));
+    assert_eq!((plan.steps[0].target, plan.steps[0].in_place), (node_id(a), true));
     assert_eq!(catch_up(&world.view(), volume).unwrap().steps, plan.steps, "the repair is automatic");
     world.execute(volume, plan);
     world.settle();
@@ -157,13 +169,13 @@ fn rolled_back_source_replaces_no_member() {
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.complete_replicas, plan.all_incomplete, plan.steps.len()), (0, true, 1));
     assert_eq!(plan.steps[0].replaces, None);
-    assert!(![id(a), id(b)].contains(&plan.steps[0].target));
+    assert!(![node_id(a), node_id(b)].contains(&plan.steps[0].target));
 }
 
 #[test]
 fn fully_rolled_back_volume_is_not_dropped() {
     let mut world = World::new(2, 2);
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     let volume = world.leased(&[])[0];
     let old = [0u8, 1].map(|n| (n, world.servers[&n].volumes.clone()));
     for n in [0, 1] {
@@ -187,7 +199,10 @@ fn catch_up_needs_idle_server_with_space() {
     let is_due = |world: &World| !catch_up(&world.view(), other).unwrap().steps.is_empty();
     assert!(is_due(&world));
     let epoch = world.state.volumes[&volume].epoch;
-    assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
+    assert_eq!(
+        world.state.apply(Command::RepairInPlace { volume, epoch, target: node_id(a) }),
+        Outcome::Done
+    );
     assert!(!is_due(&world), "one backfill at a time on each server");
     world.settle();
     assert!(is_due(&world));
@@ -212,7 +227,7 @@ fn only_healthy_sealed_replicas_are_compared() {
         let (mut world, volume, a, _) = with_sealed_volume(3);
         world.set_needles(a, volume, 4, 78);
         world.advance(DIVERGENCE_WARN_AFTER);
-        assert_eq!(world.divergent(volume), [id(a)]);
+        assert_eq!(world.divergent(volume), [node_id(a)]);
         world.change_report(a, volume, change);
         assert!(world.divergent(volume).is_empty(), "change {server_number}");
     }
@@ -228,7 +243,7 @@ fn corrupt_replica_is_replaced_only_on_request() {
         let steps = repair(&world.view(), volume).unwrap().steps;
         assert_eq!(steps.len(), 1);
         // It is replaced if another server has space, and otherwise rebuilt in place.
-        let replaced = (servers == 3).then_some(id(a));
+        let replaced = (servers == 3).then_some(node_id(a));
         assert_eq!((steps[0].in_place, steps[0].replaces), (servers == 2, replaced));
         world.change_report(a, volume, |report| report.damaged = 0);
         assert_eq!(world.survey().under_replicated, 0);
@@ -242,7 +257,7 @@ fn corrupt_writable_volume_is_sealed() {
         let mut world = World::new(servers, replicas);
         let volume = world.leased(&[])[0];
         let member = world.state.volumes[&volume].members[0].node;
-        let server_number = (0..servers).find(|n| id(*n) == member).unwrap();
+        let server_number = (0..servers).find(|n| node_id(*n) == member).unwrap();
         world.change_report(server_number, volume, |report| {
             report.damaged = 1;
             report.read_only_reason = Some("1 needle is damaged, at offset 4128".to_owned());

@@ -4,6 +4,9 @@
 //! persist the highest epoch, reject lower ones, accept nothing once sealed, and acknowledge only when every
 //! replica has the needle. Requests are delayed or lost, replies are lost, and heartbeats are partitioned
 //! independently of appends. Each rule can be broken deliberately, and the test must detect it.
+//!
+//! A *confirmation* is the master's message that tells a server what the volume map says about one of its
+//! replicas: the epoch, state and members, or that the volume was dropped.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -172,7 +175,7 @@ impl Model {
                     self.report(node, failed.filter(|failed| *failed != node));
                 }
             }
-            75..85 => self.deliver(),
+            75..85 => self.deliver_commands(),
             85..90 => {
                 let node = self.random_member();
                 if !self.partitioned.remove(&node) {
@@ -239,7 +242,7 @@ impl Model {
     }
 
     /// One server executes its queued commands and reports.
-    fn deliver(&mut self) {
+    fn deliver_commands(&mut self) {
         let node = self.random_member();
         if self.partitioned.contains(&node) {
             return;

@@ -1,4 +1,9 @@
 //! Tests of volume creation and shortage reports when servers are partitioned, full or too few.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A server is *suspected* if another recently reported that it failed as a replica. A volume is
+//! *avoided* if a writer recently failed to write to it. A volume is *poorly spread* if its replicas share a
+//! zone or rack unnecessarily. The *survey* is the master's summary of the volumes that need attention.
 
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NODE_SUSPICION_PERIOD};
 
@@ -16,17 +21,17 @@ fn size_classes_are_created_alternately() {
     assert!(classes.chunks(2).all(|pair| pair == SIZE_CLASSES), "{classes:?}");
 }
 
-fn server(node: NodeId) -> u8 {
-    (0..20).find(|n| id(*n) == node).unwrap()
+fn server_number(node: NodeId) -> u8 {
+    (0..20).find(|n| node_id(*n) == node).unwrap()
 }
 
 fn members(world: &World, volume: VolumeId) -> Vec<u8> {
-    world.state.volumes[&volume].members.iter().map(|member| server(member.node)).collect()
+    world.state.volumes[&volume].members.iter().map(|member| server_number(member.node)).collect()
 }
 
 /// Simulates one second with a write to every leased volume. An append fails if `is_partitioned` returns true
 /// for the primary and a replica.
-fn write(world: &mut World, is_partitioned: impl Fn(u8, u8) -> bool) {
+fn write_for_one_second(world: &mut World, is_partitioned: impl Fn(u8, u8) -> bool) {
     world.now += SECOND;
     for n in world.servers.keys().copied().collect::<Vec<_>>() {
         world.report(n);
@@ -36,7 +41,7 @@ fn write(world: &mut World, is_partitioned: impl Fn(u8, u8) -> bool) {
         if let Some(failed) = others.into_iter().find(|other| is_partitioned(primary, *other)) {
             world.change_report(primary, volume, |report| {
                 report.read_only_reason = Some(format!("replica {failed}: connection refused"));
-                report.failed_replica = Some(id(failed));
+                report.failed_replica = Some(node_id(failed));
             });
         }
     }
@@ -54,7 +59,7 @@ fn failing_appends_back_off_volume_creation() {
         let mut created_per_round = Vec::new();
         for _ in 0..6 {
             let before = world.state.volumes.len();
-            (0..600).for_each(|_| write(&mut world, |_, _| true));
+            (0..600).for_each(|_| write_for_one_second(&mut world, |_, _| true));
             created_per_round.push(world.state.volumes.len() - before);
         }
         // By the last ten minutes of the hour, the backoff is five minutes. Servers also get volumes whenever
@@ -64,7 +69,7 @@ fn failing_appends_back_off_volume_creation() {
             "{servers} servers, {replicas} replicas: {created_per_round:?}"
         );
         let reason = (0..600).find_map(|_| {
-            write(&mut world, |_, _| true);
+            write_for_one_second(&mut world, |_, _| true);
             match shortage(&world.view(), &select(&world.view(), &[], 0)) {
                 Some(Shortage::Failing { reason, .. }) => Some(reason),
                 _ => None,
@@ -73,7 +78,7 @@ fn failing_appends_back_off_volume_creation() {
         assert!(reason.unwrap().contains("connection refused"));
         // After the network heals, writes resume within the maximum backoff.
         let can_write = (0..=GROWTH_BACKOFF_MAX.as_secs()).any(|_| {
-            write(&mut world, |_, _| false);
+            write_for_one_second(&mut world, |_, _| false);
             covers_all_size_classes(&select(&world.view(), &[], 0))
         });
         assert!(can_write, "{servers} servers, {replicas} replicas");
@@ -84,7 +89,7 @@ fn failing_appends_back_off_volume_creation() {
 fn partitioned_pair_does_not_stop_writes() {
     let mut world = unlabelled_world(3, 2);
     for second in 0..3600 {
-        write(&mut world, |one, other| one != 2 && other != 2);
+        write_for_one_second(&mut world, |one, other| one != 2 && other != 2);
         assert!(covers_all_size_classes(&select(&world.view(), &[], 0)), "after {second} s");
     }
     assert!(world.state.volumes.len() < 200, "{}", world.state.volumes.len());
@@ -94,7 +99,7 @@ fn partitioned_pair_does_not_stop_writes() {
 fn partitioned_halves_each_stay_writable() {
     let mut world = unlabelled_world(6, 3);
     for second in 0..3600 {
-        write(&mut world, |one, other| (one < 3) != (other < 3));
+        write_for_one_second(&mut world, |one, other| (one < 3) != (other < 3));
         let can_write = covers_all_size_classes(&select(&world.view(), &[], 0));
         assert!(can_write || second < 60, "after {second} s");
     }
@@ -113,7 +118,7 @@ fn server_at_its_reserve_gets_no_volumes() {
     let (free, reserve) = (8 * GIB, 10 * GIB);
     assert!(free > FREE_SPACE_RESERVE_BYTES + world.policy.free_bytes_min);
     set_space(&mut world, 2, free, reserve);
-    assert_eq!(excluded(&world.view(), id(2)), Some(Excluded::NoSpace));
+    assert_eq!(excluded(&world.view(), node_id(2)), Some(Excluded::NoSpace));
     let leased = world.leased(&[]);
     assert!(!leased.is_empty() && leased.iter().all(|volume| !members(&world, *volume).contains(&2)));
     let before = world.state.volumes.len();
@@ -133,7 +138,7 @@ fn server_at_its_reserve_gets_no_volumes() {
     ));
     // A reserve below the default is honoured too.
     set_space(&mut world, 1, FREE_SPACE_RESERVE_BYTES, 0);
-    assert_eq!(excluded(&world.view(), id(1)), None);
+    assert_eq!(excluded(&world.view(), node_id(1)), None);
 }
 
 #[test]
@@ -161,7 +166,7 @@ fn shortage_reports_too_few_servers() {
         other => panic!("{other:?}"),
     };
     assert_eq!(too_few(&unlabelled_world(2, 3)), (String::new(), 2, 3));
-    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..info(n) });
+    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..node_info(n) });
     let world = world_of(vec![tiered(0, "hot"), tiered(1, "hot"), tiered(2, "warm")], 3);
     assert_eq!(too_few(&world), ("hot".to_owned(), 2, 3));
 }
@@ -180,13 +185,13 @@ fn tier_falls_back_to_suspected_servers() {
         if failing == 0 {
             world.change_report(0, volume, |report| {
                 report.read_only_reason = Some("replica failed".to_owned());
-                report.failed_replica = Some(id(failed));
+                report.failed_replica = Some(node_id(failed));
             });
         } else {
             world.live.avoid(volume, world.now);
         }
     }
-    assert!(!world.live.is_healthy(id(1), world.now) && world.live.is_healthy(id(2), world.now));
+    assert!(!world.live.is_healthy(node_id(1), world.now) && world.live.is_healthy(node_id(2), world.now));
     world.settle();
     let leased = select(&world.view(), &hot, 0);
     assert!(covers_all_size_classes(&leased), "the two healthy servers are in different tiers: {leased:?}");
@@ -209,9 +214,9 @@ fn suspicion_causes_minimal_poor_placement() {
     let volume = volume_with_primary(&world, 0);
     world.change_report(0, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
-        report.failed_replica = Some(id(2));
+        report.failed_replica = Some(node_id(2));
     });
-    assert!(!world.live.is_healthy(id(2), world.now));
+    assert!(!world.live.is_healthy(node_id(2), world.now));
     world.settle();
     let poorly_spread = |world: &World, volume: VolumeId| !members(world, volume).contains(&2);
     let badly_placed: Vec<VolumeId> =
@@ -221,9 +226,9 @@ fn suspicion_causes_minimal_poor_placement() {
     assert!(covers_all_size_classes(&select(&world.view(), &[], 0)));
     // Once the suspicion expires, the badly placed volumes are no longer leased.
     for _ in 0..=NODE_SUSPICION_PERIOD.as_secs() {
-        write(&mut world, |_, _| false);
+        write_for_one_second(&mut world, |_, _| false);
     }
-    assert!(world.live.is_healthy(id(2), world.now));
+    assert!(world.live.is_healthy(node_id(2), world.now));
     assert!(world.leased(&[]).iter().all(|volume| !poorly_spread(&world, *volume)));
     assert!(world.state.volumes.len() > initial_count);
 }
@@ -243,9 +248,9 @@ fn append_rejected_by_seal_is_not_a_failure() {
     // The other replica sealed first and rejects the primary's appends in flight.
     world.change_report(primary, volume, |report| {
         report.read_only_reason = Some("replica failed: the volume is sealed".to_owned());
-        report.failed_replica = Some(id(other));
+        report.failed_replica = Some(node_id(other));
     });
-    assert!(world.live.is_healthy(id(other), world.now));
+    assert!(world.live.is_healthy(node_id(other), world.now));
 }
 
 #[test]
@@ -292,5 +297,5 @@ fn survey_lists_under_replicated_volumes() {
     world.now += HEARTBEAT_TIMEOUT;
     (0..2).for_each(|n| world.report(n));
     assert!(world.survey().first_under_replicated.contains(&volume), "its server is dead");
-    assert_eq!(excluded(&world.view(), id(2)), Some(Excluded::Unresponsive));
+    assert_eq!(excluded(&world.view(), node_id(2)), Some(Excluded::Unresponsive));
 }

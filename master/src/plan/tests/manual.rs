@@ -1,4 +1,8 @@
 //! Tests of the operator commands that create and seal volumes.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily. A server is
+//! *suspected* if another recently reported that it failed as a replica.
 
 use super::spread::{labelled_server, unlabelled_world, world_of};
 use super::*;
@@ -8,7 +12,7 @@ use crate::state::NewVolume;
 const SMALL: SizeClass = SizeClass::Small;
 
 /// Number of existing volumes of the small size class.
-fn small(world: &World) -> usize {
+fn small_volume_count(world: &World) -> usize {
     world.state.volumes.values().filter(|volume| volume.class.size == SMALL).count()
 }
 
@@ -24,10 +28,10 @@ fn extra_volumes_are_balanced_and_limited() {
     assert!(new.iter().all(|volume| volume.nodes.len() == 2 && volume.class.size == SMALL));
     let all = 3 * world.policy.active_per_class_max;
     let new = extra_volumes(&world.view(), SMALL, 1000);
-    assert_eq!(new.len(), all - small(&world));
+    assert_eq!(new.len(), all - small_volume_count(&world));
     assert!(matches!(world.state.apply(Command::Create(new)), Outcome::Created(_)));
     world.settle();
-    assert_eq!((small(&world), extra_volumes(&world.view(), SMALL, 1).len()), (all, 0));
+    assert_eq!((small_volume_count(&world), extra_volumes(&world.view(), SMALL, 1).len()), (all, 0));
     let is_open = |volume: &Volume| volume.state == VolumeState::Writable;
     assert!(world.state.volumes.values().all(is_open), "the planner keeps the extra volumes");
 }
@@ -39,7 +43,7 @@ fn extra_volumes_need_healthy_servers_with_space() {
     (0..2).for_each(|n| world.report(n));
     let new = extra_volumes(&world.view(), SMALL, 4);
     assert!(
-        new.len() == 4 && new.iter().all(|volume| !volume.nodes.contains(&id(2))),
+        new.len() == 4 && new.iter().all(|volume| !volume.nodes.contains(&node_id(2))),
         "the unresponsive server gets none"
     );
     for n in 0..2 {
@@ -55,18 +59,18 @@ fn extra_volumes_are_never_poorly_spread() {
         vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "2"), labelled_server(2, "b", "3")],
         2,
     );
-    let is_spread = |volume: &NewVolume| volume.nodes.contains(&id(2));
+    let is_spread = |volume: &NewVolume| volume.nodes.contains(&node_id(2));
     assert!(extra_volumes(&world.view(), SMALL, 2).iter().all(is_spread));
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     let nodes = |volume: &Volume| volume.members.iter().map(|member| member.node).collect::<Vec<_>>();
-    let shared = world.state.volumes.iter().find(|(_, volume)| nodes(volume) == [id(0), id(2)]);
+    let shared = world.state.volumes.iter().find(|(_, volume)| nodes(volume) == [node_id(0), node_id(2)]);
     let volume = *shared.unwrap().0;
     world.change_report(0, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
-        report.failed_replica = Some(id(2));
+        report.failed_replica = Some(node_id(2));
     });
-    assert!(!world.live.is_healthy(id(2), world.now));
+    assert!(!world.live.is_healthy(node_id(2), world.now));
     assert_eq!(
         extra_volumes(&world.view(), SMALL, 2),
         [],

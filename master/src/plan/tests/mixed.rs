@@ -1,5 +1,11 @@
 //! Tests of mixed volumes: two volumes with the same id. The simulated servers track their needles and copy
 //! those of their sources.
+//!
+//! A volume is *mixed* if each of its servers may hold needles that no other has. A *catch-up* is a repair in
+//! which an existing replica copies the needles that it is missing. In a *backfill*, a target server copies
+//! the needles that it is missing from other replicas. A *confirmation* is the master's message that tells a
+//! server event the volume map says about one of its replicas: the epoch, state and members, or that the
+//! volume was dropped. A replica's *names digest* is a hash of the names (key and cookie) of its needles.
 
 use hay_common::limits::VOLUME_BYTES_MAX;
 
@@ -15,7 +21,7 @@ const SERVERS: u8 = 4;
 type Needles = BTreeSet<u64>;
 
 fn server_number(node: NodeId) -> u8 {
-    (0..SERVERS).find(|n| id(*n) == node).unwrap()
+    (0..SERVERS).find(|n| node_id(*n) == node).unwrap()
 }
 
 fn report_holding(needles: &Needles) -> VolumeReport {
@@ -62,8 +68,8 @@ impl MixedCluster {
 
     /// The needles that are readable once all members are back.
     fn readable_needles(&self) -> Needles {
-        let of_members = self.members().into_iter().filter_map(|n| self.needles_by_server.get(&n));
-        of_members.flatten().copied().collect()
+        let member_needles = self.members().into_iter().filter_map(|n| self.needles_by_server.get(&n));
+        member_needles.flatten().copied().collect()
     }
 
     /// Makes server `n` execute its queued commands.
@@ -146,9 +152,9 @@ impl MixedCluster {
             let volumes = self.world.servers[&n].volumes.clone();
             self.world.connect(n, volumes);
             let volume_ids: Vec<VolumeId> = self.world.servers[&n].volumes.keys().copied().collect();
-            let sent = confirm(&self.world.view(), id(n), volume_ids);
+            let sent = confirm(&self.world.view(), node_id(n), volume_ids);
             let now = self.world.now;
-            self.world.live.send(id(n), ServerCommand::Confirm(sent), now);
+            self.world.live.send(node_id(n), ServerCommand::Confirm(sent), now);
             self.settle();
         }
     }
@@ -200,7 +206,7 @@ fn members_of_mixed_volume_are_never_replaced() {
     assert!(cluster.is_mixed(), "the present replicas match, but one is absent");
     // The state machine also rejects a replacement that was planned earlier.
     let epoch = cluster.world.state.volumes[&VOLUME].epoch;
-    let command = Command::Backfill { volume: VOLUME, epoch, target: id(3), replaces: Some(id(1)) };
+    let command = Command::Backfill { volume: VOLUME, epoch, target: node_id(3), replaces: Some(node_id(1)) };
     assert!(matches!(cluster.world.state.apply(command), Outcome::Refused(_)));
 
     cluster.heal();
@@ -223,7 +229,7 @@ fn members_of_mixed_volume_are_never_replaced() {
 fn dead_catch_up_target_does_not_block_repair() {
     let mut cluster = MixedCluster::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
     let plan = catch_up(&cluster.world.view(), VOLUME).unwrap();
-    assert_eq!(plan.steps.first().map(|step| step.target), Some(id(1)));
+    assert_eq!(plan.steps.first().map(|step| step.target), Some(node_id(1)));
     cluster.world.execute(VOLUME, plan);
     cluster.stop_server(1);
     cluster.run_plan(repair(&cluster.world.view(), VOLUME));
@@ -262,8 +268,8 @@ fn operator_can_abandon_lost_member() {
     assert_eq!(request(&cluster, "server-33"), Err(Irreparable::UnknownServer));
     cluster.stop_server(1);
     let (command, cancelled) = request(&cluster, "server-1").unwrap().unwrap();
-    assert!(cancelled.target == id(1) && cancelled.reason.contains("up to 2 needles"), "{cancelled:?}");
-    assert_eq!(request(&cluster, &id(1).to_string()).unwrap().unwrap().0, command, "by its id, too");
+    assert!(cancelled.target == node_id(1) && cancelled.reason.contains("up to 2 needles"), "{cancelled:?}");
+    assert_eq!(request(&cluster, &node_id(1).to_string()).unwrap().unwrap().0, command, "by its id, too");
     assert_eq!(cluster.world.state.apply(command.clone()), Outcome::Done);
     assert!(matches!(cluster.world.state.apply(command), Outcome::Refused(_)), "a repeat has no effect");
     cluster.settle();
@@ -299,10 +305,13 @@ fn live_member_is_abandoned_only_if_it_needs_rebuild() {
 fn repeated_abandon_spares_replacement_at_same_address() {
     let mut cluster = MixedCluster::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
     [1, 2].into_iter().for_each(|n| cluster.stop_server(n));
-    assert_eq!(cluster.world.state.apply(Command::Register { node: id(3), info: info(1) }), Outcome::Done);
+    assert_eq!(
+        cluster.world.state.apply(Command::Register { node: node_id(3), info: node_info(1) }),
+        Outcome::Done
+    );
     let request = |cluster: &MixedCluster| plan_member_loss(&cluster.world.view(), VOLUME, "server-1");
     let (command, lost) = request(&cluster).unwrap().unwrap();
-    assert_eq!(lost.target, id(1));
+    assert_eq!(lost.target, node_id(1));
     assert_eq!(cluster.world.state.apply(command), Outcome::Done);
     let plan = repair(&cluster.world.view(), VOLUME).unwrap();
     cluster.world.execute(VOLUME, plan);
@@ -324,7 +333,7 @@ fn incomplete_replica_catches_up_unless_file_is_full() {
             .world
             .change_report(1, VOLUME, |report| (report.incomplete, report.size_bytes) = (true, size_bytes));
         let plan = catch_up(&cluster.world.view(), VOLUME).unwrap();
-        assert_eq!(plan.steps.first().map(|step| step.target), Some(id(target)), "{size_bytes} bytes");
+        assert_eq!(plan.steps.first().map(|step| step.target), Some(node_id(target)), "{size_bytes} bytes");
     }
 }
 
@@ -334,7 +343,7 @@ fn mixed_catch_up_needs_space_for_both_volumes() {
     let mut cluster = MixedCluster::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
     (0..2).for_each(|n| cluster.world.change_report(n, VOLUME, |report| report.size_bytes = 10 * GIB));
     for (available, steps) in [(10 * GIB - 1, 0), (10 * GIB, 1)] {
-        cluster.world.set_available_space(id(1), available);
+        cluster.world.set_available_space(node_id(1), available);
         assert_eq!(catch_up(&cluster.world.view(), VOLUME).unwrap().steps.len(), steps, "{available} bytes");
     }
 }
@@ -415,15 +424,15 @@ proptest! {
     ) {
         let all: Needles = (1..=6).collect();
         let mut cluster = MixedCluster::new((1..=4).collect(), (4..=6).collect());
-        for (what, n) in events {
-            match what {
+        for (event, n) in events {
+            match event {
                 0 => cluster.stop_server(n),
                 1 => cluster.restart_server(n),
                 2 => cluster.run_plan(repair(&cluster.world.view(), VOLUME)),
                 3 => cluster.run_plan(cancel_repair(&cluster.world.view(), VOLUME)),
                 _ => cluster.reconcile(),
             }
-            prop_assert_eq!(&cluster.readable_needles(), &all, "after event {} of server {}: {:?}", what, n, cluster.needles_by_server);
+            prop_assert_eq!(&cluster.readable_needles(), &all, "after event {} of server {}: {:?}", event, n, cluster.needles_by_server);
         }
         cluster.heal();
         prop_assert!(!cluster.is_mixed(), "{:?}", cluster.world.state.volumes[&VOLUME]);

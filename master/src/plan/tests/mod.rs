@@ -1,3 +1,13 @@
+//! Tests of the planner, and the simulated cluster that they share.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A volume is *avoided* if a writer recently failed to write to it. A *confirmation* is the master's
+//! message that tells a server what the volume map says about one of its replicas: the epoch, state and
+//! members, or that the volume was dropped. The *survey* is the master's summary of the volumes that need
+//! attention. A *release* is the pending deletion of the old replica on a server that a volume has left. A
+//! *purge* is the pending deletion of a volume's objects from the bucket. In a *backfill*, a target server
+//! copies the needles that it is missing from other replicas.
+
 mod adoption;
 mod compare;
 mod fencing;
@@ -36,8 +46,9 @@ struct World {
     servers: BTreeMap<u8, Server>,
     /// Servers that do not execute commands.
     paused: BTreeSet<u8>,
-    /// Whether volumes are treated as non-empty when they are sealed.
-    seals_with_data: bool,
+    /// Whether a simulated replica reports at least one needle once it is sealed. This keeps the planner from
+    /// dropping the volume as empty.
+    sealed_replicas_report_data: bool,
     health: HealthTracker,
     /// The tier label and report of each server that supports moves.
     directories: BTreeMap<u8, (&'static str, ServerTiering)>,
@@ -53,11 +64,12 @@ struct Server {
     finished_cleanups: Vec<Cleanup>,
 }
 
-fn id(n: u8) -> NodeId {
+/// The id of the simulated server with number `n`.
+fn node_id(n: u8) -> NodeId {
     NodeId::from_random(u128::from(n) + 1)
 }
 
-fn info(n: u8) -> Node {
+fn node_info(n: u8) -> Node {
     Node { address: format!("server-{n}"), rack: format!("rack-{}", n / 2), ..Node::default() }
 }
 
@@ -94,7 +106,7 @@ impl World {
             now: Duration::from_secs(100),
             servers: BTreeMap::new(),
             paused: BTreeSet::new(),
-            seals_with_data: true,
+            sealed_replicas_report_data: true,
             health: HealthTracker::default(),
             directories: BTreeMap::new(),
         };
@@ -108,9 +120,9 @@ impl World {
     }
 
     fn connect(&mut self, n: u8, volumes: BTreeMap<VolumeId, VolumeReport>) {
-        self.state.apply(Command::Register { node: id(n), info: self.info(n) });
+        self.state.apply(Command::Register { node: node_id(n), info: self.info(n) });
         let (tx, commands) = mpsc::channel(100);
-        let session = self.live.connect(id(n), tx, self.now);
+        let session = self.live.connect(node_id(n), tx, self.now);
         // This server does not report its disk size.
         let (free_bytes, reserve_bytes, total_bytes) = (100 * GIB, GIB, 0);
         let server = Server {
@@ -127,15 +139,18 @@ impl World {
     }
 
     fn info(&self, n: u8) -> Node {
-        self.directories.get(&n).map_or(info(n), |(tier, _)| Node { tier: (*tier).to_owned(), ..info(n) })
+        self.directories
+            .get(&n)
+            .map_or(node_info(n), |(tier, _)| Node { tier: (*tier).to_owned(), ..node_info(n) })
     }
 
+    /// Makes server `n` send a heartbeat that lists all of its volumes.
     fn report(&mut self, n: u8) {
         let server = &self.servers[&n];
         let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
         let report = Report {
             full: true,
-            node: id(n),
+            node: node_id(n),
             info: self.info(n),
             digest: volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state))),
             volumes,
@@ -159,7 +174,7 @@ impl World {
     /// Computes and executes one plan. Returns whether the plan had any actions.
     fn step(&mut self) -> bool {
         let plan = decide(&self.view());
-        let busy = plan != Plan::default();
+        let has_actions = plan != Plan::default();
         for (node, server_command) in plan.server_commands {
             self.live.send(node, server_command, self.now);
         }
@@ -181,7 +196,7 @@ impl World {
         for n in self.servers.keys().copied().filter(|n| !self.paused.contains(n)).collect::<Vec<_>>() {
             self.execute_commands(n);
         }
-        busy
+        has_actions
     }
 
     fn execute_commands(&mut self, n: u8) {
@@ -194,10 +209,10 @@ impl World {
                     server.volumes.insert(volume, empty_report(volume, epoch, class));
                 }
                 ServerCommand::Seal { volume, epoch } => {
-                    let known = server.volumes.get_mut(&volume).unwrap();
-                    known.epoch = epoch;
-                    known.state = VolumeState::Sealed;
-                    known.needles = known.needles.max(u64::from(self.seals_with_data));
+                    let replica = server.volumes.get_mut(&volume).unwrap();
+                    replica.epoch = epoch;
+                    replica.state = VolumeState::Sealed;
+                    replica.needles = replica.needles.max(u64::from(self.sealed_replicas_report_data));
                 }
                 ServerCommand::Confirm(confirmed) => {
                     // A server never deletes a non-empty volume, even if the master reports it as dropped.
@@ -214,7 +229,7 @@ impl World {
                     server.finished_cleanups.push(Cleanup { kind: CleanupKind::Purge, volume, epoch });
                 }
                 ServerCommand::Backfill { volume, epoch, class, .. } => {
-                    let (state, needles) = (VolumeState::Sealed, u64::from(self.seals_with_data));
+                    let (state, needles) = (VolumeState::Sealed, u64::from(self.sealed_replicas_report_data));
                     let report = VolumeReport { state, needles, ..empty_report(volume, epoch, class) };
                     server.volumes.insert(volume, report);
                 }
@@ -225,6 +240,7 @@ impl World {
         }
     }
 
+    /// Executes plans until the planner has nothing left to do.
     fn settle(&mut self) {
         for _ in 0..50 {
             if !self.step() {
@@ -314,7 +330,7 @@ fn unwritable_only_replica_is_sealed_and_repaired() {
     let mut world = World::new(2, 1);
     let volume = world.leased(&[])[0];
     let holder = world.state.volumes[&volume].members[0].node;
-    let n = if holder == id(0) { 0 } else { 1 };
+    let n = if holder == node_id(0) { 0 } else { 1 };
     world.change_report(n, volume, |report| {
         report.read_only_reason = Some("a sync failed".to_owned());
         report.needles = 7;
@@ -323,10 +339,10 @@ fn unwritable_only_replica_is_sealed_and_repaired() {
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
     assert_eq!(world.survey().first_under_replicated, [volume]);
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.steps.len(), plan.steps[0].target, plan.steps[0].replaces), (1, id(1 - n), None));
+    assert_eq!((plan.steps.len(), plan.steps[0].target, plan.steps[0].replaces), (1, node_id(1 - n), None));
     // While its only server is absent, a volume cannot be fenced, and it may still be healthy.
     let other = world.leased(&[])[0];
-    let n = if world.state.volumes[&other].members[0].node == id(0) { 0 } else { 1 };
+    let n = if world.state.volumes[&other].members[0].node == node_id(0) { 0 } else { 1 };
     world.paused.insert(n);
     world.now += HEARTBEAT_TIMEOUT;
     world.report(1 - n);
@@ -390,12 +406,15 @@ fn dead_server_is_excluded_and_commands_are_resent() {
     world.now += HEARTBEAT_TIMEOUT / 2;
     world.report(0);
     world.now += HEARTBEAT_TIMEOUT / 2;
-    assert!(world.live.alive(id(0), world.now) && !world.live.alive(id(1), world.now));
+    assert!(world.live.alive(node_id(0), world.now) && !world.live.alive(node_id(1), world.now));
     let leased = select(&world.view(), &[], 0);
     assert!(leased.iter().all(|leased| leased.replicas == ["server-0"]), "{leased:?}");
     assert!(covers_all_size_classes(&leased));
-    assert!(!world.live.alive(id(9), world.now), "no heartbeat in this term");
-    assert!(world.live.alive(id(9), Duration::from_secs(101)), "no server is dead before the first timeout");
+    assert!(!world.live.alive(node_id(9), world.now), "no heartbeat in this term");
+    assert!(
+        world.live.alive(node_id(9), Duration::from_secs(101)),
+        "no server is dead before the first timeout"
+    );
 
     // An ignored command is resent, but only after a delay.
     let mut world = World::new(1, 1);
@@ -431,7 +450,7 @@ fn seal_waits_only_for_live_members() {
     let mut world = World::new(2, 2);
     let (volume, members) =
         world.state.volumes.iter().map(|(id, v)| (*id, v.members.clone())).next().unwrap();
-    let server = |member: usize| if members[member].node == id(0) { 0 } else { 1 };
+    let server = |member: usize| if members[member].node == node_id(0) { 0 } else { 1 };
     // One replica has sealed itself; the other still accepts appends.
     world.change_report(server(0), volume, |report| report.state = VolumeState::Sealed);
     let plan = decide(&world.view());
@@ -441,7 +460,7 @@ fn seal_waits_only_for_live_members() {
     let sent: BTreeSet<NodeId> = plan
         .server_commands
         .iter()
-        .filter(|(_, d)| *d == ServerCommand::Seal { volume, epoch: Epoch(2) })
+        .filter(|(_, command)| *command == ServerCommand::Seal { volume, epoch: Epoch(2) })
         .map(|(n, _)| *n)
         .collect();
     assert_eq!(sent.len(), 2);
@@ -476,7 +495,7 @@ fn seal_does_not_wait_for_failed_disk() {
     seal(&mut world, 1);
     assert!(decide(&world.view()).commands.contains(&sealed));
     // A replica that stopped because of another's failure can still seal, so the master waits for it.
-    world.change_report(2, volume, |report| report.failed_replica = Some(id(1)));
+    world.change_report(2, volume, |report| report.failed_replica = Some(node_id(1)));
     assert!(!decide(&world.view()).commands.contains(&sealed));
 }
 
@@ -490,8 +509,8 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> 
     for (at, part) in volumes.chunks(size).enumerate().take(delivered) {
         let report = Report {
             full: at == 0,
-            node: id(n),
-            info: info(n),
+            node: node_id(n),
+            info: node_info(n),
             volumes: part.to_vec(),
             removed: Vec::new(),
             free_bytes: 100 * GIB,
@@ -516,7 +535,7 @@ fn partial_report_marks_no_volume_lost() {
     for is_new in [false, true] {
         if is_new {
             let (tx, commands) = mpsc::channel(100);
-            let session = world.live.connect(id(1), tx, world.now);
+            let session = world.live.connect(node_id(1), tx, world.now);
             let server = Server {
                 session,
                 commands,
@@ -535,7 +554,7 @@ fn partial_report_marks_no_volume_lost() {
             assert!(!decide(&world.view()).commands.iter().any(seals), "new stream: {is_new}");
         }
         report_in_parts(&mut world, 1, 4, 4);
-        assert!(world.live.is_reporting(id(1), world.now));
+        assert!(world.live.is_reporting(node_id(1), world.now));
         assert_eq!(decide(&world.view()), Plan::default());
     }
     // A volume that is still unlisted after the last part counts as lost.
@@ -550,11 +569,11 @@ fn partial_report_marks_no_volume_lost() {
 fn leader_stall_marks_no_server_dead() {
     let mut world = World::new(2, 2);
     world.now += HEARTBEAT_TIMEOUT * 2;
-    assert!(!world.live.alive(id(0), world.now));
+    assert!(!world.live.alive(node_id(0), world.now));
     let now = world.now;
     world.live.restart_timeouts(now);
     world.report(0);
-    assert!(world.live.alive(id(1), world.now), "its reports may still be queued");
+    assert!(world.live.alive(node_id(1), world.now), "its reports may still be queued");
     assert!(!decide(&world.view()).commands.iter().any(|c| matches!(c, Command::Seal { .. })));
     world.now += HEARTBEAT_TIMEOUT;
     world.report(0);
@@ -600,7 +619,7 @@ proptest! {
                 prop_assert_eq!((volume.epoch, volume.state), (leased.epoch, VolumeState::Writable));
                 prop_assert_eq!(leased.replicas.len(), usize::from(replicas));
                 for member in &volume.members {
-                    let n = (0..3).find(|n| id(*n) == member.node).unwrap();
+                    let n = (0..3).find(|n| node_id(*n) == member.node).unwrap();
                     let report = &world.servers[&n].volumes[&leased.volume];
                     prop_assert!(report.state == VolumeState::Writable && report.read_only_reason.is_none());
                     prop_assert!(report.size_bytes < max / 100 * 95 + 100);

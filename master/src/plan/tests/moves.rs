@@ -1,4 +1,9 @@
 //! Tests moves from the request to the release of the old replicas.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A *release* is the pending deletion of the old replica on a server that a volume has left. A
+//! *purge* is the pending deletion of a volume's objects from the bucket. Each tier *directory* of a process
+//! registers as a volume server of its own.
 
 use hay_common::tiers::{BUCKET_LABEL, BucketUse, JobState, Tier};
 
@@ -28,7 +33,7 @@ impl World {
     }
 
     pub(super) fn servers_of(&self, volume: VolumeId) -> Vec<u8> {
-        let number = |node: NodeId| self.servers.keys().copied().find(|n| id(*n) == node).unwrap();
+        let number = |node: NodeId| self.servers.keys().copied().find(|n| node_id(*n) == node).unwrap();
         self.state.volumes[&volume].members.iter().map(|member| number(member.node)).collect()
     }
 
@@ -59,8 +64,9 @@ impl World {
             self.step();
             for n in self.servers.keys().copied().filter(|n| !self.paused.contains(n)).collect::<Vec<_>>() {
                 for report in self.servers.get_mut(&n).unwrap().volumes.values_mut() {
-                    let known = self.state.volumes.get(&report.id).filter(|volume| volume.has_member(id(n)));
-                    report.epoch = report.epoch.max(known.map_or(report.epoch, |volume| volume.epoch));
+                    let map_entry =
+                        self.state.volumes.get(&report.id).filter(|volume| volume.has_member(node_id(n)));
+                    report.epoch = report.epoch.max(map_entry.map_or(report.epoch, |volume| volume.epoch));
                     if n % 3 == COLD {
                         report.tiering.bucket.get_or_insert(BucketUse::default());
                     }
@@ -94,7 +100,7 @@ impl World {
     }
 
     /// A volume whose copy to the warm tier has been requested, but has not run.
-    fn copying() -> (Self, VolumeId) {
+    fn with_pending_copy() -> (Self, VolumeId) {
         let mut world = Self::tiered(1, 1);
         let volume = world.write();
         world.request(volume, "warm");
@@ -144,7 +150,7 @@ fn replica_moves_to_named_server() {
 fn empty_volume_is_dropped_instead_of_moved() {
     let mut world = World::tiered(1, 1);
     let volume = world.leased(&[])[0];
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     world.request(volume, "warm");
     world.run_moves();
     assert!(!world.state.volumes.contains_key(&volume));
@@ -163,7 +169,7 @@ fn impossible_requests_are_refused() {
     world.directories.get_mut(&COLD).unwrap().1.bucket_problem = Some("access denied".to_owned());
     world.report(COLD);
     assert!(refusal(&world, volume, "cold").to_string().contains("no server of the cold tier"));
-    // A server of an older release sends no report about tiers.
+    // A server of an older version sends no report about tiers.
     world.directories.remove(&HOT);
     world.report(HOT);
     assert!(refusal(&world, volume, "warm").to_string().contains("upgrade it"));
@@ -171,7 +177,7 @@ fn impossible_requests_are_refused() {
 
 #[test]
 fn cancelling_discards_the_copy_and_keeps_the_source() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     let (job, epoch) = (world.state.moves.jobs[&volume].job, world.state.volumes[&volume].epoch);
     assert_eq!(world.apply(volume, MoveStep::End { job }), Outcome::Done);
     assert_eq!(world.apply(volume, MoveStep::Commit { epoch }), Outcome::Refused(Rejection::Stale));
@@ -182,7 +188,7 @@ fn cancelling_discards_the_copy_and_keeps_the_source() {
 
 #[test]
 fn paused_move_waits_until_resumed() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     let job = world.state.moves.jobs[&volume].job;
     world.paused.clear();
     for (paused, holder) in [(true, HOT), (false, WARM)] {
@@ -194,7 +200,7 @@ fn paused_move_waits_until_resumed() {
 
 #[test]
 fn copy_is_committed_only_when_verified_and_complete() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     let epoch = world.state.volumes[&volume].epoch;
     let proposes =
         |world: &World, step| decide(&world.view()).commands.contains(&Command::Move { volume, step });
@@ -211,7 +217,7 @@ fn copy_is_committed_only_when_verified_and_complete() {
 
 #[test]
 fn verified_copy_is_committed_after_source_dies() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     world.now += HEARTBEAT_TIMEOUT;
     world.execute_commands(WARM);
     world.step();
@@ -220,7 +226,7 @@ fn verified_copy_is_committed_after_source_dies() {
 
 #[test]
 fn copy_that_never_starts_is_aborted() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     world.now += crate::limits::COPY_START_TIMEOUT;
     [HOT, WARM].into_iter().for_each(|n| world.report(n));
     let aborted = decide(&world.view()).aborted;
@@ -232,7 +238,7 @@ fn copy_that_never_starts_is_aborted() {
 
 #[test]
 fn old_replica_is_kept_while_new_one_is_damaged() {
-    let (mut world, volume) = World::copying();
+    let (mut world, volume) = World::with_pending_copy();
     world.execute_commands(WARM);
     world.step();
     assert_eq!(world.servers_of(volume), [WARM]);

@@ -1,4 +1,10 @@
 //! Tests of volume removal, and of the cost of tracking many volumes.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A *confirmation* is the master's message that tells a server what the volume map says about one of
+//! its replicas: the epoch, state and members, or that the volume was dropped. A *stream* is a server's
+//! heartbeat connection to the master. The *survey* is the master's summary of the volumes that need
+//! attention. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily.
 
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 
@@ -20,7 +26,7 @@ fn abandoned_volume_is_deleted_from_servers() {
     for _ in 0..3 {
         world.paused.insert(2);
         let class = world.state.volumes.values().next().unwrap().class.clone();
-        world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![id(0), id(2)] }]));
+        world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node_id(0), node_id(2)] }]));
         let deadline = world.now + VOLUME_CREATE_TIMEOUT + HEARTBEAT_TIMEOUT;
         while world.now < deadline {
             world.now += HEARTBEAT_TIMEOUT / 2;
@@ -36,10 +42,11 @@ fn abandoned_volume_is_deleted_from_servers() {
 #[test]
 fn sealed_volume_is_removed_only_if_all_replicas_are_empty() {
     let mut world = unlabelled_world(3, 2);
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     let volume = world.leased(&[])[0];
-    let members: Vec<u8> =
-        (0..3).filter(|n| world.state.volumes[&volume].members.iter().any(|m| m.node == id(*n))).collect();
+    let members: Vec<u8> = (0..3)
+        .filter(|n| world.state.volumes[&volume].members.iter().any(|m| m.node == node_id(*n)))
+        .collect();
     // One member is absent during the seal.
     world.paused.insert(members[1]);
     world.now += HEARTBEAT_TIMEOUT;
@@ -83,7 +90,7 @@ fn empty_poorly_spread_volumes_are_replaced() {
         vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "2"), labelled_server(2, "b", "3")],
         2,
     );
-    world.seals_with_data = false;
+    world.sealed_replicas_report_data = false;
     // The only server in the other zone is temporarily absent.
     world.paused.insert(2);
     world.now += HEARTBEAT_TIMEOUT;
@@ -97,7 +104,7 @@ fn empty_poorly_spread_volumes_are_replaced() {
     let old_reports = world.servers[&2].volumes.clone();
     world.connect(2, old_reports);
     let (_, info) = labelled_server(2, "b", "3");
-    world.state.apply(Command::Register { node: id(2), info });
+    world.state.apply(Command::Register { node: node_id(2), info });
     world.settle();
     let remaining: Vec<VolumeId> =
         poorly_spread.iter().copied().filter(|volume| world.state.volumes.contains_key(volume)).collect();
@@ -106,12 +113,12 @@ fn empty_poorly_spread_volumes_are_replaced() {
 }
 
 /// Three servers with `count` sealed volumes, in addition to the writable ones.
-fn with_sealed(count: usize) -> World {
+fn world_with_sealed_volumes(count: usize) -> World {
     let mut world = unlabelled_world(3, 2);
     let class = world.state.volumes.values().next().unwrap().class.clone();
     let new = |at: usize| NewVolume {
         class: class.clone(),
-        nodes: vec![id((at % 3) as u8), id(((at + 1) % 3) as u8)],
+        nodes: vec![node_id((at % 3) as u8), node_id(((at + 1) % 3) as u8)],
     };
     let Outcome::Created(ids) = world.state.apply(Command::Create((0..count).map(new).collect())) else {
         panic!("the volumes were not created");
@@ -122,7 +129,7 @@ fn with_sealed(count: usize) -> World {
         world.state.apply(Command::Seal { volume, epoch, fence: epoch });
         world.state.apply(Command::Sealed { volume, epoch: Epoch(2) });
         for member in world.state.volumes[&volume].members.clone() {
-            let n = (0..3).find(|n| id(*n) == member.node).unwrap();
+            let n = (0..3).find(|n| node_id(*n) == member.node).unwrap();
             let (state, needles) = (VolumeState::Sealed, 9);
             let report = VolumeReport { state, needles, ..empty_report(volume, Epoch(2), SizeClass::Small) };
             world.servers.get_mut(&n).unwrap().volumes.insert(volume, report);
@@ -135,8 +142,8 @@ fn with_sealed(count: usize) -> World {
 
 #[test]
 fn survey_rechecks_only_changed_volumes() {
-    let work = |count: usize| {
-        let mut world = with_sealed(count);
+    let measure_work = |count: usize| {
+        let mut world = world_with_sealed_volumes(count);
         let (summary, first) = world.update_survey();
         assert!(summary.under_replicated == 0 && first >= count, "the first survey checks every volume");
         let idle = world.update_survey().1;
@@ -146,11 +153,11 @@ fn survey_rechecks_only_changed_volumes() {
         let (summary, changed) = world.update_survey();
         assert_eq!(summary.first_under_replicated, [volume]);
         // These are queried for every server on every heartbeat.
-        let failed = world.live.node(id(n)).unwrap().volumes.failed().len();
+        let failed = world.live.node(node_id(n)).unwrap().volumes.failed().len();
         let empty = world.live.empty_replicas().count();
         (idle, changed, failed, empty)
     };
-    let (few, many) = (work(30), work(600));
+    let (few, many) = (measure_work(30), measure_work(600));
     assert_eq!(few, many);
     assert_eq!((few.0, few.1, few.2), (0, 1, 1));
 }
@@ -171,7 +178,7 @@ fn removals(world: &World) -> usize {
 
 #[test]
 fn removals_are_split_into_several_proposals() {
-    let mut world = with_sealed(PROPOSAL_COMMANDS_MAX + 50);
+    let mut world = world_with_sealed_volumes(PROPOSAL_COMMANDS_MAX + 50);
     let open = world.state.open_volumes().count();
     assert_eq!(removals(&world), 0);
     empty_sealed_volumes(&mut world);
@@ -182,13 +189,13 @@ fn removals_are_split_into_several_proposals() {
 
 #[test]
 fn empty_volume_is_kept_while_it_has_jobs() {
-    let mut world = with_sealed(1);
-    let (volume, known) = world.state.volumes.last_key_value().map(|(id, v)| (*id, v.clone())).unwrap();
-    let target = known.members[0].node;
-    let begun = world.state.apply(Command::RepairInPlace { volume, epoch: known.epoch, target });
-    assert_eq!(begun, Outcome::Done);
+    let mut world = world_with_sealed_volumes(1);
+    let (volume, map_entry) = world.state.volumes.last_key_value().map(|(id, v)| (*id, v.clone())).unwrap();
+    let target = map_entry.members[0].node;
+    let outcome = world.state.apply(Command::RepairInPlace { volume, epoch: map_entry.epoch, target });
+    assert_eq!(outcome, Outcome::Done);
     for report in world.servers.values_mut().filter_map(|server| server.volumes.get_mut(&volume)) {
-        report.epoch = Epoch(known.epoch.0 + 1);
+        report.epoch = Epoch(map_entry.epoch.0 + 1);
     }
     empty_sealed_volumes(&mut world);
     assert_eq!(removals(&world), 0);
@@ -200,20 +207,24 @@ fn empty_volume_is_kept_while_it_has_jobs() {
 fn dropped_volume_is_confirmed_once_per_stream() {
     let mut world = unlabelled_world(1, 1);
     let next_id = VolumeId(world.state.last_volume + 1);
-    let sent = confirm(&world.view(), id(0), [next_id]);
-    assert_eq!((sent[0].role, sent[0].dropped), (None, false), "an unassigned id is not reported as dropped");
+    let confirmations = confirm(&world.view(), node_id(0), [next_id]);
+    assert_eq!(
+        (confirmations[0].role, confirmations[0].dropped),
+        (None, false),
+        "an unassigned id is not reported as dropped"
+    );
     let class = world.state.volumes.values().next().unwrap().class.clone();
-    world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![id(0)] }]));
+    world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node_id(0)] }]));
     let abandoned = world.state.apply(Command::Abandon { volume: next_id, epoch: Epoch(1) });
     assert_eq!(abandoned, Outcome::Done);
-    let sent = confirm(&world.view(), id(0), [next_id]);
-    assert!(sent[0].dropped);
+    let confirmations = confirm(&world.view(), node_id(0), [next_id]);
+    assert!(confirmations[0].dropped);
     let now = world.now;
-    world.live.send(id(0), ServerCommand::Confirm(sent), now);
-    assert_eq!(confirm(&world.view(), id(0), [next_id]), []);
+    world.live.send(node_id(0), ServerCommand::Confirm(confirmations), now);
+    assert_eq!(confirm(&world.view(), node_id(0), [next_id]), []);
     let old_reports = world.servers[&0].volumes.clone();
     world.connect(0, old_reports);
-    assert!(confirm(&world.view(), id(0), [next_id])[0].dropped, "every new stream is notified");
+    assert!(confirm(&world.view(), node_id(0), [next_id])[0].dropped, "every new stream is notified");
 }
 
 #[test]
@@ -221,20 +232,20 @@ fn confirmations_are_resent_after_queue_overflow() {
     let mut world = unlabelled_world(1, 1);
     let volume_ids: Vec<VolumeId> = world.servers[&0].volumes.keys().copied().collect();
     let (tx, commands) = mpsc::channel(1);
-    let session = world.live.connect(id(0), tx, world.now);
+    let session = world.live.connect(node_id(0), tx, world.now);
     let server = world.servers.get_mut(&0).unwrap();
     (server.session, server.commands) = (session, commands);
     world.report(0);
-    let sent = confirm(&world.view(), id(0), volume_ids.clone());
-    assert_eq!(sent.len(), volume_ids.len());
+    let confirmations = confirm(&world.view(), node_id(0), volume_ids.clone());
+    assert_eq!(confirmations.len(), volume_ids.len());
     let now = world.now;
     // Fill the queue's only slot.
-    world.live.send(id(0), ServerCommand::FullReport, now);
-    world.live.send(id(0), ServerCommand::Confirm(sent), now);
-    assert!(!world.live.is_reporting(id(0), now), "a full report will be requested");
+    world.live.send(node_id(0), ServerCommand::FullReport, now);
+    world.live.send(node_id(0), ServerCommand::Confirm(confirmations), now);
+    assert!(!world.live.is_reporting(node_id(0), now), "a full report will be requested");
     world.report(0);
     assert_eq!(
-        confirm(&world.view(), id(0), volume_ids.clone()).len(),
+        confirm(&world.view(), node_id(0), volume_ids.clone()).len(),
         volume_ids.len(),
         "all confirmations are resent"
     );
@@ -242,24 +253,24 @@ fn confirmations_are_resent_after_queue_overflow() {
 
 #[test]
 fn confirmations_are_split_into_several_messages() {
-    let mut world = with_sealed(HEARTBEAT_VOLUMES_MAX / 2 * 3 + 300);
-    let moved = Node { address: "elsewhere".to_owned(), ..world.state.nodes[&id(0)].clone() };
-    world.state.apply(Command::Register { node: id(0), info: moved });
+    let mut world = world_with_sealed_volumes(HEARTBEAT_VOLUMES_MAX / 2 * 3 + 300);
+    let moved = Node { address: "elsewhere".to_owned(), ..world.state.nodes[&node_id(0)].clone() };
+    world.state.apply(Command::Register { node: node_id(0), info: moved });
     let parts = decide(&world.view()).server_commands.into_iter().filter_map(|(node, server_command)| {
         match server_command {
-            ServerCommand::Confirm(volumes) if node == id(0) => Some(volumes.len()),
+            ServerCommand::Confirm(volumes) if node == node_id(0) => Some(volumes.len()),
             _ => None,
         }
     });
     let parts: Vec<usize> = parts.collect();
     assert!(parts.len() == 2 && parts[0] == HEARTBEAT_VOLUMES_MAX, "{parts:?}");
-    assert_eq!(parts.iter().sum::<usize>(), world.state.volume_count_on(id(0)));
+    assert_eq!(parts.iter().sum::<usize>(), world.state.volume_count_on(node_id(0)));
 }
 
 #[test]
 fn survey_runs_in_bounded_steps() {
     const STEP_VOLUMES: usize = 16;
-    let mut world = with_sealed(100);
+    let mut world = world_with_sealed_volumes(100);
     let mut health = HealthTracker::default();
     let mut finish_survey = |world: &mut World| {
         let mut steps = 0;

@@ -1,4 +1,10 @@
 //! Tests of repairs that restore a sealed volume's replica count.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. In a *backfill*, a target server copies the needles that it is missing from other replicas. A
+//! repair is *in place* if its target already is one of the volume's servers. An *incomplete* replica may be
+//! missing needles. A *confirmation* is the master's message that tells a server what the volume map says
+//! about one of its replicas: the epoch, state and members, or that the volume was dropped.
 
 use hay_common::limits::FILL_FAILURES_MAX;
 
@@ -47,22 +53,22 @@ impl World {
         let state = VolumeState::Sealed;
         let mut report = VolumeReport { state, needles: 1, ..empty_report(volume, *epoch, class.size) };
         change(&mut report);
-        self.servers.get_mut(&server(node)).unwrap().volumes.insert(volume, report);
-        self.report(server(node));
+        self.servers.get_mut(&server_number(node)).unwrap().volumes.insert(volume, report);
+        self.report(server_number(node));
     }
 
     /// Sets a server's free space to `bytes` above its reserve and the headroom for writers.
     pub(super) fn set_available_space(&mut self, node: NodeId, bytes: u64) {
-        let known = self.servers.get_mut(&server(node)).unwrap();
+        let known = self.servers.get_mut(&server_number(node)).unwrap();
         known.free_bytes = known.reserve_bytes + self.policy.free_bytes_min + bytes;
-        self.report(server(node));
+        self.report(server_number(node));
     }
 
     /// Advances the time until all servers except `survivors` count as dead.
     fn kill_all_except(&mut self, survivors: &[NodeId]) {
         self.now += HEARTBEAT_TIMEOUT;
-        self.paused.extend(self.servers.keys().copied().filter(|n| !survivors.contains(&id(*n))));
-        survivors.iter().for_each(|node| self.report(server(*node)));
+        self.paused.extend(self.servers.keys().copied().filter(|n| !survivors.contains(&node_id(*n))));
+        survivors.iter().for_each(|node| self.report(server_number(*node)));
     }
 
     fn members(&self, volume: VolumeId) -> BTreeSet<NodeId> {
@@ -90,10 +96,10 @@ fn with_sealed_volume(servers: u8) -> (World, VolumeId, NodeId, NodeId, Vec<Node
         (*id, volume.members.clone())
     };
     let (a, b) = (members[0].node, members[1].node);
-    world.change_report(server(a), volume, |report| report.state = VolumeState::Sealed);
+    world.change_report(server_number(a), volume, |report| report.state = VolumeState::Sealed);
     world.settle();
     assert_eq!(repair(&world.view(), volume).unwrap().complete_replicas, 2);
-    let others = (0..servers).map(id).filter(|node| ![a, b].contains(node)).collect();
+    let others = (0..servers).map(node_id).filter(|node| ![a, b].contains(node)).collect();
     (world, volume, a, b, others)
 }
 
@@ -105,8 +111,8 @@ fn set_read_only(report: &mut VolumeReport) {
     report.read_only_reason = Some("a sync failed".to_owned());
 }
 
-fn server(node: NodeId) -> u8 {
-    (0..20).find(|n| id(*n) == node).unwrap()
+fn server_number(node: NodeId) -> u8 {
+    (0..20).find(|n| node_id(*n) == node).unwrap()
 }
 
 /// A volume that was sealed because the second of its two members died. Returns the survivor and the dead
@@ -118,9 +124,9 @@ fn with_dead_member(servers: u8) -> (World, VolumeId, NodeId, NodeId) {
         (*id, volume.members.clone())
     };
     let (survivor, dead) = (members[0].node, members[1].node);
-    world.paused.insert(server(dead));
+    world.paused.insert(server_number(dead));
     world.now += HEARTBEAT_TIMEOUT;
-    for n in (0..servers).filter(|n| id(*n) != dead) {
+    for n in (0..servers).filter(|n| node_id(*n) != dead) {
         world.report(n);
     }
     world.settle();
@@ -142,7 +148,10 @@ fn dead_member_is_replaced_after_complete_copy() {
     assert!(matches!(world.state.apply(command), Outcome::Refused(_)), "a repeat has no effect");
     let backfilling = &world.state.volumes[&volume];
     assert_eq!(backfilling.members.len(), 3);
-    assert_eq!(world.state.addresses(backfilling), [survivor, dead].map(|n| format!("server-{}", server(n))));
+    assert_eq!(
+        world.state.addresses(backfilling),
+        [survivor, dead].map(|n| format!("server-{}", server_number(n)))
+    );
     let running = repair(&world.view(), volume).unwrap();
     assert_eq!(running.steps, [RepairStep { running: true, ..step }]);
 
@@ -163,11 +172,11 @@ fn dead_member_is_replaced_after_complete_copy() {
     for (epoch, backfilling) in [(epoch, true), (Epoch(epoch.0 - 1), false)] {
         let report =
             VolumeReport { state: VolumeState::Sealed, backfilling, ..empty_report(volume, epoch, class) };
-        world.servers.get_mut(&server(step.target)).unwrap().volumes.insert(volume, report);
-        world.report(server(step.target));
+        world.servers.get_mut(&server_number(step.target)).unwrap().volumes.insert(volume, report);
+        world.report(server_number(step.target));
         assert!(!decide(&world.view()).commands.iter().any(|c| matches!(c, Command::Backfilled { .. })));
     }
-    world.change_report(server(step.target), volume, |report| report.epoch = epoch);
+    world.change_report(server_number(step.target), volume, |report| report.epoch = epoch);
     world.settle();
     let done = &world.state.volumes[&volume];
     let nodes: Vec<NodeId> = done.members.iter().map(|m| m.node).collect();
@@ -175,10 +184,10 @@ fn dead_member_is_replaced_after_complete_copy() {
     assert!(done.members.iter().all(|m| m.role == MemberRole::Replica) && world.state.jobs.is_empty());
     assert_eq!(repair(&world.view(), volume).unwrap().steps, []);
     // The replaced server is a non-member when it returns.
-    let old_reports = world.servers[&server(dead)].volumes.clone();
-    world.connect(server(dead), old_reports);
-    let sent = confirm(&world.view(), dead, [volume]);
-    assert_eq!(sent[0].role, None);
+    let old_reports = world.servers[&server_number(dead)].volumes.clone();
+    world.connect(server_number(dead), old_reports);
+    let confirmations = confirm(&world.view(), dead, [volume]);
+    assert_eq!(confirmations[0].role, None);
 }
 
 #[test]
@@ -188,7 +197,7 @@ fn dead_target_is_replaced() {
     let epoch = world.state.volumes[&volume].epoch;
     world.state.apply(Command::Repair { volume, epoch, target: first.target, replaces: Some(dead) });
     world.now += HEARTBEAT_TIMEOUT;
-    for n in (0..5).filter(|n| ![dead, first.target].contains(&id(*n))) {
+    for n in (0..5).filter(|n| ![dead, first.target].contains(&node_id(*n))) {
         world.report(n);
     }
     let again = repair(&world.view(), volume).unwrap();
@@ -205,9 +214,9 @@ fn incomplete_replica_is_repaired_in_place() {
         let (id, volume) = world.state.volumes.iter().next().unwrap();
         (*id, volume.members.clone())
     };
-    world.change_report(server(members[0].node), volume, |report| report.state = VolumeState::Sealed);
+    world.change_report(server_number(members[0].node), volume, |report| report.state = VolumeState::Sealed);
     world.settle();
-    world.change_report(server(members[1].node), volume, |report| report.incomplete = true);
+    world.change_report(server_number(members[1].node), volume, |report| report.incomplete = true);
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!(plan.steps, [in_place(members[1].node)]);
     let epoch = world.state.volumes[&volume].epoch;
@@ -218,7 +227,7 @@ fn incomplete_replica_is_repaired_in_place() {
         !decide(&world.view()).commands.iter().any(|c| matches!(c, Command::Backfilled { .. })),
         "an outdated report does not finish the backfill"
     );
-    let nodes: Vec<_> = members.iter().map(|m| format!("server-{}", server(m.node))).collect();
+    let nodes: Vec<_> = members.iter().map(|m| format!("server-{}", server_number(m.node))).collect();
     assert_eq!(world.state.addresses(repairing), nodes, "a member under repair is listed last");
     world.settle();
     assert_eq!(world.state.volumes[&volume].members.len(), 2);
@@ -241,13 +250,13 @@ fn irreparable_volume_reports_reason() {
     let done = world.state.apply(Command::RepairInPlace { volume, epoch, target: survivor });
     assert_eq!(done, Outcome::Done);
     let epoch = world.state.volumes[&volume].epoch;
-    let replaced = Command::Repair { volume, epoch, target: id(9), replaces: Some(survivor) };
-    world.state.apply(Command::Register { node: id(9), info: info(9) });
+    let replaced = Command::Repair { volume, epoch, target: node_id(9), replaces: Some(survivor) };
+    world.state.apply(Command::Register { node: node_id(9), info: node_info(9) });
     assert!(
         matches!(world.state.apply(replaced), Outcome::Refused(_)),
         "the member is being repaired in place"
     );
-    let replaced = Command::Repair { volume, epoch, target: id(9), replaces: Some(other) };
+    let replaced = Command::Repair { volume, epoch, target: node_id(9), replaces: Some(other) };
     assert!(matches!(world.state.apply(replaced), Outcome::Refused(_)), "no source would remain");
 }
 
@@ -255,22 +264,22 @@ fn irreparable_volume_reports_reason() {
 fn missed_seal_is_confirmed_without_backfill() {
     let (mut world, volume, survivor, dead) = with_dead_member(3);
     // It returns with its old epoch and has not been confirmed yet.
-    let old_reports = world.servers[&server(dead)].volumes.clone();
-    world.connect(server(dead), old_reports);
+    let old_reports = world.servers[&server_number(dead)].volumes.clone();
+    world.connect(server_number(dead), old_reports);
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!(
         (plan.complete_replicas, plan.steps.len()),
         (1, 0),
         "the returned replica is not counted as complete, but needs no backfill"
     );
-    let sent = confirm(&world.view(), dead, [volume]);
+    let confirmations = confirm(&world.view(), dead, [volume]);
     assert_eq!(
-        (sent[0].epoch, sent[0].state, sent[0].role),
+        (confirmations[0].epoch, confirmations[0].state, confirmations[0].role),
         (Epoch(2), VolumeState::Sealed, Some(MemberRole::Replica))
     );
     // When it is the only replica left, it counts as present rather than lost.
     world.now += HEARTBEAT_TIMEOUT;
-    world.report(server(dead));
+    world.report(server_number(dead));
     let plan = repair(&world.view(), volume);
     assert_eq!(plan.map(|plan| plan.steps.len()), Err(Irreparable::NoTarget), "{survivor} is gone");
 }
@@ -283,12 +292,12 @@ fn failing_target_is_replaced() {
     world.state.apply(Command::Repair { volume, epoch, target: first.target, replaces: Some(dead) });
     let backfilling =
         VolumeReport { backfilling: true, ..empty_report(volume, Epoch(epoch.0 + 1), SizeClass::Small) };
-    world.servers.get_mut(&server(first.target)).unwrap().volumes.insert(volume, backfilling);
-    world.report(server(first.target));
+    world.servers.get_mut(&server_number(first.target)).unwrap().volumes.insert(volume, backfilling);
+    world.report(server_number(first.target));
     let running = repair(&world.view(), volume).unwrap();
     assert!(running.cancel.is_empty() && running.steps == [RepairStep { running: true, ..first.clone() }]);
     let report_failures = |world: &mut World, times| {
-        world.change_report(server(first.target), volume, |report| {
+        world.change_report(server_number(first.target), volume, |report| {
             report.backfill_problem = Some("a write failed".to_owned());
             report.backfill_failures = times;
         });
@@ -305,7 +314,7 @@ fn failing_target_is_replaced() {
     assert!(again.steps[0].target != first.target && again.steps[0].replaces == Some(dead));
     // If all other replicas are incomplete, the target may hold the last copy of a needle.
     let survivor = world.state.volumes[&volume].members[0].node;
-    world.change_report(server(survivor), volume, |report| report.incomplete = true);
+    world.change_report(server_number(survivor), volume, |report| report.incomplete = true);
     assert!(repair(&world.view(), volume).unwrap().cancel.is_empty());
 }
 
@@ -332,7 +341,7 @@ fn repair_once(
     assert!(world.state.jobs.is_empty());
     let all: BTreeSet<u64> = needles_by_server.values().flatten().copied().collect();
     needles_by_server.insert(target, all.clone());
-    world.change_report(server(target), volume, |report| {
+    world.change_report(server_number(target), volume, |report| {
         (report.incomplete, report.needles) = (true, all.len() as u64);
     });
     target
@@ -345,12 +354,12 @@ fn incomplete_replicas_copy_from_each_other() {
         let (id, volume) = world.state.volumes.iter().next().unwrap();
         (*id, volume.members.clone())
     };
-    world.change_report(server(members[0].node), volume, |report| report.state = VolumeState::Sealed);
+    world.change_report(server_number(members[0].node), volume, |report| report.state = VolumeState::Sealed);
     world.settle();
     // Both replicas had a torn tail truncated, so each is missing a needle that the other has.
     let mut needles_by_server = BTreeMap::new();
     for (member, needles) in members.iter().zip([BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])]) {
-        world.change_report(server(member.node), volume, |report| {
+        world.change_report(server_number(member.node), volume, |report| {
             (report.incomplete, report.needles) = (true, needles.len() as u64);
         });
         needles_by_server.insert(member.node, needles);
@@ -372,7 +381,7 @@ fn absent_member_is_kept_if_survivor_is_incomplete() {
     assert!(plan.all_incomplete);
     assert_eq!(plan.steps, [new_replica(others[0], None)], "a replica is added and none is replaced");
     world.report_replica(others[0], volume, set_incomplete);
-    world.paused.insert(server(others[0]));
+    world.paused.insert(server_number(others[0]));
     world.settle();
     assert_eq!(world.members(volume), BTreeSet::from([a, b, others[0]]));
     assert_eq!(world.state.backfills(volume).count(), 0);
@@ -382,9 +391,9 @@ fn absent_member_is_kept_if_survivor_is_incomplete() {
         "the replicas copy from each other"
     );
     // B returns complete, and the others catch up from it.
-    world.paused.remove(&server(b));
-    let old_reports = world.servers[&server(b)].volumes.clone();
-    world.connect(server(b), old_reports);
+    world.paused.remove(&server_number(b));
+    let old_reports = world.servers[&server_number(b)].volumes.clone();
+    world.connect(server_number(b), old_reports);
     world.report_replica(b, volume, |_| {});
     let plan = world.repair(volume);
     assert!(!plan.all_incomplete && plan.complete_replicas == 1);
@@ -400,7 +409,7 @@ fn incomplete_target_replaces_no_member() {
     assert_eq!(plan.steps, [new_replica(others[0], Some(b))]);
     // One needle was unreadable on A, and B may have it.
     world.report_replica(others[0], volume, set_incomplete);
-    world.paused.insert(server(others[0]));
+    world.paused.insert(server_number(others[0]));
     world.settle();
     assert_eq!(world.members(volume), BTreeSet::from([a, b, others[0]]));
     let roles: Vec<MemberRole> = world.state.volumes[&volume].members.iter().map(|m| m.role).collect();
@@ -438,7 +447,10 @@ fn in_place_target_stays_when_source_dies() {
     // A's disk fails permanently.
     world.kill_all_except(&[b, others[0]]);
     let addresses = world.state.addresses(&world.state.volumes[&volume]);
-    assert!(addresses.contains(&format!("server-{}", server(b))), "it still serves reads: {addresses:?}");
+    assert!(
+        addresses.contains(&format!("server-{}", server_number(b))),
+        "it still serves reads: {addresses:?}"
+    );
     let plan = world.repair(volume);
     assert_eq!(cancelled(&plan), [(b, true)]);
     assert_eq!(plan.steps, [new_replica(others[0], None)]);
@@ -499,8 +511,8 @@ fn replica_is_rebuilt_in_place_without_other_target() {
 
     // A server that has lost only this volume.
     let (mut world, volume, a, b, _) = with_sealed_volume(2);
-    world.servers.get_mut(&server(b)).unwrap().volumes.remove(&volume);
-    world.report(server(b));
+    world.servers.get_mut(&server_number(b)).unwrap().volumes.remove(&volume);
+    world.report(server_number(b));
     assert_eq!(world.repair(volume).steps, [in_place(b)]);
     assert_eq!(world.sources(b), Some(vec![a]));
     world.settle();
@@ -522,8 +534,8 @@ fn backfill_starts_when_its_source_becomes_available() {
             report.backfilling = has_begun;
         });
         // A second server connects and becomes another target.
-        world.paused.remove(&server(others[0]));
-        world.connect(server(others[0]), BTreeMap::new());
+        world.paused.remove(&server_number(others[0]));
+        world.connect(server_number(others[0]), BTreeMap::new());
         let plan = world.repair(volume);
         let replaces = (!has_begun).then_some(b);
         assert_eq!(plan.steps[1..], [new_replica(others[0], replaces)]);
@@ -604,8 +616,8 @@ fn repair_waits_for_pending_reports() {
     let (mut world, volume, a, b, others) = with_sealed_volume(4);
     world.live.reset(world.now);
     let deliver_report = |world: &mut World, node: NodeId| {
-        let old_reports = world.servers[&server(node)].volumes.clone();
-        world.connect(server(node), old_reports);
+        let old_reports = world.servers[&server_number(node)].volumes.clone();
+        world.connect(server_number(node), old_reports);
     };
     [a, others[0], others[1]].into_iter().for_each(|node| deliver_report(&mut world, node));
     assert_eq!(repair(&world.view(), volume), Err(Irreparable::ReportPending));
@@ -644,7 +656,7 @@ fn volume_with_incomplete_replica_is_sealed() {
     let mut world = World::new(3, 2);
     let volume = world.leased(&[])[0];
     let member = world.state.volumes[&volume].members[1].node;
-    world.change_report(server(member), volume, set_incomplete);
+    world.change_report(server_number(member), volume, set_incomplete);
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
     assert_eq!(repair(&world.view(), volume).unwrap().steps, [in_place(member)]);
@@ -662,7 +674,7 @@ fn failed_creation_is_abandoned() {
         let mut world = World::new(3, 2);
         let before: BTreeSet<VolumeId> = world.state.volumes.keys().copied().collect();
         world.paused.insert(2);
-        let nodes = vec![id(0), id(2)];
+        let nodes = vec![node_id(0), node_id(2)];
         let class = world.state.volumes.values().next().unwrap().class.clone();
         world.state.apply(Command::Create(vec![crate::state::NewVolume { class, nodes }]));
         world.settle();
@@ -671,7 +683,7 @@ fn failed_creation_is_abandoned() {
         assert_eq!(stuck.len(), 1);
         assert_eq!(repair(&world.view(), stuck[0]), Err(Irreparable::NotOpened));
         if is_dead {
-            world.kill_all_except(&[id(0), id(1)]);
+            world.kill_all_except(&[node_id(0), node_id(1)]);
         } else {
             let deadline = world.now + VOLUME_CREATE_TIMEOUT;
             while world.now < deadline {
@@ -696,7 +708,7 @@ fn running_backfills_count_against_free_space() {
     let mut candidates =
         world.state.volumes.iter().filter(|(id, volume)| **id != first && is_on_a_and_b(volume));
     let second = *candidates.next().unwrap().0;
-    world.change_report(server(a), second, |report| report.state = VolumeState::Sealed);
+    world.change_report(server_number(a), second, |report| report.state = VolumeState::Sealed);
     world.settle();
     for volume in [first, second] {
         world.report_replica(a, volume, |report| report.size_bytes = 10 * GIB);

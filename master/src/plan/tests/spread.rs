@@ -1,9 +1,15 @@
 //! Tests of replica placement, and that writes never depend on any one server.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. A server is *suspected* if another recently reported that it failed as a replica. A *confirmation*
+//! is the master's message that tells a server what the volume map says about one of its replicas: the epoch,
+//! state and members, or that the volume was dropped. A *stream* is a server's heartbeat connection to the
+//! master. A volume is *avoided* if a writer recently failed to write to it.
 
 use super::*;
 
 pub(super) fn labelled_server(n: u8, zone: &str, rack: &str) -> (u8, Node) {
-    let info = Node { zone: zone.to_owned(), rack: rack.to_owned(), ..info(n) };
+    let info = Node { zone: zone.to_owned(), rack: rack.to_owned(), ..node_info(n) };
     (n, info)
 }
 
@@ -11,7 +17,7 @@ pub(super) fn world_of(servers: Vec<(u8, Node)>, replicas: u8) -> World {
     let mut world = World::new(0, replicas);
     for (n, info) in servers {
         world.connect(n, BTreeMap::new());
-        world.state.apply(Command::Register { node: id(n), info });
+        world.state.apply(Command::Register { node: node_id(n), info });
     }
     world.settle();
     world
@@ -87,7 +93,7 @@ fn replicas_spread_over_zones_then_racks() {
         vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "1"), labelled_server(2, "b", "1")],
         2,
     );
-    let other_zone_server = id(2);
+    let other_zone_server = node_id(2);
     assert!(
         uneven_zones.state.volumes.values().all(|v| v.members.iter().any(|m| m.node == other_zone_server))
     );
@@ -106,7 +112,7 @@ fn writes_continue_when_a_server_dies() {
         assert!(covers_all_size_classes(&leased), "a complete lease is available throughout");
     }
     world.settle();
-    let dead = id(2);
+    let dead = node_id(2);
     for (volume, state) in world.state.volumes.iter().map(|(id, v)| (id, v.state)) {
         let members = &world.state.volumes[volume].members;
         let is_on_dead_server = members.iter().any(|m| m.node == dead);
@@ -149,7 +155,7 @@ fn suspected_server_gets_no_volumes_and_is_not_awaited() {
         let (id, volume) = world.state.volumes.iter().next().unwrap();
         (*id, volume.members.clone())
     };
-    let server = |node: NodeId| (0..4).find(|n| id(*n) == node).unwrap();
+    let server = |node: NodeId| (0..4).find(|n| node_id(*n) == node).unwrap();
     let (primary, failed) = (server(members[0].node), members[1].node);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..4).for_each(|n| world.report(n));
@@ -192,12 +198,12 @@ fn suspected_server_gets_no_volumes_and_is_not_awaited() {
 fn accuse(world: &mut World, accuser: u8, failed: u8) {
     let shared = |v: &&VolumeReport| {
         let members = &world.state.volumes[&v.id].members;
-        v.failed_replica.is_none() && members.iter().any(|m| m.node == id(failed))
+        v.failed_replica.is_none() && members.iter().any(|m| m.node == node_id(failed))
     };
     let volume = world.servers[&accuser].volumes.values().find(shared).unwrap().id;
     world.change_report(accuser, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
-        report.failed_replica = Some(id(failed));
+        report.failed_replica = Some(node_id(failed));
     });
 }
 
@@ -208,27 +214,27 @@ fn failure_reports_from_an_outage_are_ignored() {
     accuse(&mut world, 0, 2);
     accuse(&mut world, 1, 2);
     world.settle();
-    assert!(!world.live.is_healthy(id(2), world.now));
+    assert!(!world.live.is_healthy(node_id(2), world.now));
     // Its own calls failed too. It reports them when it returns, on a new stream or on the old one.
     let mut old_reports = world.servers[&2].volumes.clone();
     for report in old_reports.values_mut() {
         report.read_only_reason = Some("replica failed".to_owned());
-        report.failed_replica = Some(id(0));
+        report.failed_replica = Some(node_id(0));
     }
     world.connect(2, old_reports);
-    assert!((0..3).all(|n| world.live.is_healthy(id(n), world.now)), "a new stream");
+    assert!((0..3).all(|n| world.live.is_healthy(node_id(n), world.now)), "a new stream");
     world.settle();
     for _ in 0..3 {
         world.now += HEARTBEAT_DISCONNECT_GRACE;
         (0..2).for_each(|n| world.report(n));
     }
     accuse(&mut world, 2, 1);
-    assert!((0..3).all(|n| world.live.is_healthy(id(n), world.now)), "the old stream");
+    assert!((0..3).all(|n| world.live.is_healthy(node_id(n), world.now)), "the old stream");
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     world.settle();
     accuse(&mut world, 2, 1);
-    assert!(!world.live.is_healthy(id(1), world.now), "its reports count again after the grace period");
+    assert!(!world.live.is_healthy(node_id(1), world.now), "its reports count again after the grace period");
 }
 
 #[test]
@@ -244,10 +250,10 @@ fn resumed_server_is_trusted_on_old_or_new_stream() {
     world.settle();
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
-    assert!(world.live.is_suspected(id(2), world.now));
+    assert!(world.live.is_suspected(node_id(2), world.now));
     world.paused.remove(&2);
     world.report(2);
-    assert!(world.live.is_healthy(id(2), world.now));
+    assert!(world.live.is_healthy(node_id(2), world.now));
     // It is used again immediately, without waiting for the suspicion to expire, because another server may
     // fail next.
     world.settle();
@@ -258,10 +264,10 @@ fn resumed_server_is_trusted_on_old_or_new_stream() {
 fn writes_continue_when_all_servers_are_suspected() {
     let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
-    for (by, failed) in [(0, 1), (1, 2), (2, 0)] {
-        accuse(&mut world, by, failed);
+    for (accuser, failed) in [(0, 1), (1, 2), (2, 0)] {
+        accuse(&mut world, accuser, failed);
     }
-    assert!((0..3).all(|n| !world.live.is_healthy(id(n), world.now)));
+    assert!((0..3).all(|n| !world.live.is_healthy(node_id(n), world.now)));
     let avoid = world.leased(&[]);
     avoid.iter().for_each(|volume| world.live.avoid(*volume, world.now));
     world.settle();
@@ -272,12 +278,13 @@ fn writes_continue_when_all_servers_are_suspected() {
 fn failing_disk_gets_limited_number_of_volumes() {
     let mut world = World::new(3, 2);
     for _ in 0..200 {
-        let bad = id(2);
+        let failing_server = node_id(2);
         let Some(volume) = world
             .state
             .open_volumes()
             .find(|(id, v)| {
-                v.members.iter().any(|m| m.node == bad) && world.servers[&2].volumes.contains_key(id)
+                v.members.iter().any(|m| m.node == failing_server)
+                    && world.servers[&2].volumes.contains_key(id)
             })
             .map(|(id, _)| id)
         else {
@@ -299,8 +306,8 @@ fn duplicate_server_id_is_distinguished_from_restart() {
         let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
         let report = Report {
             full: true,
-            node: id(0),
-            info: info(0),
+            node: node_id(0),
+            info: node_info(0),
             digest: volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state))),
             volumes,
             removed: Vec::new(),
@@ -317,15 +324,15 @@ fn duplicate_server_id_is_distinguished_from_restart() {
         world.live.process_report(session, report, now)
     };
     assert_eq!(deliver_report(&mut world, 7), ReportOutcome::Accepted);
-    assert!(world.live.is_id_in_use(id(0), Some(8), now));
-    assert!(!world.live.is_id_in_use(id(0), Some(7), now), "its own second stream");
+    assert!(world.live.is_id_in_use(node_id(0), Some(8), now));
+    assert!(!world.live.is_id_in_use(node_id(0), Some(7), now), "its own second stream");
     assert!(
-        !world.live.is_id_in_use(id(0), Some(8), now + hay_common::limits::HEARTBEAT_DISCONNECT_GRACE),
+        !world.live.is_id_in_use(node_id(0), Some(8), now + hay_common::limits::HEARTBEAT_DISCONNECT_GRACE),
         "the first process has stopped sending heartbeats"
     );
     let session = world.servers[&0].session;
-    world.live.disconnect(id(0), session);
-    assert!(!world.live.is_id_in_use(id(0), Some(8), now), "killed and started again");
+    world.live.disconnect(node_id(0), session);
+    assert!(!world.live.is_id_in_use(node_id(0), Some(8), now), "killed and started again");
 }
 
 #[test]
@@ -333,10 +340,10 @@ fn paused_server_with_open_stream_gets_no_volumes() {
     let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
-    assert!(world.live.alive(id(2), world.now) && !world.live.is_responsive(id(2), world.now));
+    assert!(world.live.alive(node_id(2), world.now) && !world.live.is_responsive(node_id(2), world.now));
     let leased = select(&world.view(), &[], 0);
     assert!(covers_all_size_classes(&leased));
-    let paused = |volume: &VolumeId| world.state.volumes[volume].members.iter().any(|m| m.node == id(2));
+    let paused = |volume: &VolumeId| world.state.volumes[volume].members.iter().any(|m| m.node == node_id(2));
     assert!(!leased.iter().any(|leased| paused(&leased.volume)), "writers go elsewhere first");
     let before = world.state.volumes.len();
     let avoid: Vec<VolumeId> = leased.iter().map(|leased| leased.volume).collect();
@@ -345,7 +352,9 @@ fn paused_server_with_open_stream_gets_no_volumes() {
         world.state.apply(command);
     }
     let mut new = world.state.volumes.values().skip(before);
-    assert!(world.state.volumes.len() > before && new.all(|v| v.members.iter().all(|m| m.node != id(2))));
+    assert!(
+        world.state.volumes.len() > before && new.all(|v| v.members.iter().all(|m| m.node != node_id(2)))
+    );
     world.report(2);
-    assert!(world.live.is_healthy(id(2), world.now));
+    assert!(world.live.is_healthy(node_id(2), world.now));
 }

@@ -1,4 +1,8 @@
 //! Tests which volumes the planner moves between tiers, and where writes go.
+//!
+//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
+//! to do. Each tier *directory* of a process registers as a volume server of its own. A directory is
+//! *pressured* if it is so full that it must demote volumes to a slower tier.
 
 use hay_common::tiers::{BUCKET_LABEL, BucketUse, Heat, MoveReason};
 
@@ -8,12 +12,12 @@ use super::*;
 const DAY_MS: u64 = 86_400_000;
 const NOW_MS: u64 = 1_000 * DAY_MS;
 
-/// Heat of a volume that was written `written` days ago, and read `reads` times `read` days ago.
-fn heat(written: u64, reads: u64, read: u64) -> Heat {
+/// The heat (read and write activity) of a volume that was read `reads` times.
+fn heat(days_since_write: u64, reads: u64, days_since_read: u64) -> Heat {
     Heat {
         score: reads * Heat::READ,
-        read_ms: NOW_MS - read * DAY_MS,
-        written_ms: NOW_MS - written * DAY_MS,
+        read_ms: NOW_MS - days_since_read * DAY_MS,
+        written_ms: NOW_MS - days_since_write * DAY_MS,
         moved_ms: 0,
     }
 }
@@ -80,7 +84,8 @@ fn pressure_demotes_the_least_read_volumes_down_to_the_relief_level() {
         world.set_heat(volume, heat(0, reads, 0));
         volume
     });
-    // The same use of 72 % demotes volumes only after the directory has passed 85 %.
+    // Demotion starts above 85 % and continues down to the relief level of 70 %. So a directory at 72 %
+    // demotes volumes only if it was above 85 % before.
     for (percent, expected) in [(72, &[][..]), (86, &[1, 0, 2]), (72, &[1, 0]), (69, &[]), (84, &[])] {
         world.set_usage(HOT, percent);
         let expected =
