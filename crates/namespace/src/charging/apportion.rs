@@ -2,6 +2,9 @@
 //!
 //! Contents are matched by hash in each tenant's references. Copies cannot be used for this, because each
 //! tenant has its own until the merge job has run. All tenants are scanned over the same range of hashes.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! content's *holders* are the tenants that reference it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Reports which tenants reference a content, through which copies, and what each pays.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! content's *holders* are the tenants that reference it.
 
 use hay_common::charging::Charging;
 use hay_common::error::ErrorCode;
@@ -31,7 +34,7 @@ pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> OpResu
         copies.push(CopyRow::decode(value)?.copy);
         Ok(Walk::Continue)
     })?;
-    let tenant_refs = owners(rows, hash, &copies)?;
+    let tenant_refs = referencing_tenants(rows, hash, &copies)?;
     let Some((_, ContentRefRow { size, .. })) = tenant_refs.first().copied() else {
         let text = format!(
             "content {hash} not found in any tenant; for a large file, look up the hash of one of \
@@ -62,7 +65,11 @@ pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> OpResu
 }
 
 /// Returns each tenant that references one of `copies`, once.
-fn owners(rows: &dyn Rows, hash: &ContentHash, copies: &[Copy]) -> OpResult<Vec<(TenantId, ContentRefRow)>> {
+fn referencing_tenants(
+    rows: &dyn Rows,
+    hash: &ContentHash,
+    copies: &[Copy],
+) -> OpResult<Vec<(TenantId, ContentRefRow)>> {
     let mut tenants = Vec::new();
     for copy in copies {
         let remaining = (CONTENT_TENANTS_MAX + 1).saturating_sub(tenants.len());

@@ -1,4 +1,7 @@
 //! The storage meter in a tenant's usage row.
+//!
+//! A *meter* accumulates a tenant's stored and charged bytes over time, per day. *Log time* is a clock that
+//! is replicated through the log and never decreases.
 
 use crate::limits::USAGE_DAYS_CLOSED_MAX;
 use crate::schema::charging::{DailyUsage, Meter};

@@ -5,6 +5,9 @@
 //! time, so it is exact without any sampling. Those commands do not apportion shared contents. If the
 //! charging mode requires that, a background job periodically scans all contents ([`apportion`]). Each scan
 //! is a numbered *round*, and the meters use its result until the next round completes.
+//!
+//! A *content* is a chunk of file data, identified by its hash. *Log time* is a clock that is replicated
+//! through the log and never decreases.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, TenantId};

@@ -1,4 +1,6 @@
 //! Usage reports over a range of days, for the tenant itself and for administrators.
+//!
+//! A *meter* accumulates a tenant's stored and charged bytes over time, per day.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Decides whether an imported content is still readable by its importer. A revocation writes only one
 //! marker, so the rows of [`super::shared`] outlive it and are filtered when they are listed.
+//!
+//! A *content* is a chunk of file data, identified by its hash. A *source* is a share through which a content
+//! was imported. A file is *revocable* if revoking the share that it was imported from makes it unreadable.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +20,7 @@ use crate::shares::is_share_revoked;
 
 /// Whether the files that were imported from `source` can still be read.
 pub(super) fn is_unrevoked(rows: &dyn Rows, source: &Source) -> Result<bool, RowsError> {
-    source.revocable.map_or(Ok(true), |share| Ok(!is_share_revoked(rows, share)?))
+    source.revocable_share.map_or(Ok(true), |share| Ok(!is_share_revoked(rows, share)?))
 }
 
 /// Maps each content of a tenant's revocable files to the shares that it came from. `None` represents a

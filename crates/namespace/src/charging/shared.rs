@@ -4,6 +4,9 @@
 //! The import's commit writes a row for both tenants, and the commit in which the importer drops the content
 //! removes both. Rows are keyed by tenant, direction and hash, so each query is one range scan. The index
 //! grants no access.
+//!
+//! A *content* is a chunk of file data, identified by its hash. A *source* is a share through which a content
+//! was imported.
 
 use std::collections::BTreeSet;
 
@@ -162,7 +165,7 @@ pub fn contents(
         last = shared_cursor(key).to_vec();
         Ok(Walk::Continue)
     })?;
-    let sources = page.iter().flat_map(|(.., row)| &row.sources).filter_map(|source| source.revocable);
+    let sources = page.iter().flat_map(|(.., row)| &row.sources).filter_map(|source| source.revocable_share);
     rows.prefetch(sources.collect::<BTreeSet<_>>().into_iter().map(revoked_share).collect())?;
     let mut revocations = Revocations::new(rows);
     for (hash, other, row) in page {

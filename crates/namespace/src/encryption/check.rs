@@ -1,5 +1,9 @@
 //! Checks, for `hay fsck --cluster`, that the metadata still lets every holder of an encrypted content
 //! decrypt it.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! content's *holders* are the tenants that reference it. A *secret* (*domain key* in the schema) is the key
+//! from which content keys are derived; it is stored *wrapped*, that is, encrypted with a master key.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, DomainKeyId, TenantId};
@@ -19,15 +23,15 @@ pub fn missing_metadata(
     hash: &ContentHash,
     copy: &Copy,
 ) -> Result<Option<String>, RowsError> {
-    let Some(seal) = copy.codec.encryption_params() else { return Ok(None) };
-    if rows.get(&encrypted_needle(seal.needle, copy.id))?.is_none() {
+    let Some(encryption_params) = copy.codec.encryption_params() else { return Ok(None) };
+    if rows.get(&encrypted_needle(encryption_params.needle, copy.id))?.is_none() {
         let text = "the encrypted needle has no index row, so `hay fsck --cluster --repair` would delete \
              it as an orphan";
         return Ok(Some(text.to_owned()));
     }
-    let row: Option<DomainKeyRow> = read(rows, &domain_key(seal.key))?;
+    let row: Option<DomainKeyRow> = read(rows, &domain_key(encryption_params.key))?;
     if copy.codec.encryption() == Encryption::Content {
-        return Ok(row.is_none().then(|| lost_secret(seal.key)));
+        return Ok(row.is_none().then(|| lost_secret(encryption_params.key)));
     }
     let owner = row.and_then(|row| row.owner);
     for key in collect_keys(rows, &keys::holders(copy.id), Order::Forward, CONTENT_TENANTS_MAX)? {
@@ -36,7 +40,7 @@ pub fn missing_metadata(
         let exists = rows.get(&keys::tenant(tenant))?.is_some();
         if exists
             && owner != Some(tenant)
-            && let Some(problem) = missing_for(rows, tenant, hash, seal.key)?
+            && let Some(problem) = missing_importer_metadata(rows, tenant, hash, encryption_params.key)?
         {
             return Ok(Some(format!("tenant {tenant}: {problem}")));
         }
@@ -52,7 +56,7 @@ fn lost_secret(secret: DomainKeyId) -> String {
 }
 
 /// Like `missing_metadata`, for a tenant that reads a copy encrypted with another tenant's secret.
-fn missing_for(
+fn missing_importer_metadata(
     rows: &dyn Rows,
     tenant: TenantId,
     hash: &ContentHash,

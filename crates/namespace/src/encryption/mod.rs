@@ -5,6 +5,11 @@
 //! also ensures that no content is stored with weaker encryption than its writer's policy requires. Tenants
 //! without policies incur no extra reads: a flag in the tenant's row shows whether there is anything to look
 //! up.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A *secret*
+//! (*domain key* in the schema) is the key from which content keys are derived; it is stored *wrapped*, that
+//! is, encrypted with a master key.
 
 use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::error::ErrorCode;
@@ -111,7 +116,7 @@ fn missing_secret(subject: impl std::fmt::Display) -> RowsError {
 
 /// Returns the mode and secret with which a gateway must encrypt the tenant's contents, or `None` for
 /// plaintext.
-pub(super) fn seal_with(
+pub(super) fn upload_encryption(
     rows: &dyn Rows,
     tenant: TenantId,
     encryption: Encryption,
@@ -131,11 +136,14 @@ pub(super) fn key_material_for(
     hash: &ContentHash,
     copy: &Copy,
 ) -> Result<Option<Box<KeyMaterial>>, RowsError> {
-    let Some(seal) = copy.codec.encryption_params() else { return Ok(None) };
+    let Some(encryption_params) = copy.codec.encryption_params() else { return Ok(None) };
     let missing_secret = || missing_secret(format_args!("content {hash}"));
     let is_own = |row: &DomainKeyRow| row.owner.is_none_or(|owner| owner == tenant);
-    if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(seal.key))?.filter(is_own) {
-        return Ok(Some(Box::new(KeyMaterial { key: row.wrapped(seal.key), content_key: Vec::new() })));
+    if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(encryption_params.key))?.filter(is_own) {
+        return Ok(Some(Box::new(KeyMaterial {
+            key: row.wrapped(encryption_params.key),
+            content_key: Vec::new(),
+        })));
     }
     // The secret belongs to another tenant.
     let row: ImportedKeyRow = read(rows, &imported_key(tenant, hash))?.ok_or_else(missing_secret)?;
@@ -145,9 +153,9 @@ pub(super) fn key_material_for(
 
 /// Whether a new copy is plaintext or uses the current secret for its mode.
 pub(super) fn uses_current_secret(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
-    let Some(seal) = new.codec.encryption_params() else { return Ok(true) };
+    let Some(encryption_params) = new.codec.encryption_params() else { return Ok(true) };
     let required = secret_for(rows, tenant, new.codec.encryption())?;
-    Ok(required.is_some_and(|key| key.id == seal.key))
+    Ok(required.is_some_and(|key| key.id == encryption_params.key))
 }
 
 /// Refuses a content that was prepared under an outdated policy.

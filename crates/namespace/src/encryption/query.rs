@@ -1,10 +1,15 @@
 //! Queries for encryption policies, and for the pending key maintenance that gateways perform.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! *secret* (*domain key* in the schema) is the key from which content keys are derived; it is stored
+//! *wrapped*, that is, encrypted with a master key. A *retired* secret belongs to a deleted tenant and is
+//! kept only for tenants that imported its contents.
 
 use hay_common::encryption::{Encryption, RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::model::{Codec, CopyState};
 
-use super::{key_material_for, mode_for_new_copy, required_mode, seal_with, secret_for, tree_row};
+use super::{key_material_for, mode_for_new_copy, required_mode, secret_for, tree_row, upload_encryption};
 use crate::apply::{OpResult, authenticate};
 use crate::command::{Caller, TokenHash};
 use crate::cross_tenant::find_shareable_copy;
@@ -57,7 +62,7 @@ pub fn prepare_write(
         }
         None => (false, required),
     };
-    Ok((exists, seal_with(rows, tenant, upload_mode)?))
+    Ok((exists, upload_encryption(rows, tenant, upload_mode)?))
 }
 
 /// Takes contents with a flag for whether each is already stored, and clears it for those whose encryption
@@ -84,7 +89,7 @@ pub fn filter_by_encryption(
             None => *exists &= required == Encryption::None,
         }
     }
-    Ok((found.into_iter().map(|(_, exists)| exists).collect(), seal_with(rows, tenant, upload_mode)?))
+    Ok((found.into_iter().map(|(_, exists)| exists).collect(), upload_encryption(rows, tenant, upload_mode)?))
 }
 
 /// Returns the secrets on which the caller's tenant would depend if it deduplicated these contents. Plaintext
@@ -249,7 +254,7 @@ fn load_dependency(
         return Ok(None);
     };
     let Some(row) = read::<CopyRow>(rows, &keys::copy(&hash, reference_row.copy))? else { return Ok(None) };
-    let Some((seal, material)) =
+    let Some((encryption_params, material)) =
         row.copy.codec.encryption_params().zip(key_material_for(rows, tenant, &hash, &row.copy)?)
     else {
         return Ok(None);
@@ -259,7 +264,7 @@ fn load_dependency(
         tenant,
         hash,
         copy: reference_row.copy,
-        original_secret: seal.key,
+        original_secret: encryption_params.key,
         key_material: *material,
         own_secret: key,
     }))

@@ -4,6 +4,10 @@
 //! unreadable, whatever remains on disks. Importers keep using the secret until gateways, which hold the
 //! master key, have wrapped the affected content keys with the importers' own secrets. Each remaining
 //! dependency has a (secret, tenant, content) row, and the secret is removed with the last one.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! *secret* (*domain key* in the schema) is the key from which content keys are derived; it is stored
+//! *wrapped*, that is, encrypted with a master key.
 
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::error::ErrorCode;
@@ -71,18 +75,19 @@ pub(crate) fn add_dependency(
         return Ok(());
     }
     let codec = context.read::<CopyRow>(&keys::copy(hash, copy))?.map(|row| row.copy.codec);
-    let Some((codec, seal)) = codec.and_then(|codec| Some((codec, codec.encryption_params()?))) else {
+    let Some((codec, encryption_params)) = codec.and_then(|codec| Some((codec, codec.encryption_params()?)))
+    else {
         return Ok(());
     };
     if codec.encryption() != Encryption::Tenant {
         return Ok(());
     }
     let source_keys = context.read::<ImportedKeyRow>(&imported_key(from, hash))?;
-    let source_keys =
-        source_keys.unwrap_or_else(|| ImportedKeyRow { secret: seal.key, content_key: to_stored(&[]) });
+    let source_keys = source_keys
+        .unwrap_or_else(|| ImportedKeyRow { secret: encryption_params.key, content_key: to_stored(&[]) });
     if !is_owned_by(context, source_keys.secret, tenant)? {
         context.batch.put(secret_dependency(source_keys.secret, tenant, hash), &EmptyValue);
-    } else if source_keys.secret == seal.key {
+    } else if source_keys.secret == encryption_params.key {
         // The tenant is importing a copy encrypted with its own secret.
         return Ok(());
     }

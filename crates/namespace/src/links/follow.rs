@@ -1,4 +1,9 @@
 //! Resolves paths that contain a link.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *restricted caller* (another tenant, or an *ordinary user*, who does not manage its tenant) has only the
+//! access granted to it. `restricted_home` is such a caller's own tenant, and `None` for a caller with full
+//! access. A *mount* is the link to a shared namespace in a member's tree.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -42,7 +47,7 @@ pub(crate) fn find_link(
         }
         let name = name.trim_end_matches('/');
         if let Some(row) = entry_at(rows, tenant, name)? {
-            return Ok(row.link_target().map(|to| (name.to_owned(), to.clone())));
+            return Ok(row.link_target().map(|link_target| (name.to_owned(), link_target.clone())));
         }
     }
     Ok(None)
@@ -55,11 +60,11 @@ pub(crate) fn destination_of(
     path: &str,
 ) -> OpResult<Option<(TenantId, String)>> {
     let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
-    Ok(link.map(|(link_path, to)| {
+    Ok(link.map(|(link_path, link_target)| {
         let relative_path = path.get(link_path.len()..).unwrap_or_default();
-        let is_directory = to.path.is_empty() || to.path.ends_with('/');
+        let is_directory = link_target.path.is_empty() || link_target.path.ends_with('/');
         let relative_path = if is_directory { relative_path.trim_start_matches('/') } else { "" };
-        (to.tenant, format!("{}{relative_path}", to.path))
+        (link_target.tenant, format!("{}{relative_path}", link_target.path))
     }))
 }
 
@@ -99,21 +104,22 @@ pub(crate) fn follow(
     path: EntryPath<'_>,
 ) -> OpResult<Option<ResolvedLink>> {
     let tenant = requester.auth.tenant;
-    let Some((link_path, to)) = find_link(&TreeView::new(rows, tenant)?, tenant, path)? else {
+    let Some((link_path, link_target)) = find_link(&TreeView::new(rows, tenant)?, tenant, path)? else {
         return Ok(None);
     };
     let relative_path = path.as_str().get(link_path.len()..).unwrap_or_default();
     let relative_path = relative_path.strip_prefix('/').unwrap_or(relative_path);
-    let is_directory = to.path.is_empty() || to.path.ends_with('/');
-    let target_path = if is_directory { format!("{}{relative_path}", to.path) } else { to.path.clone() };
-    let authorized = identify(rows, Caller { tree: Some(to.tenant), ..caller });
-    let authorized = authorized.and_then(|at_target| {
-        at_target.authorize_now(rows, RequiredAccess::Read(&target_path)).map(|()| at_target)
+    let is_directory = link_target.path.is_empty() || link_target.path.ends_with('/');
+    let target_path =
+        if is_directory { format!("{}{relative_path}", link_target.path) } else { link_target.path.clone() };
+    let authorized = identify(rows, Caller { tree: Some(link_target.tenant), ..caller });
+    let authorized = authorized.and_then(|target_requester| {
+        target_requester.authorize_now(rows, RequiredAccess::Read(&target_path)).map(|()| target_requester)
     });
-    let at_target = match authorized {
-        Ok(at_target) => at_target,
+    let target_requester = match authorized {
+        Ok(target_requester) => target_requester,
         Err(Refusal::Failure(refused)) => {
-            return inaccessible_target(rows, requester, (&link_path, &to), refused);
+            return inaccessible_target(rows, requester, (&link_path, &link_target), refused);
         }
         Err(error) => return Err(error),
     };
@@ -124,7 +130,7 @@ pub(crate) fn follow(
         );
     }
     EntryPath::parse(&target_path)?;
-    Ok(Some(ResolvedLink { requester: at_target, path: target_path, link: (link_path, to) }))
+    Ok(Some(ResolvedLink { requester: target_requester, path: target_path, link: (link_path, link_target) }))
 }
 
 /// Builds the error for a link whose target the caller may not see. It reveals whether the link's original
@@ -133,17 +139,18 @@ pub(crate) fn follow(
 fn inaccessible_target<T>(
     rows: &dyn Rows,
     requester: &Requester,
-    (link_path, to): (&str, &StoredTarget),
+    (link_path, link_target): (&str, &StoredTarget),
     refused: Failure,
 ) -> OpResult<T> {
     let is_denied = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
     if requester.restricted_home.is_some() || !is_denied {
         return Err(refused.into());
     }
-    let exists = rows.get(&keys::tenant(to.tenant))?.is_some();
-    let existing = entry_at(&TreeView::new(rows, to.tenant)?, to.tenant, &to.path)?;
-    let is_namespace = is_shared_namespace(rows, to.tenant)?;
-    let is_revoked = exists && existing.is_some_and(|existing| existing.id == to.entry);
+    let exists = rows.get(&keys::tenant(link_target.tenant))?.is_some();
+    let existing =
+        entry_at(&TreeView::new(rows, link_target.tenant)?, link_target.tenant, &link_target.path)?;
+    let is_namespace = is_shared_namespace(rows, link_target.tenant)?;
+    let is_revoked = exists && existing.is_some_and(|existing| existing.id == link_target.entry);
     if let Some(name) =
         invited_at(rows, requester.auth.tenant, link_path)?.filter(|name| link_path == mount_path(name))
     {
@@ -195,7 +202,7 @@ impl ResolvedLink {
         if let Some(row) = entry_at(tree, tenant, &self.path)?.filter(|row| !row.is_link()) {
             return Ok(row);
         }
-        let (link_path, to) = &self.link;
+        let (link_path, link_target) = &self.link;
         if find_link(tree, tenant, path)?.is_some() {
             return refuse(
                 ErrorCode::IsLink,
@@ -205,7 +212,7 @@ impl ResolvedLink {
                 ),
             );
         }
-        if entry_at(tree, tenant, &to.path)?.is_none() {
+        if entry_at(tree, tenant, &link_target.path)?.is_none() {
             return dangling(link_path);
         }
         not_found(tree, tenant, path)
@@ -219,8 +226,8 @@ impl ResolvedLink {
             // The command checks access itself.
             return Ok(());
         }
-        let any_key = Requester { restricted_home: Some(home), ..self.requester };
-        match any_key.authorize_now(rows, RequiredAccess::Write(&self.path)) {
+        let as_home_key = Requester { restricted_home: Some(home), ..self.requester };
+        match as_home_key.authorize_now(rows, RequiredAccess::Write(&self.path)) {
             Err(Refusal::Failure(_)) => {
                 let (link, _) = &self.link;
                 let text = format!(
@@ -246,7 +253,10 @@ fn target(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<LinkTarget, R
 /// Returns a link's target, for callers who may see it.
 pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTarget>, RowsError> {
     // The mount of a shared namespace is not shown as a link.
-    row.link_target().filter(|_| !row.is_mount()).map(|to| target(rows, to.tenant, &to.path)).transpose()
+    row.link_target()
+        .filter(|_| !row.is_mount())
+        .map(|link_target| target(rows, link_target.tenant, &link_target.path))
+        .transpose()
 }
 
 /// Resolves the path of a write through a link, and returns the target's tree and path. The target need not

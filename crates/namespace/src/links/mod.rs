@@ -4,6 +4,10 @@
 //! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
 //! (docs/design/sharing.md).
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. An
+//! *ordinary user* is one who does not manage its tenant. The *overlay* shows a renamed directory's rows at
+//! their new paths while they are still being moved.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::ErrorCode;

@@ -3,6 +3,11 @@
 //! Each check runs in the same snapshot or command as the operation.
 //!
 //! A caller without any grant gets the same error as for a nonexistent tenant, before the tree is read.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A *tuple*
+//! records that a subject has a relation, such as `viewer`, to an object. `home` is the principal's own
+//! tenant. `restricted_home` is that tenant for a restricted caller, and `None` for a caller with full
+//! access.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
@@ -268,20 +273,23 @@ impl Requester {
     /// As [`Requester::authorize`].
     pub fn authorize_now(&self, rows: &dyn Rows, need: RequiredAccess<'_>) -> OpResult<()> {
         let Some(home) = self.restricted_home else { return Ok(()) };
-        let read = if let RequiredAccess::Read(path) = need {
+        let cacheable_read = if let RequiredAccess::Read(path) = need {
             Some((path, self.decision_key(home, path)))
         } else {
             None
         };
-        let is_allowed = read.as_ref().and_then(|(_, decision_key)| rows.cached_decision(decision_key));
-        if is_allowed == Some(true) {
+        let cached_decision =
+            cacheable_read.as_ref().and_then(|(_, decision_key)| rows.cached_decision(decision_key));
+        if cached_decision == Some(true) {
             return Ok(());
         }
         let tree = TreeView::new(rows, self.auth.tenant)?;
         self.authorize(&tree, need, log_time(rows)?.max(rows.clock_ms()))?;
         // Do not cache during a pending rename, when rows are stored under other keys. Denials are never
         // cached.
-        if let (Some((path, decision_key)), None, false) = (read, is_allowed, tree.has_pending_renames()) {
+        if let (Some((path, decision_key)), None, false) =
+            (cacheable_read, cached_decision, tree.has_pending_renames())
+        {
             rows.cache_decision(decision_key, self.has_permanent_view(&tree, home, path)?);
         }
         Ok(())
@@ -316,8 +324,8 @@ impl Requester {
         };
         let relation = need.relation();
         let path = EntryPath::parse(path)?;
-        let existing = tuples.at(path, include_self)?;
-        if existing.has_with_known_grant(&known_grant, relation, now_ms)? {
+        let tuples_on_path = tuples.at(path, include_self)?;
+        if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
             return Ok(());
         }
         match relation != Relation::VIEWER && tuples.at(path, true)?.is_visible(&known_grant, now_ms)? {

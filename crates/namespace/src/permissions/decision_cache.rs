@@ -1,5 +1,9 @@
 //! Keys and values of the permission decision cache. Decisions are cached per directory, because a caller
 //! that reads one file usually reads others in the same directory (docs/design/access-control.md).
+//!
+//! A *restricted caller* (another tenant, or an *ordinary user*, who does not manage its tenant) has only the
+//! access granted to it. `restricted_home` is such a caller's own tenant, and `None` for a caller with full
+//! access. `home` is the principal's own tenant.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::Relation;

@@ -1,4 +1,7 @@
 //! Group membership, stored as `group#member@…` tuples alongside the permission tuples.
+//!
+//! A *tuple* records that a subject has a relation, such as `viewer`, to an object. `home` is the principal's
+//! own tenant. A grant's *holder* is the tenant to which its grantee belongs.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};

@@ -3,6 +3,9 @@
 //!
 //! A tuple names an entry by its permanent id. A renamed file therefore keeps its grants, and a new entry at
 //! a deleted entry's path has none.
+//!
+//! A *tuple* records that a subject has a relation, such as `viewer`, to an object. A grant's *holder* is the
+//! tenant to which its grantee belongs. A *mount* is the link to a shared namespace in a member's tree.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
 //! The tuples that decide one principal's access to one path, as a tuple source for `hay_permissions`.
+//!
+//! A *tuple* records that a subject has a relation, such as `viewer`, to an object. `home` is the principal's
+//! own tenant. A grant's *holder* is the tenant to which its grantee belongs.
 
 use std::sync::LazyLock;
 

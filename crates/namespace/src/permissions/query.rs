@@ -1,4 +1,9 @@
 //! Queries that list and check permissions.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *restricted caller* (another tenant, or an *ordinary user*, who does not manage its tenant) has only the
+//! access granted to it. `restricted_home` is such a caller's own tenant, and `None` for a caller with full
+//! access. A grant's *holder* is the tenant to which its grantee belongs.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

@@ -1,4 +1,7 @@
 //! The tuple subjects that match a principal: `Everybody`, its tenant, its groups and the principal itself.
+//!
+//! A *tuple* records that a subject has a relation, such as `viewer`, to an object. `home` is the principal's
+//! own tenant.
 
 use std::cell::Cell;
 

@@ -1,5 +1,10 @@
 //! Keys and values for usage metering, charging and imported contents. See [`super::keys`] and
 //! [`super::values`].
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! *meter* accumulates a tenant's stored and charged bytes over time, per day. A *charging round* is one
+//! background scan that divides the cost of shared contents among tenants. *Log time*, or the *replicated
+//! clock*, advances through the command log and never decreases.
 
 use std::ops::Range;
 
@@ -202,8 +207,8 @@ pub struct SharedContentRow {
 /// A share through which a content was imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
-    /// `None` if the share lets importers keep their files.
-    pub revocable: Option<ShareId>,
+    /// The share's id, or `None` if importers keep their files after a revocation.
+    pub revocable_share: Option<ShareId>,
     pub share_type: ShareType,
 }
 
@@ -253,7 +258,9 @@ mod tests {
     use super::*;
     use crate::schema::keys::content_ref;
 
+    /// The first sample tenant id, in hex.
     const T: &str = "11111111111141119111111111111111";
+    /// The second sample tenant id, also used as a copy and share id, in hex.
     const M: &str = "2222222222224222a222222222222222";
 
     fn ids() -> [TenantId; 2] {
@@ -307,7 +314,7 @@ mod tests {
         let first = SharedContentRow { size: 300, share_type: ShareType::Explicit, since_ms: 5 };
         check(first, "01 ac02 01 05");
         check(ImportedRow { first, sources: Vec::new() }, "01 ac02 01 05");
-        let sources = vec![Source { revocable: Some(ShareId(other.0)), share_type: ShareType::Public }];
+        let sources = vec![Source { revocable_share: Some(ShareId(other.0)), share_type: ShareType::Public }];
         check(ImportedRow { first, sources }, &format!("02 ac02 01 05 01 01 10{M} 00"));
 
         let copy = CopyId::from_random(u128::MAX / 15 * 2);

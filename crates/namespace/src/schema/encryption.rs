@@ -1,6 +1,8 @@
 //! Keys and values for encryption (docs/design/encryption.md): the secrets from which content keys are
 //! derived, the policies of trees, and importers' dependencies on other tenants' secrets. Secrets are stored
 //! wrapped, so these rows alone decrypt nothing.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it.
 
 use std::ops::Range;
 
@@ -134,7 +136,9 @@ impl Row for EncryptedNeedleRow {
 mod tests {
     use super::*;
 
+    /// The sample secret's id, in hex.
     const K: &str = "3333333333334333b333333333333333";
+    /// The sample tenant id, also used as a copy id, in hex.
     const T: &str = "2222222222224222a222222222222222";
 
     fn hex(bytes: impl AsRef<[u8]>) -> String {

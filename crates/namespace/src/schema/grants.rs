@@ -9,6 +9,9 @@
 //! object: kind (1), id (16)    relation: 1
 //! subject: 0 everybody │ 1 set: object, relation │ 2 object │ 3 principal: id
 //! ```
+//!
+//! A *tuple* records that a subject has a relation, such as `viewer`, to an object. A grant's *holder* is the
+//! tenant to which its grantee belongs.
 
 use std::ops::Range;
 
@@ -205,7 +208,9 @@ mod tests {
     use crate::command::{Action, ClientCommand, Op, Proposal, TokenHash};
     use crate::permissions::{Grantee, PermissionChange, SetPermission};
 
+    /// The sample tenant id, in hex.
     const T: &str = "11111111111141119111111111111111";
+    /// The sample id of an entry, principal or session, in hex.
     const M: &str = "2222222222224222a222222222222222";
 
     fn ids() -> (TenantId, EntryId) {

@@ -3,6 +3,10 @@
 //! All rows share one key space. The first byte of a key is its family's ordinal, which never changes its
 //! meaning. Numbers are big endian, ids are 16 bytes and hashes 32, so that rows sort in scan order. For
 //! values, see [`super::values`]. The format is described in `docs/formats/metadata.md`.
+//!
+//! A *content* is a chunk of file data and a *copy* one stored instance of it. A *staged* copy is kept in the
+//! metadata until it moves to a volume. A *manifest* is a file's chunk list. *Log ms* is the replicated
+//! clock.
 
 use std::ops::Range;
 
@@ -356,7 +360,7 @@ pub fn holders(copy: CopyId) -> Range<Key> {
     under(key(Family::Holder, &[copy.as_bytes()]))
 }
 
-/// The tenant in a key of [`holder`].
+/// The tenant in a key of [`copy_tenant`].
 pub fn holder_tenant(key: &[u8]) -> Option<TenantId> {
     TenantId::from_slice(key.get(1 + ID_BYTES..)?)
 }

@@ -103,7 +103,9 @@ impl Row for MemberRow {
 mod tests {
     use super::*;
 
+    /// The sample shared namespace's id, in hex.
     const S: &str = "11111111111141119111111111111111";
+    /// The sample tenant id, in hex.
     const T: &str = "2222222222224222a222222222222222";
 
     fn ids() -> [TenantId; 2] {

@@ -1,4 +1,7 @@
 //! Keys and values of shares and imports. See [`super::keys`] and [`super::values`].
+//!
+//! A share's *reference* is the secret string that an importer presents. A *manifest* is the chunk list of a
+//! large file.
 
 use std::ops::Range;
 
@@ -109,7 +112,7 @@ pub struct ImportRow {
     pub next: Option<Vec<u8>>,
     /// For a large file that is partly imported, the owner's manifest and the new one.
     pub part: Option<(ManifestId, ManifestId)>,
-    /// Number of ids assigned so far.
+    /// Number of ids reserved so far for new entries and manifests.
     pub ids: u64,
     /// The totals so far.
     pub totals: ImportTotals,

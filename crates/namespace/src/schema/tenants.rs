@@ -87,10 +87,10 @@ impl Row for TenantRow {
             suspended_ms,
             is_encrypted,
         } = self;
-        let first = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
+        let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted) {
-            (None, false) => postcard::to_extend(&first, vec![2]),
-            (Some(_), false) => postcard::to_extend(&(first, suspended_ms), vec![3]),
+            (None, false) => postcard::to_extend(&v2_fields, vec![2]),
+            (Some(_), false) => postcard::to_extend(&(v2_fields, suspended_ms), vec![3]),
             (_, true) => postcard::to_extend(self, vec![Self::VERSION]),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
@@ -109,11 +109,11 @@ impl Row for TenantRow {
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             Some((2, rest)) => match postcard::take_from_bytes(rest) {
-                Ok((first, [])) => Ok(Self::from_v2_fields(first, None)),
+                Ok((v2_fields, [])) => Ok(Self::from_v2_fields(v2_fields, None)),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             Some((3, rest)) => match postcard::take_from_bytes(rest) {
-                Ok(((first, suspended_ms), [])) => Ok(Self::from_v2_fields(first, suspended_ms)),
+                Ok(((v2_fields, suspended_ms), [])) => Ok(Self::from_v2_fields(v2_fields, suspended_ms)),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             _ => decode_current(bytes),

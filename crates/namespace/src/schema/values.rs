@@ -1,6 +1,10 @@
 //! The values of all rows: a version byte followed by postcard. Enum variants may only be appended.
 //!
 //! Adding a field requires a new row version. A value with a newer version is refused, never guessed at.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. *Log
+//! time*, or the *replicated clock*, advances through the command log and never decreases. A manifest is
+//! *draining* while its chunk references are dropped in the background.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, PrincipalId, ShareId, TenantId};

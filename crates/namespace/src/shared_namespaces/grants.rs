@@ -1,4 +1,7 @@
 //! Restrictions on grants inside a shared namespace.
+//!
+//! A grant's *holder* is the tenant to which its grantee belongs. A *mount* is the link to a shared namespace
+//! in a member's tree.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

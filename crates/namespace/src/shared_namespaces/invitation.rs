@@ -87,8 +87,8 @@ pub(crate) fn check_not_reserved(rows: &dyn Rows, requester: &Requester, path: &
     }
     let mount = mount_path(name);
     // `shared` may itself be a link, below which the tenant has directories in another tree.
-    for own in [mount.as_str(), &format!("{mount}/"), MOUNT_DIRECTORY.trim_end_matches('/')] {
-        if entry_at(rows, tenant, own)?.is_some() {
+    for existing_path in [mount.as_str(), &format!("{mount}/"), MOUNT_DIRECTORY.trim_end_matches('/')] {
+        if entry_at(rows, tenant, existing_path)?.is_some() {
             return Ok(());
         }
     }

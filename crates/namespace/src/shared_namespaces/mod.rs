@@ -71,8 +71,8 @@ fn visible_namespace(
     name: &str,
 ) -> Result<Option<SharedNamespaceRow>, RowsError> {
     let Some(row) = read::<SharedNamespaceRow>(rows, &namespace_key(name))? else { return Ok(None) };
-    let is_known = auth.administrator || member_of(rows, row.id, auth.tenant)?.is_some();
-    Ok(is_known.then_some(row))
+    let is_visible = auth.administrator || member_of(rows, row.id, auth.tenant)?.is_some();
+    Ok(is_visible.then_some(row))
 }
 
 /// Like `visible_namespace`, but fails with `not_found`.

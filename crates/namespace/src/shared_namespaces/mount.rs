@@ -3,6 +3,8 @@
 //! A tenant that leaves loses its mount. A tenant that is removed by an owner keeps it, because its users'
 //! writes to that path would otherwise silently land in its own tree. The mount is then *inactive*: reads,
 //! writes and deletes treat it as a dead link.
+//!
+//! The *overlay* shows a renamed directory's rows at their new paths while they are still being moved.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::{ErrorCode, Failure};

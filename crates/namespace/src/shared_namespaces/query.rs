@@ -54,8 +54,11 @@ pub fn list_namespaces(
         NamespaceSelector::All { after, limit: 0 } => (after, LIST_PAGE_DEFAULT),
         NamespaceSelector::All { after, limit } => (after, (*limit).min(LIST_PAGE_MAX)),
     };
-    let mut found =
-        if auth.administrator { all(rows, after, limit + 1)? } else { own(rows, auth.tenant, after)? };
+    let mut found = if auth.administrator {
+        all_namespaces(rows, after, limit + 1)?
+    } else {
+        tenant_namespaces(rows, auth.tenant, after)?
+    };
     let more = found.len() > limit;
     found.truncate(limit);
     Ok((found.into_iter().map(|entry| info(rows, &auth, entry)).collect::<Result<_, _>>()?, more))
@@ -64,7 +67,7 @@ pub fn list_namespaces(
 type NamedNamespace = (String, SharedNamespaceRow);
 
 /// Returns up to `max` of the cluster's namespaces whose names sort after `after`.
-fn all(rows: &dyn Rows, after: &str, max: usize) -> Result<Vec<NamedNamespace>, RowsError> {
+fn all_namespaces(rows: &dyn Rows, after: &str, max: usize) -> Result<Vec<NamedNamespace>, RowsError> {
     let (mut found, mut range) = (Vec::new(), keys::all(Family::SharedNamespace));
     range.start = namespace_key(after);
     rows.walk(&range, Order::Forward, &mut |key, value| {
@@ -78,7 +81,11 @@ fn all(rows: &dyn Rows, after: &str, max: usize) -> Result<Vec<NamedNamespace>, 
 }
 
 /// Returns all of one tenant's namespaces whose names sort after `after`. Their number is bounded.
-fn own(rows: &dyn Rows, tenant: TenantId, after: &str) -> Result<Vec<NamedNamespace>, RowsError> {
+fn tenant_namespaces(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    after: &str,
+) -> Result<Vec<NamedNamespace>, RowsError> {
     let mut found = Vec::new();
     for has_joined in [false, true] {
         for key in

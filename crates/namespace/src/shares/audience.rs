@@ -1,5 +1,9 @@
 //! Computes which other tenants have been given access to a file. The result feeds the shared-content index
 //! on PostgreSQL (docs/design/postgresql.md) and never authorises a read.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A file is
+//! *revocable* if revoking the share that it was imported from makes it unreadable. A grant's *holder* is the
+//! tenant to which its grantee belongs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

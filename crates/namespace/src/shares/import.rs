@@ -5,6 +5,9 @@
 //! Each file is imported in the state that it has when the import reaches it.
 //!
 //! A share's *reference* is the secret token that an importer presents.
+//!
+//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
+//! *manifest* is the chunk list of a large file.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::encryption::Encryption;
@@ -306,9 +309,9 @@ fn next_entries(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Entr
 
 /// Allocates ids for an entry and its parent directories. No other import uses the same ids.
 fn allocate_ids(id: ImportId, import: &mut ImportRow) -> u128 {
-    let ids = id.0.as_u128().wrapping_add(1 + u128::from(import.ids));
+    let first_id = id.0.as_u128().wrapping_add(1 + u128::from(import.ids));
     import.ids += 1 + PATH_DEPTH_MAX as u64;
-    ids
+    first_id
 }
 
 fn import_directory(
@@ -317,8 +320,8 @@ fn import_directory(
     (id, import): (ImportId, &mut ImportRow),
     path: String,
 ) -> OpResult<bool> {
-    let ids = allocate_ids(id, import);
-    let (entry_id, directory_seed) = (EntryId::from_random(ids), ids.wrapping_add(1));
+    let first_id = allocate_ids(id, import);
+    let (entry_id, directory_seed) = (EntryId::from_random(first_id), first_id.wrapping_add(1));
     let request = MakeDirectory { path, entry_id, directory_seed, exist_ok: true, idempotency: None };
     if let Answer::Directory { created: true, .. } = make_directory(context, auth, &request)? {
         import.totals.directories += 1;
@@ -334,14 +337,14 @@ fn import_file(
     (path, entry): (String, EntryRow),
     remaining: &mut usize,
 ) -> OpResult<bool> {
-    let ids = allocate_ids(id, import);
+    let first_id = allocate_ids(id, import);
     let request = PutFile {
         path,
         condition: Condition::default(),
         content_type: None,
         user_metadata: Vec::new(),
-        entry_id: EntryId::from_random(ids),
-        directory_seed: ids.wrapping_add(1),
+        entry_id: EntryId::from_random(first_id),
+        directory_seed: first_id.wrapping_add(1),
         content: NewContent::Empty,
         idempotency: None,
     };
@@ -362,17 +365,17 @@ fn import_file(
             content::add_imported_reference(
                 context,
                 (import.owner, auth.tenant),
-                (&chunk, Source { revocable: source_share, share_type }),
+                (&chunk, Source { revocable_share: source_share, share_type }),
             )?;
             Content::Chunk(chunk)
         }
         Content::Manifest { id: source_manifest, root, chunk_count, size } => {
             let origin = ImportOrigin { owner: import.owner, source_share, share: share_type };
-            let new = ManifestId::from_random(ids);
+            let new_manifest = ManifestId::from_random(first_id);
             let Some(id) = import_chunks(
                 context,
                 auth,
-                (&mut *import, &origin, new),
+                (&mut *import, &origin, new_manifest),
                 (source_manifest, chunk_count),
                 remaining,
             )?
@@ -413,7 +416,7 @@ fn describes_content(attribute: &Attribute) -> bool {
 fn import_chunks(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (import, origin, new): (&mut ImportRow, &ImportOrigin, ManifestId),
+    (import, origin, new_manifest): (&mut ImportRow, &ImportOrigin, ManifestId),
     (source_manifest, chunk_count): (ManifestId, u32),
     remaining: &mut usize,
 ) -> OpResult<Option<ManifestId>> {
@@ -427,10 +430,10 @@ fn import_chunks(
             // The owner has replaced the file in the meantime, or the partial manifest has expired.
             _ => {
                 manifest::abandon(context, auth, id)?;
-                (new, 0)
+                (new_manifest, 0)
             }
         },
-        None => (new, 0),
+        None => (new_manifest, 0),
     };
     while next < chunk_count {
         if *remaining == 0 {
@@ -446,8 +449,9 @@ fn import_chunks(
                 "internal error: the shared file's manifest has a gap; see the filer's log",
             );
         };
-        let owned = |tenant| row.chunks.iter().map(move |chunk| keys::content_ref(tenant, &chunk.hash));
-        context.batch.prefetch(owned(origin.owner).chain(owned(auth.tenant)).collect())?;
+        let reference_keys =
+            |tenant| row.chunks.iter().map(move |chunk| keys::content_ref(tenant, &chunk.hash));
+        context.batch.prefetch(reference_keys(origin.owner).chain(reference_keys(auth.tenant)).collect())?;
         let chunks = row.chunks.iter().map(|chunk| ChunkRef { chunk: *chunk, new_copy: None });
         let add = AddReferences {
             manifest,

@@ -5,6 +5,8 @@
 //! later changes do not affect the importer. The owner can still revoke the share: imported entries record
 //! their share, and each read checks whether it is revoked. Revocation writes one row and takes effect with
 //! its commit.
+//!
+//! A file is *revocable* if revoking the share that it was imported from makes it unreadable.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::ErrorCode;

@@ -1,5 +1,8 @@
 //! How the state machine handles each administrative [`Change`]: the version that it requires, the function
 //! that applies it, the answers that it can produce, and its audit event.
+//!
+//! An *answer* is the stored reply to a command. A *mount* is the link to a shared namespace in a member's
+//! tree.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Event, Stream};
 use hay_common::ids::TenantId;
@@ -192,20 +195,20 @@ fn change_event(
             is_manager_action = true;
             let existing_id =
                 context.read::<SharedNamespaceRow>(&namespace_key(&request.name))?.map(|row| row.id);
-            let is_separate = context.version >= INACTIVE_MOUNTS_SINCE;
+            let audits_inactive_mounts = context.version >= INACTIVE_MOUNTS_SINCE;
             namespace = match (&request.op, existing_id) {
                 (NamespaceOp::Create(new), _) => Some(new.id),
                 // Removing an inactive mount does not affect the namespace that now has the same name.
                 (NamespaceOp::Leave, Some(id))
-                    if is_separate && !context.exists(&member_key(id, auth.tenant))? =>
+                    if audits_inactive_mounts && !context.exists(&member_key(id, auth.tenant))? =>
                 {
                     None
                 }
                 (_, existing_id) => existing_id,
             };
             // Without a namespace, the caller either changes its own tree or is refused.
-            let own = if is_separate { &auth.tenant } else { &CLUSTER };
-            (namespace.as_ref().unwrap_or(own), namespace_event(request))
+            let fallback_tenant = if audits_inactive_mounts { &auth.tenant } else { &CLUSTER };
+            (namespace.as_ref().unwrap_or(fallback_tenant), namespace_event(request))
         }
         // The stored detail "as above" means that the directory inherits its parent's policy.
         Change::Encryption(SetEncryption { tenant, path, encryption, .. }) => {

@@ -2,6 +2,9 @@
 //!
 //! Deleting a tenant takes one commit, which removes its tokens and frees its name. Its tree is removed
 //! afterwards in bounded batches, each of which continues from whatever remains.
+//!
+//! A *manifest* is a file's chunk list; it is *unpublished* until a file uses it. The *drain job* drops the
+//! chunk references of unused manifests in the background.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};

@@ -2,6 +2,8 @@
 //!
 //! A *piece* is the unit that the client sends, which error messages call a chunk, as the HTTP API does. It
 //! is stored as one or more storage chunks.
+//!
+//! A *manifest* is a file's chunk list; it is *unpublished* until a file uses it.
 
 use std::cmp::Ordering;
 
@@ -130,8 +132,8 @@ fn take_manifest(
 
 /// Whether all chunks but the last have the full size.
 fn is_regularly_chunked(chunks: &[Chunk]) -> bool {
-    let Some((_, full)) = chunks.split_last() else { return false };
-    full.iter().all(|chunk| u64::from(chunk.size) == CHUNK_BYTES)
+    let Some((_, all_but_last)) = chunks.split_last() else { return false };
+    all_but_last.iter().all(|chunk| u64::from(chunk.size) == CHUNK_BYTES)
 }
 
 /// Stores a numbered piece, replacing any previous piece with that number.
@@ -203,7 +205,8 @@ fn append_sequential(
     (upload, received): (&UploadRow, u64),
     (offset, chunks): (u64, Vec<Chunk>),
 ) -> OpResult<Replaced> {
-    let (full, end) = (received - received % CHUNK_BYTES, offset.saturating_add(total_bytes(&chunks)));
+    let (full_chunks_end, end) =
+        (received - received % CHUNK_BYTES, offset.saturating_add(total_bytes(&chunks)));
     if end > upload.size.unwrap_or(FILE_BYTES_MAX) {
         let text = format!(
             "the upload would have {end} bytes, more than its declared size or the maximum file size"
@@ -211,16 +214,16 @@ fn append_sequential(
         return refuse(ErrorCode::InvalidArgument, text);
     }
     let last = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
-    if offset == received && received > full {
-        return extend(context, upload_key, (last, full), (end, &chunks));
+    if offset == received && received > full_chunks_end {
+        return extend_partial_chunk(context, upload_key, (last, full_chunks_end), (end, &chunks));
     }
-    if offset != full || end < received || !is_regularly_chunked(&chunks) {
+    if offset != full_chunks_end || end < received || !is_regularly_chunked(&chunks) {
         let text =
             format!("chunks at offset {offset} do not continue the upload, which has {received} bytes");
         return refuse(ErrorCode::InvalidArgument, text);
     }
     let (replaced_chunks, mut open_row) = match last {
-        Some((number, row)) if received > full => {
+        Some((number, row)) if received > full_chunks_end => {
             context.batch.remove(keys::refs(upload_key.tenant, upload_key.manifest(), number));
             let before = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
             (Replaced { chunks: row.chunks, is_different: true }, before)
@@ -237,27 +240,27 @@ fn append_sequential(
                 Some((first, row))
             }
             before => {
-                write(context, upload_key, before);
+                write_row(context, upload_key, before);
                 Some((number, RefsRow { offset: at, chunks: vec![chunk] }))
             }
         };
         at += u64::from(chunk.size);
     }
-    write(context, upload_key, open_row);
+    write_row(context, upload_key, open_row);
     Ok(replaced_chunks)
 }
 
-fn write(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<(u32, RefsRow)>) {
+fn write_row(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<(u32, RefsRow)>) {
     if let Some((first, row)) = row {
         context.batch.put(keys::refs(upload_key.tenant, upload_key.manifest(), first), &row);
     }
 }
 
 /// Appends to a partial last chunk that remains partial.
-fn extend(
+fn extend_partial_chunk(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (last, full): (Option<(u32, RefsRow)>, u64),
+    (last, full_chunks_end): (Option<(u32, RefsRow)>, u64),
     (end, chunks): (u64, &[Chunk]),
 ) -> OpResult<Replaced> {
     let Some((first, mut row)) = last else {
@@ -265,12 +268,12 @@ fn extend(
             RowsError::Contradiction(format!("upload {} has bytes but no chunks", upload_key.id)).into()
         );
     };
-    if end >= full + CHUNK_BYTES || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
+    if end >= full_chunks_end + CHUNK_BYTES || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
         let text = "the last chunk would become full or have too many parts; send a single chunk that \
              replaces it";
         return refuse(ErrorCode::InvalidArgument, text);
     }
     row.chunks.extend(chunks);
-    write(context, upload_key, Some((first, row)));
+    write_row(context, upload_key, Some((first, row)));
     Ok(Replaced::default())
 }

@@ -1,5 +1,7 @@
 //! Starts a resumable upload. Error messages call a piece (the unit that the client sends) a chunk, as the
 //! HTTP API does.
+//!
+//! A *part* is an upload without a path, which is later concatenated with others.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Completes an upload: its chunks become a file in one commit.
+//!
+//! A *manifest* is a file's chunk list; it is *unpublished* until a file uses it. To *rechunk* is to split
+//! the uploaded bytes again, at content-defined boundaries.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -31,7 +34,7 @@ pub(super) fn complete(
         last.and_then(|row| row.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
     let answer = publish_file(context, auth, (upload_key.manifest(), &row.file), (&content, min_encryption))?;
-    end(context, &upload_key, row, answer);
+    replace_with_result(context, &upload_key, row, answer);
     Ok(answer)
 }
 
@@ -67,7 +70,12 @@ pub(super) fn complete_rechunked(
     let before = quota::usage(context.batch, auth.tenant)?;
     manifest::discard_unpublished(context, auth.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)?;
     let answer = put::put_with_baseline(context, auth, (&row.file, &request.content), &before)?;
-    end(context, &upload_key, UploadRow { client_metadata: request.client_metadata.clone(), ..row }, answer);
+    replace_with_result(
+        context,
+        &upload_key,
+        UploadRow { client_metadata: request.client_metadata.clone(), ..row },
+        answer,
+    );
     Ok(answer)
 }
 
@@ -111,7 +119,12 @@ fn check_complete(
 }
 
 /// Replaces the upload's row with its result, once the file exists.
-fn end(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: UploadRow, answer: Answer) {
+fn replace_with_result(
+    context: &mut Context<'_, '_>,
+    upload_key: &UploadKey,
+    row: UploadRow,
+    answer: Answer,
+) {
     context.batch.remove(upload_key.upload());
     context.batch.remove(upload_key.expiry(row.expires_ms));
     store_result(context, upload_key, (&row.file, row.client_metadata), answer);

@@ -3,6 +3,9 @@
 //!
 //! The file may therefore contain short chunks, and its hash equals only that of files made of the same
 //! parts.
+//!
+//! A *part* is an upload without a path, which is later concatenated with others. A *manifest* is the chunk
+//! list of a large file.
 
 use std::collections::BTreeSet;
 

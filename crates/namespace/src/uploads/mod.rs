@@ -8,6 +8,8 @@
 //!
 //! A *piece* is a numbered, fixed-size unit that the client sends. The HTTP API, and therefore error
 //! messages, call it a chunk. It is stored as one or more storage chunks.
+//!
+//! A *manifest* is a file's chunk list; it is *unpublished* until a file uses it.
 
 use std::time::Duration;
 

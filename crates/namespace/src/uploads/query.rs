@@ -1,4 +1,7 @@
 //! Queries on uploads. Another principal's uploads appear nonexistent, except to the tree's managers.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *manifest* is a file's chunk list; it is *unpublished* until a file uses it.
 
 use std::ops::Range;
 

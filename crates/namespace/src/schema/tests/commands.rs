@@ -1,4 +1,7 @@
 //! Golden bytes of log commands, and the limits that are part of the format.
+//!
+//! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
+//! sample hash. `check` asserts a value's encoding and that it decodes again.
 
 use super::*;
 
@@ -47,8 +50,8 @@ fn golden_commands() {
     let delete =
         Delete { path: "a".into(), condition: Condition::default(), recursive: true, idempotency: None };
     check(client(Action::Delete(delete.clone())), &format!("{head}040161000000000100"));
-    let rest = Action::ContinueDelete(sample_id(EntryId::from_random), delete);
-    check(client(rest), &format!("{head}0e10{M}0161000000000100"));
+    let continue_delete = Action::ContinueDelete(sample_id(EntryId::from_random), delete);
+    check(client(continue_delete), &format!("{head}0e10{M}0161000000000100"));
     let report =
         Action::ReportDamaged { hash: ContentHash([0xab; 32]), copy: sample_id(CopyId::from_random) };
     check(client(report), &format!("{head}05{h}10{M}"));
@@ -140,8 +143,8 @@ fn golden_commands() {
         &format!("{head}060410{T}01ac0200000000"),
     );
     let Op::Client(command) = client(Action::AbandonManifest { manifest: manifest() }).op else { panic!() };
-    let elsewhere = Proposal { wall_ms: 5, op: Op::ClientIn { tree: tenant(), command } };
-    check(elsewhere, &format!("010509 10{T}{h}10{M}070210{M}").replace(' ', ""));
+    let in_other_tree = Proposal { wall_ms: 5, op: Op::ClientIn { tree: tenant(), command } };
+    check(in_other_tree, &format!("010509 10{T}{h}10{M}070210{M}").replace(' ', ""));
     check(Proposal { wall_ms: 5, op: Op::ClearTenants }, "01050a");
     check(Proposal { wall_ms: 5, op: Op::ActivateVersion { version: 2 } }, "01051102");
     let sessions = vec![sample_id(SessionId::from_random)];

@@ -1,4 +1,7 @@
 //! Golden bytes of row keys.
+//!
+//! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
+//! sample hash.
 
 use super::*;
 
@@ -54,9 +57,9 @@ fn golden_keys() {
         (keys::answer(session, 7), format!("32{M}0000000000000007")),
         (keys::idempotency(principal, "k"), format!("33{M}6b")),
         (keys::idempotency_expiry(ms, principal, "k"), format!("34{time}{M}6b")),
-        (keys::audit_chain(denials()), format!("40{T}01")),
-        (keys::audit_record(denials(), 258), format!("41{T}010000000000000102")),
-        (keys::audit_expiry(ms, denials()), format!("42{time}{T}01")),
+        (keys::audit_chain(denials_chain()), format!("40{T}01")),
+        (keys::audit_record(denials_chain(), 258), format!("41{T}010000000000000102")),
+        (keys::audit_expiry(ms, denials_chain()), format!("42{time}{T}01")),
         (upload().upload(), format!("80{T}{M}{M}")),
         (upload().expiry(ms), format!("81{time}{T}{M}{M}")),
         (upload().done(), format!("82{T}{M}{M}")),
@@ -92,10 +95,10 @@ fn keys_round_trip() {
     assert_eq!(keys::backup_in(&keys::backup(backup)), Some(backup));
     assert_eq!(keys::change_number(&keys::change(tenant(), 77)), Some(77));
     assert_eq!(keys::staged_number(&keys::staged(77)), Some(77));
-    assert_eq!(keys::audit_number(&keys::audit_record(denials(), 77)), Some(77));
-    assert_eq!(keys::chain_in(&keys::audit_chain(denials())), Some(denials()));
-    assert_eq!(keys::chain_in(&keys::audit_expiry(5, denials())), Some(denials()));
-    assert!(keys::audit_chains(tenant()).contains(&keys::audit_chain(denials())));
+    assert_eq!(keys::audit_number(&keys::audit_record(denials_chain(), 77)), Some(77));
+    assert_eq!(keys::chain_in(&keys::audit_chain(denials_chain())), Some(denials_chain()));
+    assert_eq!(keys::chain_in(&keys::audit_expiry(5, denials_chain())), Some(denials_chain()));
+    assert!(keys::audit_chains(tenant()).contains(&keys::audit_chain(denials_chain())));
     assert_eq!(keys::expiring_changes(&keys::change_expiry(5, tenant())), Some(tenant()));
     assert_eq!(keys::tenant_key_name(&keys::tenant_key(tenant(), "ci")), b"ci");
     assert_eq!(keys::tenant_in(&keys::deleted_tenant(tenant())), Some(tenant()));

@@ -1,4 +1,7 @@
 //! Golden bytes. These encodings exist on users' disks and must not change.
+//!
+//! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
+//! sample hash. `check` asserts a value's encoding and that it decodes again.
 
 use hay_common::audit::{Action as AuditAction, Chain, ChainedRecord, Denied, Head, Outcome, Stream};
 use hay_common::encryption::Encryption;
@@ -44,14 +47,16 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
+/// The id from `tenant`, in hex.
 const T: &str = "11111111111141119111111111111111";
+/// The id from `sample_id` and `manifest`, in hex.
 const M: &str = "2222222222224222a222222222222222";
 
 fn tenant() -> TenantId {
     TenantId::from_random(0x1111_1111_1111_1111_1111_1111_1111_1111)
 }
 
-fn denials() -> Chain {
+fn denials_chain() -> Chain {
     Chain { tenant: tenant(), stream: Stream::Denials }
 }
 

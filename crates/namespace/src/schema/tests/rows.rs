@@ -1,4 +1,7 @@
 //! Golden bytes of the core rows, and decoder robustness.
+//!
+//! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
+//! sample hash. `check` asserts a value's encoding and that it decodes again.
 
 use super::*;
 
