@@ -1,4 +1,9 @@
 //! Applies one log command to a batch.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. An
+//! *answer* is the reply to a client command, which is stored for retries. *Log time* is a clock that is
+//! replicated through the log and never decreases.
 
 use std::time::Duration;
 
@@ -63,8 +68,8 @@ pub(super) struct Context<'c, 'b> {
     pub wall_ms: u64,
     /// The log time: a replicated clock that never decreases, in ms since the Unix epoch.
     pub log_ms: u64,
-    /// The active state-machine version. Behaviour that a release changes applies only from that release's
-    /// version.
+    /// The active state-machine version. A change in behaviour applies only from the version that
+    /// introduced it.
     pub version: u8,
     /// The caller's token and request id, for commands that are audited.
     pub audited_caller: Option<(TokenHash, Option<u64>)>,
@@ -111,7 +116,7 @@ impl Context<'_, '_> {
         Ok(())
     }
 
-    /// Advances a tenant's meter and updates its usage.
+    /// Accrues the tenant's storage use up to now, then applies `change` to its usage row.
     pub fn update_usage(
         &mut self,
         tenant: TenantId,
@@ -247,10 +252,10 @@ fn run_or_rollback<T>(
     operation: impl FnOnce(&mut Context<'_, '_>) -> OpResult<T>,
 ) -> Result<Result<T, Failure>, RowsError> {
     let result = operation(context);
-    let lost_key = context.batch.take_misplaced();
+    let discarded_key = context.batch.take_misplaced();
     match result {
-        Ok(_) if lost_key.is_some() => {
-            let key = lost_key.unwrap_or_default();
+        Ok(_) if discarded_key.is_some() => {
+            let key = discarded_key.unwrap_or_default();
             tracing::error!(key = %key.escape_ascii(), "command rolled back: unreachable row");
             context.counters = None;
             context.batch.rollback();
@@ -277,7 +282,7 @@ fn run_client_command(
     tree: Option<TenantId>,
 ) -> Result<Result<Answer, Failure>, RowsError> {
     let answer = run_or_rollback(context, |c| apply_client_command(c, command, tree))?;
-    // For an old sequence number, it is unknown whether the command was applied earlier.
+    // `SequencePassed` means that the sequence number is too old to tell whether the command was applied.
     if let Err(refused) = &answer
         && refused.code != ErrorCode::SequencePassed
     {
@@ -287,7 +292,7 @@ fn run_client_command(
         let is_final = (is_client_error || refused.code == ErrorCode::SourceChanged) && command.sequence > 0;
         let bytes =
             collect_unused_copies(context, command, is_final.then_some(Answer::Refused(refused.code)))?;
-        // `is_link` is not the client's fault: the gateway retries at the link's target.
+        // The error `IsLink` is not the client's fault: the gateway retries at the link's target.
         if is_client_error && refused.code != ErrorCode::IsLink {
             refused::count_refused(context, &command.token, bytes)?;
         }

@@ -3,6 +3,8 @@
 //! A backup references contents that may be deleted later. While any backup is retained, copies marked for
 //! deletion are therefore pinned, keyed by the time of marking. A copy is unpinned once no backup that began
 //! before that time remains.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it.
 
 use hay_common::audit::Action;
 use hay_common::ids::BackupId;
@@ -69,7 +71,7 @@ pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -
     Ok(Reply::Progress { done: 1, more: false })
 }
 
-/// Releases a backup. Does nothing if the backup is unknown.
+/// Stops retaining a backup. Does nothing if the backup is unknown.
 pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Reply, RowsError> {
     let exists = context.exists(&keys::backup(id))?;
     if exists {

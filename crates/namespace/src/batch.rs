@@ -1,4 +1,7 @@
 //! A write batch: pending changes layered over an unchanging view of the rows.
+//!
+//! A *hot row* is one that nearly every command uses, and is cached in decoded form. The *pending-rename
+//! overlay* maps paths to stored keys while the rows of a renamed directory are still being moved.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,7 +28,7 @@ pub struct Batch<'b> {
     undo: Vec<Undo>,
     /// The pending-rename overlay, which translates all keys that are read and written.
     overlay: Option<RenameOverlay>,
-    /// See [`Batch::take_misplaced`].
+    /// The key of a write that was discarded. See [`Batch::take_misplaced`].
     misplaced: Option<Key>,
     max_version: u8,
     clock_ms: u64,
@@ -66,8 +69,8 @@ impl ChangedKeys {
     fn bit(key: &[u8]) -> (usize, u64) {
         let end = key.last_chunk::<8>().map_or(0, |end| u64::from_le_bytes(*end));
         let family = key.first().copied().unwrap_or_default();
-        let mixed = (end ^ u64::from(family)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        ((mixed >> 58) as usize, 1 << ((mixed >> 52) & 63))
+        let key_hash = (end ^ u64::from(family)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((key_hash >> 58) as usize, 1 << ((key_hash >> 52) & 63))
     }
 
     fn add(&mut self, key: &[u8]) {

@@ -1,5 +1,7 @@
 //! Per-directory chunking policies (docs/design/large-files.md). The filer stores the policies, and gateways
 //! do the chunking.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id.
 
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;

@@ -2,6 +2,12 @@
 //!
 //! A command carries the time and all ids that it needs, so applying it is deterministic. The encoding is a
 //! version byte followed by postcard, so enum variants may only be appended.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *manifest* is the chunk list of a large file. A *staged* copy is a small one whose bytes are kept in the
+//! metadata until they are *packed* into a volume. *Log time* is a clock that is replicated through the log
+//! and never decreases.
 
 use bytes::Bytes;
 use hay_common::audit::Denied;
@@ -82,16 +88,16 @@ pub enum Op {
         /// Maximum number of records to remove.
         max: u32,
     },
-    /// Registers a backup, which pins the copies that it references.
+    /// Registers a backup, which pins the copies that it references: they cannot be deleted.
     BeginBackup {
         /// A random id.
         id: BackupId,
         /// How long to retain the backup, in ms of log time.
         keep_ms: u64,
     },
-    /// Releases a backup and its pins.
+    /// Stops retaining a backup, so that it no longer pins copies.
     ReleaseBackup { id: BackupId },
-    /// Unpins marked copies that no backup needs any more.
+    /// Unpins copies that are marked for deletion and that no backup needs any more.
     Unpin {
         /// Maximum number of copies to unpin.
         max: u32,

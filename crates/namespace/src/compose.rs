@@ -4,6 +4,10 @@
 //! The gateway reads the sources first and relies on their contents. The final commit verifies that they are
 //! unchanged and still readable by the caller. If a source came from a revocable share, the new file inherits
 //! that share.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *manifest* is the chunk list of a large file. A *revocable share* is one whose owner can later withdraw
+//! the files that others imported from it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -48,11 +52,11 @@ pub(super) fn compose(
             (previous, found) => source_share = previous.or(found),
         }
     }
-    let before = quota::usage(context.batch, auth.tenant)?;
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
     if let NewContent::Manifest { id, .. } = request.file.content {
         prepare_manifest(context, auth.tenant, (id, &request.file.path), source_share)?;
     }
-    put::put_with_share(context, auth, (&request.file, &request.file.content), (&before, source_share))
+    put::put_with_share(context, auth, (&request.file, &request.file.content), (&usage_before, source_share))
 }
 
 /// Checks that a source is unchanged and that the caller may read it. Returns the revocable share that it
@@ -72,10 +76,10 @@ fn check_source(
     };
     requester.authorize(rows, RequiredAccess::Read(&source.path), context.wall_ms.max(context.log_ms))?;
     let entry = entry_at(rows, tenant, &source.path)?.filter(|entry| entry.id == source.entry);
-    let is_same = |entry: &EntryRow| {
+    let is_unchanged = |entry: &EntryRow| {
         entry.content.hash() == Some(source.hash) && entry.modified_ms == source.modified_ms
     };
-    let Some(entry) = entry.filter(is_same) else {
+    let Some(entry) = entry.filter(is_unchanged) else {
         let text = format!("source file {:?} changed during the copy; try again", source.path);
         return refuse(ErrorCode::SourceChanged, text);
     };
@@ -91,8 +95,8 @@ fn check_source(
     Ok(source_share)
 }
 
-/// Tags a new manifest with the share that it came from. A manifest that another file uses is already tagged,
-/// but it does not record whether its chunks are encrypted, so it is refused where encryption is required.
+/// Records `source_share` in a new manifest. A manifest that another file uses already records its share, but
+/// not whether its chunks are encrypted, so it is refused where encryption is required.
 fn prepare_manifest(
     context: &mut Context<'_, '_>,
     tenant: TenantId,

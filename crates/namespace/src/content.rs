@@ -2,6 +2,10 @@
 //! it, and a copy enters the delete queue only when no tenant's row points to it.
 //!
 //! A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of it.
+//!
+//! A copy's *holders* are the tenants that reference it. A *staged* copy is a small one whose bytes are kept
+//! in the metadata until they are *packed* into a volume. A *needle* is the record that holds a copy in a
+//! volume; its key and random *cookie* identify it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -216,10 +220,12 @@ fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Op
 
 fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
     let mut row = CopyRow { copy: *new, key: None };
-    if let Some(seal) = new.codec.encryption_params() {
+    if let Some(encryption_params) = new.codec.encryption_params() {
         // A copy encrypted with a tenant's own secret is private to that tenant.
-        row.key = (new.codec.encryption() == Encryption::Tenant).then(|| seal.key.0.as_u128());
-        context.batch.put(encrypted_needle(seal.needle, new.id), &EncryptedNeedleRow { hash: *hash });
+        row.key = (new.codec.encryption() == Encryption::Tenant).then(|| encryption_params.key.0.as_u128());
+        context
+            .batch
+            .put(encrypted_needle(encryption_params.needle, new.id), &EncryptedNeedleRow { hash: *hash });
     }
     context.batch.put(keys::copy(hash, new.id), &row);
     context.update_counters(|c| {
@@ -276,10 +282,10 @@ fn queue_at(
     Ok(())
 }
 
-/// Removes the needle index row of a deleted encrypted copy.
+/// Removes the index row that maps a deleted encrypted copy's needle key to its content hash.
 pub(super) fn remove_needle_index(context: &mut Context<'_, '_>, copy: &Copy) {
-    if let Some(seal) = copy.codec.encryption_params() {
-        context.batch.remove(encrypted_needle(seal.needle, copy.id));
+    if let Some(encryption_params) = copy.codec.encryption_params() {
+        context.batch.remove(encrypted_needle(encryption_params.needle, copy.id));
     }
 }
 

@@ -1,6 +1,10 @@
 //! Upload deduplication across tenants, for clusters whose tenants trust each other (docs/design/sharing.md).
 //! An upload references another tenant's copy instead of storing its own. This reveals that another tenant
 //! has the same content, so an operator must enable it.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! copy's *holders* are the tenants that reference it. A *restricted caller* has only the access granted to
+//! it: it is from another tenant, or is a user who does not manage the tenant. Its *home* is its own tenant.
 
 use hay_common::ids::ContentHash;
 use hay_common::model::{Chunk, Copy, CopyState, Location};

@@ -1,4 +1,6 @@
 //! Deletion of files and directories.
+//!
+//! An *entry* is a file, directory or link.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};

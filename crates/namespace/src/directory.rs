@@ -1,5 +1,7 @@
 //! Directory creation, and the checks before an entry is created: missing parents, name conflicts and
 //! preconditions.
+//!
+//! An *entry* is a file, directory or link.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
@@ -29,16 +31,16 @@ pub(super) fn missing_parents<'p>(
     tenant: TenantId,
     path: EntryPath<'p>,
 ) -> OpResult<Vec<&'p str>> {
-    let mut missing = Vec::new();
+    let mut missing_directories = Vec::new();
     for parent in path.parents() {
         if rows.get(&keys::entry(tenant, parent.as_bytes()))?.is_some() {
             // All ancestors of an existing entry exist.
             break;
         }
         check_no_file_conflict(rows, tenant, parent)?;
-        missing.push(parent);
+        missing_directories.push(parent);
     }
-    Ok(missing)
+    Ok(missing_directories)
 }
 
 /// Checks that no file or link has the name of a directory.
@@ -88,18 +90,18 @@ pub(super) fn check_unused_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &
 pub(super) fn make_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    missing: &[&str],
+    missing_directories: &[&str],
     id_base: u128,
 ) -> Result<(), RowsError> {
-    let mut created = Vec::with_capacity(missing.len());
-    for (nth, parent) in missing.iter().enumerate() {
+    let mut created = Vec::with_capacity(missing_directories.len());
+    for (nth, parent) in missing_directories.iter().enumerate() {
         let id = EntryId::from_random(id_base.wrapping_add(nth as u128));
         let row = EntryRow::directory(id, context.wall_ms);
         context.batch.put(keys::entry(tenant, parent.as_bytes()), &row);
         created.push(TreeChange::DirectoryCreated { id, path: (*parent).to_owned() });
     }
-    if !missing.is_empty() {
-        context.update_usage(tenant, |u| u.directories += missing.len() as u64)?;
+    if !missing_directories.is_empty() {
+        context.update_usage(tenant, |u| u.directories += missing_directories.len() as u64)?;
     }
     // Write the feed records from the outermost inwards, so that each parent precedes its child.
     append_changes(context, tenant, created.into_iter().rev())
@@ -144,13 +146,13 @@ pub(super) fn make_directory(
     }
     check_name_available(context.batch, tenant, path.as_str())?;
     check_no_file_conflict(context.batch, tenant, path.as_str())?;
-    let before = quota::usage(context.batch, tenant)?;
-    let missing = missing_parents(context.batch, tenant, path)?;
-    make_parents(context, tenant, &missing, request.directory_seed)?;
+    let usage_before = quota::usage(context.batch, tenant)?;
+    let missing_directories = missing_parents(context.batch, tenant, path)?;
+    make_parents(context, tenant, &missing_directories, request.directory_seed)?;
     let row = EntryRow::directory(request.entry_id, context.wall_ms);
     context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
     context.update_usage(tenant, |u| u.directories += 1)?;
-    quota::enforce(context, tenant, &before)?;
+    quota::enforce(context, tenant, &usage_before)?;
     track_path_size(context, tenant, path.as_str())?;
     append_changes(
         context,

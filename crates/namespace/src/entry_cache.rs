@@ -1,5 +1,8 @@
 //! A per-query cache of entry rows. The permission check for a file reads the same entries as the query
 //! itself.
+//!
+//! An *entry* is a file, directory or link. A *hot row* is one that nearly every command uses, and is cached
+//! in decoded form. The *decision cache* holds the results of permission checks.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -72,12 +75,12 @@ mod tests {
     use crate::rows::MemoryRows;
 
     /// Counts lookups.
-    struct Counted {
+    struct CountingRows {
         rows: MemoryRows,
         lookups: Cell<u32>,
     }
 
-    impl Rows for Counted {
+    impl Rows for CountingRows {
         fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
             self.lookups.set(self.lookups.get() + 1);
             Rows::get(&self.rows, key)
@@ -92,12 +95,12 @@ mod tests {
     fn entry_lookups_are_cached() {
         let entry = |n| vec![Family::Entry as u8, n];
         let rows: MemoryRows = [(entry(1), vec![7])].into_iter().collect();
-        let counted = Counted { rows, lookups: Cell::new(0) };
-        let cache = EntryCache::new(&counted);
+        let counting_rows = CountingRows { rows, lookups: Cell::new(0) };
+        let cache = EntryCache::new(&counting_rows);
         for _ in 0..3 {
             assert_eq!(cache.get(&entry(1)).unwrap(), Some(vec![7]));
             assert_eq!(cache.get(&entry(2)).unwrap(), None);
         }
-        assert_eq!(counted.lookups.get(), 2);
+        assert_eq!(counting_rows.lookups.get(), 2);
     }
 }

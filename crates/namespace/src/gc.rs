@@ -1,10 +1,15 @@
 //! Garbage collection of unreferenced copies: live → marked for deletion → gone. A marked copy
 //! is not deleted while a retained backup may reference it: see [`super::backup`].
 //!
-//! Marks and references are ordered by the same log, so no reference is missed, and a marked copy never gains
-//! one. Its needles are deleted only after the mark, and its row is removed only once no server has them. The
-//! collector may crash between any two steps: the rows record the remaining work, and each step is
-//! idempotent.
+//! Marking a copy and adding a reference are ordered by the same log, so no reference is missed, and a marked
+//! copy never gains one. Its needles are deleted only after it is marked, and its row is removed only once no
+//! server has them. The collector may crash between any two steps: the rows record the remaining work, and
+//! each step is idempotent.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! copy's *holders* are the tenants that reference it. A *needle* is the record that holds a copy in a
+//! volume; its key and random *cookie* identify it. *Log time* is a clock that is replicated through the log
+//! and never decreases.
 
 use std::ops::Range;
 
@@ -33,13 +38,13 @@ pub struct MarkedCopy {
 
 /// Copies that became unreferenced up to the returned time can be marked now. `None` if log time is below the
 /// grace period.
-fn due_until(rows: &dyn Rows, grace_ms: u64) -> Result<Option<u64>, RowsError> {
+fn markable_until_ms(rows: &dyn Rows, grace_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(grace_ms))
 }
 
 /// Narrows a range of the delete queue to exclude its already consumed front. An engine scans over tombstones
 /// until they are compacted away, and after a large tree is deleted there are millions of them.
-fn unprocessed(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
+fn unprocessed_range(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
     let queue_start =
         read::<QueueStartRow>(rows, &keys::queue_start())?.map(|row| row.key).unwrap_or_default();
     Ok(queue_start.max(range.start).min(range.end.clone())..range.end)
@@ -52,11 +57,11 @@ pub(super) fn mark_garbage(
     grace_ms: u64,
     max: u32,
 ) -> Result<Reply, RowsError> {
-    let Some(until_ms) = due_until(context.batch, grace_ms)? else {
+    let Some(until_ms) = markable_until_ms(context.batch, grace_ms)? else {
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let max = max as usize;
-    let range = unprocessed(context.batch, keys::until(Family::DeleteQueue, until_ms))?;
+    let range = unprocessed_range(context.batch, keys::until(Family::DeleteQueue, until_ms))?;
     let mut due = collect_keys(context.batch, &range, Order::Forward, max.saturating_add(1))?;
     let next = if due.len() > max { due.pop() } else { None };
     let more = next.is_some();
@@ -157,9 +162,9 @@ fn update_gc_counters(
 
 /// Whether any copy is due to be marked. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, grace_ms: u64) -> Result<bool, RowsError> {
-    match due_until(rows, grace_ms)? {
+    match markable_until_ms(rows, grace_ms)? {
         Some(until_ms) => {
-            let due = unprocessed(rows, keys::until(Family::DeleteQueue, until_ms))?;
+            let due = unprocessed_range(rows, keys::until(Family::DeleteQueue, until_ms))?;
             Ok(first(rows, &due, Order::Forward)?.is_some())
         }
         None => Ok(false),
@@ -230,7 +235,7 @@ pub struct Garbage {
 
 /// Returns the garbage collection statistics.
 pub fn garbage(rows: &dyn Rows) -> Result<Garbage, RowsError> {
-    let oldest = first(rows, &unprocessed(rows, keys::all(Family::DeleteQueue))?, Order::Forward)?;
+    let oldest = first(rows, &unprocessed_range(rows, keys::all(Family::DeleteQueue))?, Order::Forward)?;
     let since = oldest.and_then(|(key, _)| keys::time_in(&key));
     let now = log_time(rows)?;
     Ok(Garbage {

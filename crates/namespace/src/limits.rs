@@ -1,4 +1,10 @@
 //! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *manifest* is the chunk list of a large file. A *session* (or *ingest session*) is a series of commands
+//! that one gateway numbers consecutively. *Log time* is a clock that is replicated through the log and never
+//! decreases.
 
 use std::time::Duration;
 
@@ -11,9 +17,9 @@ pub const DELETE_BATCH_MAX: usize = 500;
 
 // ---- filer ----
 
-/// Ingest sessions last at most this long, on the replicated clock.
+/// Ingest sessions last at most this long, in log time.
 pub const SESSION_TTL: Duration = Duration::from_secs(24 * 3600);
-/// Sessions granted by one call.
+/// Sessions opened by one command.
 pub const SESSIONS_PER_GRANT_MAX: u32 = 16;
 /// Ingest sessions alive at once.
 pub const SESSIONS_MAX: u64 = 4_096;
@@ -52,9 +58,9 @@ pub const RENAME_BATCH_BYTES_MAX: usize = 512 * KIB;
 pub const RENAME_CHECKED_MAX: usize = 10_000;
 /// Pending renames of large directories per tenant.
 pub const PENDING_RENAMES_MAX: usize = 16;
-/// Previous secrets of one key that are still valid.
+/// Previous secrets of one API key that are still valid after rotations.
 pub const KEY_PREVIOUS_SECRETS_MAX: usize = 4;
-/// Identities of one user. They are listed without paging.
+/// OpenID Connect identities of one user. They are listed without paging.
 pub const IDENTITIES_PER_USER_MAX: usize = 8;
 /// Identities of all users of one tenant. The commit that suspends or deletes the tenant changes all of them.
 pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
@@ -136,8 +142,8 @@ pub const BACKUPS_MAX: usize = 64;
 pub const PERMISSION_DEPTH_MAX: u32 = PATH_DEPTH_MAX as u32 + 32;
 /// Subject sets, such as groups and tenants, that hold one relation to one object.
 pub const PERMISSION_BREADTH_MAX: u32 = 1_000;
-/// Tuples read and lookups made by one check. Also bounds the rows read to find a caller's groups and their
-/// grants.
+/// Permission rows read and lookups made by one check. Also bounds the rows read to find a caller's groups
+/// and their grants.
 pub const PERMISSION_READS_MAX: u32 = 10_000;
 /// Grants on one file or directory.
 pub const GRANTS_PER_ENTRY_MAX: usize = 1_000;
@@ -171,7 +177,7 @@ pub const CHUNKING_POLICIES_MAX: usize = 64;
 
 /// Encryption policies per tree. Every put searches them.
 pub const ENCRYPTION_POLICIES_MAX: usize = 64;
-/// Keys given to a gateway in one batch of key maintenance.
+/// Encryption keys given to a gateway in one batch of key maintenance.
 pub const KEY_MAINTENANCE_BATCH_MAX: usize = 256;
 
 // ---- tenants without a quota ----

@@ -1,5 +1,9 @@
 //! Manifests, the chunk lists of large files. A manifest grows in batches, is *published* when an entry first
 //! uses it, and is *drained* (its chunk references are released in the background) once no entry does.
+//!
+//! A *refs row* holds a batch of consecutive chunks of a manifest. A *leaf* is a run of 1,024 chunks of a
+//! manifest, which files can share. A *revocable share* is one whose owner can later withdraw the files that
+//! others imported from it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -26,8 +30,7 @@ pub(super) struct ImportOrigin {
     pub owner: TenantId,
     /// The share, if it is revocable.
     pub source_share: Option<ShareId>,
-    /// The type of the share.
-    pub share: ShareType,
+    pub share_type: ShareType,
 }
 
 /// Adds chunks to a manifest. Batches may arrive in any order. Each is checked against its neighbours, so a
@@ -87,22 +90,23 @@ pub(super) fn add(
         };
     let chunks: Vec<Chunk> = request.chunks.iter().map(|c| c.chunk).collect();
     let row = RefsRow { offset: request.first_offset, chunks };
-    let (chunks, bytes) = if check_batch_fits(context, tenant, request, end, &row)? {
+    let (chunks, bytes) = if is_new_batch(context, tenant, request, end, &row)? {
         for chunk in &request.chunks {
             min_encryption = match origin {
                 None => min_encryption.min(content::add_reference(context, tenant, chunk)?),
                 Some(origin) => {
-                    let source = Source { revocable: origin.source_share, share_type: origin.share };
+                    let source =
+                        Source { revocable_share: origin.source_share, share_type: origin.share_type };
                     content::add_imported_reference(context, (origin.owner, tenant), (&chunk.chunk, source))?;
                     Encryption::None
                 }
             };
         }
-        let added = row.end_offset() - row.offset;
+        let added_bytes = row.end_offset() - row.offset;
         context.batch.put(keys::refs(tenant, id, request.first_number), &row);
-        context.update_usage(tenant, |u| u.uploading_bytes += added)?;
+        context.update_usage(tenant, |u| u.uploading_bytes += added_bytes)?;
         quota::enforce(context, tenant, &before)?;
-        (chunks_before + count as u32, bytes_before + added)
+        (chunks_before + count as u32, bytes_before + added_bytes)
     } else {
         (chunks_before, bytes_before)
     };
@@ -118,7 +122,7 @@ pub(super) fn add(
 ///
 /// # Errors
 /// `invalid_argument` if the batch conflicts with the stored rows.
-fn check_batch_fits(
+fn is_new_batch(
     context: &Context<'_, '_>,
     tenant: TenantId,
     request: &AddReferences,
@@ -216,8 +220,13 @@ pub(super) fn publish(
             leaves::enqueue(context, tenant, id, chunk_count);
             0
         }
-        Some(ManifestState::Published { entries, root: r, chunk_count: c, size: s }) => {
-            if (r, c, s) != expected {
+        Some(ManifestState::Published {
+            entries,
+            root: stored_root,
+            chunk_count: stored_count,
+            size: stored_size,
+        }) => {
+            if (stored_root, stored_count, stored_size) != expected {
                 return refuse(
                     ErrorCode::InvalidArgument,
                     format!("manifest {id} is already published with different content"),

@@ -3,6 +3,10 @@
 //! An upload touches only its own tenant's rows, so each tenant stores its own copy and observes nothing
 //! about other tenants. Only this background step deduplicates them. It moves the references from one copy to
 //! another, and the unreferenced copy is then collected like any other.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! copy's *holders* are the tenants that reference it. The copy that remains is the *winner*, and the one
+//! that it replaces is the *loser*.
 
 use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::{Chunk, Copy, CopyState, Location};
@@ -51,7 +55,7 @@ pub struct DuplicateScan {
 impl Duplicates {
     /// The key at which to rescan after merging, if the content may have more copies than were returned.
     pub fn rescan_from(&self) -> Option<Key> {
-        // The first copy counted towards the limit even if it was unreferenced and is not in `copies`.
+        // The scan counted the first copy towards the limit, even if it is unreferenced and not in `copies`.
         (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
     }
 }
@@ -124,16 +128,16 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
     let read_copy = |context: &Context<'_, '_>, id: CopyId| context.read::<CopyRow>(&keys::copy(hash, id));
     let survivor =
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
-    let is_held = is_held(context.batch, *winner)?;
+    let is_winner_held = is_held(context.batch, *winner)?;
     // Encrypted copies are interchangeable only if they have the same secret and needle key.
-    let is_same = |row: &CopyRow| {
+    let has_same_encryption = |row: &CopyRow| {
         survivor.is_some_and(|survivor| {
             survivor.copy.codec.encryption_params() == row.copy.codec.encryption_params()
         })
     };
     if winner == loser
-        || !is_held
-        || !read_copy(context, *loser)?.is_some_and(|row| may_merge(&row) && is_same(&row))
+        || !is_winner_held
+        || !read_copy(context, *loser)?.is_some_and(|row| may_merge(&row) && has_same_encryption(&row))
     {
         return Ok(no_change);
     }

@@ -1,4 +1,6 @@
 //! Path validation. The gateway validates paths too, but this check is authoritative.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
@@ -125,7 +127,7 @@ mod tests {
         let long_segment = "x".repeat(SEGMENT_BYTES_MAX + 1);
         let deep = vec!["d"; PATH_DEPTH_MAX + 1].join("/");
         let long = vec!["abcdefgh"; 120].join("/");
-        for (text, good) in [
+        for (text, is_valid) in [
             ("", true),
             ("a", true),
             ("a/", true),
@@ -149,7 +151,7 @@ mod tests {
             (deep.as_str(), false),
             (long.as_str(), false),
         ] {
-            assert_eq!(EntryPath::parse(text).is_ok(), good, "{text:?}");
+            assert_eq!(EntryPath::parse(text).is_ok(), is_valid, "{text:?}");
         }
         assert!(EntryPath::parse(&deep[2..]).is_ok());
         assert!(

@@ -4,6 +4,8 @@
 //! size. Rows are keyed by path, however, and moving millions of them takes many commands. Until then the
 //! tenant has a list of pending renames, and all reads and writes of its tree go through an overlay that maps
 //! each path to its stored key. Rows are moved in path order, so one cursor shows which have been moved.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -19,7 +21,7 @@ use crate::schema::values::{PendingRename, PendingRenamesRow, TenantRow};
 /// The pending-rename overlay of one tenant's tree. Maps visible paths to stored keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RenameOverlay {
-    /// Unordered. No two overlap.
+    /// The pending renames, in no particular order. No two overlap.
     moves: Vec<KeyMapping>,
 }
 
@@ -85,7 +87,8 @@ impl RenameOverlay {
         key.to_vec()
     }
 
-    /// Returns where the rows from `at` onwards are stored, and the key up to which that holds.
+    /// Returns where the rows from the visible key `at` onwards are stored, and the key at which that range
+    /// ends, which is at most `end`.
     fn storage_at(&self, at: &[u8], end: &Key) -> (Storage<'_>, Key) {
         let mut until = end.clone();
         for mapping in &self.moves {
@@ -153,10 +156,10 @@ impl RenameOverlay {
                         Walk::Stop
                     }
                     Walk::Seek(to) => {
-                        let inside = subrange.contains(&to);
+                        let is_in_subrange = subrange.contains(&to);
                         seek_target = Some(to.clone());
                         match mapping {
-                            _ if !inside => Walk::Stop,
+                            _ if !is_in_subrange => Walk::Stop,
                             None => Walk::Seek(to),
                             Some(mapping) => Walk::Seek(mapping.old_key(&to)),
                         }

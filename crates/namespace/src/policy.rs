@@ -1,5 +1,9 @@
 //! Updates to per-directory policies. A policy follows its directory through renames, and is deleted
 //! with it.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. The
+//! *pending-rename overlay* maps paths to stored keys while the rows of a renamed directory are still being
+//! moved.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;

@@ -1,5 +1,9 @@
 //! Predicts the keys that a command will read, so that the rows of many commands can be prefetched in one
 //! call. The prediction need not be exact: a missed row is read on demand, and an extra row is harmless.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *manifest* is the chunk list of a large file. A *staged* copy is a small one whose bytes are kept in the
+//! metadata until they are *packed* into a volume.
 
 use hay_common::ids::{ManifestId, TenantId};
 
@@ -40,13 +44,13 @@ pub fn add_new_copy_keys(action: &Action, out: &mut Vec<Key>) {
 pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
     let mut path = |path: &str| {
         out.push(keys::entry(tenant, path.as_bytes()));
-        let inner = path.trim_end_matches('/');
+        let without_slash = path.trim_end_matches('/');
         // The same name as the other entry kind (file or directory), and the parent directory.
         out.push(keys::entry(
             tenant,
-            if inner == path { format!("{path}/") } else { inner.to_owned() }.as_bytes(),
+            if without_slash == path { format!("{path}/") } else { without_slash.to_owned() }.as_bytes(),
         ));
-        if let Some((parent, _)) = inner.rsplit_once('/') {
+        if let Some((parent, _)) = without_slash.rsplit_once('/') {
             out.push(keys::entry(tenant, format!("{parent}/").as_bytes()));
         }
     };

@@ -1,4 +1,7 @@
 //! Creates or replaces a file.
+//!
+//! A *manifest* is the chunk list of a large file. A *revocable share* is one whose owner can later withdraw
+//! the files that others imported from it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -77,10 +80,10 @@ fn check_attributes(request: &PutFile) -> OpResult<()> {
             ),
         );
     }
-    let ordered = pairs.iter().zip(pairs.iter().skip(1)).all(|((a, _), (b, _))| a < b);
-    let lower =
+    let is_sorted = pairs.iter().zip(pairs.iter().skip(1)).all(|((a, _), (b, _))| a < b);
+    let is_lower_case =
         pairs.iter().all(|(name, _)| !name.is_empty() && !name.bytes().any(|b| b.is_ascii_uppercase()));
-    if !ordered || !lower {
+    if !is_sorted || !is_lower_case {
         return refuse(
             ErrorCode::InvalidArgument,
             "user metadata names must be non-empty, lower-case, sorted and unique",
@@ -96,19 +99,19 @@ pub(super) fn put_file(
     request: &PutFile,
     content: &NewContent,
 ) -> OpResult<Answer> {
-    let before = quota::usage(context.batch, auth.tenant)?;
-    put_with_baseline(context, auth, (request, content), &before)
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
+    put_with_baseline(context, auth, (request, content), &usage_before)
 }
 
-/// Like `put_file`, for a command that has already released some usage. `before` is the usage at the
-/// command's start.
+/// Like `put_file`, for a command that has already reduced the tenant's usage. `usage_before` is the usage
+/// at the command's start.
 pub(super) fn put_with_baseline(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     request: (&PutFile, &NewContent),
-    before: &UsageRow,
+    usage_before: &UsageRow,
 ) -> OpResult<Answer> {
-    put_with_share(context, auth, request, (before, None))
+    put_with_share(context, auth, request, (usage_before, None))
 }
 
 /// Like `put_with_baseline`, for a content that may come from the revocable share `source_share`.
@@ -116,7 +119,7 @@ pub(super) fn put_with_share(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     (request, content): (&PutFile, &NewContent),
-    (before, source_share): (&UsageRow, Option<ShareId>),
+    (usage_before, source_share): (&UsageRow, Option<ShareId>),
 ) -> OpResult<Answer> {
     let tenant = auth.tenant;
     let target = check_target(context.batch, tenant, request)?;
@@ -131,16 +134,17 @@ pub(super) fn put_with_share(
         attributes.push(Attribute::HasGrants);
     }
     attributes.extend(source_share.map(Attribute::Imported));
-    write_entry(context, tenant, (request, target), (content, attributes), before)
+    write_entry(context, tenant, (request, target), (content, attributes), usage_before)
 }
 
-/// Writes a file's entry. Its references must already exist, and `before` is the tenant's usage without them.
+/// Writes a file's entry. Its references must already exist, and `usage_before` is the tenant's usage
+/// without them.
 pub(super) fn write_entry(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (request, TargetState { existing, missing }): (&PutFile, TargetState<'_>),
     (content, attributes): (Content, Vec<Attribute>),
-    before: &UsageRow,
+    usage_before: &UsageRow,
 ) -> OpResult<Answer> {
     let old_size = existing.as_ref().map_or(0, |row| row.content.size());
     let logical_bytes = quota::total_bytes_after(context, tenant, (old_size, content.size()))?;
@@ -160,7 +164,7 @@ pub(super) fn write_entry(
         u.logical_bytes = logical_bytes;
         u.files += u64::from(existing.is_none());
     })?;
-    quota::enforce(context, tenant, before)?;
+    quota::enforce(context, tenant, usage_before)?;
     if existing.is_none() {
         track_path_size(context, tenant, &request.path)?;
     }

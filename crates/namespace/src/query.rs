@@ -1,5 +1,11 @@
 //! Read-only queries on one snapshot of the rows. The caller's token is checked in the same snapshot as the
 //! data.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *manifest* is the chunk list of a large file. A *restricted caller* has only the access granted to it: it
+//! is from another tenant, or is a user who does not manage the tenant. Its *home* is its own tenant. An
+//! *answer* is the reply to a client command, which is stored for retries.
 
 use std::collections::HashMap;
 
@@ -114,7 +120,7 @@ impl<'k> From<Option<&'k NewContent>> for ContentHint<'k> {
 }
 
 /// Checks the known parts of a put: token, permission, path, preconditions, quota and `Idempotency-Key`.
-/// `sequence_id` is the session and sequence number of its commit, so that a retry gets the stored reply.
+/// `sequence_id` is the session and sequence number of the put, so that a retry gets the stored reply.
 ///
 /// # Errors
 /// Any error with which the commit would currently fail.
@@ -432,8 +438,8 @@ pub fn list(
     let target_query = ListQuery { directory: target.path.clone(), ..query.clone() };
     let (mut entries, more) = page(&target_tree, &target.requester, &target_query)?;
     for entry in &mut entries {
-        let below = entry.path.strip_prefix(&target.path).unwrap_or(&entry.path);
-        entry.path = format!("{}{below}", query.directory);
+        let relative_path = entry.path.strip_prefix(&target.path).unwrap_or(&entry.path);
+        entry.path = format!("{}{relative_path}", query.directory);
     }
     Ok((entries, more))
 }
@@ -456,11 +462,11 @@ fn page(
         return Ok((Vec::new(), false));
     }
     let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
-    let mut shares: HashMap<ShareId, bool> = HashMap::new();
+    let mut is_revoked_by_share: HashMap<ShareId, bool> = HashMap::new();
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        let below = key.get(prefix_len..).unwrap_or_default();
-        let slash = below.iter().position(|b| *b == b'/');
-        if let Some(slash) = slash.filter(|slash| !query.recursive && slash + 1 < below.len()) {
+        let relative_path = key.get(prefix_len..).unwrap_or_default();
+        let slash = relative_path.iter().position(|b| *b == b'/');
+        if let Some(slash) = slash.filter(|slash| !query.recursive && slash + 1 < relative_path.len()) {
             // The cursor points inside a subdirectory, so skip the rest of it.
             return Ok(Walk::Seek(past_directory(key, prefix_len + slash)));
         }
@@ -474,9 +480,9 @@ fn page(
         let is_unreadable = match entry.source_share() {
             None => false,
             Some(_) if requester.is_foreign() => true,
-            Some(share) => match shares.get(&share) {
+            Some(share) => match is_revoked_by_share.get(&share) {
                 Some(known) => *known,
-                None => *shares.entry(share).or_insert(is_share_revoked(rows, share)?),
+                None => *is_revoked_by_share.entry(share).or_insert(is_share_revoked(rows, share)?),
             },
         };
         // Restricted callers may not see a link's target.

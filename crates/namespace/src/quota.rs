@@ -20,11 +20,12 @@ pub(super) fn usage(rows: &dyn Rows, tenant: TenantId) -> Result<UsageRow, RowsE
     Ok(read(rows, &keys::usage(tenant))?.unwrap_or_default())
 }
 
+/// The bytes that count against the quota: those of files and of uploads in progress.
 pub(super) fn bytes(usage: &UsageRow) -> u64 {
     usage.logical_bytes.saturating_add(usage.uploading_bytes)
 }
 
-/// Files and directories both count, because each takes a metadata row.
+/// The objects that count against the quota: files and directories, because each takes a metadata row.
 fn objects(usage: &UsageRow) -> u64 {
     usage.files.saturating_add(usage.directories)
 }
@@ -111,7 +112,7 @@ pub(super) fn fits(
 }
 
 /// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file. `missing` is
-/// the number of parent directories to create.
+/// the number of parent directories to create, and `existing` is the file that would be replaced.
 ///
 /// # Errors
 /// `quota_exceeded`.

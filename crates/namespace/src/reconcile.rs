@@ -1,5 +1,9 @@
 //! Queries for comparing the metadata with the volumes: which needles are orphans, and which copies should
 //! exist.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *needle* is the record that holds a copy in a volume; its key and random *cookie* identify it. An *orphan*
+//! is a needle that no copy refers to.
 
 use hay_common::ids::{ContentHash, Cookie, NeedleKey, VolumeId};
 use hay_common::model::{Copy, CopyState, Location};
@@ -9,7 +13,7 @@ use crate::schema::encryption::{EncryptedNeedleRow, encrypted_copy, encrypted_ne
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, Row};
 
-/// Returns, for each of a volume's needles, whether a copy row names it.
+/// Returns, for each of a volume's needles, whether a copy's row refers to it.
 pub fn needles_referenced(
     rows: &dyn Rows,
     volume: VolumeId,

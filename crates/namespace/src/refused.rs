@@ -1,6 +1,10 @@
 //! Accounting for refused and interrupted uploads. Their bytes belong to no file, but occupy disk space until
 //! garbage collection. They therefore count against a separate limit for a while, and a tenant that exceeds
 //! it cannot upload (docs/design/gateway-and-rpc.md).
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. A
+//! *restricted caller* has only the access granted to it: it is from another tenant, or is a user who does
+//! not manage the tenant. Its *home* is its own tenant.
 
 use hay_common::error::ErrorCode;
 use hay_common::limits::REFS_PER_ROW_MAX;
@@ -25,7 +29,7 @@ pub use hay_metadata::lookup::IncomingBytes;
 /// First state-machine version that counts refused uploads.
 pub const SINCE: u8 = 4;
 
-/// Queues the chunks and manifest of an upload that the gateway gave up on for garbage collection.
+/// Discards an upload that the gateway abandoned: queues its chunks and manifest for garbage collection.
 pub(super) fn discard(
     context: &mut Context<'_, '_>,
     (token, auth): (&TokenHash, &TokenRow),

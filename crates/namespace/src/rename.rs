@@ -78,12 +78,12 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         Ok(if is_large { Walk::Stop } else { Walk::Continue })
     })?;
     if is_large {
-        begin_move(context, tenant, from, to)?;
+        begin_pending_rename(context, tenant, from, to)?;
         return Ok(Answer::Renamed { id: existing.id, replaced });
     }
     for (key, value) in entries {
-        let below = String::from_utf8_lossy(key.get(old.len()..).unwrap_or_default()).into_owned();
-        let path = format!("{}{below}", to.as_str());
+        let relative_path = String::from_utf8_lossy(key.get(old.len()..).unwrap_or_default()).into_owned();
+        let path = format!("{}{relative_path}", to.as_str());
         EntryPath::parse(&path)?;
         context.batch.move_row(key, keys::entry(tenant, path.as_bytes()), value);
         track_path_size(context, tenant, &path)?;
@@ -145,7 +145,7 @@ fn remove_target(
 }
 
 /// Records a pending rename. The new name is visible immediately, and the rows move in the background.
-fn begin_move(
+fn begin_pending_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     from: EntryPath<'_>,
@@ -185,7 +185,7 @@ fn begin_move(
                 let longest = max_path_size_below(context.batch, tenant, from)?;
                 match longest.and_then(|longest| path_size_after(from, to, longest)) {
                     Some(limits) => limits,
-                    None => return too_long(from, to, longest.is_none()),
+                    None => return path_too_long_error(from, to, longest.is_none()),
                 }
             }
         };
@@ -198,7 +198,7 @@ fn begin_move(
     Ok(())
 }
 
-fn too_long(from: &str, to: &str, is_uncertain: bool) -> OpResult<()> {
+fn path_too_long_error(from: &str, to: &str, is_uncertain: bool) -> OpResult<()> {
     let verb = if is_uncertain { "might" } else { "would" };
     refuse(
         ErrorCode::InvalidPath,

@@ -1,5 +1,7 @@
 //! Time-based expiry of sequences of numbered rows, oldest first and in bounded batches. An index keyed by
 //! the time of each sequence's oldest row shows which is due next.
+//!
+//! *Log time* is a clock that is replicated through the log and never decreases.
 
 use super::apply::{Context, log_time};
 use super::command::Reply;

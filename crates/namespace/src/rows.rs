@@ -1,4 +1,8 @@
 //! The read interface to the metadata: an ordered key-value map.
+//!
+//! A row's *family* is its kind, comparable to a table. A *hot row* is one that nearly every command uses,
+//! and is cached in decoded form. *Log time* is a clock that is replicated through the log and never
+//! decreases.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};

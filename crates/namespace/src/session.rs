@@ -5,6 +5,11 @@
 //! copy of its content is resent under the same number once the bytes are uploaded. If copies were stored for
 //! a refused command, its refusal is recorded too. The command can then never succeed, so the copies can be
 //! collected.
+//!
+//! A *session* (or *ingest session*) is a series of commands that one gateway numbers consecutively. An
+//! *answer* is the reply to a client command, which is stored for retries. A *content* is a chunk of file
+//! data, identified by its hash, and a *copy* is one stored instance of it. *Log time* is a clock that is
+//! replicated through the log and never decreases.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
@@ -32,7 +37,7 @@ pub(super) enum Admission {
 pub(super) struct Admitted {
     session: SessionRow,
     /// An expired row for the same `Idempotency-Key` that has not been removed yet.
-    stale: Option<IdempotencyRow>,
+    expired_row: Option<IdempotencyRow>,
 }
 
 /// Opens sessions. Those that are already open are left unchanged.
@@ -133,7 +138,7 @@ pub(super) fn admit(
     if let Some(answer) = stored_answer(context.batch, &session, command.session, command.sequence)? {
         return replay(&command.action, answer).map(Admission::Answered);
     }
-    let stale = match command.action.idempotency() {
+    let expired_row = match command.action.idempotency() {
         None => None,
         Some(idempotency) => match lookup_idempotency(context.batch, auth, idempotency, context.log_ms)? {
             IdempotencyState::Answered(answer) => {
@@ -143,7 +148,7 @@ pub(super) fn admit(
             IdempotencyState::Unknown => None,
         },
     };
-    Ok(Admission::New(Admitted { session, stale }))
+    Ok(Admission::New(Admitted { session, expired_row }))
 }
 
 /// Returns the stored reply for a sequence number.
@@ -254,12 +259,12 @@ pub(super) fn record(
     answer: Answer,
 ) -> Result<(), RowsError> {
     store_answer(context, command, &mut admitted.session, &answer)?;
-    // This includes a step of an unfinished recursive delete, since the next step uses another key. Repeating
-    // a step would remove whatever was stored under the path since.
+    // The reply is stored under the `Idempotency-Key` even for one step of an unfinished recursive delete, as
+    // the next step uses another key. Repeating a step would remove files stored under the path since then.
     if let Some(idempotency) = command.action.idempotency() {
-        if let Some(stale) = admitted.stale {
+        if let Some(expired_row) = admitted.expired_row {
             context.batch.remove(keys::idempotency_expiry(
-                stale.expires_ms,
+                expired_row.expires_ms,
                 auth.principal,
                 &idempotency.key,
             ));
@@ -293,7 +298,8 @@ pub(super) fn store_answer(
     Ok(())
 }
 
-/// Removes the replies that fall out of the window as `highest` rises.
+/// Removes the replies that fall at least `SESSION_WINDOW` behind as the session's highest sequence number
+/// rises from `highest_before` to `highest`.
 fn trim_answers(
     context: &mut Context<'_, '_>,
     session: SessionId,

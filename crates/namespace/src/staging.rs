@@ -5,6 +5,9 @@
 //! its last reference is dropped, it is removed immediately with its bytes, as there is no needle to delete.
 //! A needle that was packed for a copy that no longer needs it is recorded as an unreferenced copy and
 //! collected normally.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *needle* is the record that holds a copy in a volume; its key and random *cookie* identify it.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, TenantId};
@@ -25,11 +28,11 @@ use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRo
 
 pub use hay_metadata::files::PutStaged;
 
-/// A needle that the packer stored for a staged copy.
+/// A needle that was written to a volume for a staged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packed {
     pub hash: ContentHash,
-    /// The copy's staging number.
+    /// The sequence number under which the copy's bytes are staged.
     pub number: u64,
     /// The copy with its new location.
     pub copy: Copy,
@@ -52,7 +55,7 @@ pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
 }
 
 /// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. A
-/// typical put is proposed after only this check. It reads two rows, which the command reads too.
+/// typical put is proposed after only this check. The check reads two rows that the command also reads.
 ///
 /// # Errors
 /// As [`authorize_put`].
@@ -73,9 +76,11 @@ pub(super) fn put_staged(
         );
     };
     let (path, known) = (Some(request.file.path.as_str()), Some((&chunk.hash, chunk.size)));
-    let (exists, seal) = encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
+    let (exists, required_encryption) =
+        encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
     // Data with insufficient encryption is not staged. The gateway resends it encrypted.
-    let is_encrypted_enough = seal.is_none_or(|seal| request.codec.encryption() >= seal.encryption);
+    let is_encrypted_enough =
+        required_encryption.is_none_or(|required| request.codec.encryption() >= required.encryption);
     let new_copy = if exists || !is_encrypted_enough { None } else { stage(context, &chunk.hash, request)? };
     put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
 }
@@ -172,14 +177,14 @@ pub fn oldest(
     contents: usize,
     bytes: usize,
 ) -> Result<Vec<(u64, StagedRow)>, RowsError> {
-    let (mut found, mut sum) = (Vec::new(), 0);
+    let (mut found, mut total_bytes) = (Vec::new(), 0);
     let range = keys::staged(from)..keys::all(Family::Staged).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let number = keys::staged_number(key).ok_or_else(|| RowsError::truncated_key(Family::Staged))?;
         let row = StagedRow::decode(value)?;
-        sum += row.data.length() as usize;
+        total_bytes += row.data.length() as usize;
         found.push((number, row));
-        Ok(if found.len() < contents && sum < bytes { Walk::Continue } else { Walk::Stop })
+        Ok(if found.len() < contents && total_bytes < bytes { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(found)
 }

@@ -1,8 +1,13 @@
-//! Backups stored in volumes. Their needles are recorded as copies that no tenant holds, so they are not
-//! mistaken for orphans. When a backup is no longer retained, its parts are marked for deletion and collected
-//! like any other copy.
+//! Backups stored in volumes. A backup is split into numbered *parts*, one needle each. The parts are
+//! recorded as copies that no tenant references, so they are not mistaken for orphans. When a backup is no
+//! longer retained, its parts are marked for deletion and collected like any other copy.
 //!
-//! Other backups do not pin these parts, because only a restore ever reads them.
+//! Other backups do not delay the deletion of these parts, because only a restore ever reads them.
+//!
+//! A *content* is a chunk of file data, identified by its hash, and a *copy* is one stored instance of it. A
+//! *needle* is the record that holds a copy in a volume; its key and random *cookie* identify it. An *orphan*
+//! is a needle that no copy refers to. A *marked* copy is one that garbage collection has marked for
+//! deletion.
 
 use std::ops::Range;
 
@@ -58,7 +63,7 @@ pub fn is_retained_part(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Re
         .is_some_and(|row| row.copy.state != CopyState::PendingDeletion))
 }
 
-/// Marks up to `remaining` parts of expired or released backups for deletion, and decrements `remaining`.
+/// Marks up to `remaining` parts of backups that are no longer retained, and decrements `remaining`.
 pub(super) fn expire(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
     let mut unscanned = keys::backup_parts(None);
     if first(context.batch, &unscanned, Order::Forward)?.is_none() {

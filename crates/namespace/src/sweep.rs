@@ -1,5 +1,8 @@
 //! Background cleanup in bounded batches: draining the references of unused manifests, and removing expired
 //! rows. Each batch continues from the rows that remain, so a crash between batches is harmless.
+//!
+//! A *manifest* is the chunk list of a large file. To *drain* one is to release its chunk references once no
+//! file uses it. A *leaf* is a run of 1,024 chunks of a manifest, which files can share.
 
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 
@@ -25,7 +28,8 @@ pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
         }
         let (tenant, id) =
             keys::timed_manifest(&key).ok_or_else(|| RowsError::truncated_key(Family::DrainQueue))?;
-        let Dropped { parts, has_leaves, is_empty } = drain_one(context, tenant, id, DRAIN_BATCH_MAX - done)?;
+        let DrainProgress { parts, has_leaves, is_empty } =
+            drain_manifest(context, tenant, id, DRAIN_BATCH_MAX - done)?;
         // An empty manifest counts as one, so that the command is bounded.
         done += parts.max(1);
         // Releasing a shared leaf may have queued it for draining.
@@ -42,7 +46,7 @@ pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
 }
 
 /// The result of draining part of one manifest.
-struct Dropped {
+struct DrainProgress {
     /// Number of chunk and leaf references dropped.
     parts: usize,
     has_leaves: bool,
@@ -51,14 +55,14 @@ struct Dropped {
 }
 
 /// Drops whole rows of references until `budget` is reached.
-fn drain_one(
+fn drain_manifest(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     id: ManifestId,
     budget: usize,
-) -> Result<Dropped, RowsError> {
+) -> Result<DrainProgress, RowsError> {
     let mut rows: Vec<(Key, Part)> = Vec::new();
-    let mut dropped = Dropped { parts: 0, has_leaves: false, is_empty: true };
+    let mut dropped = DrainProgress { parts: 0, has_leaves: false, is_empty: true };
     context.batch.walk(&keys::all_refs(tenant, id), Order::Forward, &mut |key, value| {
         if dropped.parts >= budget {
             dropped.is_empty = false;

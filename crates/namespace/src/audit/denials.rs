@@ -4,6 +4,9 @@
 //! A denial in another tenant's tree is counted twice, independently. The caller's log groups by the tenant
 //! name as the caller wrote it, so it does not reveal which tenants exist. The owner's log groups by the
 //! tenant's id, so a caller cannot hide from it by first trying many invented names.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. The
+//! caller's *home* is its own tenant.
 
 use std::collections::BTreeMap;
 
@@ -114,26 +117,27 @@ impl PendingDenials {
         if let DenialLog::Caller(Target::Named(name)) = &mut group.log {
             name.truncate(name.floor_char_boundary(AUDIT_DENIED_OBJECT_BYTES_MAX));
         }
-        let group = if self.0.contains_key(&group) { Some(group) } else { self.within_limits(group) };
+        let group = if self.0.contains_key(&group) { Some(group) } else { self.coarsen_to_limits(group) };
         let Some(group) = group else { return };
         let path = path.get(..path.floor_char_boundary(AUDIT_DENIED_OBJECT_BYTES_MAX)).unwrap_or_default();
         self.0.entry(group).or_insert_with(|| (0, path.to_owned())).0 += count;
     }
 
-    /// Returns the group under which a new one is counted. Only a group for an owner's log can be dropped;
-    /// its denials are still counted for the caller.
-    fn within_limits(&self, mut group: DenialGroup) -> Option<DenialGroup> {
+    /// Returns the new `group`, made coarser if there are too many groups. Returns `None` only for a group of
+    /// an owner's log, whose denials are still counted for the caller.
+    fn coarsen_to_limits(&self, mut group: DenialGroup) -> Option<DenialGroup> {
         let is_for_owner = |group: &DenialGroup| matches!(group.log, DenialLog::Owner(_));
-        let same_kind = || self.0.keys().filter(|other| is_for_owner(other) == is_for_owner(&group));
-        let total = same_kind().count();
+        let groups_of_same_kind =
+            || self.0.keys().filter(|other| is_for_owner(other) == is_for_owner(&group));
+        let total = groups_of_same_kind().count();
         if is_for_owner(&group) {
-            let owner_groups = same_kind().filter(|other| other.log == group.log).count();
+            let owner_groups = groups_of_same_kind().filter(|other| other.log == group.log).count();
             if owner_groups >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX || total >= AUDIT_DENIAL_GROUPS_MAX {
                 group.token = None;
             }
             return (total < AUDIT_DENIAL_OWNER_GROUPS_MAX || self.0.contains_key(&group)).then_some(group);
         }
-        let caller_groups = same_kind().filter(|other| other.token == group.token).count();
+        let caller_groups = groups_of_same_kind().filter(|other| other.token == group.token).count();
         let is_full = total >= AUDIT_DENIAL_GROUPS_MAX;
         if (is_full || caller_groups >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX)
             && group.log != DenialLog::Caller(Target::Own)

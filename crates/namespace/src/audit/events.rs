@@ -1,4 +1,8 @@
 //! Builds the audit events for completed and denied actions. Events never contain tokens or token hashes.
+//!
+//! A *chain* is the hash-linked list of one tenant's records in one *stream* (category of events). Its *head*
+//! is the number and hash of its newest record. A *tree* is the directory hierarchy of a tenant or shared
+//! namespace, identified by a tenant id. The caller's *home* is its own tenant.
 
 use hay_common::audit::{Action, CLUSTER, Chain, Denied, Event, Outcome, Stream};
 use hay_common::date::rfc3339;
@@ -99,7 +103,7 @@ pub fn permission_event(
 }
 
 /// Returns the event for a share operation, in the chain of `tenant`. `object` names the target, `entry` is
-/// its entry, and `detail` is free text.
+/// its entry, and `detail` is free text. `other` is the other tenant involved, if any.
 pub fn share_event(
     context: &Context<'_, '_>,
     auth: &TokenRow,

@@ -2,6 +2,10 @@
 //! any engine or after any crash (docs/design/access-control.md).
 //!
 //! [`hay_common::audit`] defines the records and their hash chains.
+//!
+//! A *chain* is the hash-linked list of one tenant's records in one *stream* (category of events). Its *head*
+//! is the number and hash of its newest record. A *tree* is the directory hierarchy of a tenant or shared
+//! namespace, identified by a tenant id.
 
 use hay_common::audit::{Chain, ChainedRecord, Event, Stream};
 use hay_common::ids::{EntryId, TenantId};
@@ -143,9 +147,9 @@ fn drop_oldest(
     let key = keys::audit_chain(chain);
     let Some(mut row) = context.read::<AuditChainRow>(&key)? else { return Ok(0) };
     let (mut expired, mut next_ms) = (Vec::new(), None);
-    let all =
+    let retained_range =
         keys::audit_record(chain, row.dropped.number.saturating_add(1))..keys::audit_record(chain, u64::MAX);
-    context.batch.walk(&all, Order::Forward, &mut |key, value| {
+    context.batch.walk(&retained_range, Order::Forward, &mut |key, value| {
         let AuditRow { ms, chained } = decode_record(value);
         if ms > until_ms || expired.len() == max {
             next_ms = Some(ms);

@@ -1,4 +1,7 @@
 //! Paged reads of the audit log.
+//!
+//! A *chain* is the hash-linked list of one tenant's records in one *stream* (category of events). Its *head*
+//! is the number and hash of its newest record.
 
 use hay_common::audit::{Chain, ChainPage, Record};
 use hay_common::error::ErrorCode;
@@ -112,11 +115,13 @@ pub fn heads(rows: &dyn Rows, after: Option<Chain>, max: usize) -> Result<Chains
     Ok(chains_in(rows, range, max)?.0)
 }
 
+/// A page of the audit log that is being filled.
 struct Page<'q> {
     query: &'q AuditQuery,
     limit: usize,
     scanned: usize,
     bytes: usize,
+    /// The records collected so far, one part per chain.
     parts: Vec<ChainPage>,
     next: Option<(Chain, u64)>,
 }

@@ -4,6 +4,8 @@
 //! after any crash. Records are numbered per tenant without gaps, so a reader misses none and learns nothing
 //! about other tenants. The retention period limits how long a reader may be offline
 //! (docs/design/metadata.md).
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id.
 
 use hay_common::ids::TenantId;
 
@@ -67,8 +69,8 @@ pub(super) fn drop_oldest(
 ) -> Result<usize, RowsError> {
     let Some(mut feed) = context.read::<FeedRow>(&keys::feed(tenant))? else { return Ok(0) };
     let (mut dropped, mut oldest_ms, mut next_ms) = (0, None, None);
-    let all = keys::change(tenant, feed.expired.saturating_add(1))..keys::change(tenant, u64::MAX);
-    context.batch.walk(&all, Order::Forward, &mut |_, value| {
+    let retained_range = keys::change(tenant, feed.expired.saturating_add(1))..keys::change(tenant, u64::MAX);
+    context.batch.walk(&retained_range, Order::Forward, &mut |_, value| {
         let ms = ChangeRow::decode(value)?.ms;
         oldest_ms.get_or_insert(ms);
         if ms > until_ms || dropped == max {

@@ -1,4 +1,8 @@
 //! Paged reads of a change feed.
+//!
+//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. An
+//! *ordinary user* is one who does not manage the tenant. A row's *family* is its kind, comparable to a
+//! table.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
@@ -81,18 +85,18 @@ impl CursorSigner {
 pub const DEPENDENCY_FAMILIES: [Family; 4] =
     [Family::Tenant, Family::Token, Family::Feed, Family::NamespaceMember];
 
-/// Returns the keys of the rows to watch for a caller that has read all changes. If its empty page
-/// [`is_access_stable`](ChangesPage::is_access_stable), it stays valid until one of these rows changes.
+/// Returns the keys of the rows to watch for a caller that has read all changes. If
+/// [`ChangesPage::is_access_stable`] is set, the caller's empty page stays valid until one of them changes.
 pub fn dependencies(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Result<Vec<Key>, RowsError> {
     let token = keys::token(&caller.token);
-    let mut all = vec![keys::feed(tenant)];
+    let mut watched_keys = vec![keys::feed(tenant)];
     if let Some(tree) = caller.tree {
-        all.push(keys::tenant(tree));
+        watched_keys.push(keys::tenant(tree));
         // Access to a shared namespace's feed lasts as long as the caller's tenant is a member.
-        all.extend(read::<TokenRow>(rows, &token)?.map(|auth| member(tree, auth.tenant)));
+        watched_keys.extend(read::<TokenRow>(rows, &token)?.map(|auth| member(tree, auth.tenant)));
     }
-    all.push(token);
-    Ok(all)
+    watched_keys.push(token);
+    Ok(watched_keys)
 }
 
 /// Returns a page of the changes to the caller's tree.

@@ -1,5 +1,8 @@
 //! Converts a large file's manifest to shared leaves, one leaf per command. The file is valid after each
 //! command, so a crash in between is harmless.
+//!
+//! A *manifest* is the chunk list of a large file. A *leaf* is a run of 1,024 chunks of a manifest, which
+//! files can share. A *refs row* holds a batch of consecutive chunks of a manifest.
 
 use hay_common::ids::{ContentHash, ManifestId, TenantId};
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
@@ -17,6 +20,7 @@ use crate::schema::values::{ManifestRow, ManifestState, RefsRow, Row};
 
 /// A run of chunks that are stored in the file's own manifest rows.
 struct ChunkRun {
+    /// The keys of the rows that hold the chunks.
     rows: Vec<Key>,
     /// The byte offset of the first chunk.
     offset: u64,
@@ -112,9 +116,9 @@ fn share_leaf(
     let root = leaf_hash(&chunks);
     let (leaf, chunk_count) = (leaf_id(&root), chunks.len() as u32);
     let key = keys::manifest(tenant, leaf);
-    let files = match context.read::<ManifestRow>(&key)?.map(|row| row.state) {
+    let referencing_files = match context.read::<ManifestRow>(&key)?.map(|row| row.state) {
         None => 0,
-        Some(ManifestState::Published { entries, root: known, .. }) if known == root => entries,
+        Some(ManifestState::Published { entries, root: stored_root, .. }) if stored_root == root => entries,
         Some(ManifestState::Published { .. } | ManifestState::Unpublished { .. }) => {
             // Two leaves whose hashes share the id prefix. This is practically impossible, and the file is
             // valid without sharing.
@@ -123,7 +127,7 @@ fn share_leaf(
         Some(ManifestState::Draining) => return Ok(false),
     };
     rows.into_iter().for_each(|row| context.batch.remove(row));
-    if files == 0 {
+    if referencing_files == 0 {
         write_rows(context, (tenant, leaf), (0, 0), &chunks);
         context.update_counters(|c| c.manifests_published += 1)?;
     } else {
@@ -135,7 +139,7 @@ fn share_leaf(
             content::release(context, tenant, &chunk.hash)?;
         }
     }
-    let state = ManifestState::Published { entries: files + 1, root, chunk_count, size: bytes };
+    let state = ManifestState::Published { entries: referencing_files + 1, root, chunk_count, size: bytes };
     context.batch.put(key, &ManifestRow::new(state));
     context.batch.put(keys::refs(tenant, id, next), &LeafRow { offset, leaf, chunks: chunk_count, bytes });
     write_rows(context, (tenant, id), (next + chunk_count, offset + bytes), &overflow);

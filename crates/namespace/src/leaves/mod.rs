@@ -4,6 +4,9 @@
 //! deduplicates the manifest: each full leaf of its hash tree moves into a separate manifest, and the file
 //! keeps one row that points to it. All of the tenant's files with the same leaf of 1,024 chunks share it.
 //! Reads return the same chunks, and each chunk stays referenced as long as a file contains it.
+//!
+//! A *manifest* is the chunk list of a large file. A *refs row* holds a batch of consecutive chunks of a
+//! manifest.
 
 mod dedup;
 
@@ -60,7 +63,8 @@ pub fn next_to_dedup(
     Ok(None)
 }
 
-/// Returns the last manifest row that starts at or before chunk `number`, with its first chunk's number.
+/// Returns the last manifest row that starts at or before chunk `number`, with its first chunk's number. The
+/// row, a `Part`, holds either chunks or a reference to a shared leaf.
 fn part_before(
     rows: &dyn Rows,
     tenant: TenantId,

@@ -1,8 +1,10 @@
 //! OpenID Connect identities of a tenant's users (docs/design/access-control.md).
 //!
 //! An identity maps an issuer's subject to one user. The gateway verifies the external token and sends the
-//! identity's hash in place of a key's. An identity therefore has a token row like any key, which also holds
-//! the user's role and the tenant's suspension.
+//! identity's hash in place of a token hash. An identity therefore has a token row like any key. That row
+//! also holds the user's role and whether the tenant is suspended.
+//!
+//! A *key* is an API key, and a *token* is its secret. A *manager* is a user who administers the tenant.
 
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
@@ -37,7 +39,7 @@ pub(super) fn list(
     Ok(found)
 }
 
-/// Returns the identities as unnamed keys, so that operations on keys cover them too.
+/// Returns the identities as unnamed API keys, so that operations on API keys cover them too.
 pub(crate) fn as_keys(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -115,15 +117,15 @@ fn has_issuer(rows: &dyn Rows, tenant: TenantId, issuer: &str) -> Result<bool, R
 /// Builds the error message for an identity that is already mapped. Only administrators learn its user, who
 /// may belong to another tenant.
 fn conflict_message(rows: &dyn Rows, auth: &TokenRow, existing: &TokenRow) -> Result<String, RowsError> {
-    let taken = "the identity is already mapped to a user";
+    let base_message = "the identity is already mapped to a user";
     if !auth.administrator {
-        return Ok(taken.to_owned());
+        return Ok(base_message.to_owned());
     }
     let tenant: Option<TenantRow> = read(rows, &keys::tenant(existing.tenant))?;
     let user = principal_by_id(rows, existing.tenant, existing.principal)?;
     Ok(match (user, tenant) {
-        (Some(user), Some(tenant)) => format!("{taken}: {user} of tenant {:?}", tenant.name),
-        _ => taken.to_owned(),
+        (Some(user), Some(tenant)) => format!("{base_message}: {user} of tenant {:?}", tenant.name),
+        _ => base_message.to_owned(),
     })
 }
 

@@ -3,6 +3,9 @@
 //! A user is a named principal that can hold keys. Unless the user manages the tenant, access to the tenant's
 //! tree comes from tuples that name the user or one of the user's groups. Ids of users and groups are never
 //! reused, so grants to a deleted principal give no access.
+//!
+//! A *key* is an API key, and a *token* is its secret. A *manager* is a user who administers the tenant. A
+//! *tuple* is a stored permission: an object, a relation and a subject.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
@@ -176,18 +179,19 @@ fn create(
     let (noun, max) =
         if is_group { ("group", GROUPS_PER_TENANT_MAX) } else { ("user", USERS_PER_TENANT_MAX) };
     check_name(noun, name)?;
-    let by_name = principal_name(tenant, is_group, name);
-    if context.exists(&by_name)? {
+    let name_key = principal_name(tenant, is_group, name);
+    if context.exists(&name_key)? {
         return refuse(ErrorCode::AlreadyExists, format!("{noun} {name:?} already exists in the tenant"));
     }
     if context.exists(&principal(tenant, id))? {
         return refuse(ErrorCode::InvalidArgument, format!("id {id} is already in use"));
     }
-    let all = collect_keys(context.batch, &principal_names(tenant, is_group), Order::Forward, max)?;
-    if all.len() >= max {
+    let existing_names =
+        collect_keys(context.batch, &principal_names(tenant, is_group), Order::Forward, max)?;
+    if existing_names.len() >= max {
         return refuse(ErrorCode::TooLarge, format!("a tenant can have at most {max} {noun}s"));
     }
-    context.batch.put(by_name, &PrincipalNameRow { principal: id });
+    context.batch.put(name_key, &PrincipalNameRow { principal: id });
     let row = PrincipalRow { name: name.to_owned(), created_ms: context.wall_ms, kind };
     context.batch.put(principal(tenant, id), &row);
     Ok(Answer::Key { id })

@@ -370,7 +370,7 @@ fn import_file(
             Content::Chunk(chunk)
         }
         Content::Manifest { id: source_manifest, root, chunk_count, size } => {
-            let origin = ImportOrigin { owner: import.owner, source_share, share: share_type };
+            let origin = ImportOrigin { owner: import.owner, source_share, share_type };
             let new_manifest = ManifestId::from_random(first_id);
             let Some(id) = import_chunks(
                 context,
