@@ -2,6 +2,9 @@
 //! always opens the connection.
 //!
 //! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
+//!
+//! A *fill* copies a replica from other servers to this one. A *confirmation* is a master's message that
+//! states a volume's current epoch and members.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -247,6 +250,7 @@ impl Heartbeat {
             parts.map(|(n, part)| self.message(full && n == 0, part, digest)).collect();
         if let Some(last) = reports.last_mut() {
             last.removed = removed;
+            // The deletions of old replicas and bucket objects that have finished after volume moves.
             last.cleaned = self.replication.take_cleaned();
         }
         reports

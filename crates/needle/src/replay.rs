@@ -8,6 +8,9 @@
 //! A position without a valid record is read again, because a failing disk may return wrong bytes once.
 //! Spurious zeros would otherwise be taken for the end of the file, and the real records there would be
 //! overwritten.
+//!
+//! A needle's *name* is its key and cookie. The *synced length* is the file offset below which all bytes were
+//! durable.
 
 use std::ops::Range;
 
@@ -53,8 +56,8 @@ pub struct Outcome {
     pub corrupt: Vec<Damage>,
     /// The total number of corrupt ranges.
     pub corrupt_count: u64,
-    /// Needles with unknown names may have been lost, so a needle missing from the index may still have
-    /// existed.
+    /// The damage hides records that cannot be identified, so a needle missing from the index may still have
+    /// existed. Corrupt data under a valid header does not set this.
     pub lost: bool,
     /// The start of a torn tail, which must be quarantined and then truncated. Equal to `end`.
     pub torn: Option<u64>,
@@ -90,6 +93,7 @@ pub struct Replay {
     mode: Mode,
     corrupt: Vec<Damage>,
     corrupt_count: u64,
+    /// See [`Outcome::lost`].
     lost: bool,
     unclassified: Vec<Damage>,
     held_back: Vec<(u64, Header)>,

@@ -1,5 +1,8 @@
 //! Scanning a window of a volume file: decoding the next record, resynchronizing after damage, and verifying
 //! a range that must be intact.
+//!
+//! A *window* is a contiguous part of the file that has been read into memory. *Seeds* are the initial
+//! checksum values that bind a record to its file.
 
 use std::ops::Range;
 

@@ -1,5 +1,8 @@
 //! The scrub file: the progress and findings of a volume's scrub, replaced atomically. Losing it only
 //! restarts the scrub from the beginning.
+//!
+//! A *scrub* reads a whole volume and verifies its checksums. An *incarnation* is the random id of one data
+//! file, which changes when the volume is rewritten.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

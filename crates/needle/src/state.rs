@@ -1,5 +1,8 @@
 //! The state file: a volume's mutable metadata, kept outside the append-only data file and replaced
 //! atomically.
+//!
+//! An *incarnation* is the random id of one data file, which changes when the volume is rewritten. A *fill*
+//! copies a replica from other servers to this one.
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;
@@ -51,8 +54,8 @@ pub struct State {
     /// A *fill* is in progress: the volume is being copied to this server from other replicas, which may
     /// still hold a needle that is missing here.
     pub filling: bool,
-    /// The file was written by compaction. It holds everything that its predecessor held, even if it is
-    /// incomplete.
+    /// The file was written by compaction. It holds every live needle of the file that it replaced, even if
+    /// `incomplete` is set.
     pub compacted: bool,
     /// The servers that hold the volume, primary first. If the list is empty or names only this server,
     /// appends are not replicated.

@@ -4,6 +4,8 @@
 //! 0         1       2        6        10      18            34      42
 //! | version | codec | length | offset | epoch | incarnation | nonce | a CRC32C per 64 KiB of the data |
 //! ```
+//!
+//! The epoch, the incarnation (the random id of the data file) and the nonce form the object's name.
 
 use std::ops::Range;
 

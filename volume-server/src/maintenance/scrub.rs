@@ -1,4 +1,7 @@
 //! The maintenance task that scrubs a volume.
+//!
+//! A *scrub* reads a whole volume and verifies its checksums. A *stub* is a small needle that points to data
+//! in the cold tier's bucket.
 
 use super::context::TaskContext;
 use crate::tiers::{Cold, Verification};

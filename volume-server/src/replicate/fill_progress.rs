@@ -1,5 +1,8 @@
 //! The progress and outcome of fills, which copy a replica from other servers: missing needles, errors and
 //! retry backoff.
+//!
+//! A needle's *name* is its key and cookie; the type `Name` adds its length. The *sources* are the replicas
+//! that a fill reads. A *move* transfers a replica to another server or tier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -191,7 +194,7 @@ impl FillProgress {
 mod tests {
     use super::*;
 
-    const FILL: Epoch = Epoch(5);
+    const FILL_EPOCH: Epoch = Epoch(5);
     const NOW: Duration = Duration::from_secs(1000);
 
     fn local_error() -> FillError {
@@ -210,8 +213,8 @@ mod tests {
 
     fn history_after(errors: Errors<'_>) -> FillHistory {
         let mut fill_history = FillHistory::default();
-        fill_history.begin(FILL);
-        errors.iter().for_each(|error| fill_history.finish(FILL, Err(error()), NOW));
+        fill_history.begin(FILL_EPOCH);
+        errors.iter().for_each(|error| fill_history.finish(FILL_EPOCH, Err(error()), NOW));
         fill_history
     }
 
@@ -229,9 +232,12 @@ mod tests {
         for (number, (errors, reported, pause)) in cases.into_iter().enumerate() {
             let fill_history = history_after(errors);
             assert_eq!((fill_history.local_failures, fill_history.unreadable), reported, "case {number}");
-            assert!(!fill_history.is_due(FILL, NOW + pause - Duration::from_millis(1)), "case {number}");
             assert!(
-                fill_history.is_due(FILL, NOW + pause) && fill_history.is_due(Epoch(6), NOW),
+                !fill_history.is_due(FILL_EPOCH, NOW + pause - Duration::from_millis(1)),
+                "case {number}"
+            );
+            assert!(
+                fill_history.is_due(FILL_EPOCH, NOW + pause) && fill_history.is_due(Epoch(6), NOW),
                 "case {number}"
             );
             assert!(fill_history.problem.is_some(), "case {number}");
@@ -247,14 +253,14 @@ mod tests {
         // A fill from an earlier epoch that ended late.
         fill_history.finish(Epoch(4), finished_with_missing(), NOW);
         assert_eq!(fill_history.local_failures, 1);
-        fill_history.finish(FILL, Err(FillError::Cancelled), NOW);
+        fill_history.finish(FILL_EPOCH, Err(FillError::Cancelled), NOW);
         assert_eq!(problem_state(&fill_history), (None, 0), "cancelling discards the earlier error");
 
         let mut fill_history = history_after(&[local_error]);
-        fill_history.finish(FILL, finished_with_missing(), NOW);
+        fill_history.finish(FILL_EPOCH, finished_with_missing(), NOW);
         assert_eq!(problem_state(&fill_history), (Some("2 needles".to_owned()), 0));
-        fill_history.finish(FILL, Err(FillError::Cancelled), NOW);
-        fill_history.begin(FILL);
+        fill_history.finish(FILL_EPOCH, Err(FillError::Cancelled), NOW);
+        fill_history.begin(FILL_EPOCH);
         assert_eq!(
             problem_state(&fill_history),
             (Some("2 needles".to_owned()), 0),

@@ -1,5 +1,8 @@
 //! Batches the small needles for one replica of one volume. Needles that arrive during a call are sent in the
 //! next one. No task runs while the queue is empty.
+//!
+//! A *submission* is one caller's needles. A volume is *stopped* while it rejects appends after a replica
+//! failure.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Checks that the bucket holds the data that a server's stubs point to. An *audit* compares the stubs with the
 //! bucket's listing, which is cheap. A *verification* reads all data.
+//!
+//! A *stub* is a small needle that points to data in the cold tier's bucket. A volume's *version* is its data
+//! file's random id (its incarnation) and its needle count.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,8 @@
 //! Writes needles to the bucket and reads them back through their *stubs*, the local needles that point to
 //! the data.
+//!
+//! An *audit* compares a volume's stubs with the bucket's listing. A *run* is a group of neighbouring ranges
+//! that one request fetches.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The in-memory needle index of one volume. It does not store needle names.
+//! The in-memory needle index of one volume. A needle's *name* is its key and cookie. The index
+//! stores only a hash of it.
 //!
 //! A hash of the name maps to an offset and an upper bound on the length. The reader fetches the record with
 //! one read and compares its key and cookie. A writable volume keeps 40 hash bits (9 bytes per needle). A
@@ -8,7 +9,8 @@
 //! The first byte of the hash selects one of 256 shards, so growing, packing or checkpointing a shard blocks
 //! other operations only briefly. *Packing* converts a shard to the compact, read-only form of a sealed volume.
 //!
-//! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits.
+//! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits. A *length class* is
+//! one byte that stands for a range of data lengths.
 
 mod changes;
 mod lengths;

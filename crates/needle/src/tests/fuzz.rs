@@ -1,6 +1,9 @@
 //! Fuzz tests. Each function in the first part takes arbitrary bytes as one kind of file and checks the
 //! invariants of the decoded result. The inputs are valid files with seeded random damage. Half get their
 //! checksums recomputed, to reach the code after the checksum checks.
+//!
+//! A needle's *name* is its key and cookie. A *journal* is the file that records the deletions from a sealed
+//! volume. `Choices` is a seeded source of random decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +51,7 @@ fn check_checkpoint(bytes: &[u8]) {
 }
 
 /// Steps through the bytes as a sequence of records.
-fn records(bytes: &[u8]) {
+fn check_records(bytes: &[u8]) {
     let seeds = superblock().seeds();
     let mut at = 0;
     while at < bytes.len() {
@@ -201,7 +204,7 @@ fn fix_record_checksum(seeds: Seeds, bytes: &mut [u8], at: usize) -> usize {
 const LENGTHS: [usize; 12] = [0, 1, 7, 8, 60, 300, 1000, 3000, 65_536, 65_537, 200_000, 1_000_000];
 
 /// Writes random batches of needles and tombstones as the appender would. A journal gets only tombstones.
-fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
+fn write_batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
     let is_journal = bytes.is_empty();
     let mut names = vec![(NeedleKey(0), SUPERBLOCK_BYTES as u64)];
     for _ in 0..choices.below(8) {
@@ -234,14 +237,14 @@ fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
 
 fn volume(choices: &mut Choices) -> Vec<u8> {
     let mut bytes = superblock().encode();
-    batches(superblock().seeds(), &mut bytes, choices);
+    write_batches(superblock().seeds(), &mut bytes, choices);
     bytes.resize(bytes.len() + 40 * choices.below(100) as usize, 0);
     bytes
 }
 
 fn journal(choices: &mut Choices) -> Vec<u8> {
     let mut bytes = Vec::new();
-    batches(superblock().seeds().for_journal(), &mut bytes, choices);
+    write_batches(superblock().seeds().for_journal(), &mut bytes, choices);
     bytes
 }
 
@@ -308,7 +311,7 @@ fn fuzz_checkpoint() {
 fn fuzz_volume_replay() {
     let fix_checksum = |bytes: &mut [u8]| fix_record_checksums(superblock().seeds(), bytes, SUPERBLOCK_BYTES);
     fuzz(2000, volume, fix_checksum, |bytes| {
-        records(bytes);
+        check_records(bytes);
         check_volume(bytes);
     });
 }

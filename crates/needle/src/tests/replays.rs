@@ -1,4 +1,8 @@
 //! Tests replay on volumes that are intact, truncated, partly zeroed or have flipped bits.
+//!
+//! *Replay* rebuilds the index by reading the records. A *torn tail* is an unfinished write at the end of the
+//! file. A needle's *name* is its key and cookie. `Outcome::lost` means that the damage hides records whose
+//! names cannot be read.
 
 use hay_common::ids::{Cookie, NeedleKey};
 use proptest::prelude::*;
@@ -49,11 +53,12 @@ fn replay(bytes: &[u8], from: u64, synced: u64) -> (Outcome, Index) {
 }
 
 /// Returns the needle's offset according to the index.
-fn found(index: &Index, key: NeedleKey) -> Option<u64> {
+fn indexed_offset(index: &Index, key: NeedleKey) -> Option<u64> {
     index.candidates(superblock().seeds().name(key, Cookie(5))).next().map(|slot| slot.offset)
 }
 
-fn start() -> u64 {
+/// The offset of the first record.
+fn first_offset() -> u64 {
     SUPERBLOCK_BYTES as u64
 }
 
@@ -61,12 +66,12 @@ fn start() -> u64 {
 fn intact_volume_replays_with_and_without_trailing_zeros() {
     for zeros in [0, 8, 24, 4096, 3 << 20] {
         let image = image(&[vec![1, 100, 0], vec![5000], vec![9 << 10, 3]], zeros);
-        let (outcome, index) = replay(&image.bytes, start(), start());
+        let (outcome, index) = replay(&image.bytes, first_offset(), first_offset());
         assert_eq!(outcome.end, (image.bytes.len() - zeros) as u64);
         assert_eq!((outcome.torn, outcome.corrupt_count, outcome.records), (None, 0, 6));
         assert_eq!(outcome.synced, image.batches[2]);
         for (key, offset, _) in &image.needles {
-            assert_eq!(found(&index, *key), Some(*offset));
+            assert_eq!(indexed_offset(&index, *key), Some(*offset));
         }
     }
 }
@@ -75,15 +80,15 @@ fn intact_volume_replays_with_and_without_trailing_zeros() {
 fn empty_volume_is_clean() {
     for zeros in [0, 1 << 20] {
         let image = image(&[], zeros);
-        let (outcome, index) = replay(&image.bytes, start(), start());
-        assert_eq!((outcome.end, outcome.torn, index.len()), (start(), None, 0));
+        let (outcome, index) = replay(&image.bytes, first_offset(), first_offset());
+        assert_eq!((outcome.end, outcome.torn, index.len()), (first_offset(), None, 0));
     }
 }
 
 #[test]
 fn needles_longer_than_a_window_replay() {
     let image = image(&[vec![3 << 20, 10], vec![8 << 20], vec![1]], 100);
-    let (outcome, index) = replay(&image.bytes, start(), start());
+    let (outcome, index) = replay(&image.bytes, first_offset(), first_offset());
     assert_eq!((outcome.torn, outcome.corrupt_count, index.len()), (None, 0, 4));
 }
 
@@ -95,7 +100,7 @@ fn truncated_last_batch_is_a_torn_tail() {
         for zeros in [0, 4096] {
             let mut bytes = image.bytes[..len as usize].to_vec();
             bytes.resize(bytes.len() + zeros, 0);
-            let (outcome, index) = replay(&bytes, start(), start());
+            let (outcome, index) = replay(&bytes, first_offset(), first_offset());
             assert_eq!(outcome.corrupt_count, 0, "cut at {len}");
             let whole = image.needles.iter().filter(|(_, o, n)| o + n <= len).count();
             // Truncating within the padding loses nothing if zeros follow.
@@ -113,7 +118,7 @@ fn hole_in_last_batch_starts_the_torn_tail() {
     let mut image = image(&[vec![10], vec![300, 300, 300]], 1000);
     let (_, second, len) = image.needles[2];
     image.bytes[second as usize..(second + len) as usize].fill(0);
-    let (outcome, index) = replay(&image.bytes, start(), start());
+    let (outcome, index) = replay(&image.bytes, first_offset(), first_offset());
     assert_eq!(outcome.torn, Some(second));
     assert_eq!(index.len(), 2);
 }
@@ -125,7 +130,7 @@ fn damage_below_the_synced_length_is_kept_and_skipped() {
         // A corrupt header loses this needle but not its neighbours.
         let mut bytes = whole.bytes.clone();
         bytes[*offset as usize + 9] ^= 4;
-        let (outcome, index) = replay(&bytes, start(), start());
+        let (outcome, index) = replay(&bytes, first_offset(), first_offset());
         assert_eq!((outcome.torn, outcome.corrupt_count, index.len()), (None, 1, 3), "needle {n}");
         assert_eq!(outcome.corrupt[0].range, *offset..offset + len);
         assert!(outcome.lost, "the lost needle's name is unknown");
@@ -133,9 +138,10 @@ fn damage_below_the_synced_length_is_kept_and_skipped() {
         // "absent".
         let mut bytes = whole.bytes.clone();
         bytes[*offset as usize + 40] ^= 4;
-        let (outcome, index) = replay(&bytes, start(), start());
+        let (outcome, index) = replay(&bytes, first_offset(), first_offset());
         assert_eq!((outcome.torn, outcome.corrupt_count, index.len()), (None, 1, 4), "needle {n}");
-        assert_eq!(found(&index, *key), Some(*offset));
+        assert_eq!(indexed_offset(&index, *key), Some(*offset));
+        // The header is intact, so the damaged needle's key and cookie are still readable.
         assert!(!outcome.lost, "its name is known");
     }
 }
@@ -146,14 +152,14 @@ fn damage_in_synced_last_batch_is_corruption() {
     let end = (whole.bytes.len() - 512) as u64;
     let mut bytes = whole.bytes.clone();
     bytes[whole.needles[1].1 as usize + 50] ^= 1;
-    assert_eq!(replay(&bytes, start(), start()).0.torn, Some(whole.needles[1].1));
-    let (outcome, _) = replay(&bytes, start(), end);
+    assert_eq!(replay(&bytes, first_offset(), first_offset()).0.torn, Some(whole.needles[1].1));
+    let (outcome, _) = replay(&bytes, first_offset(), end);
     assert_eq!((outcome.torn, outcome.corrupt_count), (None, 1));
     // Zeros or a missing tail below the synced length are corruption too.
     let mut zeroed = whole.bytes.clone();
     zeroed[whole.batches[1] as usize..].fill(0);
     for bytes in [&zeroed[..], &whole.bytes[..whole.batches[1] as usize]] {
-        let (outcome, _) = replay(bytes, start(), end);
+        let (outcome, _) = replay(bytes, first_offset(), end);
         assert_eq!((outcome.torn, outcome.corrupt_count, outcome.lost), (None, 1, true));
     }
     assert_eq!(
@@ -175,10 +181,10 @@ fn record_of_newer_version_is_not_a_torn_tail() {
         bytes[head.start + byte] = value;
         let crc = seeds.header(at, bytes[head.clone()].first_chunk().unwrap());
         bytes[head.end..head.end + 4].copy_from_slice(&crc.to_le_bytes());
-        let (outcome, index) = replay(&bytes, start(), start());
+        let (outcome, index) = replay(&bytes, first_offset(), first_offset());
         assert_eq!((outcome.torn, outcome.corrupt_count, outcome.lost), (None, 1, true), "byte {byte}");
         assert_eq!(outcome.corrupt[0].range, at..whole.needles[2].1);
-        assert_eq!((index.len(), found(&index, whole.needles[2].0)), (2, Some(whole.needles[2].1)));
+        assert_eq!((index.len(), indexed_offset(&index, whole.needles[2].0)), (2, Some(whole.needles[2].1)));
     }
 }
 
@@ -202,7 +208,7 @@ fn resync_ignores_content_that_resembles_records() {
     let mut needle = record(seeds, at, header, &data);
     needle[5] ^= 1;
     bytes.extend_from_slice(&needle);
-    let (outcome, index) = replay(&bytes, start(), start());
+    let (outcome, index) = replay(&bytes, first_offset(), first_offset());
     assert_eq!((outcome.torn, index.len()), (Some(at), 0));
 }
 
@@ -214,7 +220,7 @@ fn every_bit_flip_is_detected() {
     for bit in SUPERBLOCK_BYTES * 8..whole.bytes.len() * 8 {
         let mut bytes = whole.bytes.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        let (outcome, _) = replay(&bytes, start(), start());
+        let (outcome, _) = replay(&bytes, first_offset(), first_offset());
         let at = (bit / 8) as u64;
         if at < whole.batches[1] {
             assert_eq!((outcome.torn, outcome.corrupt_count), (None, 1), "bit {bit}");
@@ -243,9 +249,9 @@ proptest! {
         for (to, from) in bytes[at..].iter_mut().zip(&junk) {
             *to = *from;
         }
-        let (outcome, index) = replay(&bytes, start(), start());
+        let (outcome, index) = replay(&bytes, first_offset(), first_offset());
         for (key, offset, len) in &whole.needles {
-            let found = found(&index, *key);
+            let found = indexed_offset(&index, *key);
             prop_assert!(found.is_none_or(|at| at == *offset));
             if offset + len <= at as u64 {
                 prop_assert!(found.is_some(), "before the damage");
@@ -264,7 +270,7 @@ proptest! {
             prop_assert_eq!(outcome.torn, None);
             for (key, offset, _) in &whole.needles {
                 if *offset >= damage_end {
-                    prop_assert!(found(&index, *key).is_some(), "after the damage");
+                    prop_assert!(indexed_offset(&index, *key).is_some(), "after the damage");
                 }
             }
         }
@@ -299,10 +305,13 @@ fn tombstone_removes_only_its_needle() {
     };
     delete(1);
     delete(1);
-    let (outcome, index) = replay(&image.bytes, start(), start());
+    let (outcome, index) = replay(&image.bytes, first_offset(), first_offset());
     assert_eq!((index.len(), outcome.garbage, outcome.records), (2, record_len(100), 5));
-    assert_eq!(found(&index, image.needles[1].0), None);
-    assert!(found(&index, image.needles[0].0).is_some() && found(&index, image.needles[2].0).is_some());
+    assert_eq!(indexed_offset(&index, image.needles[1].0), None);
+    assert!(
+        indexed_offset(&index, image.needles[0].0).is_some()
+            && indexed_offset(&index, image.needles[2].0).is_some()
+    );
 }
 
 #[test]
@@ -313,7 +322,7 @@ fn visitor_sees_every_valid_header() {
     bytes[image.needles[1].1 as usize + 50] ^= 1;
     bytes[image.needles[2].1 as usize + 9] ^= 1;
     let (mut visited, mut index) = (Vec::new(), Index::new());
-    let mut replay = Replay::new(superblock().seeds(), start(), bytes.len() as u64, 0);
+    let mut replay = Replay::new(superblock().seeds(), first_offset(), bytes.len() as u64, 0);
     while let Some(range) = replay.next_range() {
         let window = &bytes[range.start as usize..range.end as usize];
         replay.feed_with_visitor(window, &mut index, &mut |seen| visited.push((seen.offset, seen.intact)));
@@ -336,12 +345,16 @@ fn transient_misread_does_not_change_the_outcome() {
     let images =
         [image(&[vec![10, 2000], vec![300], vec![40, 50]], 0), image(&[vec![10], vec![20]], 3 << 20)];
     for image in &images {
-        let (expected, _) = replay(&image.bytes, start(), start());
+        let (expected, _) = replay(&image.bytes, first_offset(), first_offset());
         for (bad_read, junk) in (0..10).flat_map(|bad_read| [(bad_read, 0), (bad_read, 0xa5)]) {
             for from in [0, 32, 100] {
                 let mut index = Index::new();
-                let mut replay =
-                    Replay::new(superblock().seeds(), start(), image.bytes.len() as u64, start());
+                let mut replay = Replay::new(
+                    superblock().seeds(),
+                    first_offset(),
+                    image.bytes.len() as u64,
+                    first_offset(),
+                );
                 let mut reads = 0;
                 while let Some(range) = replay.next_range() {
                     let mut window = image.bytes[range.start as usize..range.end as usize].to_vec();

@@ -1,4 +1,8 @@
 //! Tests the verification of file ranges, and the scrub file.
+//!
+//! A *scrub* reads a whole volume and verifies its checksums. The scrub file records its progress and the
+//! corrupt offsets found. *Packing* converts an index shard to the compact, read-only form of a sealed
+//! volume.
 
 use hay_common::ids::{Cookie, Incarnation, VolumeId};
 

@@ -1,4 +1,6 @@
 //! Tests the filer's delete requests.
+//!
+//! A replica is *unconfirmed* until a master has told it the volume's current epoch and members.
 
 use super::*;
 
@@ -20,14 +22,14 @@ async fn on_store(test_server: &TestServer, work: impl FnOnce(&crate::store::Sto
 #[tokio::test]
 async fn delete_succeeds_for_present_and_absent_needles() {
     let test_server = test_server().await;
-    let items = (1..=4).map(|n| item(SMALL, n, data(n as usize, 100))).collect();
+    let items = (1..=4).map(|n| item(SMALL_VOLUME, n, data(n as usize, 100))).collect();
     assert_eq!(test_server.append(&test_server.lease, items).await.unwrap(), [None; 4]);
-    assert_eq!(delete(&test_server, SMALL, &[1, 2, 77]).await, [None; 3]);
-    assert_eq!(test_server.read(read_item(SMALL, 1, 0, 0)).await, Err(ErrorCode::NotFound));
-    on_store(&test_server, |store| store.seal(SMALL, EPOCH).unwrap()).await;
-    assert_eq!(delete(&test_server, SMALL, &[1, 3]).await, [None; 2]);
-    assert_eq!(test_server.read(read_item(SMALL, 3, 0, 0)).await, Err(ErrorCode::NotFound));
-    assert_eq!(test_server.read(read_item(SMALL, 4, 0, 0)).await.unwrap().concat(), data(4, 100));
+    assert_eq!(delete(&test_server, SMALL_VOLUME, &[1, 2, 77]).await, [None; 3]);
+    assert_eq!(test_server.read(read_item(SMALL_VOLUME, 1, 0, 0)).await, Err(ErrorCode::NotFound));
+    on_store(&test_server, |store| store.seal(SMALL_VOLUME, EPOCH).unwrap()).await;
+    assert_eq!(delete(&test_server, SMALL_VOLUME, &[1, 3]).await, [None; 2]);
+    assert_eq!(test_server.read(read_item(SMALL_VOLUME, 3, 0, 0)).await, Err(ErrorCode::NotFound));
+    assert_eq!(test_server.read(read_item(SMALL_VOLUME, 4, 0, 0)).await.unwrap().concat(), data(4, 100));
     let absent = Some(ErrorCode::VolumeNotFound);
     assert_eq!(
         delete(&test_server, VolumeId(99), &[1, 2]).await,
@@ -59,7 +61,7 @@ async fn listing_reports_needle_times() {
     for n in 1..=3 {
         assert_eq!(
             test_server
-                .append(&test_server.lease, vec![item(SMALL, n, data(n as usize, 100))])
+                .append(&test_server.lease, vec![item(SMALL_VOLUME, n, data(n as usize, 100))])
                 .await
                 .unwrap(),
             [None]
@@ -69,18 +71,18 @@ async fn listing_reports_needle_times() {
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
     let as_filer = direct_volume(test_server.server_core.clone(), guard, filer);
     // A writable volume can be listed only if the caller accepts any state (wire name `as_it_stands`).
-    let list_request = v1::ListNeedlesRequest { volume: SMALL.0, limit: 9, ..Default::default() };
+    let list_request = v1::ListNeedlesRequest { volume: SMALL_VOLUME.0, limit: 9, ..Default::default() };
     assert!(as_filer.list_needles(Request::new(list_request)).await.is_err());
     let list_request = v1::ListNeedlesRequest { as_it_stands: true, ..list_request };
     assert_eq!(
         as_filer.list_needles(Request::new(list_request)).await.unwrap().into_inner().needles.len(),
         3
     );
-    on_store(&test_server, |store| store.seal(SMALL, EPOCH).unwrap()).await;
+    on_store(&test_server, |store| store.seal(SMALL_VOLUME, EPOCH).unwrap()).await;
     let (mut from, mut from_ms, mut stored_times) = (0, 0, Vec::new());
     loop {
         let request =
-            v1::ListNeedlesRequest { volume: SMALL.0, from, limit: 1, from_ms, ..Default::default() };
+            v1::ListNeedlesRequest { volume: SMALL_VOLUME.0, from, limit: 1, from_ms, ..Default::default() };
         let page = as_filer.list_needles(Request::new(request)).await.unwrap().into_inner();
         stored_times.extend(page.needles.iter().map(|needle| needle.stored_ms));
         let Some(next) = page.next else { break };
@@ -97,7 +99,7 @@ async fn listing_reports_needle_times() {
 #[tokio::test]
 async fn corrupt_record_does_not_block_other_deletes() {
     let test_server = test_server().await;
-    let items = (1..=8).map(|n| item(LARGE, n, data(n as usize, 5000))).collect();
+    let items = (1..=8).map(|n| item(LARGE_VOLUME, n, data(n as usize, 5000))).collect();
     assert_eq!(test_server.append(&test_server.lease, items).await.unwrap(), [None; 8]);
     let path = test_server._dir.path().join("00000008.vol");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -106,7 +108,7 @@ async fn corrupt_record_does_not_block_other_deletes() {
     // Corrupt the header, which precedes the data.
     bytes[at - 28..at].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
-    let answers = delete(&test_server, LARGE, &[1, 2, 3, 4, 5, 6, 7, 8]).await;
+    let answers = delete(&test_server, LARGE_VOLUME, &[1, 2, 3, 4, 5, 6, 7, 8]).await;
     let expected: Vec<_> = (1..=8).map(|n| (n == 3).then_some(ErrorCode::Unavailable)).collect();
     assert_eq!(answers, expected);
 }

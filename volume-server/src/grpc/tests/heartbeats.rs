@@ -1,4 +1,7 @@
 //! Tests the reports that a master receives and the effects of its commands.
+//!
+//! A *session* is the mock master's end of one heartbeat stream. A *confirmation* is a master's message that
+//! states a volume's current epoch and members. A *fill* copies a replica from other servers to this one.
 
 use futures::FutureExt;
 use hay_common::model::{VolumeState, volumes_digest};
@@ -41,18 +44,18 @@ async fn create_and_seal_commands_are_reported() {
     assert_eq!((first.tier.as_str(), first.address.as_str()), ("hot", "127.0.0.1:1"));
     assert!(first.total_bytes > 0);
 
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    let report = next_report_for(&mut session, SMALL).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    let report = next_report_for(&mut session, SMALL_VOLUME).await;
     assert_eq!((report.epoch, report.state), (3, v1::VolumeState::Writable as i32));
     assert_eq!(server_core.ready(), Ok(()));
     // A repeated command causes another report.
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    next_report_for(&mut session, SMALL).await;
-    session.send(create(LARGE, v1::SizeClass::Large)).await;
-    next_report_for(&mut session, LARGE).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
+    session.send(create(LARGE_VOLUME, v1::SizeClass::Large)).await;
+    next_report_for(&mut session, LARGE_VOLUME).await;
 
-    session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
-    let sealed = next_report_for(&mut session, SMALL).await;
+    session.send(Command::Seal(v1::SealVolume { volume: SMALL_VOLUME.0, epoch: 4 })).await;
+    let sealed = next_report_for(&mut session, SMALL_VOLUME).await;
     assert_eq!((sealed.epoch, sealed.state), (4, v1::VolumeState::Sealed as i32));
     session.send(Command::FullReport(v1::FullReport {})).await;
     let full = loop {
@@ -62,7 +65,8 @@ async fn create_and_seal_commands_are_reported() {
         }
     };
     assert_eq!(full.volumes.len(), 2);
-    let known = [(SMALL, Epoch(4), VolumeState::Sealed), (LARGE, Epoch(3), VolumeState::Writable)];
+    let known =
+        [(SMALL_VOLUME, Epoch(4), VolumeState::Sealed), (LARGE_VOLUME, Epoch(3), VolumeState::Writable)];
     assert_eq!(full.digest, volumes_digest(known));
     assert!(full.sequence > first.sequence);
 
@@ -85,8 +89,8 @@ async fn unknown_command_is_ignored_and_keeps_the_stream() {
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
     session.send_unknown_command().await;
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    next_report_for(&mut session, SMALL).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
     assert_eq!(server_core.ready(), Ok(()));
     assert!(sessions.try_recv().is_err(), "on the same stream");
     server_core.shutdown().await;
@@ -98,8 +102,8 @@ async fn reports_carry_reads_since_the_last_report() {
     let (master, mut sessions) = TestMaster::scripted();
     let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    next_report_for(&mut session, SMALL).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
     let needle = crate::store::NewNeedle::new(
         EPOCH,
         NeedleKey(1),
@@ -108,16 +112,16 @@ async fn reports_carry_reads_since_the_last_report() {
         vec![data(1, 100)],
         None,
     );
-    assert_eq!(server_core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
+    assert_eq!(server_core.store().append(SMALL_VOLUME, vec![needle.unwrap()]).await, [Ok(())]);
     for round in 1..4 {
         for _ in 0..round {
-            server_core.store().read(SMALL, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
+            server_core.store().read(SMALL_VOLUME, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
         }
-        let mut seen = 0;
-        while seen < round {
-            seen += next_report_for(&mut session, SMALL).await.reads;
+        let mut reported_reads = 0;
+        while reported_reads < round {
+            reported_reads += next_report_for(&mut session, SMALL_VOLUME).await.reads;
         }
-        assert_eq!(seen, round);
+        assert_eq!(reported_reads, round);
     }
 }
 
@@ -127,28 +131,29 @@ async fn read_count_survives_reopening_for_a_fill() {
     let (master, mut sessions) = TestMaster::scripted();
     let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    next_report_for(&mut session, SMALL).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 100)], None);
-    assert_eq!(server_core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
-    let mut seen = 0;
+    assert_eq!(server_core.store().append(SMALL_VOLUME, vec![needle.unwrap()]).await, [Ok(())]);
+    let mut reported_reads = 0;
     for round in 1..4 {
-        server_core.store().read(SMALL, NeedleKey(1), cookie).await.unwrap();
-        while seen < round {
-            seen += next_report_for(&mut session, SMALL).await.reads;
+        server_core.store().read(SMALL_VOLUME, NeedleKey(1), cookie).await.unwrap();
+        while reported_reads < round {
+            reported_reads += next_report_for(&mut session, SMALL_VOLUME).await.reads;
         }
         let (store, epoch) = (server_core.store().clone(), Epoch(EPOCH.0 + round));
-        let fill = move || store.begin_fill(SMALL, epoch, SizeClass::Small, &[NodeId::from_random(1)], 0);
+        let fill =
+            move || store.begin_fill(SMALL_VOLUME, epoch, SizeClass::Small, &[NodeId::from_random(1)], 0);
         tokio::task::spawn_blocking(fill).await.unwrap().unwrap();
         loop {
-            let report = next_report_for(&mut session, SMALL).await;
-            seen += report.reads;
+            let report = next_report_for(&mut session, SMALL_VOLUME).await;
+            reported_reads += report.reads;
             if report.filling && report.epoch == epoch.0 {
                 break;
             }
         }
-        assert_eq!(seen, round);
+        assert_eq!(reported_reads, round);
     }
     server_core.shutdown().await;
 }
@@ -175,17 +180,17 @@ async fn slow_disk_does_not_delay_reports() {
     let disk = FaultyDisk::default();
     let server_core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
-    for volume in [SMALL, LARGE] {
+    for volume in [SMALL_VOLUME, LARGE_VOLUME] {
         session.send(create(volume, v1::SizeClass::Small)).await;
         next_report_for(&mut session, volume).await;
     }
     disk.block_calls(Call::Publish, "7.state");
-    session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
+    session.send(Command::Seal(v1::SealVolume { volume: SMALL_VOLUME.0, epoch: 4 })).await;
     // Repeat the command while it is running.
     for epoch in [4, 4, 4] {
-        session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch })).await;
+        session.send(Command::Seal(v1::SealVolume { volume: SMALL_VOLUME.0, epoch })).await;
     }
-    session.send(Command::Seal(v1::SealVolume { volume: LARGE.0, epoch: 5 })).await;
+    session.send(Command::Seal(v1::SealVolume { volume: LARGE_VOLUME.0, epoch: 5 })).await;
     while disk.count(Call::Publish, "7.state") < 2 {
         session.report().await;
     }
@@ -194,11 +199,11 @@ async fn slow_disk_does_not_delay_reports() {
         assert!(report.volumes.is_empty(), "{:?}", report.volumes);
     }
     disk.release();
-    let sealed = next_report_for(&mut session, SMALL).await;
+    let sealed = next_report_for(&mut session, SMALL_VOLUME).await;
     assert_eq!((sealed.epoch, sealed.state), (4, v1::VolumeState::Sealed as i32));
     // Commands run in order, and none is lost.
     loop {
-        let sealed = next_report_for(&mut session, LARGE).await;
+        let sealed = next_report_for(&mut session, LARGE_VOLUME).await;
         if sealed.state == v1::VolumeState::Sealed as i32 {
             assert_eq!(sealed.epoch, 5);
             break;
@@ -208,7 +213,7 @@ async fn slow_disk_does_not_delay_reports() {
 }
 
 /// A confirmation for a volume that was sealed while the server was down.
-fn sealed(volume: VolumeId, epoch: u64) -> Command {
+fn confirm_sealed(volume: VolumeId, epoch: u64) -> Command {
     let confirmed = v1::ConfirmedVolume {
         volume: volume.0,
         epoch,
@@ -225,8 +230,8 @@ async fn failed_confirmation_is_retried() {
     let disk = FaultyDisk::default();
     let server_core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.send(create(SMALL, v1::SizeClass::Small)).await;
-    next_report_for(&mut session, SMALL).await;
+    session.send(create(SMALL_VOLUME, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "7.state",
@@ -234,11 +239,11 @@ async fn failed_confirmation_is_retried() {
         partial: 0,
         once: true,
     });
-    session.send(sealed(SMALL, 9)).await;
+    session.send(confirm_sealed(SMALL_VOLUME, 9)).await;
     loop {
         let report = session.report().await;
         if let Some(report) = report.volumes.iter().find(|v| v.state == v1::VolumeState::Sealed as i32) {
-            assert_eq!((report.id, report.epoch), (SMALL.0, 9));
+            assert_eq!((report.id, report.epoch), (SMALL_VOLUME.0, 9));
             break;
         }
     }
@@ -281,19 +286,19 @@ async fn rejected_server_accepts_no_appends_and_reports_no_absence() {
     let (master, mut sessions) = TestMaster::scripted();
     let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.send(create(LARGE, v1::SizeClass::Large)).await;
-    next_report_for(&mut session, LARGE).await;
+    session.send(create(LARGE_VOLUME, v1::SizeClass::Large)).await;
+    next_report_for(&mut session, LARGE_VOLUME).await;
     let others = [server_core.node(), NodeId::from_random(50)]
         .map(|node| v1::VolumePeer { node: node.to_wire(), address: "elsewhere:1".to_owned() });
     let shared = v1::CreateVolume {
-        volume: SMALL.0,
+        volume: SMALL_VOLUME.0,
         epoch: 3,
         class: v1::SizeClass::Small.into(),
         members: others.into(),
         ..v1::CreateVolume::default()
     };
     session.send(Command::Create(shared)).await;
-    next_report_for(&mut session, SMALL).await;
+    next_report_for(&mut session, SMALL_VOLUME).await;
     let is_usable = |volume: VolumeId| {
         let state = server_core.store().state(volume).unwrap();
         let forwarding = server_core.replication.may_forward(volume, &state);
@@ -303,35 +308,38 @@ async fn rejected_server_accepts_no_appends_and_reports_no_absence() {
     let append = |key: u128| {
         let cookie = hay_common::ids::Cookie(9);
         let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(key), cookie, 0, vec![data(1, 9)], None);
-        server_core.replication.append(LARGE, vec![needle.unwrap()])
+        server_core.replication.append(LARGE_VOLUME, vec![needle.unwrap()])
     };
-    assert!(is_usable(SMALL) && is_usable(LARGE));
+    assert!(is_usable(SMALL_VOLUME) && is_usable(LARGE_VOLUME));
     assert_eq!(append(1).await, [Ok(())]);
 
     // A rejection by a follower, or for a bad credential, does not affect the volumes.
     for transient_code in [ErrorCode::NotLeader, ErrorCode::CredentialRefused] {
         session.refuse(transient_code).await;
         session = sessions.recv().await.unwrap();
-        assert!(is_usable(SMALL) && is_usable(LARGE), "{transient_code}");
+        assert!(is_usable(SMALL_VOLUME) && is_usable(LARGE_VOLUME), "{transient_code}");
         assert_eq!(server_core.ready().is_err(), transient_code == ErrorCode::CredentialRefused);
         session.report().await;
     }
     session.refuse(ErrorCode::Forbidden).await;
     let mut session = sessions.recv().await.unwrap();
-    assert!(!is_usable(SMALL) && !is_usable(LARGE));
+    assert!(!is_usable(SMALL_VOLUME) && !is_usable(LARGE_VOLUME));
     assert!(server_core.ready().unwrap_err().contains("reject this server"));
-    assert_eq!(append(2).await, [Err(crate::store::AppendError::Unconfirmed(LARGE))]);
-    server_core.store().read(LARGE, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
+    assert_eq!(append(2).await, [Err(crate::store::AppendError::Unconfirmed(LARGE_VOLUME))]);
+    server_core.store().read(LARGE_VOLUME, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
 
     // The other process is gone, and the masters accept this one again.
     session.report().await;
     while server_core.ready().is_err() {
         session.report().await;
     }
-    assert!(is_usable(LARGE) && !is_usable(SMALL), "a replicated volume needs a new confirmation");
+    assert!(
+        is_usable(LARGE_VOLUME) && !is_usable(SMALL_VOLUME),
+        "a replicated volume needs a new confirmation"
+    );
     assert_eq!(append(2).await, [Ok(())]);
-    session.send(confirm_member(SMALL)).await;
-    while !is_usable(SMALL) {
+    session.send(confirm_member(SMALL_VOLUME)).await;
+    while !is_usable(SMALL_VOLUME) {
         session.report().await;
     }
     server_core.shutdown().await;
@@ -343,13 +351,13 @@ async fn dropped_volume_is_deleted_only_if_empty() {
     let (master, mut sessions) = TestMaster::scripted();
     let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    for (volume, class) in [(SMALL, v1::SizeClass::Small), (LARGE, v1::SizeClass::Large)] {
+    for (volume, class) in [(SMALL_VOLUME, v1::SizeClass::Small), (LARGE_VOLUME, v1::SizeClass::Large)] {
         session.send(create(volume, class)).await;
         next_report_for(&mut session, volume).await;
     }
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 9)], None);
-    assert_eq!(server_core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
+    assert_eq!(server_core.store().append(LARGE_VOLUME, vec![needle.unwrap()]).await, [Ok(())]);
     // Wire names: `stranger` means not a member, and `gone` that the volume was dropped.
     let dropped = |volume: VolumeId| v1::ConfirmedVolume {
         volume: volume.0,
@@ -358,10 +366,10 @@ async fn dropped_volume_is_deleted_only_if_empty() {
         gone: true,
         ..v1::ConfirmedVolume::default()
     };
-    let command = v1::ConfirmVolumes { volumes: vec![dropped(LARGE), dropped(SMALL)] };
+    let command = v1::ConfirmVolumes { volumes: vec![dropped(LARGE_VOLUME), dropped(SMALL_VOLUME)] };
     session.send(Command::Confirm(command)).await;
-    while session.report().await.removed != [SMALL.0] {}
-    assert!(server_core.store().state(SMALL).is_none());
-    server_core.store().read(LARGE, NeedleKey(1), cookie).await.unwrap();
+    while session.report().await.removed != [SMALL_VOLUME.0] {}
+    assert!(server_core.store().state(SMALL_VOLUME).is_none());
+    server_core.store().read(LARGE_VOLUME, NeedleKey(1), cookie).await.unwrap();
     server_core.shutdown().await;
 }

@@ -31,18 +31,18 @@ impl TestServer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requested_scrub_runs_and_reports_its_result() {
     let test_server = test_server().await;
-    test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 900))]).await.unwrap();
+    test_server.append(&test_server.lease, vec![item(SMALL_VOLUME, 1, data(1, 900))]).await.unwrap();
     let kind = v1::ChoreKind::Verify;
     // This volume is empty, so it is never scrubbed automatically.
-    let before = test_server.request_task(LARGE.0, kind, true).await.unwrap();
+    let before = test_server.request_task(LARGE_VOLUME.0, kind, true).await.unwrap();
     assert_eq!(
         (before.state(), before.ended_ms),
         (v1::ChoreState::Unspecified, 0),
         "a status query starts no task"
     );
-    let begun = test_server.request_task(SMALL.0, kind, false).await.unwrap();
+    let begun = test_server.request_task(SMALL_VOLUME.0, kind, false).await.unwrap();
     assert_ne!(begun.state(), v1::ChoreState::Unspecified);
-    let ended = test_server.wait_for_task(SMALL.0, kind).await;
+    let ended = test_server.wait_for_task(SMALL_VOLUME.0, kind).await;
     assert_eq!((ended.state(), ended.damaged), (v1::ChoreState::Done, 0), "{ended:?}");
     assert!(ended.ended_ms > 0 && !ended.result.is_empty(), "{ended:?}");
     test_server.server_core.shutdown().await;
@@ -54,8 +54,8 @@ async fn invalid_maintenance_requests_are_rejected() {
     for (volume, kind, code) in [
         (99, v1::ChoreKind::Verify, ErrorCode::VolumeNotFound),
         (99, v1::ChoreKind::Compact, ErrorCode::VolumeNotFound),
-        (SMALL.0, v1::ChoreKind::Compact, ErrorCode::PreconditionFailed),
-        (SMALL.0, v1::ChoreKind::Unspecified, ErrorCode::InvalidArgument),
+        (SMALL_VOLUME.0, v1::ChoreKind::Compact, ErrorCode::PreconditionFailed),
+        (SMALL_VOLUME.0, v1::ChoreKind::Unspecified, ErrorCode::InvalidArgument),
     ] {
         assert_eq!(test_server.request_task(volume, kind, false).await, Err(code), "{volume} {kind:?}");
     }

@@ -1,4 +1,7 @@
 //! Tests the volume service through its access-checking wrapper, with a mock master.
+//!
+//! A *budget* is a semaphore that limits the bytes held in memory. `server_core` is the server itself,
+//! without the wrapper.
 
 mod deletes;
 mod heartbeats;
@@ -27,8 +30,8 @@ use crate::store::StoreConfig;
 use crate::{Deps, VolumeServerConfig};
 use master::TestMaster;
 
-pub(super) const SMALL: VolumeId = VolumeId(7);
-pub(super) const LARGE: VolumeId = VolumeId(8);
+pub(super) const SMALL_VOLUME: VolumeId = VolumeId(7);
+pub(super) const LARGE_VOLUME: VolumeId = VolumeId(8);
 pub(super) const EPOCH: Epoch = Epoch(3);
 
 pub(crate) fn key() -> ClusterKey {
@@ -72,8 +75,8 @@ async fn test_server() -> TestServer {
     let server_core = start(dir.path(), TestMaster::silent()).await;
     let store = server_core.store().clone();
     tokio::task::spawn_blocking(move || {
-        store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-        store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
+        store.create(SMALL_VOLUME, EPOCH, SizeClass::Small).unwrap();
+        store.create(LARGE_VOLUME, EPOCH, SizeClass::Large).unwrap();
     })
     .await
     .unwrap();
@@ -82,7 +85,7 @@ async fn test_server() -> TestServer {
     let volume = direct_volume(server_core.clone(), guard, peer);
     let token = LeaseToken {
         cluster: key().cluster(),
-        volumes: vec![(SMALL, EPOCH), (LARGE, EPOCH)],
+        volumes: vec![(SMALL_VOLUME, EPOCH), (LARGE_VOLUME, EPOCH)],
         // Long expired. Fencing relies on epochs, not on lease expiry.
         expires_ms: 1,
     };
@@ -141,7 +144,7 @@ impl TestServer {
     fn head(&self, key: u128, length: usize) -> v1::AppendHead {
         v1::AppendHead {
             lease: self.lease.clone(),
-            volume: LARGE.0,
+            volume: LARGE_VOLUME.0,
             epoch: EPOCH.0,
             key: NeedleKey(key).to_wire(),
             cookie: 9,
@@ -165,31 +168,35 @@ fn end(length: usize, data: &[u8]) -> Part {
 #[tokio::test]
 async fn batches_succeed_and_fail_item_by_item() {
     let test_server = test_server().await;
-    let stale = v1::AppendItem { epoch: 2, ..item(SMALL, 3, data(3, 10)) };
-    let short_key = v1::AppendItem { key: Bytes::from_static(b"short"), ..item(SMALL, 4, data(4, 10)) };
+    let stale = v1::AppendItem { epoch: 2, ..item(SMALL_VOLUME, 3, data(3, 10)) };
+    let short_key =
+        v1::AppendItem { key: Bytes::from_static(b"short"), ..item(SMALL_VOLUME, 4, data(4, 10)) };
     let items = vec![
-        item(SMALL, 1, data(1, 4096)),
-        item(LARGE, 2, data(2, 100)),
-        item(SMALL, 1, data(1, 4096)),
+        item(SMALL_VOLUME, 1, data(1, 4096)),
+        item(LARGE_VOLUME, 2, data(2, 100)),
+        item(SMALL_VOLUME, 1, data(1, 4096)),
         stale,
         item(VolumeId(1), 5, data(5, 5)),
         short_key,
-        item(SMALL, 6, Bytes::new()),
+        item(SMALL_VOLUME, 6, Bytes::new()),
     ];
     let answers = test_server.append(&test_server.lease, items).await.unwrap();
     use ErrorCode::{InvalidArgument, NeedleExists, StaleEpoch};
     let stale = Some(StaleEpoch);
     assert_eq!(answers, [None, None, Some(NeedleExists), stale, stale, Some(InvalidArgument), None]);
-    let expected = vec![
-        read_item(SMALL, 1, 0, 0),
-        read_item(LARGE, 2, 10, 20),
-        read_item(SMALL, 3, 0, 0),
+    let read_items = vec![
+        read_item(SMALL_VOLUME, 1, 0, 0),
+        read_item(LARGE_VOLUME, 2, 10, 20),
+        read_item(SMALL_VOLUME, 3, 0, 0),
         read_item(VolumeId(1), 1, 0, 0),
-        read_item(SMALL, 1, 4000, 97),
-        read_item(SMALL, 6, 0, 0),
+        read_item(SMALL_VOLUME, 1, 4000, 97),
+        read_item(SMALL_VOLUME, 6, 0, 0),
     ];
-    let reply =
-        test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items: expected })).await.unwrap();
+    let reply = test_server
+        .volume
+        .read_batch(Request::new(v1::ReadBatchRequest { items: read_items }))
+        .await
+        .unwrap();
     let results = reply.into_inner().results;
     assert_eq!((results[0].data.clone(), results[0].codec), (data(1, 4096), 3));
     assert_eq!(results[1].data, data(2, 100).slice(10..30));
@@ -202,16 +209,17 @@ async fn batches_succeed_and_fail_item_by_item() {
 #[tokio::test]
 async fn append_requires_a_valid_lease() {
     let test_server = test_server().await;
-    let token = LeaseToken { cluster: key().cluster(), volumes: vec![(SMALL, EPOCH)], expires_ms: u64::MAX };
+    let token =
+        LeaseToken { cluster: key().cluster(), volumes: vec![(SMALL_VOLUME, EPOCH)], expires_ms: u64::MAX };
     let other_key = ClusterKey::from_seed(key().cluster(), &[5; 32]).unwrap();
     for lease in [Bytes::new(), Bytes::from_static(b"x"), token.sign(&other_key)] {
-        assert!(test_server.append(&lease, vec![item(SMALL, 1, data(1, 10))]).await.is_err());
+        assert!(test_server.append(&lease, vec![item(SMALL_VOLUME, 1, data(1, 10))]).await.is_err());
         let head = v1::AppendHead { lease, ..test_server.head(1, 0) };
         assert!(test_server.stream(vec![Part::Head(head), end(0, b"")]).await.is_err());
     }
     let only_small = token.sign(&key());
     assert_eq!(
-        test_server.append(&only_small, vec![item(LARGE, 1, data(1, 10))]).await,
+        test_server.append(&only_small, vec![item(LARGE_VOLUME, 1, data(1, 10))]).await,
         Ok(vec![Some(ErrorCode::StaleEpoch)])
     );
     assert_eq!(test_server.server_core.store().infos().iter().map(|i| i.needles).sum::<u64>(), 0);
@@ -242,13 +250,17 @@ async fn incomplete_append_stream_stores_nothing() {
     ];
     for (n, (parts, expected)) in cases.into_iter().enumerate() {
         assert_eq!(test_server.stream(parts).await, Err(expected), "case {n}");
-        assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await, Err(ErrorCode::NotFound), "case {n}");
+        assert_eq!(
+            test_server.read(read_item(LARGE_VOLUME, 1, 0, 0)).await,
+            Err(ErrorCode::NotFound),
+            "case {n}"
+        );
     }
     test_server.stream(stream(1, &parts, Some(good.clone()))).await.unwrap();
-    assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap().concat(), content);
+    assert_eq!(test_server.read(read_item(LARGE_VOLUME, 1, 0, 0)).await.unwrap().concat(), content);
     assert_eq!(test_server.stream(stream(1, &parts, Some(good))).await, Err(ErrorCode::NeedleExists));
     test_server.stream(vec![Part::Head(test_server.head(2, 0)), end(0, b"")]).await.unwrap();
-    assert_eq!(test_server.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
+    assert_eq!(test_server.read(read_item(LARGE_VOLUME, 2, 0, 0)).await.unwrap().concat(), b"");
     // The whole budget has been released.
     assert_eq!(
         test_server.server_core.append_budget.available_permits(),
@@ -284,7 +296,7 @@ async fn streamed_reads_work_with_and_without_budget() {
             (3, 4 * mib),
             (len, 0),
         ] {
-            let parts = test_server.read(read_item(LARGE, 5, offset, length)).await.unwrap();
+            let parts = test_server.read(read_item(LARGE_VOLUME, 5, offset, length)).await.unwrap();
             let to = if length == 0 { len } else { offset + length };
             assert!(parts.iter().all(|p| p.len() <= mib as usize));
             assert!(
@@ -293,7 +305,7 @@ async fn streamed_reads_work_with_and_without_budget() {
             );
         }
         for (offset, length) in [(len + 1, 0), (0, len + 1), (len, 1), (u32::MAX, u32::MAX)] {
-            let refused = test_server.read(read_item(LARGE, 5, offset, length)).await;
+            let refused = test_server.read(read_item(LARGE_VOLUME, 5, offset, length)).await;
             assert_eq!(refused, Err(ErrorCode::RangeNotSatisfiable), "{offset} {length}");
         }
         drop(held_permits);
@@ -307,12 +319,15 @@ async fn streamed_reads_work_with_and_without_budget() {
         let budget = test_server.server_core.read_budget.clone();
         let _held_permits = is_budget_exhausted
             .then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
-        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), content[..10]);
         assert_eq!(
-            test_server.read(read_item(LARGE, 5, 3 * mib + 100_000, mib)).await,
+            test_server.read(read_item(LARGE_VOLUME, 5, 0, 10)).await.unwrap().concat(),
+            content[..10]
+        );
+        assert_eq!(
+            test_server.read(read_item(LARGE_VOLUME, 5, 3 * mib + 100_000, mib)).await,
             Err(ErrorCode::Corrupt)
         );
-        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 0)).await, Err(ErrorCode::Corrupt));
+        assert_eq!(test_server.read(read_item(LARGE_VOLUME, 5, 0, 0)).await, Err(ErrorCode::Corrupt));
     }
 }
 
@@ -329,20 +344,23 @@ async fn batched_read_is_limited_to_the_message_size() {
             vec![data(1, len)],
             None,
         );
-        assert_eq!(test_server.server_core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
+        assert_eq!(
+            test_server.server_core.store().append(LARGE_VOLUME, vec![needle.unwrap()]).await,
+            [Ok(())]
+        );
     }
     let read = async |items| {
         let reply =
             test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items })).await.unwrap();
         reply.into_inner().results
     };
-    let content = read(vec![read_item(LARGE, 1, 0, 0)]).await.remove(0);
+    let content = read(vec![read_item(LARGE_VOLUME, 1, 0, 0)]).await.remove(0);
     assert_eq!(code(&content.failure), None);
     assert!(content.data == data(1, max));
-    let over = read(vec![read_item(LARGE, 2, 0, 0)]).await.remove(0);
+    let over = read(vec![read_item(LARGE_VOLUME, 2, 0, 0)]).await.remove(0);
     assert_eq!(code(&over.failure), Some(ErrorCode::TooLarge));
     // Only the item that does not fit in the reply fails.
-    let both = read(vec![read_item(LARGE, 2, 1, 0), read_item(LARGE, 1, 0, 10)]).await;
+    let both = read(vec![read_item(LARGE_VOLUME, 2, 1, 0), read_item(LARGE_VOLUME, 1, 0, 10)]).await;
     assert_eq!((code(&both[0].failure), both[0].data.len()), (None, max));
     assert_eq!(code(&both[1].failure), Some(ErrorCode::TooLarge));
 }
@@ -351,15 +369,15 @@ async fn batched_read_is_limited_to_the_message_size() {
 async fn batched_reads_acquire_and_release_their_budget() {
     let test_server = test_server().await;
     let max = crate::limits::READ_BATCHES_BYTES_MAX;
-    test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 1 << 20))]).await.unwrap();
+    test_server.append(&test_server.lease, vec![item(LARGE_VOLUME, 1, data(1, 1 << 20))]).await.unwrap();
     let budget = &test_server.server_core.batch_budget;
     let held_permits = budget.try_acquire_many(max as u32 - 150_000).unwrap();
-    let items = vec![read_item(LARGE, 1, 5, 500), read_item(LARGE, 1, 5, 500)];
+    let items = vec![read_item(LARGE_VOLUME, 1, 5, 500), read_item(LARGE_VOLUME, 1, 5, 500)];
     let read = |items| test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items }));
     // A range is charged for the block that contains it, not for the whole needle.
     let reply = read(items.clone()).await.unwrap().into_inner();
     assert!(reply.results.iter().all(|r| r.data == data(1, 1 << 20).slice(5..505)));
-    let more = [items, vec![read_item(LARGE, 1, 0, 1)]].concat();
+    let more = [items, vec![read_item(LARGE_VOLUME, 1, 0, 1)]].concat();
     let mut pending = std::pin::pin!(read(more));
     for _ in 0..100 {
         assert!(futures::poll!(&mut pending).is_pending());
@@ -373,19 +391,19 @@ async fn batched_reads_acquire_and_release_their_budget() {
 #[tokio::test]
 async fn streamed_read_holds_its_budget_until_dropped() {
     let test_server = test_server().await;
-    test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 2 << 20))]).await.unwrap();
+    test_server.append(&test_server.lease, vec![item(LARGE_VOLUME, 1, data(1, 2 << 20))]).await.unwrap();
     let budget = &test_server.server_core.read_budget;
     let max = crate::limits::READ_STREAMS_BYTES_MAX;
-    let parts = test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap();
+    let parts = test_server.read(read_item(LARGE_VOLUME, 1, 0, 0)).await.unwrap();
     assert!(budget.available_permits() <= max - (2 << 20));
     drop(parts);
     assert_eq!(budget.available_permits(), max);
-    let few = test_server.read(read_item(LARGE, 1, 9, 100)).await.unwrap();
+    let few = test_server.read(read_item(LARGE_VOLUME, 1, 9, 100)).await.unwrap();
     assert_eq!(budget.available_permits(), max - 100);
     drop(few);
     // Without a budget, parts are small.
     let _held_permits = budget.try_acquire_many(max as u32).unwrap();
-    let parts = test_server.read(read_item(LARGE, 1, 1, 0)).await.unwrap();
+    let parts = test_server.read(read_item(LARGE_VOLUME, 1, 1, 0)).await.unwrap();
     assert!(parts.iter().all(|p| p.len() <= hay_needle::BLOCK_BYTES));
     assert!(parts.concat() == data(1, 2 << 20).slice(1..));
 }
@@ -394,12 +412,12 @@ async fn streamed_read_holds_its_budget_until_dropped() {
 async fn shutdown_persists_appends_and_rejects_new_ones() {
     let test_server = test_server().await;
     assert_eq!(
-        test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 10))]).await,
+        test_server.append(&test_server.lease, vec![item(SMALL_VOLUME, 1, data(1, 10))]).await,
         Ok(vec![None])
     );
     test_server.server_core.shutdown().await;
     test_server.server_core.shutdown().await;
-    let refused = test_server.append(&test_server.lease, vec![item(SMALL, 2, data(1, 10))]).await;
+    let refused = test_server.append(&test_server.lease, vec![item(SMALL_VOLUME, 2, data(1, 10))]).await;
     assert_eq!(refused, Ok(vec![Some(ErrorCode::Unavailable)]));
     assert!(test_server._dir.path().join("00000007.checkpoint").exists());
 }

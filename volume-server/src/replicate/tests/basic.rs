@@ -1,4 +1,8 @@
 //! Replication tests with one fault at a time.
+//!
+//! In `TestCluster` calls, servers are identified by their index and needles by their key. A *confirmation*
+//! is a master's message that states a volume's current epoch and members. A replica is *unconfirmed* from
+//! startup until one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +21,7 @@ fn range(needle: u128, len: u32) -> NeedleRange {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_append_is_on_every_replica() {
     let cluster = TestCluster::new(3, SizeClass::Small).await;
-    let many = (0..200u128).map(|needle| {
+    let appends = (0..200u128).map(|needle| {
         let cluster = &cluster;
         async move {
             let len = needle as usize * 17;
@@ -25,18 +29,18 @@ async fn acknowledged_append_is_on_every_replica() {
             assert!((0..3).all(|n| cluster.has(n, needle)), "needle {needle} is missing on a replica");
         }
     });
-    join_all(many).await;
+    join_all(appends).await;
     for n in 0..3 {
-        assert!(cluster.holds(n, 100, 1700).await);
+        assert!(cluster.can_read(n, 100, 1700).await);
     }
     // Any member can accept a writer's append and replicate it.
-    cluster.append_at(2, FIRST, 1000, 10).await.unwrap();
+    cluster.append_at(2, FIRST_EPOCH, 1000, 10).await.unwrap();
     assert!((0..3).all(|n| cluster.has(n, 1000)));
     assert_eq!(cluster.append(1000, 10).await.unwrap_err().code, ErrorCode::NeedleExists);
     let large = TestCluster::new(2, SizeClass::Large).await;
     let len = (5 << 20) + 11;
     large.append(5, len).await.unwrap();
-    assert!(large.holds(0, 5, len).await && large.holds(1, 5, len).await);
+    assert!(large.can_read(0, 5, len).await && large.can_read(1, 5, len).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +141,7 @@ async fn one_sealed_replica_fences_a_partitioned_primary() {
     cluster.append(1, 10).await.unwrap();
     cluster.seal(2, Epoch(2)).await;
     assert!(cluster.append(2, 10).await.is_err());
-    assert!(cluster.append_at(1, FIRST, 3, 10).await.is_err());
+    assert!(cluster.append_at(1, FIRST_EPOCH, 3, 10).await.is_err());
     for epoch in [Epoch(2), Epoch(3)] {
         assert!(
             cluster.append_at(0, epoch, 4, 10).await.is_err(),
@@ -168,7 +172,7 @@ async fn restarted_replica_needs_confirmation() {
     let failure = cluster.append(2, 10).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Unavailable, "{}", failure.message);
     assert!(!cluster.has(0, 2) && !cluster.has(1, 2));
-    cluster.confirm(0, FIRST, VolumeState::Writable, Membership::Member).await;
+    cluster.confirm(0, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
     cluster.append(2, 10).await.unwrap();
     // Restart the other replica.
     cluster.kill_and_start(1).await;
@@ -211,9 +215,9 @@ async fn large_append_to_unconfirmed_replica_does_not_stop_the_volume() {
         None,
         "the replica has just restarted"
     );
-    cluster.confirm(1, FIRST, VolumeState::Writable, Membership::Member).await;
+    cluster.confirm(1, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
     cluster.append(3, len).await.unwrap();
-    assert!(cluster.holds(1, 3, len).await);
+    assert!(cluster.can_read(1, 3, len).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -250,7 +254,7 @@ async fn only_members_may_send_appends() {
     let cluster = TestCluster::new(2, SizeClass::Small).await;
     let non_member = cluster.links.peers(0, NodeId::from_random(1234));
     let needle =
-        crate::store::NewNeedle::new(FIRST, NeedleKey(1), COOKIE, 0, vec![data(1, 5)], None).unwrap();
+        crate::store::NewNeedle::new(FIRST_EPOCH, NeedleKey(1), COOKIE, 0, vec![data(1, 5)], None).unwrap();
     let target = non_member.volume(&address(1)).unwrap();
     let sent = crate::grpc::forward::send_batch(&target, VOLUME, vec![needle], REPLICATE_TIMEOUT).await;
     assert_eq!(sent.unwrap()[0].as_ref().unwrap_err().code, ErrorCode::Unavailable);
@@ -264,7 +268,7 @@ async fn full_disk_stops_the_volume_but_not_the_writer() {
         cluster.append(1, 10).await.unwrap();
         cluster.shut_down(full).await;
         cluster.start_with(full, u64::MAX / 2).await;
-        cluster.confirm(full, FIRST, VolumeState::Writable, Membership::Member).await;
+        cluster.confirm(full, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
         // Not `StorageFull`, because other volumes have space.
         assert_eq!(cluster.append(2, 10).await.unwrap_err().code, ErrorCode::VolumeNotWritable);
         let info = cluster.server_core(0).replication.infos().remove(0);
@@ -277,8 +281,8 @@ async fn full_disk_stops_the_volume_but_not_the_writer() {
 async fn appends_queued_during_a_call_are_batched() {
     let cluster = TestCluster::new(2, SizeClass::Small).await;
     cluster.links.set(0, 1, LinkFault::Slow(Duration::from_millis(300)));
-    let many = join_all((0..400u128).map(|needle| cluster.append(needle, 100))).await;
-    assert!(many.iter().all(Result::is_ok));
+    let appends = join_all((0..400u128).map(|needle| cluster.append(needle, 100))).await;
+    assert!(appends.iter().all(Result::is_ok));
     let batches = cluster.links.batches.load(Ordering::SeqCst);
     assert!(batches <= 5, "{batches} calls for needles that fit into two");
 }

@@ -1,4 +1,8 @@
 //! Tests compaction with needles fetched from other replicas, and under concurrent load.
+//!
+//! In `TestCluster` calls, servers are identified by their index and needles by their key. A needle's *name*
+//! is its key and cookie. A *fill* copies a replica from other servers to this one. A *confirmation* is a
+//! master's message that states a volume's current epoch and members.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -9,7 +13,7 @@ use super::*;
 use crate::store::NewNeedle;
 use crate::{TaskKind, TaskState, TaskStatus};
 
-const SEALED: Epoch = Epoch(2);
+const SEAL_EPOCH: Epoch = Epoch(2);
 
 /// Compacts the volume and waits for the result.
 async fn compact_and_wait(server_core: &VolumeServer) -> TaskStatus {
@@ -42,11 +46,11 @@ async fn compaction_repairs_corrupt_data_and_headers_from_replicas() {
         cluster.append(needle, LEN).await.unwrap();
     }
     for n in 0..2 {
-        cluster.seal(n, SEALED).await;
+        cluster.seal(n, SEAL_EPOCH).await;
         while cluster.server_core(n).ready().is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        cluster.confirm(n, SEALED, VolumeState::Sealed, Membership::Member).await;
+        cluster.confirm(n, SEAL_EPOCH, VolumeState::Sealed, Membership::Member).await;
     }
     let server_core = cluster.server_core(0);
     // Corrupt the data of one needle and the header of another, whose name is then unknown locally.
@@ -58,18 +62,18 @@ async fn compaction_repairs_corrupt_data_and_headers_from_replicas() {
     assert_eq!(failed.state, TaskState::Failed, "{failed:?}");
     assert!(failed.result.contains("1 corrupt needles and unreadable ranges"), "{failed:?}");
     for needle in (0..20).filter(|needle| ![5, 9].contains(needle)) {
-        assert!(cluster.holds(0, needle, LEN).await, "{needle}");
+        assert!(cluster.can_read(0, needle, LEN).await, "{needle}");
     }
     cluster.links.set_server(1, Some(other));
     let done = compact_and_wait(&server_core).await;
     assert_eq!(done.state, TaskState::Done, "{done:?}");
     for needle in 0..20 {
-        assert!(cluster.holds(0, needle, LEN).await, "{needle}");
+        assert!(cluster.can_read(0, needle, LEN).await, "{needle}");
     }
     assert_eq!(server_core.store().infos()[0].needles, 20);
 }
 
-/// The local state file lists the members from before that copy was made.
+/// The local state file does not list the added replica, so only a confirmation names it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_repairs_from_a_replica_added_later() {
     const LEN: usize = 3000;
@@ -79,7 +83,7 @@ async fn compaction_repairs_from_a_replica_added_later() {
         for needle in 0..5 {
             cluster.append(needle, LEN).await.unwrap();
         }
-        let repair = Epoch(SEALED.0 + 1);
+        let repair = Epoch(SEAL_EPOCH.0 + 1);
         cluster.confirm_sources(&[0]).await;
         cluster.stop(1);
         cluster.holders = 3;
@@ -98,11 +102,11 @@ async fn compaction_repairs_from_a_replica_added_later() {
         };
         cluster.server_core(0).replication.record_confirmation(&confirmation(repair, &[0, 2]));
         // A late confirmation from an older epoch has no effect.
-        cluster.server_core(0).replication.record_confirmation(&confirmation(SEALED, &[0, 1]));
+        cluster.server_core(0).replication.record_confirmation(&confirmation(SEAL_EPOCH, &[0, 1]));
         corrupt(&cluster, 0, 3, LEN, 700);
         let done = compact_and_wait(&cluster.server_core(0)).await;
         assert_eq!(done.state, TaskState::Done, "{holders} holders: {done:?}");
-        assert!(cluster.holds(0, 3, LEN).await);
+        assert!(cluster.can_read(0, 3, LEN).await);
     }
 }
 
@@ -117,7 +121,7 @@ async fn dropped_volume_is_deleted_once_compacted_to_empty() {
     let deleted =
         tokio::task::spawn_blocking(move || cloned_server.store().delete(VOLUME, all)).await.unwrap();
     assert_eq!(deleted.unwrap(), 5);
-    cluster.seal(0, SEALED).await;
+    cluster.seal(0, SEAL_EPOCH).await;
     // The masters report this only once, while the file still has records.
     cluster.confirm(0, Epoch(0), VolumeState::Sealed, Membership::Dropped).await;
     assert!(server_core.store().state(VOLUME).is_some());
@@ -153,7 +157,7 @@ impl LoadStats {
     }
 }
 
-const OTHER: VolumeId = VolumeId(8);
+const OTHER_VOLUME: VolumeId = VolumeId(8);
 
 async fn read(server_core: Arc<VolumeServer>, clock: SharedClock, needles: u64, first: u64) -> LoadStats {
     let mut stats = LoadStats::default();
@@ -170,8 +174,8 @@ async fn read(server_core: Arc<VolumeServer>, clock: SharedClock, needles: u64, 
 async fn write(server_core: Arc<VolumeServer>, first: u64) -> LoadStats {
     for step in 0..100 {
         let key = NeedleKey(u128::from(first + step));
-        let needle = NewNeedle::new(FIRST, key, COOKIE, 0, vec![data(3, 4096)], None).unwrap();
-        assert_eq!(server_core.store().append(OTHER, vec![needle]).await, [Ok(())], "no write fails");
+        let needle = NewNeedle::new(FIRST_EPOCH, key, COOKIE, 0, vec![data(3, 4096)], None).unwrap();
+        assert_eq!(server_core.store().append(OTHER_VOLUME, vec![needle]).await, [Ok(())], "no write fails");
     }
     LoadStats { reads: Vec::new(), writes: 100 }
 }
@@ -185,13 +189,13 @@ async fn load(
     is_finished: impl Fn() -> bool,
 ) -> [LoadStats; 2] {
     let (server_core, clock) = (cluster.server_core(0), SystemClock::shared());
-    let mut both = [LoadStats::default(), LoadStats::default()];
-    while !is_finished() || both[0].reads.is_empty() {
+    let mut cold_and_warm = [LoadStats::default(), LoadStats::default()];
+    while !is_finished() || cold_and_warm[0].reads.is_empty() {
         let file =
             std::fs::File::open(crate::store::tests::vol(cluster.servers[0].dir.path(), VOLUME)).unwrap();
         rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
         let first = *written;
-        for all in &mut both {
+        for all in &mut cold_and_warm {
             let mut tasks = tokio::task::JoinSet::new();
             for reader in 0..4 {
                 tasks.spawn(read(server_core.clone(), clock.clone(), needles, first + reader * 1_000_003));
@@ -207,7 +211,7 @@ async fn load(
             }
         }
     }
-    both
+    cold_and_warm
 }
 
 /// With `HAY_SOAK=1` the volume has 2 GiB. Only then is read latency asserted, because the machine is
@@ -221,16 +225,18 @@ async fn reads_and_writes_continue_during_compaction() {
     let cluster = TestCluster::new(1, SizeClass::Small).await;
     let server_core = cluster.server_core(0);
     let (cloned_server, members) = (server_core.clone(), cluster.members());
-    let create_volume = move || cloned_server.replication.create(OTHER, FIRST, SizeClass::Small, &members);
+    let create_volume =
+        move || cloned_server.replication.create(OTHER_VOLUME, FIRST_EPOCH, SizeClass::Small, &members);
     tokio::task::spawn_blocking(create_volume).await.unwrap().unwrap();
     let content = data(7, LEN);
     for first in (0..needles).step_by(64) {
-        let new =
-            |key: u64| NewNeedle::new(FIRST, NeedleKey(key.into()), COOKIE, 0, vec![content.clone()], None);
+        let new = |key: u64| {
+            NewNeedle::new(FIRST_EPOCH, NeedleKey(key.into()), COOKIE, 0, vec![content.clone()], None)
+        };
         let many = (first..needles.min(first + 64)).map(|key| new(key).unwrap()).collect();
         assert!(server_core.store().append(VOLUME, many).await.iter().all(Result::is_ok));
     }
-    cluster.seal(0, SEALED).await;
+    cluster.seal(0, SEAL_EPOCH).await;
     // Delete every second needle.
     let cloned_server = server_core.clone();
     let even = (0..needles).step_by(2).map(|key| (NeedleKey(key.into()), COOKIE)).collect();

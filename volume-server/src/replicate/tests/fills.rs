@@ -1,6 +1,11 @@
 //! Tests fills, which copy a replica from other servers or complete it in place.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! The *sources* are the replicas that a fill reads. A *rebuild* is a fill that replaces a damaged file. A
+//! *confirmation* is a master's message that states a volume's current epoch and members. An *incomplete*
+//! replica may have lost needles that it cannot identify. In `TestCluster` calls, servers are identified by
+//! their index and needles by their key.
 
 use hay_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;
@@ -10,8 +15,8 @@ use super::*;
 use crate::limits::FILL_UNREADABLE_MAX;
 use crate::store::{NewNeedle, VolumeInfo};
 
-const SEALED: Epoch = Epoch(2);
-const REPAIR: Epoch = Epoch(3);
+const SEAL_EPOCH: Epoch = Epoch(2);
+const REPAIR_EPOCH: Epoch = Epoch(3);
 
 impl TestCluster {
     pub(super) fn fill_command(&self, epoch: Epoch, sources: &[usize], members: &[usize]) -> Fill {
@@ -32,7 +37,7 @@ impl TestCluster {
 
     /// Runs a fill on server `n` and waits for its result.
     async fn fill(&self, n: usize, sources: &[usize], members: &[usize]) -> Result<(), String> {
-        self.fill_in_epoch(REPAIR, n, sources, members).await
+        self.fill_in_epoch(REPAIR_EPOCH, n, sources, members).await
     }
 
     async fn fill_in_epoch(
@@ -114,7 +119,7 @@ impl TestCluster {
             cluster.append(needle, 3000).await.unwrap();
         }
         for n in 0..3 {
-            cluster.seal(n, SEALED).await;
+            cluster.seal(n, SEAL_EPOCH).await;
         }
         cluster
     }
@@ -122,7 +127,8 @@ impl TestCluster {
     /// Three servers, two of which hold a sealed volume with `count` small needles.
     async fn with_needles(count: u128) -> Self {
         let cluster = Self::with_holders(3, 2, SizeClass::Small).await;
-        let new = |needle| NewNeedle::new(FIRST, NeedleKey(needle), COOKIE, 0, vec![data(needle, 4)], None);
+        let new =
+            |needle| NewNeedle::new(FIRST_EPOCH, NeedleKey(needle), COOKIE, 0, vec![data(needle, 4)], None);
         for first in (0..count).step_by(500) {
             let needles: Vec<_> =
                 (first..count.min(first + 500)).map(|needle| new(needle).unwrap()).collect();
@@ -132,7 +138,7 @@ impl TestCluster {
             }
         }
         for n in 0..2 {
-            cluster.seal(n, SEALED).await;
+            cluster.seal(n, SEAL_EPOCH).await;
         }
         cluster
     }
@@ -147,9 +153,9 @@ impl TestCluster {
         self.start(n).await;
     }
 
-    async fn holds_all(&self, n: usize) -> bool {
+    async fn can_read_all(&self, n: usize) -> bool {
         for needle in 0..20 {
-            if !self.holds(n, needle, 3000).await {
+            if !self.can_read(n, needle, 3000).await {
                 return false;
             }
         }
@@ -162,7 +168,7 @@ impl TestCluster {
             while self.server_core(*n).ready().is_err() {
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             }
-            self.confirm(*n, REPAIR, VolumeState::Sealed, Membership::Member).await;
+            self.confirm(*n, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
         }
     }
 }
@@ -175,17 +181,20 @@ async fn new_replica_receives_every_needle() {
             cluster.append(needle, len).await.unwrap();
         }
         for n in 0..2 {
-            cluster.seal(n, SEALED).await;
+            cluster.seal(n, SEAL_EPOCH).await;
         }
         cluster.confirm_sources(&[0, 1]).await;
         cluster.holders = 3;
         cluster.stop(1);
         cluster.fill(2, &[1, 0], &[0, 2]).await.unwrap();
         for needle in 0..needles {
-            assert!(cluster.holds(2, needle, len).await, "{needle}");
+            assert!(cluster.can_read(2, needle, len).await, "{needle}");
         }
         let info = cluster.server_core(2).store().infos().remove(0);
-        assert_eq!((info.needles, info.epoch, info.state), (needles as u64, REPAIR, VolumeState::Sealed));
+        assert_eq!(
+            (info.needles, info.epoch, info.state),
+            (needles as u64, REPAIR_EPOCH, VolumeState::Sealed)
+        );
         // Repeating a finished fill changes nothing, even if its source is gone.
         let state_before = cluster.server_core(2).store().state(VOLUME).unwrap();
         cluster.stop(0);
@@ -214,7 +223,7 @@ async fn incomplete_replica_is_filled_in_place() {
     std::fs::write(dir.join("inventory"), format!("{text}crc32c {:08x}\n", crc32c::crc32c(text.as_bytes())))
         .unwrap();
     cluster.start(1).await;
-    cluster.seal(0, SEALED).await;
+    cluster.seal(0, SEAL_EPOCH).await;
 
     // An unconfirmed source may be stale itself.
     cluster.kill_and_start(0).await;
@@ -228,7 +237,7 @@ async fn incomplete_replica_is_filled_in_place() {
     cluster.kill_and_start(1).await;
     let state = cluster.server_core(1).store().state(VOLUME).unwrap();
     assert!(state.filling && state.sealed.is_none());
-    cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Filling).await;
+    cluster.confirm(1, REPAIR_EPOCH, VolumeState::Sealed, Membership::Filling).await;
     let absent = NeedleRange { volume: VOLUME, key: NeedleKey(7), cookie: COOKIE, offset: 0, length: 500 };
     let failure = cluster.client.read_whole(&[address(1)], absent).await.unwrap_err();
     assert_eq!(
@@ -237,18 +246,18 @@ async fn incomplete_replica_is_filled_in_place() {
         "a volume that is being filled must not report needles as absent"
     );
     // A confirmation from before the fill does not cancel it.
-    cluster.confirm(1, SEALED, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(1, SEAL_EPOCH, VolumeState::Sealed, Membership::Member).await;
     assert!(cluster.server_core(1).store().state(VOLUME).unwrap().filling);
     cluster.fill(1, &[0], &[0, 1]).await.unwrap();
     for needle in (0..300).chain([1000]) {
         let len = if needle == 1000 { 10 } else { 500 };
-        assert!(cluster.holds(1, needle, len).await, "{needle}");
+        assert!(cluster.can_read(1, needle, len).await, "{needle}");
     }
     cluster.kill_and_start(1).await;
     let state = cluster.server_core(1).store().state(VOLUME).unwrap();
-    assert!(!state.filling && state.sealed.is_some() && state.epoch == REPAIR && !state.incomplete);
-    assert!(cluster.holds(1, 299, 500).await);
-    assert!(cluster.append_at(1, REPAIR, 5000, 1).await.is_err(), "the volume stays sealed");
+    assert!(!state.filling && state.sealed.is_some() && state.epoch == REPAIR_EPOCH && !state.incomplete);
+    assert!(cluster.can_read(1, 299, 500).await);
+    assert!(cluster.append_at(1, REPAIR_EPOCH, 5000, 1).await.is_err(), "the volume stays sealed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -285,11 +294,11 @@ async fn unreadable_needle_is_reported_and_the_rest_copied() {
     );
     assert_eq!((info.needles, info.incomplete, info.read_only), (19, true, None));
     for needle in (0..20).filter(|needle| *needle != 3) {
-        assert!(cluster.holds(2, needle, 3000).await, "{needle}");
+        assert!(cluster.can_read(2, needle, 3000).await, "{needle}");
     }
     // Repeat the fill with a source that has the needle.
     cluster.fill_in_epoch(Epoch(4), 2, &[0, 1], &[0, 1, 2]).await.unwrap();
-    assert!(cluster.holds_all(2).await);
+    assert!(cluster.can_read_all(2).await);
     assert_eq!((cluster.info(2).incomplete, cluster.info(2).fill_problem), (false, None));
 }
 
@@ -299,7 +308,7 @@ async fn read_only_replicas_are_rebuilt_from_each_other() {
     cluster.damage(0, 3, 3000).await;
     cluster.damage(1, 4, 3000).await;
     cluster.confirm_sources(&[1]).await;
-    cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Filling).await;
+    cluster.confirm(0, REPAIR_EPOCH, VolumeState::Sealed, Membership::Filling).await;
     let before = cluster.server_core(0).store().state(VOLUME).unwrap();
     assert!(before.read_only.is_some());
     // During the rebuild, and after it fails, reads use the old file.
@@ -316,13 +325,13 @@ async fn read_only_replicas_are_rebuilt_from_each_other() {
         "the copy restarted from the beginning"
     );
     cluster.fill(0, &[1], &[0, 1]).await.unwrap();
-    assert!(cluster.holds_all(0).await);
+    assert!(cluster.can_read_all(0).await);
     // Now rebuild the other replica from the first.
-    cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(0, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
     cluster.fill_in_epoch(Epoch(4), 1, &[0], &[0, 1]).await.unwrap();
     for n in 0..2 {
         for _ in 0..2 {
-            assert!(cluster.holds_all(n).await);
+            assert!(cluster.can_read_all(n).await);
             let state = cluster.server_core(n).store().state(VOLUME).unwrap();
             assert!(state.read_only.is_none() && !state.incomplete && state.sealed.is_some(), "{state:?}");
             assert_ne!(state.incarnation, before.incarnation);
@@ -362,7 +371,7 @@ async fn sole_replica_rebuilds_from_itself_and_keeps_old_file_on_loss() {
     assert_eq!(cluster.server_core(1).store().broken().len(), 1);
     cluster.confirm_sources(&[2]).await;
     cluster.fill(1, &[2], &[1, 2]).await.unwrap();
-    assert!(cluster.holds_all(1).await);
+    assert!(cluster.can_read_all(1).await);
     assert_eq!(cluster.server_core(1).store().broken().len(), 0);
 }
 
@@ -372,22 +381,22 @@ async fn cancelled_fill_restores_the_previous_replica() {
     cluster.damage(1, 4, 3000).await;
     // One replica is being completed in place and the other rebuilt. Their source fails.
     for n in 0..2 {
-        cluster.confirm(n, REPAIR, VolumeState::Sealed, Membership::Filling).await;
+        cluster.confirm(n, REPAIR_EPOCH, VolumeState::Sealed, Membership::Filling).await;
         cluster.links.set(n, 2, LinkFault::Partitioned);
         cluster.fill(n, &[2], &[0, 1, 2]).await.unwrap_err();
         assert!(cluster.info(n).filling);
     }
     cluster.stop(2);
-    cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(0, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
     let state = cluster.server_core(0).store().state(VOLUME).unwrap();
     assert!(
         !state.filling && state.sealed.is_some() && !state.incomplete,
         "the replica was complete: {state:?}"
     );
-    cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(1, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
     assert!(!cluster.info(1).filling && cluster.info(1).read_only.is_some());
     assert_eq!((cluster.info(0).fill_problem, cluster.info(1).fill_problem), (None, None));
-    assert!(cluster.holds_all(0).await);
+    assert!(cluster.can_read_all(0).await);
     // Both can act as sources again.
     let fresh = tempfile::tempdir().unwrap();
     cluster.servers[2].dir = fresh;
@@ -397,7 +406,7 @@ async fn cancelled_fill_restores_the_previous_replica() {
     cluster.links.heal();
     cluster.confirm_sources(&[0, 1]).await;
     cluster.fill(2, &[0, 1], &[0, 1, 2]).await.unwrap();
-    assert!(cluster.holds_all(2).await);
+    assert!(cluster.can_read_all(2).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -407,11 +416,11 @@ async fn copy_without_enough_space_frees_what_it_used() {
     cluster.shut_down(1).await;
     cluster.start_with(1, u64::MAX / 2).await;
     cluster.confirm_sources(&[0]).await;
-    let info = cluster.try_to_fill(REPAIR, 1, &[0], &[0, 1]).await;
+    let info = cluster.try_to_fill(REPAIR_EPOCH, 1, &[0], &[0, 1]).await;
     assert!(info.fill_problem.unwrap().contains("only its free-space reserve is left"));
     assert_eq!((info.filling, info.fill_failures), (false, 1));
     assert!(info.read_only.is_some() && !cluster.has_rewrite_files(1));
-    assert!(cluster.holds(1, 7, 3000).await);
+    assert!(cluster.can_read(1, 7, 3000).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -420,12 +429,12 @@ async fn masters_can_cancel_a_fill_at_any_stage() {
     cluster.damage(1, 4, 3000).await;
     cluster.confirm_sources(&[0]).await;
     // The fill is cancelled while its command is still queued.
-    cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Member).await;
-    let info = cluster.try_to_fill(REPAIR, 1, &[0], &[0, 1]).await;
+    cluster.confirm(1, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
+    let info = cluster.try_to_fill(REPAIR_EPOCH, 1, &[0], &[0, 1]).await;
     assert!(info.read_only.is_some() && info.fill_problem.is_none(), "{info:?}");
 
     // The fill is cancelled while it is copying.
-    let later = Epoch(REPAIR.0 + 1);
+    let later = Epoch(REPAIR_EPOCH.0 + 1);
     cluster.confirm(1, later, VolumeState::Sealed, Membership::Filling).await;
     cluster.links.set(1, 0, LinkFault::Slow(std::time::Duration::from_millis(300)));
     let cancel = async {
@@ -438,7 +447,7 @@ async fn masters_can_cancel_a_fill_at_any_stage() {
     let (info, ()) = tokio::join!(cluster.try_to_fill(later, 1, &[0], &[0, 1]), cancel);
     assert!(info.read_only.is_some() && info.fill_problem.is_none(), "{info:?}");
     assert!(!info.filling && !cluster.has_rewrite_files(1));
-    assert!(cluster.holds(1, 7, 3000).await);
+    assert!(cluster.can_read(1, 7, 3000).await);
 
     // A server that is no longer a member also stops copying.
     let last = Epoch(later.0 + 1);
@@ -479,9 +488,9 @@ async fn only_confirmed_replica_reports_corruption() {
     }
     // This replica may be stale, and the current members may have the needle intact.
     assert_eq!(read(&cluster, 3000).await, ErrorCode::Unavailable);
-    cluster.confirm(0, FIRST, VolumeState::Writable, Membership::NonMember).await;
+    cluster.confirm(0, FIRST_EPOCH, VolumeState::Writable, Membership::NonMember).await;
     assert_eq!(read(&cluster, 3000).await, ErrorCode::Unavailable);
-    cluster.confirm(0, FIRST, VolumeState::Writable, Membership::Member).await;
+    cluster.confirm(0, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
     assert_eq!(read(&cluster, 3000).await, ErrorCode::Corrupt);
 }
 
@@ -517,7 +526,7 @@ async fn cancelled_new_copy_is_marked_incomplete() {
     cluster.links.set(2, 0, LinkFault::Partitioned);
     cluster.fill(2, &[0], &[0, 1, 2]).await.unwrap_err();
     assert!(cluster.info(2).filling);
-    cluster.confirm(2, REPAIR, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(2, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
     let state = cluster.server_core(2).store().state(VOLUME).unwrap();
     assert!(!state.filling && state.sealed.is_some() && state.incomplete, "{state:?}");
 }
@@ -531,7 +540,7 @@ async fn rebuild_of_unopenable_volume_can_be_cancelled() {
     cluster.links.set(1, 0, LinkFault::Partitioned);
     cluster.fill(1, &[0], &[0, 1]).await.unwrap_err();
     assert!(cluster.has_rewrite_files(1));
-    cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Member).await;
+    cluster.confirm(1, REPAIR_EPOCH, VolumeState::Sealed, Membership::Member).await;
     assert!(!cluster.has_rewrite_files(1));
     assert_eq!(cluster.server_core(1).store().broken().len(), 1);
 }
@@ -554,6 +563,6 @@ async fn only_confirmed_replica_reports_corruption_mid_stream() {
     let range = NeedleRange { volume: VOLUME, key: NeedleKey(1), cookie: COOKIE, offset: 0, length: 3000 };
     let read = async || cluster.client.read_parts(&[address(0)], range).await.err().unwrap().code;
     assert_eq!(read().await, ErrorCode::Unavailable);
-    cluster.confirm(0, FIRST, VolumeState::Writable, Membership::Member).await;
+    cluster.confirm(0, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
     assert_eq!(read().await, ErrorCode::Corrupt);
 }

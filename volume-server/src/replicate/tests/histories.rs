@@ -1,5 +1,8 @@
 //! Seeded random histories with failures. Every acknowledged needle must be on all replicas, and on every
 //! survivor after a seal. Once any one member is sealed, nothing more may be acknowledged.
+//!
+//! A *history* is a sequence of writes, faults, restarts and seals. A *confirmation* is a master's message
+//! that states a volume's current epoch and members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +45,7 @@ impl History {
                 let n = self.server();
                 self.cluster.kill_and_start(n).await;
                 if self.rng.random_bool(0.7) && !self.fenced {
-                    self.cluster.confirm(n, FIRST, VolumeState::Writable, Membership::Member).await;
+                    self.cluster.confirm(n, FIRST_EPOCH, VolumeState::Writable, Membership::Member).await;
                 }
             }
             88..94 => {
@@ -50,7 +53,7 @@ impl History {
                 let (epoch, state) = if self.fenced {
                     (Epoch(2), VolumeState::Sealed)
                 } else {
-                    (FIRST, VolumeState::Writable)
+                    (FIRST_EPOCH, VolumeState::Writable)
                 };
                 self.cluster.confirm(n, epoch, state, Membership::Member).await;
             }
@@ -80,7 +83,7 @@ impl History {
         let requests: Vec<_> = (0..count)
             .map(|n| {
                 let primary = if self.rng.random_bool(0.8) { 0 } else { self.server() };
-                let epoch = if self.rng.random_bool(0.9) { FIRST } else { Epoch(2) };
+                let epoch = if self.rng.random_bool(0.9) { FIRST_EPOCH } else { Epoch(2) };
                 (self.next + n, primary, epoch)
             })
             .collect();
@@ -106,7 +109,7 @@ impl History {
             self.cluster.kill_and_start(n).await;
             self.cluster.confirm(n, Epoch(2), VolumeState::Sealed, Membership::Member).await;
             for (needle, len) in &self.acknowledged {
-                let held = self.cluster.holds(n, *needle, *len).await;
+                let held = self.cluster.can_read(n, *needle, *len).await;
                 assert!(held, "seed {}: needle {needle} is lost on server {n}", self.seed);
             }
         }

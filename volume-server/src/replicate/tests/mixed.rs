@@ -1,4 +1,7 @@
 //! Tests mixed volumes: two volumes with the same id, on servers that each consider their copy complete.
+//!
+//! A *fill* copies needles from other replicas (its *sources*). A *rebuild* is a fill that replaces a damaged
+//! file. In `TestCluster` calls, servers are identified by their index and needles by their key.
 
 use super::super::Fill;
 use super::links::LinkFault;
@@ -6,11 +9,11 @@ use super::*;
 use crate::store::tests::max_size::stretch;
 use crate::store::{AppendError, FillStart, NewNeedle};
 
-const SEALED: Epoch = Epoch(2);
-const MIXED: Epoch = Epoch(4);
+const SEAL_EPOCH: Epoch = Epoch(2);
+const MERGE_EPOCH: Epoch = Epoch(4);
 const LEN: usize = 30_000;
 
-fn new(epoch: Epoch, needle: u128) -> NewNeedle {
+fn new_needle(epoch: Epoch, needle: u128) -> NewNeedle {
     NewNeedle::new(epoch, NeedleKey(needle), COOKIE, 0, vec![data(needle, LEN)], None).unwrap()
 }
 
@@ -19,7 +22,7 @@ impl TestCluster {
     async fn with_mixed_volume() -> Self {
         let cluster = Self::with_holders(3, 2, SizeClass::Small).await;
         for (n, needles) in [(0, 0..5), (1, 10..30)] {
-            let needles = needles.map(|needle: u128| new(FIRST, needle)).collect();
+            let needles = needles.map(|needle: u128| new_needle(FIRST_EPOCH, needle)).collect();
             let stored = cluster.server_core(n).store().append(VOLUME, needles).await;
             assert!(stored.iter().all(Result::is_ok));
         }
@@ -28,13 +31,13 @@ impl TestCluster {
 
     async fn seal_both(&self) {
         for n in 0..2 {
-            self.seal(n, SEALED).await;
+            self.seal(n, SEAL_EPOCH).await;
         }
         self.confirm_sources(&[0, 1]).await;
     }
 
-    fn mixed(&self, sources: &[usize]) -> Fill {
-        Fill { mixed: true, ..self.fill_command(MIXED, sources, &[0, 1]) }
+    fn mixed_fill(&self, sources: &[usize]) -> Fill {
+        Fill { mixed: true, ..self.fill_command(MERGE_EPOCH, sources, &[0, 1]) }
     }
 }
 
@@ -44,12 +47,12 @@ async fn mixed_volume_fill_needs_every_source() {
     cluster.holders = 3;
     cluster.seal_both().await;
     cluster.links.set(2, 1, LinkFault::Partitioned);
-    let info = cluster.fill_with(2, cluster.mixed(&[0, 1])).await;
+    let info = cluster.fill_with(2, cluster.mixed_fill(&[0, 1])).await;
     assert!(info.filling && info.fill_problem.unwrap().contains("cannot copy from every source"));
     cluster.links.heal();
-    let info = cluster.fill_with(2, cluster.mixed(&[0, 1])).await;
+    let info = cluster.fill_with(2, cluster.mixed_fill(&[0, 1])).await;
     assert_eq!((info.filling, info.incomplete, info.needles), (false, false, 25));
-    assert!(cluster.holds(2, 4, LEN).await && cluster.holds(2, 29, LEN).await);
+    assert!(cluster.can_read(2, 4, LEN).await && cluster.can_read(2, 29, LEN).await);
 }
 
 /// The other copy is complete, but has none of this file's needles.
@@ -66,11 +69,11 @@ async fn unopenable_file_is_not_replaced_in_a_mixed_volume() {
     cluster.edit(0, "00000007.state", damage).await;
     assert_eq!(cluster.server_core(0).store().broken().len(), 1);
     cluster.confirm_sources(&[1]).await;
-    let info = cluster.fill_with(0, cluster.mixed(&[1])).await;
+    let info = cluster.fill_with(0, cluster.mixed_fill(&[1])).await;
     assert!(info.filling && info.fill_problem.unwrap().contains("other replicas may not hold its needles"));
     cluster.edit(0, "00000007.state", |bytes| *bytes = before).await;
     for needle in 0..5 {
-        assert!(cluster.holds(0, needle, LEN).await, "needle {needle}");
+        assert!(cluster.can_read(0, needle, LEN).await, "needle {needle}");
     }
 }
 
@@ -78,14 +81,15 @@ async fn unopenable_file_is_not_replaced_in_a_mixed_volume() {
 async fn oversized_mixed_volume_keeps_each_replicas_needles() {
     let mut cluster = TestCluster::with_mixed_volume().await;
     cluster.shut_down(0).await;
+    // Extend the file to nearly the maximum volume size.
     stretch(cluster.servers[0].dir.path(), VOLUME);
     cluster.start(0).await;
     cluster.seal_both().await;
-    let info = cluster.fill_with(0, cluster.mixed(&[1])).await;
+    let info = cluster.fill_with(0, cluster.mixed_fill(&[1])).await;
     assert_eq!((info.filling, info.incomplete, info.fill_failures), (false, true, 0));
     assert!(info.fill_problem.unwrap().contains("exceed the maximum volume size"));
     for needle in 0..5 {
-        assert!(cluster.holds(0, needle, LEN).await, "needle {needle}");
+        assert!(cluster.can_read(0, needle, LEN).await, "needle {needle}");
     }
 }
 
@@ -101,17 +105,20 @@ async fn mixed_rebuild_keeps_space_for_local_needles() {
     let server_core = start_on(0, config, &cluster.links).await;
     cluster.links.set_server(0, Some(server_core.clone()));
     cluster.confirm_sources(&[1]).await;
-    let begun = server_core.store().begin_fill(VOLUME, MIXED, SizeClass::Small, &[], 0);
+    let begun = server_core.store().begin_fill(VOLUME, MERGE_EPOCH, SizeClass::Small, &[], 0);
     assert_eq!(begun.unwrap(), FillStart::Rebuilding);
-    let stored = server_core.store().fill(VOLUME, (10..30).map(|needle| new(MIXED, needle)).collect()).await;
+    let stored = server_core
+        .store()
+        .fill(VOLUME, (10..30).map(|needle| new_needle(MERGE_EPOCH, needle)).collect())
+        .await;
     assert_eq!(stored.last(), Some(&Err(AppendError::Full(VOLUME))));
 
-    let info = cluster.fill_with(0, cluster.mixed(&[1])).await;
+    let info = cluster.fill_with(0, cluster.mixed_fill(&[1])).await;
     assert_eq!((info.filling, info.fill_failures), (false, 1), "{info:?}");
-    let info = cluster.fill_with(0, cluster.mixed(&[1])).await;
+    let info = cluster.fill_with(0, cluster.mixed_fill(&[1])).await;
     assert_eq!((info.filling, info.incomplete, info.read_only), (false, true, None));
     assert!(info.fill_problem.unwrap().contains("exceed the maximum volume size") && info.needles > 4);
     for needle in 0..4 {
-        assert!(cluster.holds(0, needle, LEN).await, "needle {needle}");
+        assert!(cluster.can_read(0, needle, LEN).await, "needle {needle}");
     }
 }

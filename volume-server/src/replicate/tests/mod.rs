@@ -3,6 +3,9 @@
 //! Fault model: a link delivers a call, rejects it before it arrives, loses its reply, or delays it. Each
 //! direction fails independently. A killed server restarts from what its files held at that moment. The tests
 //! act as the masters, and the heartbeat only sends acknowledgements.
+//!
+//! In `TestCluster` calls, servers are identified by their index and needles by their key. A *confirmation*
+//! is a master's message that states a volume's current epoch and members.
 
 mod basic;
 mod compactions;
@@ -38,7 +41,7 @@ use crate::{Deps, VolumeServer, VolumeServerConfig};
 use links::{LinkFault, Links};
 
 const VOLUME: VolumeId = VolumeId(7);
-const FIRST: Epoch = Epoch(1);
+const FIRST_EPOCH: Epoch = Epoch(1);
 const COOKIE: Cookie = Cookie(9);
 
 pub(super) fn data(key: u128, len: usize) -> Bytes {
@@ -150,7 +153,7 @@ impl TestCluster {
 
     async fn create(&self, n: usize) {
         let (server_core, members, class) = (self.server_core(n), self.members(), self.class);
-        let create_volume = move || server_core.replication.create(VOLUME, FIRST, class, &members);
+        let create_volume = move || server_core.replication.create(VOLUME, FIRST_EPOCH, class, &members);
         tokio::task::spawn_blocking(create_volume).await.unwrap().unwrap();
     }
 
@@ -178,14 +181,16 @@ impl TestCluster {
     }
 
     async fn append(&self, needle: u128, len: usize) -> Result<(), Failure> {
-        self.append_at(0, FIRST, needle, len).await
+        self.append_at(0, FIRST_EPOCH, needle, len).await
     }
 
+    /// Whether server `n` has the needle in its index.
     fn has(&self, n: usize, needle: u128) -> bool {
         self.server_core(n).store().has(VOLUME, NeedleKey(needle), COOKIE)
     }
 
-    async fn holds(&self, n: usize, needle: u128, len: usize) -> bool {
+    /// Whether server `n` can read the needle. Panics if its data is wrong.
+    async fn can_read(&self, n: usize, needle: u128, len: usize) -> bool {
         match self.server_core(n).store().read(VOLUME, NeedleKey(needle), COOKIE).await {
             Ok(found) => {
                 assert!(found.data == data(needle, len), "needle {needle} on server {n} differs");
@@ -225,6 +230,7 @@ impl TestCluster {
         }
     }
 
+    /// Makes server `n` unreachable, without shutting it down.
     fn stop(&self, n: usize) {
         self.links.set_server(n, None);
     }

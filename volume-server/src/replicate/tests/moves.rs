@@ -1,4 +1,9 @@
 //! Moves a volume between directories and a bucket on simulated disks. The tests act as the masters.
+//!
+//! A move starts with a *fill*, which copies the replica to the target. Then a *release* deletes the old
+//! replica, and a *purge* deletes the volume's objects from the bucket. A *stub* is a small needle that
+//! points to data in the cold tier's bucket. A *confirmation* is a master's message that states a volume's
+//! current epoch and members. A `Rule` names a safety check that a test can disable.
 
 use std::time::Duration;
 
@@ -15,6 +20,7 @@ use crate::TierRole;
 use crate::store::NewNeedle;
 use crate::store::rules::{Rule, disable_rule};
 
+// The indexes of the servers.
 const HOT: usize = 0;
 const WARM: usize = 1;
 const COLD: usize = 2;
@@ -22,7 +28,7 @@ const OTHER_COLD: usize = 3;
 const LABELS: [&str; 4] = ["hot", "warm", BUCKET_LABEL, BUCKET_LABEL];
 /// The length of each needle. A needle's key is its position.
 const LENGTHS: [usize; 4] = [1, 3_000, 70_000, 500];
-const DELETED: u128 = 3;
+const DELETED_KEY: u128 = 3;
 
 struct Cluster {
     links: Arc<Links>,
@@ -50,14 +56,17 @@ impl Cluster {
             cluster.start(n).await;
         }
         for server_core in members.iter().map(|n| cluster.server_core(*n)) {
-            server_core.replication.create(VOLUME, FIRST, SizeClass::Small, &cluster.peers(members)).unwrap();
+            server_core
+                .replication
+                .create(VOLUME, FIRST_EPOCH, SizeClass::Small, &cluster.peers(members))
+                .unwrap();
             let new = |(key, length)| {
-                NewNeedle::new(FIRST, NeedleKey(key), COOKIE, 0, vec![data(key, length)], None).unwrap()
+                NewNeedle::new(FIRST_EPOCH, NeedleKey(key), COOKIE, 0, vec![data(key, length)], None).unwrap()
             };
             let stored = server_core.store().append(VOLUME, (0..).zip(LENGTHS).map(new).collect()).await;
             assert!(stored.iter().all(Result::is_ok));
             server_core.store().seal(VOLUME, cluster.epoch).unwrap();
-            server_core.store().delete(VOLUME, vec![(NeedleKey(DELETED), COOKIE)]).unwrap();
+            server_core.store().delete(VOLUME, vec![(NeedleKey(DELETED_KEY), COOKIE)]).unwrap();
         }
         cluster.restart_and_confirm().await;
         cluster
@@ -136,7 +145,7 @@ impl Cluster {
             let results = server.read_batch(tonic::Request::new(request)).await.unwrap().into_inner().results;
             assert_eq!(results.len(), LENGTHS.len());
             for ((key, length), result) in (0..).zip(LENGTHS).zip(results) {
-                if (result.failure.is_none() && result.data == data(key, length)) == (key == DELETED) {
+                if (result.failure.is_none() && result.data == data(key, length)) == (key == DELETED_KEY) {
                     return Err(format!("needle {key} on server {n}: {:?}", result.failure));
                 }
             }
@@ -144,6 +153,7 @@ impl Cluster {
         Ok(())
     }
 
+    /// Starts a move to `target` in a new epoch.
     async fn begin(&mut self, target: usize) {
         (self.epoch.0, self.target) = (self.epoch.0 + 1, Some(target));
         self.restart_and_confirm().await;
@@ -240,7 +250,7 @@ impl Cluster {
 
 /// Crashes the source, and then the target, at each modifying disk call of a move in turn.
 async fn crash_at_every_change(source: usize, target: usize) {
-    let live_bytes = LENGTHS[..DELETED as usize].iter().sum::<usize>() as u64;
+    let live_bytes = LENGTHS[..DELETED_KEY as usize].iter().sum::<usize>() as u64;
     for (victim, crash_kind) in
         [source, target].into_iter().flat_map(|n| [(n, CrashKind::Killed), (n, CrashKind::PowerLost)])
     {

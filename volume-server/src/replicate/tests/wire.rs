@@ -1,4 +1,6 @@
 //! Replication over real connections, including credentials, encoding and changing addresses.
+//!
+//! A replica is *unconfirmed* until a master has told it the volume's current epoch and members.
 
 use hay_common::disk::RealDisk;
 use hay_proto::rpc::{Credentials, serve_volume, transport};
@@ -77,12 +79,12 @@ async fn send_commands_to_first(servers: &[TestServer], count: usize, class: Siz
         let (server_core, members) = (server.server_core.clone(), members.clone());
         let command = move || {
             if server_core.store().state(volume).is_none() {
-                return server_core.replication.create(volume, FIRST, class, &members);
+                return server_core.replication.create(volume, FIRST_EPOCH, class, &members);
             }
             let (state, membership) = (VolumeState::Writable, Membership::Member);
             server_core.replication.confirm(&Confirmation {
                 volume,
-                epoch: FIRST,
+                epoch: FIRST_EPOCH,
                 state,
                 membership,
                 members,
@@ -99,11 +101,11 @@ async fn append(
     needle: u128,
     len: usize,
 ) -> Result<(), Failure> {
-    let volumes = vec![(VOLUME, FIRST), (VolumeId(8), FIRST)];
+    let volumes = vec![(VOLUME, FIRST_EPOCH), (VolumeId(8), FIRST_EPOCH)];
     let token = LeaseToken { cluster: key().cluster(), volumes, expires_ms: 1 }.sign(&key());
     let replicas = servers.iter().map(|server| server.address.clone()).collect();
     let class = SizeClass::Small;
-    let target = LeasedVolume { volume, epoch: FIRST, class, replicas };
+    let target = LeasedVolume { volume, epoch: FIRST_EPOCH, class, replicas };
     client.append(&target, &token, NeedleKey(needle), COOKIE, Codec::PLAIN, data(needle, len)).await
 }
 
