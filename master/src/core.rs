@@ -1,4 +1,9 @@
 //! The running master: the state shared by request handlers and the background job.
+//!
+//! `live` is the leader's *soft state*: what it has learnt from heartbeats in the current Raft term. A
+//! *member* of a volume is a server that holds, or is receiving, one of its replicas. A volume is *mixed* if
+//! each replica may hold needles that no other has. The *survey* is the leader's incremental check of the
+//! health of all volumes. A *write lease* lets a gateway append to a few volumes for a limited time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -207,18 +212,18 @@ impl MasterCore {
         let mut events = self.events.subscribe();
         let mut leading = self.group.leading();
         let waited = tokio::time::timeout(LEASE_GRANT_WAIT, async {
-            let mut has_avoided = false;
+            let mut has_recorded_avoided = false;
             loop {
                 if !self.is_leader() {
                     return Err(LeaseError::NotLeader);
                 }
                 events.mark_unchanged();
                 leading.mark_unchanged();
-                let volumes = self.leasable(avoid, lease_rotation);
+                let volumes = self.leasable_volumes(avoid, lease_rotation);
                 if covers_all_size_classes(&volumes.volumes) {
                     return Ok(volumes);
                 }
-                if !std::mem::replace(&mut has_avoided, true) {
+                if !std::mem::replace(&mut has_recorded_avoided, true) {
                     self.avoid_volumes(avoid);
                 }
                 tokio::select! {
@@ -230,7 +235,7 @@ impl MasterCore {
         });
         let volumes = match waited.await {
             Ok(volumes) => volumes?,
-            Err(_) => self.leasable(avoid, lease_rotation),
+            Err(_) => self.leasable_volumes(avoid, lease_rotation),
         };
         // Leadership may have changed during the wait, which would make the selection stale.
         if !self.is_leader() {
@@ -250,7 +255,7 @@ impl MasterCore {
         Ok(self.grant(volumes))
     }
 
-    fn leasable(&self, avoid: &[VolumeId], lease_rotation: usize) -> Selection {
+    fn leasable_volumes(&self, avoid: &[VolumeId], lease_rotation: usize) -> Selection {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         select_with_fallback(&self.view(&state, &live), avoid, lease_rotation)
     }

@@ -1,4 +1,7 @@
 //! Domain types for the master's replies.
+//!
+//! A *write lease* lets a gateway append to a few volumes for a limited time. A *member* of a volume is a
+//! server that holds, or is receiving, one of its replicas. *Demotion* moves volumes to a slower tier.
 
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ pub struct WriteLease {
     pub ttl: Duration,
     /// Volumes of the next tier, which the token covers too.
     pub fallback: Vec<LeasedVolume>,
-    /// Demotion will free space if all these volumes are full.
+    /// Whether moves to a slower tier will free space if all these volumes are full.
     pub demoting: bool,
 }
 

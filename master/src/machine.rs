@@ -5,6 +5,10 @@
 //! ```
 //! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, and format 4 the moves.
 //! A snapshot uses the oldest format that omits only empty fields, so that older masters can read it.
+//!
+//! *Skipped ids* are volume ids that earlier, lost masters may have assigned. A volume is *mixed* if each
+//! replica may hold needles that no other has. A *move* replaces a volume's replicas one at a time, usually
+//! with replicas in another tier.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +24,7 @@ use crate::state::{COMMAND_FORMAT, Command, DecodeError, Moves, State};
 const MAGIC: &[u8; 8] = b"hayMastr";
 const FORMAT: u32 = 4;
 const HEADER_BYTES: usize = 16;
-const FILE: &str = "state";
+const SNAPSHOT_FILE: &str = "state";
 
 /// Shared read access to the state. Only the state machine writes it.
 #[derive(Clone)]
@@ -79,13 +83,13 @@ impl StateMachine for Machine {
         bytes.extend_from_slice(&format.to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
-        let path = dir.join(FILE);
+        let path = dir.join(SNAPSHOT_FILE);
         atomic_publish(self.disk.as_ref(), &path, &bytes)
             .map_err(|source| StateError::Io { what: format!("cannot write {}", path.display()), source })
     }
 
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError> {
-        let path = dir.join(FILE);
+        let path = dir.join(SNAPSHOT_FILE);
         let io = |source| StateError::Io { what: format!("cannot read {}", path.display()), source };
         let file = self.disk.open(&path, OpenMode::Read).map_err(io)?;
         let mut bytes = vec![0; usize::try_from(file.len().map_err(io)?).unwrap_or(usize::MAX)];

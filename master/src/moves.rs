@@ -1,4 +1,8 @@
 //! Starts moves, for operators and for the tier planner, and reports on them.
+//!
+//! A *move* replaces a volume's replicas one at a time, usually with replicas in another tier. Operators see
+//! each move as a *job*, which is `Releasing` while it deletes the old replicas. `live` is the leader's *soft
+//! state*: what it has learnt from heartbeats in the current Raft term.
 
 use std::time::Duration;
 

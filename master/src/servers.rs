@@ -1,4 +1,7 @@
 //! Removes permanently lost volume servers from the registry, once they are members of no volume.
+//!
+//! To *forget* a server is to remove it from the registry. A *member* of a volume is a server that holds, or
+//! is receiving, one of its replicas.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NodeId;
@@ -128,22 +131,25 @@ mod tests {
         let request = |state: &State, name: &str, now| {
             find_removable(&View { state, live: &live, now, policy: &policy }, name)
         };
-        let late = HEARTBEAT_TIMEOUT;
-        assert!(matches!(request(&state, "c:1", late), Err(ForgetError::Unknown(_))));
+        let after_timeout = HEARTBEAT_TIMEOUT;
+        assert!(matches!(request(&state, "c:1", after_timeout), Err(ForgetError::Unknown(_))));
         assert!(
-            matches!(request(&state, "b:1", late), Err(ForgetError::Ambiguous { ids, .. }) if ids.len() == 2)
+            matches!(request(&state, "b:1", after_timeout), Err(ForgetError::Ambiguous { ids, .. }) if ids.len() == 2)
         );
         let id = node(2).to_string();
         assert!(
-            matches!(request(&state, &id, late / 2), Err(ForgetError::Alive(_))),
+            matches!(request(&state, &id, after_timeout / 2), Err(ForgetError::Alive(_))),
             "the timeout has not passed yet"
         );
-        assert_eq!(request(&state, &id, late).unwrap().node, node(2));
-        assert!(matches!(request(&state, "a:1", late), Err(ForgetError::HasReplicas { volumes: 1, .. })));
+        assert_eq!(request(&state, &id, after_timeout).unwrap().node, node(2));
+        assert!(matches!(
+            request(&state, "a:1", after_timeout),
+            Err(ForgetError::HasReplicas { volumes: 1, .. })
+        ));
         // The state machine enforces this too, regardless of the planner.
         let in_use = crate::state::Outcome::Refused(Rejection::InUse);
         assert_eq!(state.apply(Command::Forget { node: node(1) }), in_use);
         assert_eq!(state.apply(Command::Forget { node: node(2) }), crate::state::Outcome::Done);
-        assert_eq!(request(&state, "b:1", late).unwrap().node, node(3));
+        assert_eq!(request(&state, "b:1", after_timeout).unwrap().node, node(3));
     }
 }

@@ -1,4 +1,9 @@
 //! Tests of a complete master through its service trait. Volume servers are simulated as heartbeat streams.
+//!
+//! A *lease* lists the volumes that a gateway may write to. A *report* is one heartbeat; a *full report*
+//! lists all volumes of a server. In a *backfill*, a server copies the needles that it lacks from a sealed
+//! volume's other replicas. The wire protocol calls it a `Fill`. A new cluster creates four volumes, two of
+//! each size class.
 
 mod adoption;
 mod jobs;
@@ -57,11 +62,13 @@ impl Harness {
         Self { core, clock }
     }
 
+    /// A client that calls the master as node `n` with this role.
     fn as_role(&self, role: Role, n: u8) -> DynMaster {
         let clock: SharedClock = self.clock.clone();
         direct_master(self.core.clone(), Arc::new(Guard::new(&key(), clock)), Peer { role, node: node(n) })
     }
 
+    /// Requests a write lease that excludes the volumes in `avoid`. Waits for volumes that are being created.
     async fn lease(&self, avoid: &[u32]) -> Result<v1::WriteLease, Status> {
         let request = v1::LeaseWriteRequest { avoid: avoid.to_vec() };
         let gateway = self.as_role(Role::Gateway, 200);
@@ -119,6 +126,7 @@ impl Server {
         }
     }
 
+    /// Sends a heartbeat, which lists all volumes if `full` is set.
     async fn report(&mut self, full: bool) {
         let message = self.message(full);
         self.reports.send(Ok(message)).await.unwrap();
@@ -193,13 +201,13 @@ async fn new_cluster_is_ready_after_first_heartbeats() {
     let harness = Harness::start(dir.path()).await;
     assert_eq!(harness.core.ready().unwrap_err(), "no volume server has reported yet");
     // A request made before any volume exists waits for the volumes instead of failing.
-    let early = tokio::spawn({
+    let early_request = tokio::spawn({
         let gateway = harness.as_role(Role::Gateway, 200);
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest::default())).await }
     });
     let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    let lease = early.await.unwrap().unwrap().into_inner();
+    let lease = early_request.await.unwrap().unwrap().into_inner();
     harness.core.ready().unwrap();
     assert_eq!(lease.volumes.len(), 4);
     let verifier = LeaseVerifier::new(key().cluster(), key().public());
@@ -239,8 +247,8 @@ async fn avoided_volumes_are_excluded_and_replaced() {
     server.execute_commands(4).await;
     let first = harness.lease(&[]).await.unwrap();
     let small = first.volumes[0].volume;
-    let without = harness.lease(&[small]).await.unwrap();
-    assert_eq!(without.volumes.len(), 3);
+    let lease_without_small = harness.lease(&[small]).await.unwrap();
+    assert_eq!(lease_without_small.volumes.len(), 3);
     assert_eq!(harness.core.state().read().volumes.len(), 4, "one remaining volume of the class is enough");
 
     let all: Vec<u32> = first.volumes.iter().map(|v| v.volume).collect();
@@ -307,7 +315,7 @@ async fn watchers_receive_latest_changes() {
     harness.lease(&[]).await.unwrap();
     let gateway = harness.as_role(Role::Gateway, 200);
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 0 });
-    let mut watching = gateway.watch_volume_map(request).await.unwrap().into_inner();
+    let mut watch_stream = gateway.watch_volume_map(request).await.unwrap().into_inner();
 
     // When a server seals a volume by itself, the master fences it and notifies watchers.
     server.volumes[0].state = v1::VolumeState::Sealed.into();
@@ -316,7 +324,7 @@ async fn watchers_receive_latest_changes() {
     server.execute_commands(2).await;
     let mut last_version = 0;
     let last = loop {
-        let page = watching.next().await.unwrap().unwrap();
+        let page = watch_stream.next().await.unwrap().unwrap();
         assert!(page.version > last_version, "versions grow");
         last_version = page.version;
         if let Some(volume) = page.volumes.into_iter().find(|volume| volume.id == sealed) {
@@ -327,11 +335,11 @@ async fn watchers_receive_latest_changes() {
 
     // A watch from an old version gets every change since then.
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 1 });
-    let mut late = gateway.watch_volume_map(request).await.unwrap().into_inner();
-    let page = late.next().await.unwrap().unwrap();
+    let mut late_watch = gateway.watch_volume_map(request).await.unwrap().into_inner();
+    let page = late_watch.next().await.unwrap().unwrap();
     assert!(page.volumes.len() >= 4);
     harness.core.shutdown().await;
-    assert!(late.next().await.is_none(), "streams end with the master");
+    assert!(late_watch.next().await.is_none(), "streams end with the master");
 }
 
 /// A watcher's version must advance past the change of a dropped volume, or it would loop forever.
@@ -448,12 +456,13 @@ async fn master_without_quorum_serves_local_map() {
     let harness = Harness::start(dir.path()).await;
     let gateway = harness.as_role(Role::Gateway, 200);
     let map = |allow_stale| {
+        // `as_it_stands` is the wire name for reading the local map without a quorum check.
         let request = v1::VolumeMapRequest { limit: 10, as_it_stands: allow_stale, ..Default::default() };
         gateway.volume_map(Request::new(request))
     };
     // An empty local map is not returned, because other masters may know more.
-    let nothing = map(true).await.unwrap_err();
-    assert_eq!(to_failure(&nothing).code, ErrorCode::Unavailable);
+    let empty_map_error = map(true).await.unwrap_err();
+    assert_eq!(to_failure(&empty_map_error).code, ErrorCode::Unavailable);
     assert!(map(false).await.unwrap().into_inner().volumes.is_empty());
 
     let mut server = Server::connect(&harness, 1, Vec::new()).await;
@@ -490,19 +499,23 @@ async fn server_below_reserve_is_excluded_with_reason() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_replica_count_raises_warning() {
     let dir = tempfile::tempdir().unwrap();
-    let warned =
+    let has_warning =
         |harness: &Harness| harness.core.status().warnings.iter().any(|text| text.contains("changed from 2"));
     let harness = Harness::start_with(dir.path(), Some(2)).await;
     let _server = Server::connect(&harness, 1, Vec::new()).await;
     harness.poll_until(|core| (!core.status().nodes.is_empty()).then_some(())).await;
-    assert!(!warned(&harness), "a new cluster gets no warning");
+    assert!(!has_warning(&harness), "a new cluster gets no warning");
     harness.core.shutdown().await;
     let harness = Harness::start_with(dir.path(), Some(3)).await;
     assert_eq!(harness.core.status().replicas, 3);
-    assert!(warned(&harness), "{:?}", harness.core.status().warnings);
+    assert!(has_warning(&harness), "{:?}", harness.core.status().warnings);
     harness.core.shutdown().await;
     let harness = Harness::start_with(dir.path(), None).await;
-    assert_eq!((harness.core.status().replicas, warned(&harness)), (3, false), "the recorded count is kept");
+    assert_eq!(
+        (harness.core.status().replicas, has_warning(&harness)),
+        (3, false),
+        "the recorded count is kept"
+    );
     harness.core.shutdown().await;
 }
 
@@ -619,7 +632,7 @@ async fn divergent_replicas_catch_up_automatically() {
         state.open_volumes().find(|(_, volume)| volume.state == VolumeState::Writable).map(|(id, _)| id)
     };
     let mut sealed = None;
-    let time_passes = async {
+    let advance_clock = async {
         let volume = *sealed.insert(harness.poll_until(writable).await);
         harness.core.seal_volume(volume, false).await.unwrap();
         let both_reported = |core: &MasterCore| {
@@ -638,7 +651,7 @@ async fn divergent_replicas_catch_up_automatically() {
     let backfilled = tokio::select! {
         volume = one.execute_until_backfill() => volume,
         volume = other.execute_until_backfill() => volume,
-        () = time_passes => panic!("no catch-up repair was started"),
+        () = advance_clock => panic!("no catch-up repair was started"),
     };
     assert_eq!(sealed, Some(VolumeId(backfilled)));
     assert_eq!(harness.core.status().survey.divergent, 0, "no warning is due yet");

@@ -57,7 +57,7 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
         Ok(())
     }
 
-    /// Sends a request and passes each piece of the response body to `verify` for verification.
+    /// Sends a request and passes each piece of the response body to `verify`.
     pub async fn read(
         &mut self,
         request: Request<B>,

@@ -1,6 +1,9 @@
 //! Flags of `hay bench`.
 //!
 //! The flags and the output say "pair" for a round: one time slice of the workload and one of each baseline.
+//!
+//! A *baseline* does the same work without Haystore, for comparison. A *role* is another cluster process,
+//! named with `--role`, whose CPU time is included.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU64, NonZeroUsize};
@@ -83,7 +86,7 @@ pub struct BenchArgs {
     /// Remote directory for the objects; defaults to a new one under /
     #[arg(long, value_name = "PATH")]
     pub prefix: Option<String>,
-    /// Name and operations address of another cluster process whose CPU time and syncs should be included
+    /// Name and metrics address of another cluster process whose CPU time and syncs should be included
     #[arg(long, value_name = "NAME=ADDR", value_parser = parse_role)]
     pub role: Vec<NamedRole>,
     /// Base URL of another store to compare with, using PUT and GET. Objects written there are not deleted
@@ -352,7 +355,7 @@ pub struct StoreBenchArgs {
 pub struct NamedRole {
     /// The name shown in the report.
     pub name: String,
-    /// The process's `--operations` address.
+    /// The address at which the process serves metrics, set by its `--operations` flag.
     pub operations: SocketAddr,
 }
 

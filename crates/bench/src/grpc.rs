@@ -1,6 +1,9 @@
 //! The bare gRPC baseline, relevant because Haystore's services communicate by gRPC. Large objects are
 //! streamed in 1 MiB messages. Small ones mimic a request's internal calls: two for a read and three for a
 //! write, with the object in the second call.
+//!
+//! A *baseline* does the same work without Haystore, for comparison. A *load* is an operation that concurrent
+//! workers repeat.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -25,9 +28,9 @@ use super::content::Contents;
 use super::load::{Load, LoadError};
 
 // Method paths of the baseline service.
-const READ: &str = "/haystore.bench.Baseline/Read";
-const WRITE: &str = "/haystore.bench.Baseline/Write";
-const CALL: &str = "/haystore.bench.Baseline/Call";
+const READ_METHOD: &str = "/haystore.bench.Baseline/Read";
+const WRITE_METHOD: &str = "/haystore.bench.Baseline/Write";
+const CALL_METHOD: &str = "/haystore.bench.Baseline/Call";
 /// Largest object measured with unary calls. Haystore streams larger ones too.
 pub const CALL_BYTES_MAX: u64 = 1 << 20;
 /// Flow-control windows large enough never to stall a stream on loopback.
@@ -124,8 +127,8 @@ async fn respond(
 ) -> hyper::Response<tonic::body::Body> {
     let parts = || tonic::server::Grpc::new(ProstCodec::<Part, CallRequest>::default());
     match request.uri().path() {
-        READ => parts().server_streaming(object, request).await,
-        CALL => parts().unary(object, request).await,
+        READ_METHOD => parts().server_streaming(object, request).await,
+        CALL_METHOD => parts().unary(object, request).await,
         _ => {
             let mut sink = tonic::server::Grpc::new(ProstCodec::<CallRequest, Part>::default());
             sink.client_streaming(Discard, request).await
@@ -170,7 +173,7 @@ impl GrpcLoad {
     ) -> Result<Part, LoadError> {
         grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let codec = ProstCodec::<CallRequest, Part>::default();
-        let response = grpc.unary(Request::new(request), PathAndQuery::from_static(CALL), codec).await;
+        let response = grpc.unary(Request::new(request), PathAndQuery::from_static(CALL_METHOD), codec).await;
         Ok(response.map_err(|s| connection_lost(&s))?.into_inner())
     }
 
@@ -191,7 +194,7 @@ impl GrpcLoad {
     async fn read_stream(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
         grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let codec = ProstCodec::<CallRequest, Part>::default();
-        let path = PathAndQuery::from_static(READ);
+        let path = PathAndQuery::from_static(READ_METHOD);
         let response = grpc
             .server_streaming(Request::new(CallRequest::default()), path, codec)
             .await
@@ -207,7 +210,7 @@ impl GrpcLoad {
     async fn write_stream(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
         grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let codec = ProstCodec::<Part, CallRequest>::default();
-        let path = PathAndQuery::from_static(WRITE);
+        let path = PathAndQuery::from_static(WRITE_METHOD);
         let request = Request::new(stream::iter(split_into_parts(self.object.clone())));
         grpc.client_streaming(request, path, codec).await.map(drop).map_err(|s| connection_lost(&s))
     }

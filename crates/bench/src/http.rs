@@ -1,5 +1,8 @@
 //! The HTTP load, used against both the server and the baseline, and the baseline itself: a bare hyper
 //! server.
+//!
+//! A *load* is an operation that concurrent workers repeat. A *baseline* does the same work without Haystore,
+//! for comparison.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -122,6 +125,7 @@ impl Load for HttpLoad {
     }
 }
 
+/// Hashes `number`, so that consecutive operations read unrelated objects.
 fn scatter(number: u64, seed: u64) -> u64 {
     let value = (number ^ seed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     value ^ (value >> 32)

@@ -224,12 +224,12 @@ mod tests {
     use hay_common::clock::SystemClock;
     use parking_lot::Mutex;
 
-    struct Counting {
+    struct RecordingLoad {
         seen: Mutex<Vec<u64>>,
         fail_at: u64,
     }
 
-    impl Load for Counting {
+    impl Load for RecordingLoad {
         type Session = ();
 
         async fn open(&self) -> Result<(), LoadError> {
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn each_operation_runs_once() {
-        let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
+        let load = RecordingLoad { seen: Mutex::default(), fail_at: u64::MAX };
         let measurement =
             run(&load, limits(1_000), SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
         let mut seen = load.seen.into_inner();
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn one_error_ends_the_run() {
-        let load = Counting { seen: Mutex::default(), fail_at: 150 };
+        let load = RecordingLoad { seen: Mutex::default(), fail_at: 150 };
         let measurement =
             run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(false));
         assert!(matches!(measurement, Err(LoadError::ConnectionLost(_))));
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn stop_flag_ends_the_run() {
-        let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
+        let load = RecordingLoad { seen: Mutex::default(), fail_at: u64::MAX };
         let measurement =
             run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(true)).unwrap();
         assert_eq!(measurement.ops, 0);

@@ -33,7 +33,7 @@ impl Scrape {
     pub fn parse(text: &str) -> Self {
         let mut values = BTreeMap::new();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let Some((name, value)) = sample(line) else { continue };
+            let Some((name, value)) = parse_sample(line) else { continue };
             *values.entry(name.to_owned()).or_insert(0.0) += value;
         }
         Self { values }
@@ -52,7 +52,7 @@ impl Scrape {
     }
 }
 
-fn sample(line: &str) -> Option<(&str, f64)> {
+fn parse_sample(line: &str) -> Option<(&str, f64)> {
     let name_end = line.find(|c: char| c == '{' || c.is_whitespace())?;
     let (name, rest) = line.split_at(name_end);
     // Label values may contain braces, so the labels end at the last one.

@@ -2,6 +2,11 @@
 //!
 //! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
 //! say "pair" for a round and "floor" for a baseline.
+//!
+//! A *baseline* does the same work without Haystore, for comparison. A *role* is another cluster process,
+//! named with `--role`, whose CPU time is included. The *peer* is another storage system, named with
+//! `--peer`, that is measured for comparison. *CPU steal* is time that the hypervisor gave to other virtual
+//! machines.
 
 use hay_command::Output;
 use hay_common::units::format_bytes;
@@ -45,9 +50,9 @@ pub struct ModeReport {
     /// Number of rounds repeated because of CPU steal.
     #[serde(rename = "pairs_repeated")]
     pub rounds_repeated: u32,
-    /// Median CPU steal of those rounds, in percent.
+    /// Median CPU steal of the rounds that were not discarded, in percent.
     pub steal_percent_median: Option<f64>,
-    /// Highest CPU steal of those rounds, in percent.
+    /// Highest CPU steal of the rounds that were not discarded, in percent.
     pub steal_percent_max: Option<f64>,
     /// Server CPU time per operation, including all processes named with `--role`.
     pub server_cpu_us_per_op: Option<f64>,
@@ -209,7 +214,7 @@ impl BaselineTotals {
         Self { name, ops: 0, cpu_s: None, latency: None }
     }
 
-    fn us(&self, quantile: f64) -> Option<f64> {
+    fn latency_us(&self, quantile: f64) -> Option<f64> {
         self.latency.as_ref().map(|latency| latency.value_at_quantile(quantile) as f64 / 1_000.0)
     }
 
@@ -225,9 +230,9 @@ impl BaselineTotals {
 }
 
 /// Name of the gRPC stream baseline, which is reported separately and excluded from `baseline_ratio`.
-pub const GRPC: &str = "grpc";
+pub const GRPC_STREAM: &str = "grpc";
 /// Name of the baseline of unary gRPC calls, which is also reported separately.
-pub const CALLS: &str = "calls";
+pub const GRPC_CALLS: &str = "calls";
 /// Name of the comparison with another store, which is not a baseline.
 pub const PEER: &str = "peer";
 
@@ -240,7 +245,7 @@ pub fn mode_report(
     baselines: &[BaselineTotals],
 ) -> ModeReport {
     let RoundResults { rounds, repeated, latency, .. } = round_results;
-    let us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
+    let latency_us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
     let ops_per_s = divide(totals.ops as f64, totals.seconds).unwrap_or(0.0);
     let mut baselines: Vec<BaselineReport> = baselines
         .iter()
@@ -254,8 +259,8 @@ pub fn mode_report(
                     rounds.iter().zip(rates()).filter_map(|(round, rate)| divide(round.workload_rate, rate)),
                 ),
                 cpu_us_per_op: baseline.cpu_s.and_then(|cpu| divide(cpu * 1e6, baseline.ops as f64)),
-                p50_us: baseline.us(0.5),
-                p99_us: baseline.us(0.99),
+                p50_us: baseline.latency_us(0.5),
+                p99_us: baseline.latency_us(0.99),
             }
         })
         .collect();
@@ -263,13 +268,13 @@ pub fn mode_report(
     ModeReport {
         ops_per_s,
         bytes_per_s: ops_per_s * size as f64,
-        p50_us: us(0.5),
-        p99_us: us(0.99),
-        p999_us: us(0.999),
+        p50_us: latency_us(0.5),
+        p99_us: latency_us(0.99),
+        p999_us: latency_us(0.999),
         max_us: latency.max() as f64 / 1_000.0,
         baseline_ratio: slowest_baseline_ratio(&baselines),
-        grpc_stream_ratio: ratio_of(&baselines, GRPC),
-        grpc_calls_ratio: ratio_of(&baselines, CALLS),
+        grpc_stream_ratio: ratio_of(&baselines, GRPC_STREAM),
+        grpc_calls_ratio: ratio_of(&baselines, GRPC_CALLS),
         ops: totals.ops,
         rounds: rounds.len(),
         rounds_repeated: *repeated,
@@ -300,7 +305,7 @@ pub fn role_reports<'a>(names: impl Iterator<Item = &'a str>, totals: &Totals) -
 /// The ratio to the baseline that is slower over the entire run. Choosing per round would let noise inflate
 /// the ratio.
 fn slowest_baseline_ratio(baselines: &[BaselineReport]) -> Option<f64> {
-    let baselines = baselines.iter().filter(|baseline| ![GRPC, CALLS].contains(&baseline.name));
+    let baselines = baselines.iter().filter(|baseline| ![GRPC_STREAM, GRPC_CALLS].contains(&baseline.name));
     let slower = baselines
         .min_by(|a, b| a.ops_per_s.unwrap_or(f64::MAX).total_cmp(&b.ops_per_s.unwrap_or(f64::MAX)))?;
     slower.ratio
@@ -434,9 +439,21 @@ mod tests {
     #[test]
     fn grpc_ratios_are_reported_separately() {
         let rounds = [round(4.0, &[10.0, 5.0])];
-        let against = |name| report(&rounds, &[baseline("http"), baseline(name)]);
-        assert_eq!((against(GRPC).baseline_ratio, against(GRPC).grpc_stream_ratio), (Some(0.4), Some(0.8)));
-        assert_eq!((against(CALLS).baseline_ratio, against(CALLS).grpc_calls_ratio), (Some(0.4), Some(0.8)));
+        let report_with_baseline = |name| report(&rounds, &[baseline("http"), baseline(name)]);
+        assert_eq!(
+            (
+                report_with_baseline(GRPC_STREAM).baseline_ratio,
+                report_with_baseline(GRPC_STREAM).grpc_stream_ratio
+            ),
+            (Some(0.4), Some(0.8))
+        );
+        assert_eq!(
+            (
+                report_with_baseline(GRPC_CALLS).baseline_ratio,
+                report_with_baseline(GRPC_CALLS).grpc_calls_ratio
+            ),
+            (Some(0.4), Some(0.8))
+        );
     }
 
     #[test]

@@ -1,4 +1,9 @@
 //! `hay bench`: measures writes and reads against a running server.
+//!
+//! A *baseline* does the same work without Haystore, for comparison. A *round* is one timed run (*time
+//! slice*) of the workload and one of each baseline. A *load* is an operation that concurrent workers repeat.
+//! A *role* is another cluster process, named with `--role`, whose CPU time is included. The *peer* is
+//! another storage system, named with `--peer`, that is measured for comparison.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -22,7 +27,7 @@ use super::load::{self, Load, LoadError, LoadLimits, Measurement};
 use super::metrics::{Scrape, names};
 use super::peer::Peer;
 use super::report::{
-    self, BaselineTotals, CALLS, GRPC, ModeReport, PEER, PerSync, Report, ServerReport, Totals,
+    self, BaselineTotals, GRPC_CALLS, GRPC_STREAM, ModeReport, PEER, PerSync, Report, ServerReport, Totals,
 };
 use super::schedule::Schedule;
 use super::stats::add;
@@ -251,8 +256,8 @@ impl<'a> Bench<'a> {
         large: Exchange,
     ) -> Result<Option<RunningBaseline<'_>>, CommandError> {
         let (name, exchange) = match self.args.size {
-            ..=CALL_BYTES_MAX => (CALLS, small),
-            LARGE_BYTES.. => (GRPC, large),
+            ..=CALL_BYTES_MAX => (GRPC_CALLS, small),
+            LARGE_BYTES.. => (GRPC_STREAM, large),
             _ => return Ok(None),
         };
         let baseline = self.baseline(BaselineKind::Grpc)?;

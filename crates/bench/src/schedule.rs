@@ -1,5 +1,7 @@
 //! Decides how many rounds to run, and which to discard for CPU steal. A round is one time slice of the
 //! workload and one of each baseline. Does no I/O.
+//!
+//! *CPU steal* is time that the hypervisor gave to other virtual machines.
 
 /// A round with more CPU steal than this is unreliable and is repeated.
 pub const STEAL_PERCENT_MAX: f64 = 10.0;
@@ -72,10 +74,10 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    fn run(schedule: &mut Schedule, time_slice_max: u64, steal: impl Fn(u32) -> f64) -> (u32, u64) {
+    fn run(schedule: &mut Schedule, ops_per_round_max: u64, steal: impl Fn(u32) -> f64) -> (u32, u64) {
         let (mut rounds, mut ops) = (0, 0);
         while let Some(quota) = schedule.next() {
-            let completed_ops = quota.min(time_slice_max);
+            let completed_ops = quota.min(ops_per_round_max);
             ops += completed_ops;
             schedule.record(completed_ops, steal(rounds));
             rounds += 1;

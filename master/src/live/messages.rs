@@ -1,4 +1,10 @@
 //! The messages of a heartbeat stream: reports from a volume server, and commands to it.
+//!
+//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. In a *backfill*, a
+//! server copies the needles that it lacks from a sealed volume's other replicas. A *confirmation* sends a
+//! server the volume map's current entry for a volume that it holds. A *release* deletes the replica that a
+//! move left on a server. A *purge* deletes a volume's objects from the cold tier's bucket. A needle's *name*
+//! is its key and cookie.
 
 use std::time::Duration;
 
@@ -42,7 +48,7 @@ pub struct VolumeReport {
     pub first_damaged: u64,
     /// Time of the last complete scrub, in Unix milliseconds. 0 if never.
     pub scrubbed_ms: u64,
-    /// Order-independent digest of the needle names. Only for sealed volumes.
+    /// Order-independent digest of the needles' keys and cookies. Only for sealed volumes.
     pub names_digest: Option<u64>,
     /// When `names_digest` last changed, on the leader's clock. The leader sets this on receiving the report.
     pub digest_since: Duration,

@@ -1,5 +1,11 @@
 //! The leader's soft state, built from heartbeats: which servers are alive and what each holds. It is rebuilt
 //! in every term.
+//!
+//! A *report* is one heartbeat message; a *full report* lists all volumes of a server. A *confirmation* sends
+//! a server the volume map's current entry for a volume that it holds. A server is *suspected* for a while
+//! after another server reports that replication to it failed. *Growth* is the creation of new volumes. A
+//! *release* deletes the replica that a move left on a server. A *purge* deletes a volume's objects from the
+//! cold tier's bucket. Either is called a *cleanup*.
 
 mod backoff;
 mod messages;
@@ -61,7 +67,7 @@ pub struct LiveNode {
     /// part arrives.
     full_report_ids: Option<HashSet<VolumeId>>,
     /// When its reports of other servers' failures start to count. Earlier ones may date from its own outage.
-    trusted_from: Duration,
+    failure_reports_trusted_from: Duration,
     /// Identifies the run of the server process on this stream.
     instance: Option<u128>,
     /// The map version at which each volume was last confirmed to the server.
@@ -147,7 +153,7 @@ pub struct LiveState {
     /// never worked. It does not matter which is at fault.
     pair_backoffs: Backoffs<(NodeId, NodeId)>,
     /// Volumes that were created on suspected servers and have not failed yet.
-    at_risk: BTreeMap<VolumeId, (String, SizeClass)>,
+    at_risk_volumes: BTreeMap<VolumeId, (String, SizeClass)>,
     /// Creation backoff for each tier and size class in which such a volume has failed.
     growth_backoffs: Backoffs<(String, SizeClass)>,
     /// The map version up to which changes have been sent to the affected servers.
@@ -187,7 +193,7 @@ impl LiveState {
             ),
             has_full_report: false,
             full_report_ids: None,
-            trusted_from: Duration::MAX,
+            failure_reports_trusted_from: Duration::MAX,
             instance: None,
             confirmed: HashMap::new(),
             sent: HashMap::new(),
@@ -232,14 +238,14 @@ impl LiveState {
             // about it.
             self.suspicions.clear(report.node);
             self.pair_backoffs.end(|(one, other)| *one == report.node || *other == report.node, now);
-            if live_node.trusted_from <= now {
+            if live_node.failure_reports_trusted_from <= now {
                 // Its delayed reports, and its calls that are about to fail, also date from the outage.
-                live_node.trusted_from = now + HEARTBEAT_DISCONNECT_GRACE;
+                live_node.failure_reports_trusted_from = now + HEARTBEAT_DISCONNECT_GRACE;
             }
         }
         live_node.last_heartbeat = now;
         live_node.instance = report.instance.or(live_node.instance);
-        let is_trusted = live_node.trusted_from <= now;
+        let is_trusted = live_node.failure_reports_trusted_from <= now;
         // During a seal, the first replica to seal rejects the other's appends in flight. That is not a
         // failure.
         let seals = &self.seals;
@@ -266,7 +272,7 @@ impl LiveState {
         // The first full report does not count as a change, because a server is not evaluated until that
         // report is complete. `has_full_report` is unsuitable here: it is also cleared when a confirmation
         // does not fit in the queue.
-        let track_changes = live_node.trusted_from < Duration::MAX;
+        let track_changes = live_node.failure_reports_trusted_from < Duration::MAX;
         for mut volume in report.volumes {
             let id = volume.id;
             let before =
@@ -289,7 +295,8 @@ impl LiveState {
         }
         self.changed_volumes.extend(removed.into_iter().filter(|_| track_changes));
         if live_node.has_full_report && !report.partial {
-            live_node.trusted_from = live_node.trusted_from.min(now + HEARTBEAT_DISCONNECT_GRACE);
+            live_node.failure_reports_trusted_from =
+                live_node.failure_reports_trusted_from.min(now + HEARTBEAT_DISCONNECT_GRACE);
         }
         let is_in_sync = match report.partial {
             true => live_node.has_full_report || live_node.full_report_ids.is_some(),
@@ -299,7 +306,7 @@ impl LiveState {
         for (node, volume, reason) in failures {
             // The failure of a volume that has worked before does not predict that a new one will fail.
             let has_stored_needles = self.has_stored_needles(volume);
-            if let Some(class) = self.at_risk.remove(&volume).filter(|_| !has_stored_needles) {
+            if let Some(class) = self.at_risk_volumes.remove(&volume).filter(|_| !has_stored_needles) {
                 self.growth_backoffs.record_failure(class, GROWTH_BACKOFF, now);
             }
             if is_trusted && !has_stored_needles {
@@ -355,10 +362,10 @@ impl LiveState {
     /// Records a newly created volume, and tracks it if its servers are suspected.
     pub fn record_created(&mut self, id: VolumeId, volume: &NewVolume, now: Duration) {
         if self.is_at_risk(&volume.nodes, now) {
-            self.at_risk.insert(id, (volume.class.tier.clone(), volume.class.size));
+            self.at_risk_volumes.insert(id, (volume.class.tier.clone(), volume.class.size));
         }
-        while self.at_risk.len() > AT_RISK_VOLUMES_MAX {
-            self.at_risk.pop_first();
+        while self.at_risk_volumes.len() > AT_RISK_VOLUMES_MAX {
+            self.at_risk_volumes.pop_first();
         }
     }
 
@@ -515,7 +522,7 @@ impl LiveState {
             self.seals.retain(|_, at| now.saturating_sub(*at) < NODE_SUSPICION_PERIOD);
             self.seals.insert(*volume, now);
         }
-        let confirms: Vec<(VolumeId, u64)> = match &command {
+        let confirmed_versions: Vec<(VolumeId, u64)> = match &command {
             ServerCommand::Confirm(volumes) => {
                 volumes.iter().map(|c| (c.volume, c.changed_version)).collect()
             }
@@ -525,13 +532,13 @@ impl LiveState {
             && let Err(error) = commands.try_send(command)
         {
             tracing::debug!(%node, %error, "volume server command queue full");
-            if !confirms.is_empty() {
+            if !confirmed_versions.is_empty() {
                 // Only a full report causes confirmations to be resent, so request one at the next heartbeat.
                 live_node.has_full_report = false;
                 live_node.confirmed.clear();
             }
             return;
         }
-        live_node.confirmed.extend(confirms);
+        live_node.confirmed.extend(confirmed_versions);
     }
 }

@@ -1,4 +1,8 @@
 //! The leader's soft state about moves.
+//!
+//! A *move* replaces a volume's replicas one at a time, usually with replicas in another tier. A *copy* is
+//! the transfer of one of them. A process with several tier directories registers each *directory* as a
+//! volume server of its own.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -12,7 +16,7 @@ use crate::limits::{MOVE_RETRY, MOVE_RETRY_MAX};
 pub struct MoveHistory {
     /// Directories whose usage exceeded `pressure_percent` and has not yet fallen to `relief_percent`.
     pub pressured: BTreeSet<NodeId>,
-    /// Why no move can start, if not all masters support them.
+    /// Why no move can start, if some master does not support moves.
     pub version_problem: Option<String>,
     delays: HashMap<VolumeId, Delay>,
     /// The epoch of each volume's latest copy, and when it was first requested.

@@ -6,6 +6,8 @@
 //! A server that fails again whenever its suspicion expires would keep getting new volumes. Each suspicion
 //! period is therefore twice as long as the last, and is halved for every period of that length in which the
 //! server was healthy.
+//!
+//! A *suspected* server is avoided for new volumes. Its *accusers* are the servers that reported its failure.
 
 use std::collections::HashMap;
 use std::time::Duration;

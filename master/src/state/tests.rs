@@ -1,3 +1,9 @@
+//! Tests of the replicated state: commands, their encoding, and snapshots. A *member* of a volume is a server
+//! that holds, or is receiving, one of its replicas. In a *backfill*, a server copies the needles that it
+//! lacks from a sealed volume's other replicas. A volume is *mixed* if each replica may hold needles that no
+//! other has. *Skipped ids* are volume ids that earlier, lost masters may have assigned. *Forced recovery*
+//! makes one surviving master the only one after quorum loss.
+
 use std::collections::BTreeSet;
 
 use hay_common::disk::RealDisk;
@@ -143,9 +149,9 @@ proptest! {
                 prop_assert!(volume.members.iter().all(|member| one.nodes.contains_key(&member.node)));
                 prop_assert!(old.is_none_or(|old| old == volume || volume.changed_version > before.version));
                 prop_assert!(old.is_none_or(|old| old.state != VolumeState::Sealed || volume.state == VolumeState::Sealed));
-                let stays = |member: &Member| !member.role.serves_reads() || volume.members.iter().any(|now| now.node == member.node);
+                let is_kept_if_readable = |member: &Member| !member.role.serves_reads() || volume.members.iter().any(|now| now.node == member.node);
                 let may_leave = !before.mixed.contains(id);
-                prop_assert!(may_leave || old.is_none_or(|old| old.members.iter().all(stays)), "{:?}", volume);
+                prop_assert!(may_leave || old.is_none_or(|old| old.members.iter().all(is_kept_if_readable)), "{:?}", volume);
             }
             prop_assert!(one.mixed.iter().all(|id| one.volumes.contains_key(id)));
             // The incrementally maintained indexes match a full rebuild.
@@ -269,7 +275,7 @@ fn golden_bytes_of_move_commands() {
 }
 
 /// A state with one writable volume, one being sealed and one being created.
-fn populated() -> State {
+fn populated_state() -> State {
     let mut state = State::default();
     for n in 1..4 {
         state.apply(Command::Register { node: node(n), info: info(n) });
@@ -283,7 +289,7 @@ fn populated() -> State {
 
 #[test]
 fn volume_is_fenced_before_it_is_marked_sealed() {
-    let mut state = populated();
+    let mut state = populated_state();
     assert_eq!(state.sealing(VolumeId(2)), Some(Epoch(2)));
     assert_eq!(state.volumes[&VolumeId(2)].state, VolumeState::Writable);
     let again = Command::Seal { volume: VolumeId(2), epoch: Epoch(1), fence: Epoch(0) };
@@ -299,7 +305,7 @@ fn volume_is_fenced_before_it_is_marked_sealed() {
 
 #[test]
 fn address_change_updates_the_servers_volumes() {
-    let mut state = populated();
+    let mut state = populated_state();
     let before = state.version;
     state.apply(Command::Register { node: node(1), info: info(9) });
     let changed: Vec<VolumeId> = state.changed_after(before).map(|(id, _)| id).collect();
@@ -311,7 +317,7 @@ fn address_change_updates_the_servers_volumes() {
 }
 
 /// The error message for a rejected command or snapshot.
-fn refusal<T>(result: Result<T, StateError>) -> String {
+fn error_message<T>(result: Result<T, StateError>) -> String {
     result.err().map(|error| error.to_string()).unwrap_or_default()
 }
 
@@ -319,12 +325,13 @@ fn refusal<T>(result: Result<T, StateError>) -> String {
 fn newer_command_is_not_reported_as_corrupt() {
     let (mut machine, _) = Machine::new(RealDisk::shared());
     let newer = bytes::Bytes::from(vec![COMMAND_FORMAT + 1, 99, 7]);
-    let message = refusal(machine.apply(vec![newer], bytes::Bytes::new()));
+    let message = error_message(machine.apply(vec![newer], bytes::Bytes::new()));
     assert!(
         message.contains("a command in the masters' log") && message.contains("upgrade this server"),
         "{message}"
     );
-    let damaged = refusal(machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new()));
+    let damaged =
+        error_message(machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new()));
     assert!(damaged.contains("cannot be decoded"), "{damaged}");
 }
 
@@ -333,12 +340,12 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state");
     let (mut machine, shared) = Machine::new(RealDisk::shared());
-    *shared.state.write() = populated();
+    *shared.state.write() = populated_state();
     machine.snapshot(dir.path()).unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] += 4;
     std::fs::write(&path, bytes).unwrap();
-    let message = refusal(machine.install(dir.path(), bytes::Bytes::new()));
+    let message = error_message(machine.install(dir.path(), bytes::Bytes::new()));
     assert!(message.contains("upgrade this server"), "{message}");
 }
 
@@ -347,7 +354,7 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
 fn snapshot_uses_oldest_sufficient_format() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, shared) = Machine::new(RealDisk::shared());
-    *shared.state.write() = populated();
+    *shared.state.write() = populated_state();
     let adopt_unreconciled = Command::AdoptUnreconciled {
         volume: VolumeId(9),
         size: SizeClass::Small,
@@ -371,7 +378,7 @@ fn snapshot_uses_oldest_sufficient_format() {
 
 #[test]
 fn forced_recovery_skips_ids_and_epochs() {
-    let mut state = populated();
+    let mut state = populated_state();
     state.apply(Command::Opened { volume: VolumeId(3), epoch: Epoch(1) });
     state.apply(Command::Seal { volume: VolumeId(3), epoch: Epoch(1), fence: Epoch(0) });
     state.apply(Command::Sealed { volume: VolumeId(3), epoch: Epoch(2) });
@@ -390,7 +397,7 @@ fn forced_recovery_skips_ids_and_epochs() {
 
 #[test]
 fn forced_recovery_keeps_backfill_targets_as_replicas() {
-    let mut state = populated();
+    let mut state = populated_state();
     state.apply(Command::Sealed { volume: VolumeId(2), epoch: Epoch(2) });
     let repair =
         Command::Repair { volume: VolumeId(2), epoch: Epoch(2), target: node(3), replaces: Some(node(1)) };
@@ -416,13 +423,13 @@ fn forced_recovery_keeps_backfill_targets_as_replicas() {
 fn snapshot_round_trips_and_corruption_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, shared) = Machine::new(RealDisk::shared());
-    *shared.state.write() = populated();
+    *shared.state.write() = populated_state();
     machine.snapshot(dir.path()).unwrap();
     let (mut other, copy) = Machine::new(RealDisk::shared());
     other.install(dir.path(), bytes::Bytes::from_static(b"at")).unwrap();
     assert_eq!(*copy.state.read(), *shared.state.read());
     assert_eq!(other.applied().unwrap().unwrap(), "at");
-    assert_eq!(*copy.version.borrow(), populated().version);
+    assert_eq!(*copy.version.borrow(), populated_state().version);
 
     let path = dir.path().join("state");
     let bytes = std::fs::read(&path).unwrap();

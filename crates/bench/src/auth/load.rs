@@ -3,6 +3,9 @@
 //!
 //! Running those commands would take hours. Rows that a check never reads, such as user and key names, are
 //! omitted.
+//!
+//! A *tuple* is one stored permission or group membership: a subject, a relation and an object. A `Machine`
+//! is the filer's Raft state machine, used here without a log.
 
 use hay_command::CommandError;
 use hay_common::ids::{EntryId, PrincipalId, SessionId, TenantId};
@@ -19,7 +22,7 @@ use hay_namespace::schema::{grants, keys};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 
 use crate::content::mix;
-use crate::paths::{BATCH, TOKEN, apply, local_error, open_session};
+use crate::paths::{COMMANDS_PER_BATCH, TOKEN, apply, local_error, open_session};
 
 /// Number of granted directories per tenant, and their nesting depth.
 const DIRECTORIES: u64 = 100;
@@ -347,7 +350,7 @@ impl Dataset {
         });
         let mut commands = changes.zip(1..).map(|(change, sequence)| command(session, sequence, change));
         loop {
-            let batch: Vec<Op> = commands.by_ref().take(BATCH as usize).collect();
+            let batch: Vec<Op> = commands.by_ref().take(COMMANDS_PER_BATCH as usize).collect();
             if batch.is_empty() {
                 return Ok(());
             }

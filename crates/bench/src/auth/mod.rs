@@ -1,4 +1,8 @@
 //! `hay bench auth`: measures the latency of permission checks against a large set of tuples.
+//!
+//! A *tuple* is one stored permission or group membership: a subject, a relation and an object. The baseline
+//! is *bare* RocksDB: the same files, read without any Haystore code. A `Machine` is the filer's Raft state
+//! machine, used here without a log.
 
 mod load;
 mod report;
@@ -21,7 +25,7 @@ use tokio::runtime::Runtime;
 use super::load::latencies;
 use super::paths::report::Latency;
 use super::paths::{TOKEN, bootstrap_tenant, local_error};
-use super::store::work_dir::{VOLUMES, WorkDir};
+use super::store::work_dir::{VOLUMES_DIR, WorkDir};
 use crate::flags::AuthBenchArgs;
 use load::{Dataset, GrantKind, User};
 use report::{AuthReport, Checks};
@@ -33,7 +37,7 @@ const HOT_USERS: u64 = 200;
 /// Number of operations before switching between checks and baseline lookups.
 const BATCH_SIZE: usize = 500;
 /// Name of the database within a filer's directory.
-const STATE: &str = "state-1";
+const DATABASE_DIR: &str = "state-1";
 
 /// Runs the benchmark and prints the report.
 pub fn run(
@@ -55,7 +59,7 @@ pub fn run(
             "{dir} has {free} free, but the benchmark may need {needed}; use fewer tuples (--tuples)"
         )))
     } else {
-        bench.measure(&work_dir.join(VOLUMES).join("filer"), out)
+        bench.measure(&work_dir.join(VOLUMES_DIR).join("filer"), out)
     };
     work_dir.clean_up(args.keep, out);
     let report = outcome?;
@@ -83,7 +87,7 @@ impl AuthBench<'_> {
         let dataset = self.fill(&mut machine, &reader)?;
         let loaded_s = (self.clock.monotonic() - started).as_secs_f64();
         out.note(format_args!("{} tuples loaded: {loaded_s:.1} s", dataset.tuples()));
-        let bare_db = open_bare(&dir.join(STATE), cache_bytes)?;
+        let bare_db = open_bare(&dir.join(DATABASE_DIR), cache_bytes)?;
         let mut checks = Vec::with_capacity(GrantKind::ALL.len());
         for grant_kind in GrantKind::ALL {
             let result = self.checks(&reader, &bare_db, &dataset, grant_kind)?;

@@ -26,8 +26,8 @@ use crate::http::serve_with;
 use crate::sync::unlinked_file;
 
 /// The baseline server's paths for discarding and for storing an upload.
-const SINK: &str = "/sink";
-const STORE: &str = "/keep";
+const SINK_PATH: &str = "/sink";
+const STORE_PATH: &str = "/keep";
 /// Size of the source file, which is read repeatedly to copy larger amounts.
 const SOURCE_BYTES: u64 = 64 << 20;
 /// Size of the copy buffer.
@@ -35,12 +35,12 @@ const COPY_BUFFER_BYTES: usize = 1 << 20;
 
 /// The path that discards an upload.
 pub fn sink_path() -> String {
-    SINK.to_owned()
+    SINK_PATH.to_owned()
 }
 
 /// The path that hashes, writes and syncs an upload. An empty POST to it deletes all stored uploads.
 pub fn store_path() -> String {
-    STORE.to_owned()
+    STORE_PATH.to_owned()
 }
 
 /// The path that serves the first `bytes` bytes of generated file number `file`.
@@ -93,12 +93,12 @@ async fn respond(
     };
     let mut response = Response::new(pattern.body(file, 0..bytes));
     let result = match request.uri().path() {
-        SINK => discard_body(request.into_body()).await,
-        STORE if request.method() == Method::POST => {
+        SINK_PATH => discard_body(request.into_body()).await,
+        STORE_PATH if request.method() == Method::POST => {
             scratch.clear();
             Ok(())
         }
-        STORE => store_body(request.into_body(), scratch).await.map(drop),
+        STORE_PATH => store_body(request.into_body(), scratch).await.map(drop),
         _ => Ok(()),
     };
     if result.is_err() {

@@ -1,5 +1,8 @@
 //! `hay bench large`: uploads and downloads large files over one and several connections, alternating with
 //! baselines that use no store.
+//!
+//! A *round* is one timed run (*time slice*) of the workload and one of each baseline. A *stream* is one of
+//! the concurrent connections. A *part* is the data of one request.
 
 mod baseline;
 mod pattern;
@@ -168,7 +171,7 @@ impl<'a> LargeBench<'a> {
             durability: durability(self.runtime, &self.context.client),
             transfers,
             server: ServerReport {
-                cpu_s: since(self.server_cpu(), before),
+                cpu_s: cpu_used(self.server_cpu(), before),
                 peak_rss_bytes: peak.map(|bytes| bytes as u64),
             },
         })
@@ -180,7 +183,7 @@ impl<'a> LargeBench<'a> {
         let report = self.run_rounds((Direction::Up, streams, layout), &mut cost, |time| {
             let clock = &self.context.clock;
             let client_only = |bytes, rate: f64, before| {
-                (rate, CpuCost { bytes, server_s: None, client_s: since(own_cpu(), before) })
+                (rate, CpuCost { bytes, server_s: None, client_s: cpu_used(own_cpu(), before) })
             };
             let before = own_cpu();
             let (bytes, hashed) =
@@ -367,8 +370,8 @@ impl<'a> LargeBench<'a> {
         if let Some(target) = completion_url {
             self.runtime.block_on(load.post(target))?;
         }
-        let client_s = since(own_cpu(), before.1);
-        let cost = CpuCost { bytes: load.bytes(), server_s: since(server_cpu(), before.0), client_s };
+        let client_s = cpu_used(own_cpu(), before.1);
+        let cost = CpuCost { bytes: load.bytes(), server_s: cpu_used(server_cpu(), before.0), client_s };
         Ok((Measurement { ops: cost.bytes, ..measurement }, cost))
     }
 
@@ -382,7 +385,7 @@ impl<'a> LargeBench<'a> {
     }
 }
 
-fn since(after: Option<f64>, before: Option<f64>) -> Option<f64> {
+fn cpu_used(after: Option<f64>, before: Option<f64>) -> Option<f64> {
     Some(after? - before?)
 }
 

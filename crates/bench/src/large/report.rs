@@ -94,7 +94,7 @@ pub struct TransferReport {
     /// Number of rounds repeated because of CPU steal.
     #[serde(rename = "pairs_repeated")]
     pub rounds_repeated: u32,
-    /// Median CPU steal of those rounds, in percent.
+    /// Median CPU steal of the rounds that were not discarded, in percent.
     pub steal_percent_median: Option<f64>,
 }
 

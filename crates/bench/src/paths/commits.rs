@@ -1,5 +1,8 @@
 //! Measures filer commits, including the Raft log, against a bare RocksDB that syncs as many bytes per
 //! commit.
+//!
+//! A *round* is one timed run (*time slice*) of the workload and one of each baseline. A *copy* is the record
+//! of where a chunk of file content is stored.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +34,7 @@ use crate::stats::{divide, median};
 /// Numbers of concurrent clients to measure.
 const CONCURRENCIES: [usize; 2] = [16, 64];
 /// Number of rows written by a put of new content.
-const ROWS: usize = 5;
+const ROWS_PER_PUT: usize = 5;
 
 /// A load that commits new files with unique contents.
 struct Puts<'a> {
@@ -85,11 +88,11 @@ impl BareRocksDb {
         let write = |writer: usize| -> Result<u64, rocksdb::Error> {
             let mut synced = WriteOptions::default();
             synced.set_sync(true);
-            let value = vec![writer as u8; (bytes / ROWS).saturating_sub(24)];
+            let value = vec![writer as u8; (bytes / ROWS_PER_PUT).saturating_sub(24)];
             let mut done = 0u64;
             while clock.monotonic().saturating_sub(started) < time {
                 let mut batch = WriteBatch::default();
-                for row in 0..ROWS {
+                for row in 0..ROWS_PER_PUT {
                     batch.put(format!("{row}{writer:07}{:016x}", started.as_nanos() as u64 + done), &value);
                 }
                 self.0.write_opt(batch, &synced)?;
@@ -110,7 +113,7 @@ impl BareRocksDb {
     }
 }
 
-fn since(now: GroupCounters, before: GroupCounters) -> GroupCounters {
+fn counters_since(now: GroupCounters, before: GroupCounters) -> GroupCounters {
     GroupCounters {
         proposals: now.proposals - before.proposals,
         commands: now.commands - before.commands,
@@ -174,21 +177,21 @@ impl PathsBench<'_> {
             |_, time_max| {
                 let limits =
                     LoadLimits { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
-                let used = || cpu_seconds(std::process::id());
-                let cpu_before = used();
+                let process_cpu_s = || cpu_seconds(std::process::id());
+                let cpu_before = process_cpu_s();
                 let measurement = load::run(&puts, limits, self.clock.as_ref(), &AtomicBool::new(false))?;
-                let cpu_s = used().zip(cpu_before).map(|(after, before)| after - before);
+                let cpu_s = process_cpu_s().zip(cpu_before).map(|(after, before)| after - before);
                 *from += measurement.ops;
                 let ops = measurement.ops as f64;
                 Ok((measurement, cpu_s.and_then(|cpu_s| divide(cpu_s * 1e6, ops))))
             },
             |time| {
-                let log = since(counters(), before);
+                let log = counters_since(counters(), before);
                 let bytes = log.log_bytes / log.commands.max(1);
                 Ok(vec![bare.run(concurrency, bytes as usize, time, self.clock.as_ref())?])
             },
         )?;
-        let log = since(counters(), before);
+        let log = counters_since(counters(), before);
         let baseline = |round: &Round| round.baseline_rates.first().copied().unwrap_or_default();
         Ok(Commits {
             concurrency,

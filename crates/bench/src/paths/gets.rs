@@ -1,5 +1,8 @@
 //! Measures the reads of a complete small GET: the metadata rows of the path and of its stored copy, and the
 //! needle in a volume.
+//!
+//! A *copy* is the record of where a chunk of file content is stored. A *needle* is one record in a volume
+//! file, addressed by a key and a random *cookie*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +18,7 @@ use hay_volume_server::store::{NewNeedle, Store, StoreConfig};
 
 use super::reads::COLD_LOOKUPS;
 use super::report::{Get, Gets};
-use super::{PathsBench, TOKEN, VOLUMES, evict_from_page_cache, file_path, local_error};
+use super::{PathsBench, TOKEN, VOLUMES_DIR, evict_from_page_cache, file_path, local_error};
 use crate::counters;
 use crate::store::reads::{CountedDisk, Reads};
 
@@ -30,16 +33,17 @@ impl PathsBench<'_> {
     /// Measures GETs of random files among `count`, storing only their needles. `reader` must be the last
     /// handle that keeps the engine open.
     pub(super) fn gets(&self, reader: Reader, count: u64) -> Result<Gets, CommandError> {
-        let mut seen = BTreeSet::new();
+        let mut sorted_files = BTreeSet::new();
         let picks = (0..COLD_LOOKUPS).map(|_| self.random.u64() % count);
-        let files: Vec<u64> = picks.filter(|file| seen.insert(*file)).collect();
+        let files: Vec<u64> = picks.filter(|file| sorted_files.insert(*file)).collect();
         let reads = Arc::new(Reads::default());
-        let config = StoreConfig::new(self.work_dir.join(VOLUMES).join("needles"), ClusterId::from_random(0));
+        let config =
+            StoreConfig::new(self.work_dir.join(VOLUMES_DIR).join("needles"), ClusterId::from_random(0));
         let disk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));
         let store =
             Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(local_error)?;
         store.create(VOLUME, EPOCH, SizeClass::Large).map_err(local_error)?;
-        for file in &seen {
+        for file in &sorted_files {
             let (key, cookie, bytes) = self.locate_needle(&reader, *file)?;
             let needles = [(key, bytes), (NeedleKey(!key.0), FILLER_BYTES)].map(|(key, bytes)| {
                 NewNeedle::new(EPOCH, key, cookie, 0, vec![Bytes::from(vec![7; bytes])], None)
@@ -49,7 +53,7 @@ impl PathsBench<'_> {
             results.into_iter().collect::<Result<(), _>>().map_err(local_error)?;
         }
         drop(reader);
-        evict_from_page_cache(&self.work_dir.join(VOLUMES))?;
+        evict_from_page_cache(&self.work_dir.join(VOLUMES_DIR))?;
         let cold = self.get(&files, &store, &reads)?;
         let warm = self.get(&files, &store, &reads)?;
         store.close();

@@ -3,6 +3,9 @@
 //! Individual puts would take hours. The result matches what puts would leave once the engine had compacted
 //! them. Change feed records, stored replies and usage totals are omitted: the first two expire, and the
 //! benchmark reads none of them.
+//!
+//! A *copy* is the record of where a chunk of file content is stored. A `Machine` is the filer's Raft state
+//! machine, used here without a log.
 
 use std::ops::Range;
 
@@ -13,9 +16,9 @@ use hay_filer::store::{Machine, SortedRows};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EmptyValue, EntryRow, Row};
 
-use super::{LARGE_DIRECTORY_FILES, SMALL_DIRECTORY_FILES, TENANT, file_path, local_error};
+use super::{LARGE_DIRECTORY_FILES, SMALL_DIRECTORY_FILES, TENANT_ID_BITS, file_path, local_error};
 
-const SIZE: u32 = 4_096;
+const FILE_BYTES: u32 = 4_096;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 
@@ -47,16 +50,16 @@ impl GeneratedFile {
             id: CopyId::from_random(id(first, 3)),
             location: Location::Volume { volume: VolumeId(1), cookie: Cookie(random_value(4) as u32) },
             codec: Codec::PLAIN,
-            stored_bytes: SIZE,
+            stored_bytes: FILE_BYTES,
             state: CopyState::Live,
         };
         Self {
-            tenant: TenantId::from_random(TENANT),
+            tenant: TenantId::from_random(TENANT_ID_BITS),
             number,
             modified_ms,
             entry: EntryId::from_random(id(random_value(5), 6)),
             directory_seed: id(random_value(7), 7),
-            chunk: Chunk { hash: ContentHash(hash), size: SIZE },
+            chunk: Chunk { hash: ContentHash(hash), size: FILE_BYTES },
             copy,
         }
     }
@@ -92,7 +95,7 @@ impl GeneratedFile {
     }
 
     fn content_ref(&self) -> KeyAndValue {
-        let row = ContentRefRow::new(SIZE, self.copy.id, 0);
+        let row = ContentRefRow::new(FILE_BYTES, self.copy.id, 0);
         (keys::content_ref(self.tenant, &self.chunk.hash), row.encode())
     }
 
@@ -100,7 +103,8 @@ impl GeneratedFile {
         (keys::copy(&self.chunk.hash, self.copy.id), CopyRow { copy: self.copy, key: None }.encode())
     }
 
-    fn holder(&self) -> KeyAndValue {
+    /// The row that records that the tenant uses the copy.
+    fn holder_row(&self) -> KeyAndValue {
         (keys::copy_tenant(self.copy.id, self.tenant), EmptyValue.encode())
     }
 }
@@ -113,7 +117,7 @@ fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<SortedRows> {
         Box::new(files().flat_map(|file| file.directories().into_iter().chain([file.entry()]))),
         Box::new(files().map(|file| file.content_ref())),
         Box::new(files().map(|file| file.copy())),
-        Box::new(files().map(|file| file.holder())),
+        Box::new(files().map(|file| file.holder_row())),
     ]
 }
 
@@ -122,6 +126,7 @@ pub(super) fn load(machine: &Machine, numbers: &Range<u64>, modified_ms: u64) ->
     machine.load(rows(numbers, modified_ms)).map_err(local_error)
 }
 
+/// Hashes `number` to a pseudo-random value.
 fn scatter(number: u64) -> u64 {
     let value = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,8 @@
 //! `hay bench paths`: benchmarks the filer's metadata engine in this process, on temporary files.
+//!
+//! A `Machine` is the filer's Raft state machine, used here without a log. A *copy* is the record of where a
+//! chunk of file content is stored. Each client command carries a *session* id and a sequence number, by
+//! which the filer recognises retries.
 
 mod commits;
 mod gets;
@@ -28,7 +32,7 @@ use hay_namespace::command::{
 use tokio::runtime::Runtime;
 
 use super::store::memory;
-use super::store::work_dir::{VOLUMES, WorkDir};
+use super::store::work_dir::{VOLUMES_DIR, WorkDir};
 use crate::flags::{PathsBenchArgs, PathsPart};
 use report::{EngineReport, Lookups, PathsReport, Renamed};
 
@@ -39,15 +43,16 @@ const SMALL_DIRECTORY_FILES: u64 = 1_000;
 /// Number of files in the directory that is renamed. They are created last, in addition to `--count`.
 const RENAMED_DIRECTORY_FILES: u64 = 100_000;
 /// Commands applied per batch, as under load.
-pub(super) const BATCH: u64 = 64;
+pub(super) const COMMANDS_PER_BATCH: u64 = 64;
 /// Disk space budgeted per bulk-loaded path, and per put while the engine is still compacting.
 const DISK_BYTES_PER_PATH: u64 = 350;
 const DISK_BYTES_PER_PUT: u64 = 2_000;
 /// Number of paths written by timed, individual puts. The earlier ones are [bulk-loaded](load).
-const PUT_MAX: u64 = 200_000;
+const TIMED_PUTS_MAX: u64 = 200_000;
+/// Hash of the administrator's token, with which all commands are sent.
 pub(super) const TOKEN: TokenHash = TokenHash([7; 32]);
 /// The bits of the benchmark tenant's id.
-const TENANT: u128 = 7;
+const TENANT_ID_BITS: u128 = 7;
 
 struct PathsBench<'a> {
     mode: PathIndexMode,
@@ -72,7 +77,8 @@ pub fn run(
     let work_dir = WorkDir::claim(&args.dir)?;
     let count = if args.only == Some(PathsPart::Commits) { 0 } else { args.count.get() };
     let needed = count.saturating_mul(DISK_BYTES_PER_PATH);
-    let needed = needed.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY_FILES) * DISK_BYTES_PER_PUT);
+    let needed =
+        needed.saturating_add((count.min(TIMED_PUTS_MAX) + RENAMED_DIRECTORY_FILES) * DISK_BYTES_PER_PUT);
     let free = work_dir.space()?.free;
     let bench = PathsBench { mode, args, clock, random, runtime, work_dir };
     let outcome = if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
@@ -112,7 +118,7 @@ pub(super) fn bootstrap_tenant(
 ) -> Result<(), CommandError> {
     let bootstrap = Op::Bootstrap(Bootstrap {
         tenant_name: "bench".to_owned(),
-        tenant: TenantId::from_random(TENANT),
+        tenant: TenantId::from_random(TENANT_ID_BITS),
         root: EntryId::from_random(random.u128()),
         principal: PrincipalId::from_random(random.u128()),
         token: TOKEN,
@@ -144,7 +150,7 @@ impl PathsBench<'_> {
     fn measure(&self, out: Output) -> Result<PathsReport, CommandError> {
         let is_wanted = |part| self.args.only.is_none_or(|only| only == part);
         let engine = is_wanted(PathsPart::Engine).then(|| self.engine(out)).transpose()?;
-        let dir = self.work_dir.join(VOLUMES).join("commits");
+        let dir = self.work_dir.join(VOLUMES_DIR).join("commits");
         let commits = || self.step("commits", out, || self.commits(&dir, out));
         let commits = is_wanted(PathsPart::Commits).then(commits).transpose()?;
         Ok(PathsReport {
@@ -162,7 +168,7 @@ impl PathsBench<'_> {
         let (mut machine, reader) = self.open()?;
         let wall_ms = self.clock.wall_ms();
         bootstrap_tenant(&mut machine, self.random, wall_ms)?;
-        let put_count = count.min(PUT_MAX);
+        let put_count = count.min(TIMED_PUTS_MAX);
         let loaded = 0..count - put_count;
         self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;
         // Open the session only after loading. Its rows sort after all loaded ones, so LevelDB would
@@ -175,7 +181,7 @@ impl PathsBench<'_> {
         self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY_FILES, |n| {
             format!("before/{n:012}")
         })?;
-        let snapshot = self.work_dir.join(VOLUMES).join("snapshot");
+        let snapshot = self.work_dir.join(VOLUMES_DIR).join("snapshot");
         std::fs::create_dir(&snapshot)?;
         let (_, snapshot_s) =
             self.step("snapshot", out, || machine.snapshot(&snapshot).map_err(local_error))?;
@@ -186,8 +192,8 @@ impl PathsBench<'_> {
         let memory_bytes = memory()?.saturating_sub(before);
         drop((machine, reader));
 
-        let disk_bytes = bytes_below(&self.work_dir.join(VOLUMES))?;
-        evict_from_page_cache(&self.work_dir.join(VOLUMES))?;
+        let disk_bytes = total_file_bytes(&self.work_dir.join(VOLUMES_DIR))?;
+        evict_from_page_cache(&self.work_dir.join(VOLUMES_DIR))?;
         let ((mut machine, reader), open_s) = self.step("start", out, || self.open())?;
         let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
         let (renamed, _) =
@@ -224,7 +230,7 @@ impl PathsBench<'_> {
     }
 
     fn open(&self) -> Result<(Machine, Reader), CommandError> {
-        let dir = self.work_dir.join(VOLUMES).join("filer");
+        let dir = self.work_dir.join(VOLUMES_DIR).join("filer");
         let cache_bytes = self.args.cache_size_mb.get() * MIB;
         store::open(&dir, self.mode, cache_bytes, RealDisk::shared()).map_err(local_error)
     }
@@ -238,8 +244,8 @@ impl PathsBench<'_> {
         file_path: fn(u64) -> String,
     ) -> Result<(), CommandError> {
         let wall_ms = self.clock.wall_ms();
-        for first in numbers.clone().step_by(BATCH as usize) {
-            let puts = (first..numbers.end.min(first + BATCH)).map(|n| {
+        for first in numbers.clone().step_by(COMMANDS_PER_BATCH as usize) {
+            let puts = (first..numbers.end.min(first + COMMANDS_PER_BATCH)).map(|n| {
                 let action = Action::PutFile(self.put(n, file_path(n)));
                 Op::Client(ClientCommand { token: TOKEN, session, sequence: n + 1, action })
             });
@@ -266,7 +272,7 @@ impl PathsBench<'_> {
         let visible_s = (self.clock.monotonic() - started).as_secs_f64();
         loop {
             let move_rows = vec![Op::MoveEntries {
-                tenant: TenantId::from_random(TENANT),
+                tenant: TenantId::from_random(TENANT_ID_BITS),
                 entries: RENAME_BATCH_ENTRIES_MAX as u32,
             }];
             let replies = apply(machine, move_rows, wall_ms)?;
@@ -317,7 +323,7 @@ fn for_each_file(dir: &Path, visit: &mut dyn FnMut(&Path) -> std::io::Result<()>
     Ok(())
 }
 
-fn bytes_below(dir: &Path) -> std::io::Result<u64> {
+fn total_file_bytes(dir: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for_each_file(dir, &mut |path| {
         bytes += std::fs::metadata(path)?.len();

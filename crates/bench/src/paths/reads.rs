@@ -19,7 +19,7 @@ const LOOKUPS: u64 = 100_000;
 /// Number of cold lookups, which is lower because each one reads the disk.
 pub(super) const COLD_LOOKUPS: u64 = 2_000;
 const HOT_PATHS: u64 = 200;
-const FIRST_PAGES: u64 = 100;
+const FIRST_PAGE_LISTINGS: u64 = 100;
 
 /// A set of paths to look up: `paths` file numbers, `stride` apart.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +60,7 @@ impl PathsBench<'_> {
         random: &SharedRandom,
     ) -> Result<Latency, CommandError> {
         let request = ChunkRange { count: 1, ..ChunkRange::default() };
-        self.timed(count, || {
+        self.measure_latency(count, || {
             let path = file_path(random.u64() % set.paths * set.stride);
             self.runtime
                 .block_on(
@@ -73,9 +73,10 @@ impl PathsBench<'_> {
     /// Measures listing the large directory: its first page, and all pages.
     pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, CommandError> {
         let entries = count.min(LARGE_DIRECTORY_FILES);
-        let first_page = self.timed(FIRST_PAGES, || self.list(reader, String::new()).map(drop))?;
+        let first_page =
+            self.measure_latency(FIRST_PAGE_LISTINGS, || self.list(reader, String::new()).map(drop))?;
         let mut after = String::new();
-        let all_pages = self.timed(entries.div_ceil(LIST_PAGE_DEFAULT as u64), || {
+        let all_pages = self.measure_latency(entries.div_ceil(LIST_PAGE_DEFAULT as u64), || {
             after = self.list(reader, std::mem::take(&mut after))?;
             Ok(())
         })?;
@@ -96,7 +97,7 @@ impl PathsBench<'_> {
         Ok(last.unwrap_or_default().to_owned())
     }
 
-    fn timed(
+    fn measure_latency(
         &self,
         count: u64,
         mut workload: impl FnMut() -> Result<(), Failure>,

@@ -1,5 +1,8 @@
 //! `hay bench sharing`: measures the overhead of permissions and auditing on reads, and the duration of an
 //! import, against a running server.
+//!
+//! The *owner* tenant holds the files. The *foreign* tenant reads them through a grant, and *imports* (copies
+//! into its own tree) a shared directory. A *key* is an API key.
 
 mod report;
 
@@ -35,7 +38,7 @@ const IMPORTED_BYTES: u64 = 16;
 const READ_DIRECTORY: &str = "objects";
 const SHARED_DIRECTORY: &str = "shared";
 /// Name of the owning tenant's only user.
-const READER: &str = "reader";
+const READER_NAME: &str = "reader";
 
 /// Runs the benchmark and prints the report.
 pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, CommandError> {
@@ -99,13 +102,13 @@ impl SharingBench<'_> {
         let owner_token = self.runtime.block_on(async {
             client.create_tenant(&self.owner).await?;
             client.create_tenant(&self.foreign).await?;
-            client.create_user(&self.owner, READER, api::Role::Member).await?;
+            client.create_user(&self.owner, READER_NAME, api::Role::Member).await?;
             self.new_key(&self.owner, None).await
         })?;
         self.store(&owner_token, READ_DIRECTORY, (self.args.count.get(), READ_BYTES))?;
         let path = RemotePath::parse(&format!("/tenant:{}/{READ_DIRECTORY}", self.owner))?;
         self.runtime.block_on(async {
-            for to in [format!("user:{READER}"), format!("tenant:{}", self.foreign)] {
+            for to in [format!("user:{READER_NAME}"), format!("tenant:{}", self.foreign)] {
                 client.grant(&path, Grantee { to: &to, principal: None }, "viewer", None).await?;
             }
             Ok::<_, CommandError>(())
@@ -181,7 +184,7 @@ impl SharingBench<'_> {
         };
         let foreign_path = format!("tenant:{}/{READ_DIRECTORY}", self.owner);
         let (tenant, user, path) = match reader {
-            Reader::Granted => (&self.owner, Some(READER), READ_DIRECTORY),
+            Reader::Granted => (&self.owner, Some(READER_NAME), READ_DIRECTORY),
             Reader::Foreign | Reader::Audited => (&self.foreign, None, foreign_path.as_str()),
         };
         let new_token = || self.runtime.block_on(self.new_key(tenant, user));

@@ -1,4 +1,7 @@
 //! `hay bench store`: benchmarks the volume server's needle store in this process, on temporary files.
+//!
+//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*. A *sealed* volume
+//! accepts no more appends.
 
 mod fill;
 mod lookups;
@@ -32,7 +35,7 @@ use crate::flags::StoreBenchArgs;
 use needles::{EPOCH, Needles, volume_id};
 use reads::{CountedDisk, Reads};
 use report::{DiskBytes, IndexBytes, Memory, StoreReport};
-use work_dir::{VOLUMES, WorkDir};
+use work_dir::{VOLUMES_DIR, WorkDir};
 
 /// Upper bound for `--needles`, more than any disk holds.
 const NEEDLES_MAX: u64 = 1 << 40;
@@ -110,7 +113,7 @@ impl StoreBench<'_> {
 
         // Disable preallocation with zeros, which would write the space twice without affecting these
         // measurements.
-        let store = self.open(VOLUMES, disk.clone(), Durability::Async, 0)?;
+        let store = self.open(VOLUMES_DIR, disk.clone(), Durability::Async, 0)?;
         for n in 0..needles.volumes {
             store.create(volume_id(n), EPOCH, needles.class()).map_err(store_error)?;
         }
@@ -131,7 +134,7 @@ impl StoreBench<'_> {
         self.interrupt.check()?;
         self.work_dir.evict_volumes()?;
         let started = self.clock.monotonic();
-        let store = self.open(VOLUMES, disk, Durability::Sync, 0)?;
+        let store = self.open(VOLUMES_DIR, disk, Durability::Sync, 0)?;
         let open_s = (self.clock.monotonic() - started).as_secs_f64();
         // Measured from before the first store was opened, so any memory that it leaked counts too.
         let sealed = (memory()?.saturating_sub(before), store.stats().sealed.index_bytes);
@@ -140,7 +143,7 @@ impl StoreBench<'_> {
         store.close();
         drop(store);
         // Time the gets without counting reads, which would slow a cached get by about 2%.
-        let store = self.open(VOLUMES, RealDisk::shared(), Durability::Sync, 0)?;
+        let store = self.open(VOLUMES_DIR, RealDisk::shared(), Durability::Sync, 0)?;
         let get = self.gets(&store, &sample, &reads.take())?;
         store.close();
         drop(store);

@@ -1,5 +1,7 @@
 //! Generates a run's needles. Each needle's key, data and volume are derived from its number, so nothing has
 //! to be kept in memory.
+//!
+//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -20,9 +22,9 @@ use crate::content::{Contents, Verifier, mix};
 pub const EPOCH: Epoch = Epoch(1);
 /// Number of consecutive needle lengths used. Records are padded to a multiple of 8, so this covers every
 /// padding.
-const LENGTHS: u32 = 8;
+const LENGTH_COUNT: u32 = 8;
 /// Needles with numbers from here on are never stored.
-const ABSENT_FROM: u64 = 1 << 63;
+const FIRST_ABSENT_NUMBER: u64 = 1 << 63;
 
 /// Needles `0..count`, assigned to the volumes in consecutive ranges.
 pub struct Needles {
@@ -43,7 +45,7 @@ impl Needles {
         let volume_bytes = VOLUME_BYTES_MAX / 100 * VOLUME_FULL_PERCENT;
         // A server keeps this many volumes active, however little they hold.
         let volumes = (count * record_len(size)).div_ceil(volume_bytes).max(ACTIVE_VOLUMES_PER_CLASS as u64);
-        let lengths = (0..LENGTHS).map(|shorter| length(size, shorter));
+        let lengths = (0..LENGTH_COUNT).map(|shorter| length(size, shorter));
         Self {
             seed,
             size,
@@ -61,10 +63,10 @@ impl Needles {
 
     /// Total size of the needles' data.
     pub fn data_bytes(&self) -> u64 {
-        let lengths = u64::from(LENGTHS);
+        let lengths = u64::from(LENGTH_COUNT);
         let count_with_length =
             |n: u32| self.count / lengths + u64::from(u64::from(n) < self.count % lengths);
-        (0..LENGTHS).map(|n| count_with_length(n) * u64::from(length(self.size, n))).sum()
+        (0..LENGTH_COUNT).map(|n| count_with_length(n) * u64::from(length(self.size, n))).sum()
     }
 
     /// Upper bound on disk usage, including a second checkpoint while one is being replaced.
@@ -93,12 +95,12 @@ impl Needles {
 
     /// The key and cookie of an absent needle, and a volume to look it up in.
     pub fn absent(&self, number: u64) -> (VolumeId, NeedleKey, Cookie) {
-        let (key, cookie) = self.key_and_cookie(ABSENT_FROM + number);
+        let (key, cookie) = self.key_and_cookie(FIRST_ABSENT_NUMBER + number);
         (self.volume(number % self.count), key, cookie)
     }
 
     fn contents(&self, number: u64) -> Option<&Contents> {
-        self.contents.get((number % u64::from(LENGTHS)) as usize)
+        self.contents.get((number % u64::from(LENGTH_COUNT)) as usize)
     }
 
     /// Generates a needle for appending.
@@ -167,8 +169,8 @@ mod tests {
             assert!(!sample.is_empty() && sample.len() <= max, "{} of {count}", sample.len());
             sample.sort_unstable();
             assert!(sample.last().unwrap() < &count);
-            let between = |two: &[u64]| (two[1] - two[0]) * record_len(size) >= 2 * PAGE_BYTES;
-            assert!(sample.windows(2).all(between));
+            let are_pages_apart = |two: &[u64]| (two[1] - two[0]) * record_len(size) >= 2 * PAGE_BYTES;
+            assert!(sample.windows(2).all(are_pages_apart));
         }
     }
 

@@ -1,4 +1,8 @@
 //! Measures the store's get and append throughput against its baselines.
+//!
+//! A *baseline* does the same work without Haystore, for comparison. A *round* is one timed run (*time
+//! slice*) of the workload and one of each baseline. A *needle* is one record in a volume file, addressed by
+//! a key and a random *cookie*.
 
 use std::time::Duration;
 
@@ -15,7 +19,7 @@ use super::fill::append;
 use super::needles::{EPOCH, Needles, volume_id};
 use super::reads::Read;
 use super::report::{AppendReport, GetReport, Source, durability_name};
-use super::work_dir::APPENDS;
+use super::work_dir::APPENDS_DIR;
 use super::{StoreBench, store_error};
 use crate::alternate::{Alternation, format_ops_rate};
 use crate::content::Contents;
@@ -189,7 +193,7 @@ impl StoreBench<'_> {
             1 => (BATCH_BYTES / record_bytes).clamp(1, BATCH_NEEDLES),
             _ => 1,
         };
-        let store = self.open(APPENDS, RealDisk::shared(), durability, PREALLOCATE_BYTES)?;
+        let store = self.open(APPENDS_DIR, RealDisk::shared(), durability, PREALLOCATE_BYTES)?;
         store.create(volume_id(0), EPOCH, self.needles.class()).map_err(store_error)?;
         let data = Contents::new(0, self.needles.size.into()).object_bytes(0);
         let load = Appends { store: &store, needles: &self.needles, data, batch };
@@ -225,7 +229,7 @@ impl StoreBench<'_> {
         )?;
         store.close();
         drop(store);
-        self.work_dir.remove(APPENDS)?;
+        self.work_dir.remove(APPENDS_DIR)?;
         Ok(AppendReport { durability, concurrency, needles_per_append: batch, results })
     }
 

@@ -11,9 +11,9 @@ use hay_server::open_files;
 use rustix::fs::{Advice, fadvise, syncfs};
 
 /// Subdirectory for the filled store.
-pub const VOLUMES: &str = "volumes";
+pub const VOLUMES_DIR: &str = "volumes";
 /// Subdirectory for the append benchmarks, removed after each one.
-pub const APPENDS: &str = "appends";
+pub const APPENDS_DIR: &str = "appends";
 
 /// A directory that this run owns until `clean_up` is called.
 pub struct WorkDir {
@@ -41,7 +41,7 @@ impl WorkDir {
             Err(error) => return Err(dir_error(error)),
         };
         // If two runs both found it empty, only one gets past this, so neither removes the other's files.
-        fs::create_dir(dir.join(VOLUMES)).map_err(dir_error)?;
+        fs::create_dir(dir.join(VOLUMES_DIR)).map_err(dir_error)?;
         Ok(Self { dir: dir.to_owned(), is_new })
     }
 
@@ -62,7 +62,7 @@ impl WorkDir {
     /// Returns the total size of the volumes' data files, and of all their files.
     pub fn volume_bytes(&self) -> io::Result<(u64, u64)> {
         let (mut data, mut all) = (0, 0);
-        for entry in fs::read_dir(self.join(VOLUMES))? {
+        for entry in fs::read_dir(self.join(VOLUMES_DIR))? {
             let entry = entry?;
             let bytes = entry.metadata()?.len();
             all += bytes;
@@ -76,7 +76,7 @@ impl WorkDir {
     /// Evicts the volumes from the page cache. Dirty pages would stay, but nothing writes to the volumes any
     /// more.
     pub fn evict_volumes(&self) -> io::Result<()> {
-        for entry in fs::read_dir(self.join(VOLUMES))? {
+        for entry in fs::read_dir(self.join(VOLUMES_DIR))? {
             fadvise(File::open(entry?.path())?, 0, None, Advice::DontNeed)?;
         }
         Ok(())
@@ -97,12 +97,12 @@ impl WorkDir {
 
     /// Removes everything that this run created, except the volumes if `keep` is set.
     pub fn clean_up(self, keep: bool, out: Output) {
-        let removed = self.remove(APPENDS).and_then(|()| match keep {
+        let removed = self.remove(APPENDS_DIR).and_then(|()| match keep {
             true => {
-                out.note(format_args!("files kept in {}", self.join(VOLUMES).display()));
+                out.note(format_args!("files kept in {}", self.join(VOLUMES_DIR).display()));
                 Ok(())
             }
-            false => self.remove(VOLUMES).and_then(|()| match self.is_new {
+            false => self.remove(VOLUMES_DIR).and_then(|()| match self.is_new {
                 true => fs::remove_dir(&self.dir),
                 false => Ok(()),
             }),
@@ -122,19 +122,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let new = dir.path().join("new");
         let work_dir = WorkDir::claim(&new).unwrap();
-        fs::write(work_dir.join(VOLUMES).join("1.vol"), b"12345").unwrap();
-        fs::write(work_dir.join(VOLUMES).join("1.checkpoint"), b"123").unwrap();
+        fs::write(work_dir.join(VOLUMES_DIR).join("1.vol"), b"12345").unwrap();
+        fs::write(work_dir.join(VOLUMES_DIR).join("1.checkpoint"), b"123").unwrap();
         assert_eq!(work_dir.volume_bytes().unwrap(), (5, 8));
         work_dir.evict_volumes().unwrap();
         work_dir.sync_file_system().unwrap();
         assert!(WorkDir::claim(&new).err().unwrap().message.contains("not empty"));
         work_dir.clean_up(true, Output::new(true));
-        assert!(new.join(VOLUMES).join("1.vol").is_file());
+        assert!(new.join(VOLUMES_DIR).join("1.vol").is_file());
 
         // An existing directory is kept, along with unrelated files added to it.
-        fs::remove_dir_all(new.join(VOLUMES)).unwrap();
+        fs::remove_dir_all(new.join(VOLUMES_DIR)).unwrap();
         let work_dir = WorkDir::claim(&new).unwrap();
-        fs::create_dir(work_dir.join(APPENDS)).unwrap();
+        fs::create_dir(work_dir.join(APPENDS_DIR)).unwrap();
         fs::write(new.join("thesis.tex"), b"years of work").unwrap();
         work_dir.clean_up(false, Output::new(true));
         assert_eq!(fs::read_dir(&new).unwrap().count(), 1);

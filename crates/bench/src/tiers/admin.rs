@@ -1,4 +1,7 @@
 //! Administrative requests to the benchmark's server.
+//!
+//! A *job* is the move of one volume to another tier. A *promoted* file has an extra copy in the hot tier
+//! because it is read often.
 
 use hay_command::CommandError;
 use hay_common::tiers::{Job, JobList, Tier, TierStatus};
@@ -16,7 +19,7 @@ use crate::load::LoadError;
 use crate::metrics::Scrape;
 
 /// Counts the contents that were copied into the hot tier.
-const PROMOTIONS: &str = "hay_tier_promotions_total";
+const PROMOTIONS_METRIC: &str = "hay_tier_promotions_total";
 
 /// The fields of a listed volume that the benchmark needs.
 #[derive(Debug, Deserialize)]
@@ -54,7 +57,7 @@ impl Admin<'_> {
     pub fn promotions(&self) -> Result<u64, CommandError> {
         let text = self.call(Method::GET, "/metrics")?;
         // A counter is absent until it is first incremented.
-        Ok(Scrape::parse(&String::from_utf8_lossy(&text)).get(PROMOTIONS).unwrap_or_default() as u64)
+        Ok(Scrape::parse(&String::from_utf8_lossy(&text)).get(PROMOTIONS_METRIC).unwrap_or_default() as u64)
     }
 
     pub fn volumes(&self) -> Result<Vec<Volume>, CommandError> {

@@ -1,4 +1,7 @@
 //! Computes the monthly cost of a layout, and its saving against keeping every replica on SSD.
+//!
+//! A *layout* says which fraction of the data is on each kind of storage. A *promoted* file has an extra copy
+//! in the hot tier because it is read often. The *bucket* is the object store of the cold tier.
 
 use serde::Serialize;
 
@@ -52,7 +55,7 @@ pub struct Cost {
     pub layout: Layout,
     /// Storage cost of the benchmark's data.
     pub monthly: f64,
-    /// The same with all replicas on SSD.
+    /// Storage cost of that data with all replicas on SSD.
     pub all_ssd_monthly: f64,
     pub monthly_per_tb: f64,
     /// Share of the all-SSD cost that is saved, excluding requests.

@@ -1,4 +1,7 @@
 //! Sends the load to the server, and waits for its volume moves and read counters.
+//!
+//! A *trace* is a sequence of file numbers to read. *Demotion* moves a volume to a slower tier. A *job* is
+//! the move of one volume to another tier.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
@@ -127,8 +130,8 @@ impl Driver<'_> {
     /// Waits until the job list has had no volume move for two heartbeats. The list can be empty for a moment
     /// while the planner waits for the reports that follow a move.
     pub fn wait_for_moves(&self) -> Result<TierStatus, CommandError> {
-        let mut busy_at = self.clock.monotonic();
-        let (mut progress_at, mut moved_bytes) = (busy_at, self.admin.status()?.moved_bytes);
+        let mut last_job_seen_at = self.clock.monotonic();
+        let (mut progress_at, mut moved_bytes) = (last_job_seen_at, self.admin.status()?.moved_bytes);
         loop {
             let (jobs, status, now) = (self.admin.jobs()?, self.admin.status()?, self.clock.monotonic());
             if status.moved_bytes != moved_bytes {
@@ -136,10 +139,10 @@ impl Driver<'_> {
                 self.out.note(format_args!("waiting for moves: {} moved so far", format_bytes(moved_bytes)));
             }
             match jobs.first() {
-                None if now - busy_at >= 2 * HEARTBEAT_INTERVAL => return Ok(status),
+                None if now - last_job_seen_at >= 2 * HEARTBEAT_INTERVAL => return Ok(status),
                 None => {}
-                Some(job) if now - progress_at >= MOVE_STALL_TIMEOUT => return Err(stalled(job)),
-                Some(_) => busy_at = now,
+                Some(job) if now - progress_at >= MOVE_STALL_TIMEOUT => return Err(stalled_move_error(job)),
+                Some(_) => last_job_seen_at = now,
             }
             self.pause()?;
         }
@@ -160,7 +163,7 @@ impl Driver<'_> {
 }
 
 /// The error for a move that makes no progress.
-pub fn stalled(job: &Job) -> CommandError {
+pub fn stalled_move_error(job: &Job) -> CommandError {
     CommandError::local(format!(
         "the move of volume {} to the {} tier is stuck ({}); run with --keep to keep the server's log",
         job.volume,

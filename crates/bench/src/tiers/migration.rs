@@ -7,7 +7,7 @@ use hay_command::CommandError;
 use hay_common::tiers::{JobState, Tier, TierStatus};
 
 use super::admin::Volume;
-use super::driver::{Driver, reads_between, stalled};
+use super::driver::{Driver, reads_between, stalled_move_error};
 use super::report::{HotReads, Migration, p99_us};
 use crate::limits::MOVE_STALL_TIMEOUT;
 use crate::load::{LoadLimits, Measurement};
@@ -17,7 +17,7 @@ use crate::stats::divide;
 /// volume moves too quickly to measure.
 pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, CommandError> {
     let before = driver.wait_for_moves()?;
-    let (to, volumes) = choose(driver.admin.volumes()?);
+    let (to, volumes) = choose_moves(driver.admin.volumes()?);
 
     driver.out.note(format_args!("reading {} hot files at rest", hot_files.len()));
     let limits = LoadLimits { time_max: driver.args.migration_time, ..driver.unlimited() };
@@ -55,7 +55,7 @@ pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, Comm
 
 /// Returns the destination and the volumes to move, fullest first. Moving warm volumes leaves the hot files
 /// hot, so hot volumes move only in a run that is too small to use the warm tier.
-fn choose(mut volumes: Vec<Volume>) -> (Tier, Vec<u64>) {
+fn choose_moves(mut volumes: Vec<Volume>) -> (Tier, Vec<u64>) {
     volumes.retain(|volume| volume.needles > 0);
     volumes.sort_by_key(|volume| Reverse(volume.needles));
     let ids_in = |tier: Tier| -> Vec<u64> {
@@ -77,7 +77,7 @@ fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, C
             driver.admin.jobs()?.iter().find(|job| job.id == id && job.state != JobState::Releasing)
         {
             if driver.clock.monotonic() >= deadline {
-                return Err(stalled(job));
+                return Err(stalled_move_error(job));
             }
             driver.pause()?;
         }
@@ -110,9 +110,9 @@ mod tests {
     fn hot_volumes_move_only_if_no_warm_one_has_data() {
         let small =
             || vec![volume(1, "hot", 5), volume(2, "hot", 0), volume(3, "warm", 0), volume(4, "cold", 9)];
-        assert_eq!(choose(small()), (Tier::Warm, vec![1]));
+        assert_eq!(choose_moves(small()), (Tier::Warm, vec![1]));
         let mut large = small();
         large.extend([volume(5, "warm", 2), volume(6, "warm", 7)]);
-        assert_eq!(choose(large), (Tier::Cold, vec![6, 5]));
+        assert_eq!(choose_moves(large), (Tier::Cold, vec![6, 5]));
     }
 }

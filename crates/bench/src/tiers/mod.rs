@@ -1,5 +1,8 @@
 //! `hay bench tiers`: replays a Zipf trace through a tiered server that it starts, and reports the share of
 //! reads served hot, the effect of moves on latency, and the cost.
+//!
+//! A *trace* is a sequence of file numbers to read. A *move* relocates a volume to another tier. A *promoted*
+//! file has an extra copy in the hot tier because it is read often.
 
 mod admin;
 mod baselines;
@@ -20,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use crate::interrupt::Interrupt;
 use crate::limits::{SERVER_START_TIMEOUT, TIER_BYTES_MIN};
-use crate::store::work_dir::{VOLUMES, WorkDir};
+use crate::store::work_dir::{VOLUMES_DIR, WorkDir};
 use admin::Admin;
 use driver::{Driver, POLL_INTERVAL};
 pub use flags::TiersArgs;
@@ -64,7 +67,7 @@ impl Bench<'_> {
         let Self { args, out, clock, .. } = *self;
         let tier_bytes = (args.data_bytes() * u64::from(HOT_PERCENT) / 100).max(TIER_BYTES_MIN);
         self.check_space(work_dir, tier_bytes)?;
-        let mut server = Server::spawn(&work_dir.join(VOLUMES), tier_bytes, args)?;
+        let mut server = Server::spawn(&work_dir.join(VOLUMES_DIR), tier_bytes, args)?;
         let outcome = self.wait_until_ready(&mut server).and_then(|endpoint| {
             let admin = Admin { runtime: &self.runtime, endpoint: &endpoint };
             phases::measure(&Driver { args, admin, clock, interrupt: &self.interrupt, out }, tier_bytes)

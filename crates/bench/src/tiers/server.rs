@@ -14,8 +14,8 @@ use crate::limits::LOG_LINES_SHOWN_MAX;
 use crate::target::{authorization, resolve_url};
 
 /// Files in the benchmark's directory that receive the server's stdout and stderr.
-const STDOUT: &str = "server.out";
-const LOG: &str = "server.log";
+const STDOUT_FILE: &str = "server.out";
+const LOG_FILE: &str = "server.log";
 /// Directory of the cold tier.
 const ARCHIVE: &str = "archive";
 
@@ -56,8 +56,8 @@ impl Server {
             }
         }
         command.stdin(Stdio::null());
-        command.stdout(File::create(dir.join(STDOUT)).map_err(failed)?);
-        command.stderr(File::create(dir.join(LOG)).map_err(failed)?);
+        command.stdout(File::create(dir.join(STDOUT_FILE)).map_err(failed)?);
+        command.stderr(File::create(dir.join(LOG_FILE)).map_err(failed)?);
         Ok(Self { child: command.spawn().map_err(failed)?, dir: dir.to_owned() })
     }
 
@@ -71,7 +71,7 @@ impl Server {
                 "the benchmark's server stopped ({status}); see its log above"
             )));
         }
-        let printed = fs::read_to_string(self.dir.join(STDOUT))?;
+        let printed = fs::read_to_string(self.dir.join(STDOUT_FILE))?;
         let mut lines = printed.split_inclusive('\n');
         let Some(url) = lines.find_map(|line| line.strip_prefix("listening on ")?.strip_suffix('\n')) else {
             return Ok(None);
@@ -82,7 +82,7 @@ impl Server {
 
     /// Prints the end of the log, which is about to be deleted with the directory.
     pub fn show_log(&self, out: Output) {
-        let log = fs::read_to_string(self.dir.join(LOG)).unwrap_or_default();
+        let log = fs::read_to_string(self.dir.join(LOG_FILE)).unwrap_or_default();
         for line in log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_SHOWN_MAX)) {
             out.note(format_args!("server: {line}"));
         }
