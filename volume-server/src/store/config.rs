@@ -1,4 +1,6 @@
 //! The configuration of a store.
+//!
+//! *Zeroing ahead* preallocates a file by writing zeros beyond its last record.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,7 +34,7 @@ pub struct StoreConfig {
     pub cluster: ClusterId,
     /// Whether an append is synced before it is acknowledged.
     pub durability: Durability,
-    /// How far volumes of small contents are zeroed ahead of their end.
+    /// How far volumes of the small size class are zeroed ahead of their end.
     pub zero_ahead_bytes: u64,
     /// Minimum growth of a volume between two checkpoints.
     pub checkpoint_every_bytes: u64,
@@ -43,8 +45,8 @@ pub struct StoreConfig {
     pub index_cache_bytes: usize,
     /// Appends are rejected when free space falls below this.
     pub reserve_bytes: u64,
-    /// Free space above the reserve that a new volume needs. A copy starts only if it leaves this much for
-    /// writers, and stops when half of it is left.
+    /// Free space above the reserve that a new volume needs. Copying a replica to this server starts only if
+    /// it leaves this much for writers, and stops when half of it is left.
     pub headroom_bytes: u64,
     /// Called after an index shrinks, so that the allocator can return memory to the operating system.
     pub trim: fn(),

@@ -1,5 +1,9 @@
 //! The database that holds all on-disk indexes of a server, in its own directory. It is derived data: if it
 //! cannot be opened, it is rebuilt from the volume files.
+//!
+//! *Rows* are the key-value entries of an on-disk index. A `head` is a checkpoint's header, which records the
+//! file length that the index *covers*. An *incarnation* is the random id of one data file; a replacement
+//! file gets a new one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +21,7 @@ use super::layout::VolumePaths;
 use crate::limits::{INDEX_CACHE_BYTES, INDEX_SCAN_ROWS};
 
 /// A marker file in the database directory, which means that the database is corrupt and must be rebuilt.
-const DAMAGED: &str = "DAMAGED";
+const DAMAGED_MARKER: &str = "DAMAGED";
 
 /// The database engine. Each has its own directory name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +119,7 @@ impl IndexDb {
     }
 
     fn open_at(kind: Kind, disk: &SharedDisk, dir: &Path, cache_bytes: usize) -> io::Result<Self> {
-        if disk.file_len(&dir.join(DAMAGED))?.is_some() {
+        if disk.file_len(&dir.join(DAMAGED_MARKER))?.is_some() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the index database is marked as corrupt",
@@ -145,7 +149,7 @@ impl IndexDb {
         };
         let index_db =
             Self::of(kind.open_read_only(&dir, INDEX_CACHE_BYTES).map_err(io::Error::other)?, disk, &dir);
-        // Mark it as failed up front, so that a read-only check never writes the `DAMAGED` marker.
+        // Mark it as failed up front, so that a read-only check never writes the `DAMAGED_MARKER` file.
         let _ = index_db.failed.set("the index database is open read-only".to_owned());
         Ok(Some(index_db))
     }
@@ -165,7 +169,7 @@ impl IndexDb {
             let deleted = Self::open_at(kind, disk, &dir, INDEX_CACHE_BYTES)
                 .and_then(|index_db| index_db.delete_rows(&keys));
             // If that fails, mark the whole database for a rebuild.
-            deleted.or_else(|_| atomic_publish(disk.as_ref(), &dir.join(DAMAGED), &[]))?;
+            deleted.or_else(|_| atomic_publish(disk.as_ref(), &dir.join(DAMAGED_MARKER), &[]))?;
         }
         Ok(())
     }
@@ -318,7 +322,7 @@ impl IndexDb {
             if self.failed.set(reason).is_ok() {
                 tracing::error!(%error, "needle index failed; restart this server");
                 if matches!(error, KvError::Damaged(_)) {
-                    let marked = atomic_publish(self.disk.as_ref(), &self.dir.join(DAMAGED), &[]);
+                    let marked = atomic_publish(self.disk.as_ref(), &self.dir.join(DAMAGED_MARKER), &[]);
                     marked.unwrap_or_else(
                         |error| tracing::error!(%error, "cannot mark the needle index as corrupt"),
                     );

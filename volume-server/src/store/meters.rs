@@ -1,4 +1,6 @@
 //! The store's metrics.
+//!
+//! *Zeroing ahead* preallocates a file by writing zeros beyond its last record.
 
 use metrics::{Counter, Histogram, counter, histogram};
 

@@ -1,4 +1,13 @@
 //! The store: all volumes in one server's directory.
+//!
+//! A *fill* copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new
+//! file, which replaces a corrupt or unwritable one. A *rewrite* writes a replacement for a volume's file, to
+//! compact or to repair it. A volume's *members* are the servers that hold its replicas. The *inventory* is
+//! the file that lists the volumes that must exist on this server. A *broken* volume is one that cannot be
+//! opened. An *incomplete* volume may have lost needles without knowing which. An *incarnation* is the random
+//! id of one data file; a replacement file gets a new one. A *release* deletes the replica that remains on a
+//! server after its volume has moved away. The *reserve* is the free disk space that appends may not use.
+//! `config.trim` returns freed memory to the operating system.
 
 mod appender;
 mod batch_builder;
@@ -225,7 +234,7 @@ impl Store {
             return Err(StoreError::Unusable { path: paths.data, reason: reason.clone() });
         }
         if self.shared.disk.file_len(&paths.tombstones).at(&paths.tombstones)?.is_some() {
-            // An interrupted release left the journal of an earlier file.
+            // An interrupted removal left the journal of an earlier file.
             self.remove_files(&paths, Vec::new())?;
         }
         // Overwrite any files from an earlier attempt. They were never opened, so they hold no needles.
@@ -438,7 +447,7 @@ impl Store {
 
     /// Finishes queued appends, syncs, writes checkpoints and stops all appenders. Idempotent. Blocks.
     pub fn close(&self) {
-        // The next startup deletes its files.
+        // Abandon any compaction. The next startup deletes its files.
         drop(self.compaction.lock().take());
         let mut volumes: Vec<_> = self.volumes.read().values().cloned().collect();
         volumes.extend(self.rebuilds.read().values().cloned());

@@ -1,5 +1,9 @@
 //! Lists the names of a volume's needles, in pages and in file order. The index stores no names, so they are
 //! read from the record headers.
+//!
+//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
+//! on its length. An *incarnation* is the random id of one data file; a replacement file gets a new one.
+//! *Seeds* are the per-file initial values of the record checksums.
 
 use std::io;
 
@@ -34,7 +38,8 @@ pub struct Names {
 }
 
 impl Store {
-    /// Lists at most `limit` live needles at offset `from` or later, by reading their headers. Blocks.
+    /// Lists the names of at most `limit` live needles at offset `from` or later, by reading their headers.
+    /// Blocks.
     pub fn names(&self, id: VolumeId, from: u64, limit: usize) -> Result<Names, ReadError> {
         self.names_with_times(id, (from, 0), limit)
     }
@@ -53,7 +58,7 @@ impl Store {
         let (mut next, mut batch_ms, mut skipped) = (None, from_ms, false);
         let clock = &volume.shared.clock;
         let started_at = clock.monotonic();
-        while let Some((offset, header)) = headers.next().map_err(|source| failed(&volume, source))? {
+        while let Some((offset, header)) = headers.next().map_err(|source| read_error(&volume, source))? {
             if std::mem::take(&mut headers.skipped) {
                 // The skipped range may have held a batch header.
                 (batch_ms, skipped) = (0, true);
@@ -67,7 +72,10 @@ impl Store {
                 break;
             }
             // A deleted needle has a record but no index entry.
-            if !volume.holds(needle.key, needle.cookie, offset).map_err(|source| failed(&volume, source))? {
+            if !volume
+                .holds(needle.key, needle.cookie, offset)
+                .map_err(|source| read_error(&volume, source))?
+            {
                 continue;
             }
             if names.len() == limit {
@@ -90,7 +98,7 @@ impl Store {
     }
 }
 
-fn failed(volume: &Volume, source: io::Error) -> ReadError {
+fn read_error(volume: &Volume, source: io::Error) -> ReadError {
     ReadError::Io { volume: volume.id, offset: 0, source }
 }
 

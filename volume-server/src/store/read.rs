@@ -2,6 +2,10 @@
 //!
 //! The index returns candidate records. There is almost always exactly one, and it is the right needle. For a
 //! small range of a large needle, only the block checksums and the requested blocks are read.
+//!
+//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
+//! on its length. A record's *prefix* is its header and block checksums. An *incomplete* volume may have lost
+//! needles without knowing which. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::cell::RefCell;
 use std::io;
@@ -368,7 +372,7 @@ impl Located {
         match self.slots.peek().map(|slot| self.try_cached(slot, bytes, &get)) {
             // The fast path: the first candidate is cached and correct.
             Some(Ok(Found::Needle(needle))) => {
-                self.volume.count(&needle);
+                self.volume.record_read_metrics(&needle);
                 Ok(needle)
             }
             // Box the rare path, because a future is as large as its largest state and gets moved.
@@ -385,7 +389,7 @@ impl Located {
     ) -> Result<Needle, ReadError> {
         let read = self.search(bytes, get, first).await;
         match &read {
-            Ok(needle) => self.volume.count(needle),
+            Ok(needle) => self.volume.record_read_metrics(needle),
             Err(error) => self.volume.read_failed(error),
         }
         read
@@ -474,7 +478,7 @@ impl Located {
 }
 
 impl Volume {
-    fn count(&self, needle: &Needle) {
+    fn record_read_metrics(&self, needle: &Needle) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.shared.metrics.reads.increment(1);
         self.shared.metrics.read_bytes.increment(needle.data.len() as u64);

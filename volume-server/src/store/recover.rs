@@ -3,6 +3,14 @@
 //! After a torn write the order is: persist the *incomplete* flag, quarantine the tail in its own file and
 //! sync it, truncate, and rewrite and sync the bytes that may be only in the page cache. Only then are
 //! appends accepted. After a crash in between, the tail is either still in place or safely quarantined.
+//!
+//! An *incomplete* volume may have lost needles without knowing which. An *incarnation* is the random id of
+//! one data file; a replacement file gets a new one. A `head` is a checkpoint's header, which records the
+//! file length that the index *covers*. *Seeds* are the per-file initial values of the record checksums. The
+//! *journal* holds the tombstones written after a volume was sealed. A volume's *members* are the servers
+//! that hold its replicas. The *inventory* is the file that lists the volumes that must exist on this server.
+//! *Packing* shrinks a sealed volume's in-memory index to a denser form. `is_disabled(Rule::…)` is true only
+//! in tests that switch off a safety rule.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -85,7 +93,7 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
         Ok(found) => found,
         Err(reason) => return Ok(broken(id, reason)),
     };
-    let state = match state(shared, &paths, &superblock, data.as_ref())? {
+    let state = match read_state(shared, &paths, &superblock, data.as_ref())? {
         Ok(state) => state,
         Err(reason) => return Ok(broken(id, reason)),
     };
@@ -117,12 +125,12 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
         ));
     }
     let state = volume.state.load_full();
-    let is_done = state.sealed.is_some() && !state.filling;
+    let is_sealed_replica = state.sealed.is_some() && !state.filling;
     // An on-disk index may have just been rebuilt. A checkpoint saves the next startup from repeating that.
-    if state.read_only.is_none() && (is_done || shared.index_db.is_some()) {
+    if state.read_only.is_none() && (is_sealed_replica || shared.index_db.is_some()) {
         housekeeping::checkpoint_now(&volume);
     }
-    if is_done {
+    if is_sealed_replica {
         housekeeping::pack(&volume);
     }
     Ok(Opened::Volume(volume))
@@ -202,7 +210,7 @@ fn reconstruct_superblock(
 }
 
 /// Reads the state file. It is required, because it lists the servers that must store each append.
-fn state(
+fn read_state(
     shared: &Shared,
     paths: &VolumePaths,
     superblock: &Superblock,
@@ -292,7 +300,7 @@ fn replay(
     state: &State,
     data: &dyn DiskFile,
 ) -> Result<Replayed, StoreError> {
-    let (head, index) = checkpoint(shared, paths, superblock).at(&paths.checkpoint)?;
+    let (head, index) = load_checkpoint(shared, paths, superblock).at(&paths.checkpoint)?;
     replay_after(&head, index, superblock.seeds(), state.sealed, data).at(&paths.data)
 }
 
@@ -320,7 +328,7 @@ pub(super) fn replay_after(
 
 /// Loads the checkpoint of this file. If there is no usable one, returns an empty index, so that the whole
 /// file is replayed.
-fn checkpoint(
+fn load_checkpoint(
     shared: &Shared,
     paths: &VolumePaths,
     superblock: &Superblock,
@@ -492,7 +500,8 @@ pub(super) fn rewrite_and_sync(data: &dyn DiskFile, seeds: Seeds, from: u64, to:
         read_exact_at(data, &mut window, range.start)?;
         replay.feed(&window, &mut index);
         let intact = replay.intact_end().and_then(|to| window.get(..(to - range.start) as usize));
-        // The replay found these records valid, so a failure now means that two reads returned different bytes.
+        // The replay found these records valid, so a failure now means that two reads returned different
+        // bytes.
         let intact = intact.ok_or_else(|| io::Error::other("it is read otherwise than a moment before"))?;
         data.write_all_at(&[IoSlice::new(intact)], range.start)?;
     }

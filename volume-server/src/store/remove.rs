@@ -1,9 +1,15 @@
 //! Deletes volumes: empty ones, and replicas that a move has replaced. No other volume is ever deleted,
 //! whatever the masters say.
 //!
-//! The order is: stop appends, check the condition again, remove the volume from the inventory, delete the data
-//! file, and delete the other files. A crash leaves either the whole volume, which reappears, or files without
-//! data, which are not a volume.
+//! The order is: stop appends, check the condition again, remove the volume from the inventory, delete the
+//! data file, and delete the other files. A crash leaves either the whole volume, which reappears, or files
+//! without data, which are not a volume.
+//!
+//! A *release* deletes the replica that remains on a server after its volume has moved away. The *inventory*
+//! is the file that lists the volumes that must exist on this server. An *incomplete* volume may have lost
+//! needles without knowing which. A *fill* copies a volume's needles to this server from other replicas. A
+//! *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. `is_disabled(Rule::…)` is
+//! true only in tests that switch off a safety rule.
 
 use std::path::PathBuf;
 
@@ -42,8 +48,9 @@ impl Store {
         Ok(true)
     }
 
-    /// Deletes a replica that left its volume in `epoch`, unless it has seen that epoch and so is a member
-    /// again. Returns whether it is gone. Idempotent. Blocks.
+    /// Deletes the local replica of a volume that moved off this server in `epoch`. A replica that has
+    /// reached that epoch is kept, because the server has since rejoined the volume. Returns whether the
+    /// replica is gone. Idempotent. Blocks.
     ///
     /// # Errors
     /// After an I/O error, the volume may still exist or may reappear at the next startup.
@@ -81,7 +88,7 @@ impl Store {
         self.remove(id, torn.map(|name| dir.join(name)).collect())
     }
 
-    /// The caller holds `creation`.
+    /// Removes the volume from the inventory and deletes its files. The caller holds the `creation` lock.
     fn remove(&self, id: VolumeId, others: Vec<PathBuf>) -> Result<(), StoreError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &self.shared.config.dir);
         let mut inventory = layout::inventory(disk, dir)?;

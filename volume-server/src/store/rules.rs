@@ -1,6 +1,9 @@
 //! Safety rules that tests can disable, to prove that a violation would be detected
-//! (`tests/simulated/disabled_rules.rs`). Outside this crate's tests `is_disabled` is constant, and the checks
-//! compile away.
+//! (`tests/simulated/disabled_rules.rs`). Outside this crate's tests `is_disabled` is constant, and the
+//! checks compile away.
+//!
+//! A needle's *name* is its key and cookie. The *journal* holds the tombstones written after a volume was
+//! sealed. A *rewrite* writes a replacement for a volume's file, to compact or to repair it.
 
 /// A safety rule of the store, checked where the code enforces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +42,7 @@ pub(crate) enum Rule {
     RecoveredTailSynced,
     /// Renames made by a killed process are synced before they are relied on.
     RenamesSyncedAtStart,
-    /// A volume that is being copied from other replicas is marked as not authoritative.
+    /// A volume that is being copied from other replicas is marked, so that it is not taken for complete.
     FillingMarked,
     /// Truncated records may have been acknowledged, so their needles are not reported as absent.
     LossRemembered,
@@ -63,7 +66,8 @@ pub(crate) enum Rule {
     IndexesCompared,
     /// A moved copy is read back before its source may be deleted.
     CopyVerified,
-    /// A moved replica is deleted only after the volume's current members have confirmed that they hold theirs.
+    /// A moved replica is deleted only after the volume's current members have confirmed that they hold
+    /// theirs.
     MembersChecked,
     /// A command to delete a moved replica is ignored if the server has since rejoined the volume.
     StaleReleaseIgnored,

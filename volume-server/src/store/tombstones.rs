@@ -1,5 +1,10 @@
 //! Deletes needles. A writable volume stores tombstones among its records. A sealed data file never changes,
 //! so its tombstones go to a separate journal. Compaction reclaims the space.
+//!
+//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
+//! on its length. An *incomplete* volume may have lost needles without knowing which. A *fill* copies a
+//! volume's needles to this server from other replicas. *Seeds* are the per-file initial values of the record
+//! checksums. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -175,7 +180,7 @@ impl Store {
     }
 }
 
-fn damaged() -> io::Error {
+fn corrupt_header_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a record that may belong to one of the needles is corrupt")
 }
 
@@ -187,7 +192,7 @@ impl Volume {
             let failed = |source| DeleteError::Io { volume: self.id, source };
             for slot in self.slots(*key, *cookie).map_err(failed)? {
                 // A record with a corrupt header may be this needle, so the delete cannot report success.
-                let name = self.name_at(slot).and_then(|name| name.ok_or_else(damaged));
+                let name = self.name_at(slot).and_then(|name| name.ok_or_else(corrupt_header_error));
                 if name.map_err(failed)? == (*key, *cookie) {
                     found_slots.push((*key, *cookie, slot));
                 }

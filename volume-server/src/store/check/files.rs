@@ -1,4 +1,8 @@
 //! Directory-level checks: the server's identity, the inventory, and files left by interrupted work.
+//!
+//! The *inventory* is the file that lists the volumes that must exist on this server. A *rewrite* writes a
+//! replacement for a volume's file, to compact or to repair it. The *journal* holds the tombstones written
+//! after a volume was sealed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -65,7 +69,7 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<Report, StoreError> {
         }
     };
     let present = volumes(disk, dir)?;
-    inventory(disk, dir, &present, &mut findings)?;
+    check_inventory(disk, dir, &present, &mut findings)?;
     for name in disk.read_dir(dir).at(dir)? {
         findings.extend(leftover(disk, dir, &name, &present)?);
     }
@@ -83,7 +87,7 @@ fn without_path(error: &StoreError) -> String {
     }
 }
 
-fn inventory(
+fn check_inventory(
     disk: &dyn Disk,
     dir: &Path,
     present: &BTreeSet<VolumeId>,

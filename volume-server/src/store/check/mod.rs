@@ -1,5 +1,7 @@
 //! The offline check (`hay fsck`) of a stopped server's directory. It reads every byte and compares the files
 //! with each other. Only [`Directory::repair`] changes files, and it does what a server startup would do.
+//!
+//! The *inventory* is the file that lists the volumes that must exist on this server.
 
 mod files;
 mod repair;
@@ -83,17 +85,17 @@ impl Directory {
     }
 
     /// Applies the fixes that the report's findings name, and marks them as fixed. Idempotent. The inventory
-    /// is recreated only if `inventory` is set, because missing volumes go unnoticed afterwards.
+    /// is recreated only if `recreate_inventory` is set, because missing volumes go unnoticed afterwards.
     ///
     /// # Errors
     /// Fails if the directory itself is not writable.
     pub fn repair(
         &self,
         report: &mut Report,
-        inventory: bool,
+        recreate_inventory: bool,
         clock: &SharedClock,
     ) -> Result<(), StoreError> {
-        repair::repair(&self.disk, &self.dir, report, inventory, clock)
+        repair::repair(&self.disk, &self.dir, report, recreate_inventory, clock)
     }
 }
 

@@ -1,4 +1,8 @@
 //! Offline repair: removes or recreates bad auxiliary files, then runs the server's normal startup recovery.
+//!
+//! The *inventory* is the file that lists the volumes that must exist on this server. A *rewrite* writes a
+//! replacement for a volume's file, to compact or to repair it. An *incarnation* is the random id of one data
+//! file; a replacement file gets a new one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,13 +27,14 @@ pub(super) fn repair(
     disk: &SharedDisk,
     dir: &Path,
     report: &mut Report,
-    inventory: bool,
+    recreate_inventory: bool,
     clock: &SharedClock,
 ) -> Result<(), StoreError> {
     // This comes first, as at startup, because it decides which files belong to each volume.
     let unresolved_rewrites = rebuild::resolve_rewrites(disk.as_ref(), dir)?;
-    let inventory = inventory && report.findings.iter().any(|finding| finding.fix == Some(Fix::Inventory));
-    if inventory {
+    let recreate_inventory =
+        recreate_inventory && report.findings.iter().any(|finding| finding.fix == Some(Fix::Inventory));
+    if recreate_inventory {
         let mut created = files::volumes(disk.as_ref(), dir)?;
         for id in created.clone() {
             if !recover::is_created(disk.as_ref(), dir, id)? {
@@ -41,7 +46,7 @@ pub(super) fn repair(
     for finding in &mut report.findings {
         finding.fixed |= match finding.fix {
             Some(Fix::Rewrite) => unresolved_rewrites.is_empty(),
-            Some(Fix::Inventory) => inventory,
+            Some(Fix::Inventory) => recreate_inventory,
             _ => false,
         };
     }
@@ -53,26 +58,31 @@ pub(super) fn repair(
         let Some(cluster) = volume_report.cluster else { continue };
         let config = StoreConfig::new(dir, cluster);
         let space = FreeSpace::new(disk.clone(), dir.to_owned(), config.reserve_bytes).at(dir)?;
-        volume(&Arc::new(Shared::new(config, disk.clone(), clock.clone(), space, None)), volume_report);
+        repair_volume(
+            &Arc::new(Shared::new(config, disk.clone(), clock.clone(), space, None)),
+            volume_report,
+        );
     }
     Ok(())
 }
 
-fn volume(shared: &Arc<Shared>, volume_report: &mut VolumeReport) {
+fn repair_volume(shared: &Arc<Shared>, volume_report: &mut VolumeReport) {
     let paths = VolumePaths::new(&shared.config.dir, volume_report.id);
     let has_bad_checkpoint =
         volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::Checkpoint) && finding.is_error);
-    let torn = volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::Tail));
-    let bad_checkpoint_of = volume_report.incarnation.filter(|_| has_bad_checkpoint);
+    let has_torn_tail = volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::Tail));
+    let bad_checkpoint_incarnation = volume_report.incarnation.filter(|_| has_bad_checkpoint);
     // Without a usable state file the check stopped early, so no epoch was recorded.
-    let is_stateless = volume_report.epoch.is_none()
+    let has_lost_state_file = volume_report.epoch.is_none()
         && volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::State));
-    let created = if is_stateless {
+    let created = if has_lost_state_file {
         recover::recreate_state(shared, volume_report.id).map_err(error_text)
     } else {
         Ok(())
     };
-    match created.and_then(|()| recover_volume(shared, volume_report.id, &paths, bad_checkpoint_of, torn)) {
+    match created.and_then(|()| {
+        recover_volume(shared, volume_report.id, &paths, bad_checkpoint_incarnation, has_torn_tail)
+    }) {
         Ok(()) => {
             volume_report.findings.iter_mut().for_each(|finding| finding.fixed |= finding.fix.is_some())
         }
@@ -93,10 +103,10 @@ fn recover_volume(
     shared: &Arc<Shared>,
     id: VolumeId,
     paths: &VolumePaths,
-    bad_checkpoint_of: Option<Incarnation>,
-    torn: bool,
+    bad_checkpoint_incarnation: Option<Incarnation>,
+    has_torn_tail: bool,
 ) -> Result<(), String> {
-    if let Some(incarnation) = bad_checkpoint_of {
+    if let Some(incarnation) = bad_checkpoint_incarnation {
         // Deleting the checkpoint loses nothing, because it is derived from the data.
         IndexDb::delete_offline(&shared.disk, &paths.dir, id, incarnation)
             .at(&paths.dir)
@@ -112,10 +122,9 @@ fn recover_volume(
         Opened::Broken(broken) => return Err(broken.reason),
     };
     if let Some(reason) = &volume.state.load().read_only {
-        // The volume was already read-only, or has corruption that the check reported. No checkpoint is
-        // written then. Neither applies to a volume whose torn tail was to be truncated. If that one is
-        // read-only, the repair itself has failed.
-        return if torn { Err(reason.clone()) } else { Ok(()) };
+        // A volume that was already read-only or corrupt gets no checkpoint, which is not a failure. A volume
+        // with a truncatable torn tail was neither, so if it is read-only now, the repair has failed.
+        return if has_torn_tail { Err(reason.clone()) } else { Ok(()) };
     }
     housekeeping::checkpoint_now(&volume);
     match volume.checkpoint_at.load(Ordering::Relaxed) == volume.content.read().end {

@@ -2,6 +2,10 @@
 //!
 //! The data is replayed twice with the server's own recovery code: once from the first record, and once from
 //! the checkpoint as at startup. Both must produce the same index.
+//!
+//! The *journal* holds the tombstones written after a volume was sealed. *Seeds* are the per-file initial
+//! values of the record checksums. An *incarnation* is the random id of one data file; a replacement file
+//! gets a new one. An *incomplete* volume may have lost needles without knowing which.
 
 use std::collections::HashMap;
 use std::io;
@@ -62,10 +66,10 @@ impl Check<'_> {
         let superblock = self.check_superblock(data.as_ref(), id, cluster)?;
         report.cluster = Some(superblock.cluster);
         report.incarnation = Some(superblock.incarnation);
-        let state = self.state(data.as_ref(), &superblock, report)?;
+        let state = self.check_state(data.as_ref(), &superblock, report)?;
         report.epoch = Some(state.epoch);
         report.sealed = state.sealed.is_some();
-        report.findings.extend(self.status(&state));
+        report.findings.extend(self.status_findings(&state));
 
         let checkpoint = match self
             .index_db
@@ -92,7 +96,7 @@ impl Check<'_> {
             ControlFlow::Continue(())
         };
         let outcome = records.scan(first, &mut index, &mut visit, self.progress).map_err(unreadable(path))?;
-        self.data(&outcome, &damaged, &state, report);
+        self.report_data_damage(&outcome, &damaged, &state, report);
 
         let gets_no_checkpoint = state.read_only.is_some() || outcome.corrupt_count > 0;
         // The index that a startup would build.
@@ -123,8 +127,8 @@ impl Check<'_> {
                 None
             }
         };
-        report.garbage_bytes =
-            outcome.garbage + self.journal(superblock.seeds(), &mut index, startup_index.as_mut(), report)?;
+        report.garbage_bytes = outcome.garbage
+            + self.apply_journal(superblock.seeds(), &mut index, startup_index.as_mut(), report)?;
         report.needles = index.len() as u64;
         report.bytes = outcome.end;
         // Unreadable records may include a tombstone that the checkpoint has applied, so the indexes may
@@ -166,7 +170,7 @@ impl Check<'_> {
         Ok(superblock)
     }
 
-    fn state(
+    fn check_state(
         &self,
         data: &dyn DiskFile,
         superblock: &Superblock,
@@ -201,7 +205,7 @@ impl Check<'_> {
     }
 
     /// Returns findings for the status flags in the state file.
-    fn status(&self, state: &State) -> Vec<Finding> {
+    fn status_findings(&self, state: &State) -> Vec<Finding> {
         let path = &self.paths.state;
         let mut findings = Vec::new();
         if let Some(reason) = &state.read_only {
@@ -221,7 +225,7 @@ impl Check<'_> {
         findings
     }
 
-    fn data(
+    fn report_data_damage(
         &self,
         outcome: &Outcome,
         damaged: &HashMap<u64, Header>,
@@ -252,7 +256,7 @@ impl Check<'_> {
     }
 
     /// Applies the deletion journal to the indexes, and returns the bytes that it deleted.
-    fn journal(
+    fn apply_journal(
         &self,
         seeds: Seeds,
         index: &mut Index,

@@ -12,6 +12,11 @@
 //! Only needles named by a tombstone are dropped, whatever the index contains. If tombstones became corrupt
 //! after the index applied them, at most that many other needles are dropped. Any failure before the new
 //! state is published leaves the old file unchanged.
+//!
+//! A needle's *name* is its key and cookie. The *journal* holds the tombstones written after a volume was
+//! sealed. A *gap* is an unreadable range of the file whose needles are unknown. The *reserve* is the free
+//! disk space that appends may not use. *Headroom* is free space above the reserve that is kept for writers.
+//! `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 mod source;
 mod switch;
@@ -52,7 +57,7 @@ pub(crate) struct Compaction {
     /// The old journal has been processed up to this length.
     journal_applied_to: u64,
     /// The new file has been read back up to this offset.
-    checked_to: u64,
+    read_back_to: u64,
 }
 
 /// The result of one compaction step.
@@ -133,7 +138,7 @@ impl Store {
             min_free_bytes,
             initial_journal_len,
             journal_applied_to: 0,
-            checked_to: SUPERBLOCK_BYTES as u64,
+            read_back_to: SUPERBLOCK_BYTES as u64,
         });
         Ok(())
     }
@@ -241,7 +246,7 @@ impl Compaction {
     /// Returns the bytes read so far and the total to read.
     fn progress(&self) -> (u64, u64) {
         let (old, new) = (self.old.content.read(), self.new.content.read());
-        (self.source.at() + self.checked_to, old.end + old.live_bytes().max(new.end))
+        (self.source.at() + self.read_back_to, old.end + old.live_bytes().max(new.end))
     }
 
     fn copy(&mut self) -> Result<u64, CompactError> {
@@ -256,7 +261,7 @@ impl Compaction {
         let newest_ms = self.source.take_newest_ms();
         let written = self.write(&mut builder, newest_ms)?;
         if self.is_copied {
-            self.begin_check();
+            self.schedule_read_back();
         }
         Ok(read + written)
     }
@@ -288,9 +293,9 @@ impl Compaction {
     }
 
     /// Schedules the read-back of everything written since the last one.
-    fn begin_check(&mut self) {
+    fn schedule_read_back(&mut self) {
         let end = self.new.content.read().end;
-        self.check = Some(Replay::new(self.new.seeds, self.checked_to, end, end));
+        self.check = Some(Replay::new(self.new.seeds, self.read_back_to, end, end));
     }
 
     /// Reads back part of the new file and indexes it. Returns the bytes read.
@@ -303,7 +308,7 @@ impl Compaction {
             let window = read_window(new.data.as_ref(), &range).at(&new.paths.data)?;
             replay.feed(&window, &mut new.content.write().index);
             read += window.len() as u64;
-            self.checked_to = range.end;
+            self.read_back_to = range.end;
         }
         new.content.write().index.replayed().at(&new.paths.data)?;
         if replay.next_range().is_some() {
@@ -314,7 +319,7 @@ impl Compaction {
         if replay.intact_end() != Some(end) {
             return Err(CompactError::VerificationFailed(new.id));
         }
-        self.checked_to = end;
+        self.read_back_to = end;
         Ok(read)
     }
 
@@ -322,7 +327,7 @@ impl Compaction {
         let mut builder = BatchBuilder::new(self.new.seeds, self.new.content.read().end);
         for needle in needles {
             // Skip a needle that two replicas supplied, or that was wrongly thought to be missing.
-            if !self.has(needle.key, needle.cookie)? {
+            if !self.new_file_has(needle.key, needle.cookie)? {
                 builder.put(needle);
             }
         }
@@ -331,11 +336,11 @@ impl Compaction {
         for entry in &builder.entries {
             self.new.content.write().index.insert_stored(entry.name, entry.offset, entry.length);
         }
-        self.begin_check();
+        self.schedule_read_back();
         Ok(())
     }
 
-    fn has(&self, key: NeedleKey, cookie: Cookie) -> Result<bool, CompactError> {
+    fn new_file_has(&self, key: NeedleKey, cookie: Cookie) -> Result<bool, CompactError> {
         let found_slots = self.new.find_slots(key, cookie).at(&self.new.paths.data)?;
         Ok(!found_slots.is_empty())
     }

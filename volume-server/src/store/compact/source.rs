@@ -1,5 +1,10 @@
 //! A compaction's sequential pass over the old file. It selects the needles to copy, records what is
 //! unreadable, and checks that every omitted needle was deleted.
+//!
+//! A needle's *name* is its key and cookie. A *gap* is an unreadable range of the file whose needles are
+//! unknown. An *incomplete* volume may have lost needles without knowing which. The *journal* holds the
+//! tombstones written after a volume was sealed. `is_disabled(Rule::…)` is true only in tests that switch off
+//! a safety rule.
 
 use std::ops::Range;
 
@@ -31,7 +36,7 @@ pub(super) struct Source {
     at: u64,
     /// The time of the current batch.
     time_ms: u64,
-    /// The newest batch time among the needles added to the batch.
+    /// The newest batch time among the needles copied since `take_newest_ms`.
     newest_ms: u64,
     /// Needles with corrupt data, and their offsets.
     damaged: Vec<(Name, u64)>,
@@ -169,7 +174,7 @@ impl Source {
             self.record_omitted(offset);
             return Ok(());
         }
-        match copied(old, offset, needle, bytes, intact) {
+        match needle_to_copy(old, offset, needle, bytes, intact) {
             Some(copied) => {
                 builder.put(copied);
                 self.newest_ms = self.newest_ms.max(self.time_ms);
@@ -183,13 +188,13 @@ impl Source {
     }
 
     fn record_omitted(&mut self, offset: u64) {
-        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_add(mix(offset));
+        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_add(hash_offset(offset));
         self.omitted_minus_deleted_count += 1;
     }
 
     /// Accounts for a tombstone of the needle at `offset`, which was not copied to the new file.
     pub fn deleted(&mut self, offset: u64) {
-        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_sub(mix(offset));
+        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_sub(hash_offset(offset));
         self.omitted_minus_deleted_count -= 1;
     }
 
@@ -239,7 +244,7 @@ impl Source {
 }
 
 /// Returns the needle with its original checksums, or `None` if its data is corrupt.
-fn copied(
+fn needle_to_copy(
     old: &Volume,
     offset: u64,
     needle: NeedleHeader,
@@ -269,7 +274,7 @@ fn copied(
 }
 
 /// Hashes an offset, so that different sets of offsets are very unlikely to have the same sum.
-fn mix(offset: u64) -> u64 {
+fn hash_offset(offset: u64) -> u64 {
     let mix = (offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mix = (mix ^ mix >> 31).wrapping_mul(0xd6e8_feb8_6659_fd93);
     mix ^ mix >> 32

@@ -1,5 +1,11 @@
 //! The last phase of a compaction: applies concurrent deletions, compares the indexes and switches to the new
 //! file.
+//!
+//! The *journal* holds the tombstones written after a volume was sealed. A *slot* is an index entry: a
+//! record's offset and an upper bound on its length. An *incomplete* volume may have lost needles without
+//! knowing which. A volume object is *retired* once its files are replaced or deleted. *Packing* shrinks a
+//! sealed volume's in-memory index to a denser form. `config.trim` returns freed memory to the operating
+//! system. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -176,7 +182,7 @@ impl Compaction {
             self.delete(&found_slots)?;
         }
         if replay.intact_end() != Some(end) {
-            // The index can replace unreadable tombstones only if it has seen every tombstone and every
+            // The index can stand in for corrupt tombstones only if it has seen every tombstone and every
             // needle.
             if !was_intact || self.old.state.load().incomplete {
                 return Err(CompactError::Tombstones(self.old.id));
