@@ -1,4 +1,10 @@
 //! Tests the store's basic behaviour.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. A read
+//! fails with `Absent` if the needle certainly does not exist, and with `Lost` if it may have been in an
+//! unreadable record. An *incomplete* volume may have lost needles without knowing which. *Zeroing ahead*
+//! preallocates a file by writing zeros beyond its last record.
 
 use hay_needle::{BLOCK_BYTES, BlockChecksums, PREFIX_BYTES_MAX};
 
@@ -19,8 +25,8 @@ async fn needles_read_back_before_and_after_a_restart() {
     for dir in [killed, dir] {
         let store = open(dir.path());
         for (n, len) in [0usize, 1, 7, 8, 4096, 100_000, 300_000].into_iter().enumerate() {
-            holds(&store, SMALL, n as u128, len).await;
-            holds(&store, LARGE, n as u128, len * 20).await;
+            assert_holds(&store, SMALL, n as u128, len).await;
+            assert_holds(&store, LARGE, n as u128, len * 20).await;
         }
         assert!(matches!(store.read(SMALL, NeedleKey(99), Cookie(1)).await, Err(ReadError::Absent(_))));
         assert!(matches!(store.read(SMALL, NeedleKey(1), Cookie(2)).await, Err(ReadError::Absent(_))));
@@ -40,7 +46,7 @@ async fn multipart_data_and_known_checksums_give_the_same_needle() {
         let checksums = BlockChecksums::of([&whole[..]]);
         let needle = NewNeedle::new(EPOCH, NeedleKey(key), Cookie(1), 2, parts, Some(checksums)).unwrap();
         assert_eq!(store.append(LARGE, vec![needle]).await, [Ok(())]);
-        holds(&store, LARGE, key, len).await;
+        assert_holds(&store, LARGE, key, len).await;
     }
     // Supplied checksums are stored as given, so wrong ones make the read fail.
     let wrong = BlockChecksums::of([&data(4, 700_000)[..]]);
@@ -176,11 +182,11 @@ async fn hash_collisions_are_resolved_by_the_record() {
     super::super::rules::disable_rule(None);
     assert_eq!(store.delete(SMALL, vec![(other, Cookie(1))]).unwrap(), 0);
     put(&store, SMALL, other.0, 200).await.unwrap();
-    holds(&store, SMALL, one.0, 100).await;
-    holds(&store, SMALL, other.0, 200).await;
+    assert_holds(&store, SMALL, one.0, 100).await;
+    assert_holds(&store, SMALL, other.0, 200).await;
     assert_eq!(store.delete(SMALL, vec![(one, Cookie(1))]).unwrap(), 1);
     assert!(matches!(store.read(SMALL, one, Cookie(1)).await, Err(ReadError::Absent(_))));
-    holds(&store, SMALL, other.0, 200).await;
+    assert_holds(&store, SMALL, other.0, 200).await;
 }
 
 #[tokio::test]
@@ -237,7 +243,7 @@ async fn invalid_requests_are_rejected() {
     let results = store.append(SMALL, vec![needle(2, 5), needle(2, 5), needle(1, 10), needle(3, 9)]).await;
     let exists = Err(AppendError::Exists { volume: SMALL });
     assert_eq!(results, [Ok(()), exists.clone(), exists, Ok(())]);
-    holds(&store, SMALL, 3, 9).await;
+    assert_holds(&store, SMALL, 3, 9).await;
     assert_eq!(put(&store, VolumeId(1), 1, 10).await, Err(AppendError::NoVolume(VolumeId(1))));
     let oversized = vec![Bytes::from(vec![0; hay_common::limits::NEEDLE_BYTES_MAX + 1])];
     assert!(matches!(
@@ -288,7 +294,7 @@ async fn seal_fences_truncates_and_survives_restart() {
             (Epoch(9), hay_common::model::VolumeState::Sealed, None)
         );
         assert_eq!(put(&store, SMALL, 2, 10).await, Err(AppendError::Sealed(SMALL)));
-        holds(&store, SMALL, 1, 5000).await;
+        assert_holds(&store, SMALL, 1, 5000).await;
         store.seal(SMALL, Epoch(10)).unwrap();
         assert_eq!(store.infos()[0].epoch, Epoch(10));
     }
@@ -312,7 +318,7 @@ async fn full_volume_rejects_appends_and_stays_intact() {
     drop(store);
     let store = try_open(config, RealDisk::shared()).unwrap();
     for key in 0..stored {
-        holds(&store, SMALL, key, 1000).await;
+        assert_holds(&store, SMALL, key, 1000).await;
     }
 }
 
@@ -338,7 +344,7 @@ async fn repeated_creation_only_raises_the_epoch() {
     let (_dir, store) = fresh();
     put(&store, SMALL, 1, 10).await.unwrap();
     store.create(SMALL, Epoch(6), SizeClass::Small).unwrap();
-    holds(&store, SMALL, 1, 10).await;
+    assert_holds(&store, SMALL, 1, 10).await;
     assert_eq!(store.infos()[0].epoch, Epoch(6));
     assert!(matches!(store.create(SMALL, Epoch(6), SizeClass::Large), Err(StoreError::ClassMismatch(_))));
 }
@@ -352,7 +358,7 @@ async fn concurrent_appends_share_syncs() {
         tokio::spawn(async move {
             for n in 0..100 {
                 put(&store, SMALL, writer * 1000 + n, 100 + n as usize).await.unwrap();
-                holds(&store, SMALL, writer * 1000 + n, 100 + n as usize).await;
+                assert_holds(&store, SMALL, writer * 1000 + n, 100 + n as usize).await;
             }
         })
     });
@@ -370,7 +376,7 @@ async fn concurrent_appends_share_syncs() {
         let store = if dir == copy.path() { open(dir) } else { open(crash_copy(dir).path()) };
         for writer in 0..16u128 {
             for n in 0..100 {
-                holds(&store, SMALL, writer * 1000 + n, 100 + n as usize).await;
+                assert_holds(&store, SMALL, writer * 1000 + n, 100 + n as usize).await;
             }
         }
     }
@@ -407,7 +413,7 @@ async fn clean_shutdown_writes_a_checkpoint() {
     assert_eq!(read_only(&store, SMALL), None);
     put(&store, SMALL, 100, 10).await.unwrap();
     assert!(matches!(store.read(SMALL, NeedleKey(0), Cookie(1)).await, Err(ReadError::Corrupt { .. })));
-    holds(&store, SMALL, 1, 100).await;
+    assert_holds(&store, SMALL, 1, 100).await;
     // After that, the volume accepts no appends.
     assert!(matches!(put(&store, SMALL, 101, 10).await, Err(AppendError::ReadOnly { .. })));
     store.close();
@@ -420,9 +426,9 @@ async fn clean_shutdown_writes_a_checkpoint() {
     let store = open(dir.path());
     assert!(read_only(&store, SMALL).unwrap().contains("1 damaged"));
     for key in 1..50 {
-        holds(&store, SMALL, key, 100).await;
+        assert_holds(&store, SMALL, key, 100).await;
     }
-    holds(&store, SMALL, 100, 10).await;
+    assert_holds(&store, SMALL, 100, 10).await;
 }
 
 #[tokio::test]
@@ -441,7 +447,7 @@ async fn checkpoints_are_written_during_appends() {
     let copy = crash_copy(dir.path());
     let store = open(copy.path());
     for key in 0..200 {
-        holds(&store, SMALL, key, 500).await;
+        assert_holds(&store, SMALL, key, 500).await;
     }
 }
 
@@ -461,11 +467,11 @@ async fn async_durability_syncs_periodically_and_on_close() {
     let copy = crash_copy(dir.path());
     let copied = open(copy.path());
     for key in 0..100 {
-        holds(&copied, LARGE, key, 500).await;
+        assert_holds(&copied, LARGE, key, 500).await;
     }
     store.close();
     drop(store);
-    holds(&open(dir.path()), LARGE, 99, 500).await;
+    assert_holds(&open(dir.path()), LARGE, 99, 500).await;
 }
 
 #[test]
@@ -523,7 +529,7 @@ async fn unopenable_volume_is_reported_and_isolated() {
             "{label}"
         );
         assert_eq!(store.broken().len(), 1);
-        holds(&store, LARGE, 1, 10).await;
+        assert_holds(&store, LARGE, 1, 10).await;
         assert!(
             store.create(SMALL, EPOCH, SizeClass::Small).is_err(),
             "{label}: an existing volume is never recreated"
@@ -572,8 +578,8 @@ async fn only_never_written_volumes_are_removed() {
     let mut remaining_volumes: Vec<VolumeId> = store.infos().iter().map(|info| info.id).collect();
     remaining_volumes.sort();
     assert_eq!(remaining_volumes, [SMALL, LARGE, filling]);
-    holds(&store, SMALL, 1, 10).await;
-    holds(&store, SMALL, 2, 10).await;
+    assert_holds(&store, SMALL, 1, 10).await;
+    assert_holds(&store, SMALL, 2, 10).await;
     assert!(files_like(dir.path(), "0009.").is_empty());
 }
 
@@ -604,7 +610,7 @@ async fn concurrent_append_prevents_removal() {
         let (written, removed) = (written.await.unwrap(), removed.await.unwrap().unwrap());
         assert_ne!(written.is_ok(), removed, "volume {n}: {written:?}");
         if written.is_ok() {
-            holds(&store, id, 1, 10).await;
+            assert_holds(&store, id, 1, 10).await;
         }
     }
     store.close();

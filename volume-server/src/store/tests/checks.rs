@@ -1,6 +1,12 @@
 //! Tests the offline check and repair on intact directories and on each kind of damage.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. The *inventory* is the file that lists the volumes
+//! that must exist on this server. An *incarnation* is the random id of one data file; a replacement file
+//! gets a new one. The *journal* holds the tombstones written after a volume was sealed. An *incomplete*
+//! volume may have lost needles without knowing which.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -313,7 +319,7 @@ async fn each_kind_of_damage_is_reported_and_repaired_or_left_alone() {
         if fix.is_some() {
             let store = open(dir);
             for key in 0..NEEDLES {
-                holds(&store, LARGE, key, 3000).await;
+                assert_holds(&store, LARGE, key, 3000).await;
             }
             assert!(store.infos().iter().all(|info| info.read_only.is_none()), "{name}");
         } else {
@@ -355,7 +361,7 @@ async fn volume_without_state_file_is_usable_after_repair() {
         let state = store.state(LARGE).unwrap();
         assert_eq!((&state.read_only, state.epoch), (&None, Epoch(9)), "{expected_text}");
         for key in 0..NEEDLES {
-            holds(&store, LARGE, key, 3000).await;
+            assert_holds(&store, LARGE, key, 3000).await;
         }
     }
 }

@@ -1,6 +1,13 @@
 //! Tests compaction with concurrent reads, deletes, seals and fills.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. A *fill* copies a volume's needles to this server
+//! from other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one.
+//! The *journal* holds the tombstones written after a volume was sealed. A *gap* is an unreadable range of
+//! the file whose needles are unknown. An *incomplete* volume may have lost needles without knowing which. An
+//! *incarnation* is the random id of one data file; a replacement file gets a new one.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,11 +20,12 @@ use super::faults::wait_for;
 use super::*;
 use crate::store::check::Directory;
 
-const SEALED: Epoch = Epoch(EPOCH.0 + 1);
-/// The number of needles. Keys in `BEFORE` are deleted before the seal, and those in `AFTER` after it.
+const SEAL_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
+/// The number of needles. Keys in `DELETED_BEFORE_SEAL` are deleted before the seal, and those in
+/// `DELETED_AFTER_SEAL` after it.
 const NEEDLES: u128 = 40;
-const BEFORE: std::ops::Range<u128> = 0..10;
-const AFTER: std::ops::Range<u128> = 10..20;
+const DELETED_BEFORE_SEAL: std::ops::Range<u128> = 0..10;
+const DELETED_AFTER_SEAL: std::ops::Range<u128> = 10..20;
 
 fn len_of(key: u128) -> usize {
     // Lengths range from empty to several blocks.
@@ -32,10 +40,10 @@ async fn populate_and_seal(store: &Store) {
     for key in 0..NEEDLES {
         put(store, SMALL, key, len_of(key)).await.unwrap();
     }
-    assert_eq!(delete(store, BEFORE), 10);
-    store.seal(SMALL, SEALED).unwrap();
+    assert_eq!(delete(store, DELETED_BEFORE_SEAL), 10);
+    store.seal(SMALL, SEAL_EPOCH).unwrap();
     wait_until_truncated(store, SMALL);
-    assert_eq!(delete(store, AFTER), 10);
+    assert_eq!(delete(store, DELETED_AFTER_SEAL), 10);
 }
 
 async fn prepared() -> (tempfile::TempDir, Store) {
@@ -47,7 +55,7 @@ async fn prepared() -> (tempfile::TempDir, Store) {
 async fn assert_holds_from(store: &Store, first: u128) {
     for key in 0..NEEDLES {
         if key >= first {
-            holds(store, SMALL, key, len_of(key)).await;
+            assert_holds(store, SMALL, key, len_of(key)).await;
             continue;
         }
         let gone = store.read(SMALL, NeedleKey(key), Cookie(1)).await;
@@ -81,7 +89,7 @@ fn corrupt(store: &Store, key: u128, at: u64) {
 #[tokio::test]
 async fn compaction_reclaims_deleted_needles_and_keeps_the_rest() {
     let (dir, store) = prepared().await;
-    let early = store.locate(SMALL, NeedleKey(39), Cookie(1)).await.unwrap();
+    let located_before = store.locate(SMALL, NeedleKey(39), Cookie(1)).await.unwrap();
     let parts = store.locate(SMALL, NeedleKey(34), Cookie(1)).await.unwrap().parts(Span::ALL).await.unwrap();
     let before = info(&store);
     let freed = compact(&store, SMALL).unwrap();
@@ -90,12 +98,12 @@ async fn compaction_reclaims_deleted_needles_and_keeps_the_rest() {
     assert!(freed >= freed_min && after.size_bytes == before.size_bytes - freed, "{before:?}, {after:?}");
     assert_eq!(std::fs::metadata(vol(dir.path(), SMALL)).unwrap().len(), after.size_bytes);
     assert_eq!((after.garbage_bytes, after.needles, after.filling), (0, 20, false));
-    assert_eq!((after.epoch, after.state, after.reads), (SEALED, VolumeState::Sealed, before.reads));
+    assert_eq!((after.epoch, after.state, after.reads), (SEAL_EPOCH, VolumeState::Sealed, before.reads));
     assert_ne!(after.incarnation, before.incarnation);
     assert!(files_like(dir.path(), ".anew.").is_empty() && files_like(dir.path(), ".tombstones").is_empty());
     assert_intact_from(&store, 20).await;
     // Reads that began on the old file can finish.
-    assert!(early.read(Span::ALL).await.unwrap().data == data(39, len_of(39)));
+    assert!(located_before.read(Span::ALL).await.unwrap().data == data(39, len_of(39)));
     assert!(parts.read(100_000, 0).await.unwrap() == data(34, len_of(34)).slice(100_000..131_072));
     // A second compaction frees nothing.
     assert_eq!(compact(&store, SMALL), Ok(0));
@@ -137,18 +145,18 @@ async fn reused_name_survives_its_earlier_tombstone() {
     put(&store, SMALL, 2, 100).await.unwrap();
     assert_eq!(delete(&store, 1..2), 1);
     put(&store, SMALL, 1, 200).await.unwrap();
-    store.seal(SMALL, SEALED).unwrap();
+    store.seal(SMALL, SEAL_EPOCH).unwrap();
     wait_until_truncated(&store, SMALL);
     assert_eq!(delete(&store, 2..3), 1);
     // A fill copies the deleted needle back in.
-    let later = Epoch(SEALED.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
-    let again = NewNeedle::new(later, NeedleKey(2), Cookie(1), 2, vec![data(2, 300)], None).unwrap();
+    let later_epoch = Epoch(SEAL_EPOCH.0 + 1);
+    assert_eq!(store.begin_fill(SMALL, later_epoch, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
+    let again = NewNeedle::new(later_epoch, NeedleKey(2), Cookie(1), 2, vec![data(2, 300)], None).unwrap();
     assert_eq!(store.fill(SMALL, vec![again]).await, [Ok(())]);
-    store.finish_fill(SMALL, later, false).unwrap();
+    store.finish_fill(SMALL, later_epoch, false).unwrap();
     assert!(compact(&store, SMALL).unwrap() > 0);
-    holds(&store, SMALL, 1, 200).await;
-    holds(&store, SMALL, 2, 300).await;
+    assert_holds(&store, SMALL, 1, 200).await;
+    assert_holds(&store, SMALL, 2, 300).await;
 }
 
 #[tokio::test]
@@ -156,19 +164,22 @@ async fn master_commands_cancel_compaction() {
     let (dir, store) = prepared().await;
     store.begin_compaction(SMALL).unwrap();
     store.compact().unwrap();
-    let later = Epoch(SEALED.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
+    let later_epoch = Epoch(SEAL_EPOCH.0 + 1);
+    assert_eq!(store.begin_fill(SMALL, later_epoch, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
     assert!(matches!(store.compact(), Err(CompactError::Cancelled)));
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::NotSealed(SMALL))));
     assert!(matches!(store.begin_compaction(LARGE), Err(CompactError::NotSealed(LARGE))));
-    store.finish_fill(SMALL, later, false).unwrap();
+    store.finish_fill(SMALL, later_epoch, false).unwrap();
     assert_holds_from(&store, 20).await;
     // A rebuild cancels the compaction too.
     store.volume(SMALL).unwrap().fail("a sync failed");
     store.begin_compaction(SMALL).unwrap();
-    let latest = Epoch(later.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, latest, SizeClass::Small, &[], 0).unwrap(), FillStart::Rebuilding);
+    let latest_epoch = Epoch(later_epoch.0 + 1);
+    assert_eq!(
+        store.begin_fill(SMALL, latest_epoch, SizeClass::Small, &[], 0).unwrap(),
+        FillStart::Rebuilding
+    );
     assert!(matches!(store.compact(), Err(CompactError::Cancelled)));
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::RewriteInProgress(SMALL))));
     store.abort_fill(SMALL).unwrap();
@@ -193,7 +204,7 @@ async fn corrupt_needle_is_repaired_or_the_old_file_kept() {
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert_eq!(info(&store).incarnation, before);
     for key in (20..NEEDLES).filter(|key| *key != 32) {
-        holds(&store, SMALL, key, len_of(key)).await;
+        assert_holds(&store, SMALL, key, len_of(key)).await;
     }
     store.begin_compaction(SMALL).unwrap();
     assert_eq!(run_compaction_steps(&store).unwrap(), Next::Repair(missing));
@@ -263,12 +274,12 @@ async fn corrupt_journal_does_not_hide_needles_lost_by_the_index() {
 
 #[tokio::test]
 async fn only_a_complete_index_replaces_corrupt_tombstones() {
-    for is_opened_since in [false, true] {
+    for is_reopened in [false, true] {
         let (dir, mut store) = prepared().await;
         // Write a second batch, so that the corrupt one is not the last.
         assert_eq!(delete(&store, 20..21), 1);
         corrupt_journal(dir.path(), FIRST_TOMBSTONE);
-        if is_opened_since {
+        if is_reopened {
             drop(store);
             store = open(dir.path());
             super::scrubs::scrub(&store, SMALL);
@@ -282,7 +293,7 @@ async fn only_a_complete_index_replaces_corrupt_tombstones() {
         store.begin_compaction(SMALL).unwrap();
         assert!(
             matches!(run_compaction_steps(&store), Err(CompactError::Tombstones(SMALL))),
-            "{is_opened_since}"
+            "{is_reopened}"
         );
     }
 }
@@ -315,7 +326,7 @@ async fn deleted_corrupt_needle_needs_no_repair() {
     store.repair_compaction(vec![needle(20, 0)]).unwrap();
     assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Done(_)));
     for key in (20..NEEDLES).filter(|key| *key != 22) {
-        holds(&store, SMALL, key, len_of(key)).await;
+        assert_holds(&store, SMALL, key, len_of(key)).await;
     }
 }
 
@@ -358,7 +369,7 @@ async fn compaction_leaves_space_for_writers_unless_disk_is_full() {
         disk.set_free(bytes);
         store.refresh_space();
     };
-    let begins = |bytes| {
+    let can_begin_with_free_bytes = |bytes| {
         free(bytes);
         let begun = store.begin_compaction(SMALL);
         store.abort_compaction();
@@ -370,8 +381,8 @@ async fn compaction_leaves_space_for_writers_unless_disk_is_full() {
         }
     };
     // The disk is too full for writers, and only compaction can free space.
-    assert!(begins(GIB));
-    assert!(begins(live / 3 * 4 + 4) && !begins(live / 3 * 4 - 4));
+    assert!(can_begin_with_free_bytes(GIB));
+    assert!(can_begin_with_free_bytes(live / 3 * 4 + 4) && !can_begin_with_free_bytes(live / 3 * 4 - 4));
     // If writers use up the space meanwhile, the compaction gives way.
     free(GIB + VOLUME_HEADROOM_BYTES);
     store.begin_compaction(SMALL).unwrap();
@@ -489,7 +500,7 @@ fn concurrent_reads_and_deletes_are_unaffected() {
             .iter()
             .all(Result::is_ok)
     );
-    store.seal(SMALL, SEALED).unwrap();
+    store.seal(SMALL, SEAL_EPOCH).unwrap();
     let is_finished = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _guard = SetOnDrop(&is_finished);
@@ -498,7 +509,7 @@ fn concurrent_reads_and_deletes_are_unaffected() {
                 while !is_finished.load(Ordering::Relaxed) {
                     block_on(async {
                         for key in DELETED..KEYS {
-                            holds(&store, SMALL, key, 2000).await;
+                            assert_holds(&store, SMALL, key, 2000).await;
                         }
                     });
                 }
@@ -507,7 +518,7 @@ fn concurrent_reads_and_deletes_are_unaffected() {
         let deleter = scope.spawn(|| {
             for key in 0..DELETED {
                 assert_eq!(delete(&store, key..key + 1), 1, "{key}");
-                store.seal(SMALL, Epoch(SEALED.0 + key as u64)).unwrap();
+                store.seal(SMALL, Epoch(SEAL_EPOCH.0 + key as u64)).unwrap();
             }
         });
         let mut rounds = 0;
@@ -516,9 +527,9 @@ fn concurrent_reads_and_deletes_are_unaffected() {
             rounds += 1;
         }
     });
-    assert_eq!((info(&store).epoch, info(&store).needles), (Epoch(SEALED.0 + 199), 100));
+    assert_eq!((info(&store).epoch, info(&store).needles), (Epoch(SEAL_EPOCH.0 + 199), 100));
     let after = open(crash_copy(&store.shared.config.dir).path());
-    assert_eq!((info(&after).epoch, info(&after).needles), (Epoch(SEALED.0 + 199), 100));
+    assert_eq!((info(&after).epoch, info(&after).needles), (Epoch(SEAL_EPOCH.0 + 199), 100));
 }
 
 #[tokio::test]
@@ -535,7 +546,7 @@ async fn compaction_quarantines_the_tail_of_a_corrupt_file() {
     let (copy, _) = (crash_copy(dir.path()), store.close());
     let store = open(copy.path());
     assert!(read_only(&store, SMALL).is_some() && files_like(copy.path(), ".torn").is_empty());
-    store.seal(SMALL, SEALED).unwrap();
+    store.seal(SMALL, SEAL_EPOCH).unwrap();
     store.begin_compaction(SMALL).unwrap();
     assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Repair(_)));
     store.repair_compaction(vec![needle(1, 3000)]).unwrap();

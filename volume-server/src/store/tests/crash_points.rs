@@ -1,9 +1,13 @@
-//! Kills the process at every call that modifies the disk (a *change*) while a replica is created, prepared for
-//! a fill (a copy from other servers), rewritten or removed.
+//! Kills the process at every call that modifies the disk (a *change*) while a replica is created, prepared
+//! for a fill (a copy from other servers), rewritten or removed.
 //!
 //! The process dies before its nth change. Earlier changes persist, and later ones never happen.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A volume's
+//! *members* are the servers that hold its replicas. A *rebuild* is a fill into a new file, which replaces a
+//! corrupt or unwritable one. An *incomplete* volume may have lost needles without knowing which.
 
 use std::ops::Deref;
 
@@ -12,10 +16,11 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 
-const EARLIER: Epoch = Epoch(4);
-const FILL: Epoch = Epoch(7);
-/// Creating a replica takes more disk calls than this.
-const CALLS: u64 = 20;
+/// The replica is created in `EPOCH`, sealed in this later epoch, and filled in `FILL_EPOCH`.
+const SEAL_EPOCH: Epoch = Epoch(4);
+const FILL_EPOCH: Epoch = Epoch(7);
+/// How many of the disk calls that create a replica are made to fail, one per run.
+const CREATION_CALLS: u64 = 20;
 
 /// A store on a simulated disk, with all its work running on one thread.
 struct Process<'a> {
@@ -30,8 +35,8 @@ impl<'a> Process<'a> {
         Self { store: try_open(config, disk.start()).unwrap(), disk, runtime }
     }
 
-    fn holds(&self, keys: std::ops::Range<u128>) {
-        keys.for_each(|key| self.runtime.block_on(holds(&self.store, SMALL, key, 100)));
+    fn assert_holds(&self, keys: std::ops::Range<u128>) {
+        keys.for_each(|key| self.runtime.block_on(assert_holds(&self.store, SMALL, key, 100)));
     }
 
     /// Counts the files whose names contain `part`.
@@ -57,13 +62,13 @@ fn create(store: &Process<'_>) -> Result<(), StoreError> {
 }
 
 fn begin_fill(store: &Process<'_>) -> Result<(), StoreError> {
-    store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0).map(drop)
+    store.begin_fill(SMALL, FILL_EPOCH, SizeClass::Small, &members(), 0).map(drop)
 }
 
-/// Runs `before` and then `work`, killing the process before each disk change of `work` in turn.
+/// Runs `setup` and then `work`, killing the process before each disk change of `work` in turn.
 /// `check_restarted` gets the restarted store and whether `work` succeeded.
 fn crash_at_every_change(
-    before: impl Fn(&Process<'_>),
+    setup: impl Fn(&Process<'_>),
     work: impl Fn(&Process<'_>) -> Result<(), StoreError>,
     check_restarted: impl Fn(&Process<'_>, bool, &str),
 ) {
@@ -72,16 +77,16 @@ fn crash_at_every_change(
     for change in 1.. {
         let disk = SimulatedDisk::new(Choices::first());
         let process = Process::start(&disk, &runtime);
-        before(&process);
+        setup(&process);
         disk.schedule_crash(Some((change, CrashKind::Killed)));
-        let is_done = work(&process).is_ok();
+        let has_succeeded = work(&process).is_ok();
         let is_alive = !disk.has_crashed();
         disk.crash(CrashKind::Killed);
         drop(process);
         let after = Process::start(&disk, &runtime);
         let when = format!("killed before change {change}");
         assert_eq!(after.broken().len(), 0, "{when}");
-        check_restarted(&after, is_done, &when);
+        check_restarted(&after, has_succeeded, &when);
         if is_alive {
             assert!(change > 3, "only {change} crash points");
             return;
@@ -99,11 +104,11 @@ fn after_failed_attempt(calls_before: u64) -> impl Fn(&Process<'_>) {
 
 #[test]
 fn interrupted_creation_never_loses_the_members() {
-    for failed_before in 0..CALLS {
-        crash_at_every_change(after_failed_attempt(failed_before), create, |store, is_done, when| {
+    for failed_before in 0..CREATION_CALLS {
+        crash_at_every_change(after_failed_attempt(failed_before), create, |store, has_succeeded, when| {
             let when = format!("{when}, after an attempt whose call {failed_before} failed");
             match store.state(SMALL) {
-                None => assert!(!is_done, "{when}: the created volume is missing"),
+                None => assert!(!has_succeeded, "{when}: the created volume is missing"),
                 Some(state) => {
                     assert_eq!((&state.members, state.epoch), (&members(), EPOCH), "{when}");
                     assert!(!state.filling && state.sealed.is_none(), "{when}");
@@ -118,30 +123,37 @@ fn interrupted_creation_never_loses_the_members() {
 
 #[test]
 fn interrupted_fill_creation_is_never_authoritative() {
-    for failed_before in 0..CALLS {
-        crash_at_every_change(after_failed_attempt(failed_before), begin_fill, |store, is_done, when| {
-            let when = format!("{when}, after a creation whose call {failed_before} failed");
-            if let Some(state) = store.state(SMALL) {
-                assert_eq!(state.members, members(), "{when}");
-                assert!(state.filling || state.epoch == EPOCH, "{when}: {state:?}");
-            }
-            assert!(!is_done || store.state(SMALL).is_some_and(|state| state.filling), "{when}");
-            begin_fill(store).unwrap();
-            let state = store.state(SMALL).unwrap();
-            assert!(state.filling && state.epoch == FILL && state.members == members(), "{when}: {state:?}");
-        });
+    for failed_before in 0..CREATION_CALLS {
+        crash_at_every_change(
+            after_failed_attempt(failed_before),
+            begin_fill,
+            |store, has_succeeded, when| {
+                let when = format!("{when}, after a creation whose call {failed_before} failed");
+                if let Some(state) = store.state(SMALL) {
+                    assert_eq!(state.members, members(), "{when}");
+                    assert!(state.filling || state.epoch == EPOCH, "{when}: {state:?}");
+                }
+                assert!(!has_succeeded || store.state(SMALL).is_some_and(|state| state.filling), "{when}");
+                begin_fill(store).unwrap();
+                let state = store.state(SMALL).unwrap();
+                assert!(
+                    state.filling && state.epoch == FILL_EPOCH && state.members == members(),
+                    "{when}: {state:?}"
+                );
+            },
+        );
     }
 }
 
-/// A setup step: a replica with needles and an earlier epoch, optionally sealed.
+/// A setup step: a replica with 20 needles and two members, optionally sealed.
 fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
     move |store| {
         store.create_replica(SMALL, EPOCH, SizeClass::Small, &members()[..2]).unwrap();
-        let many = (0..20).map(|key| needle(key, 100)).collect();
-        let results = store.runtime.block_on(store.append(SMALL, many));
+        let needles = (0..20).map(|key| needle(key, 100)).collect();
+        let results = store.runtime.block_on(store.append(SMALL, needles));
         assert!(results.iter().all(Result::is_ok));
         if sealed {
-            store.seal(SMALL, EARLIER).unwrap();
+            store.seal(SMALL, SEAL_EPOCH).unwrap();
             // Finish the seal's disk calls now, so that they are not counted as crash points.
             wait_until_truncated(store, SMALL);
         }
@@ -151,15 +163,15 @@ fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
 #[test]
 fn replica_never_looks_filled_early() {
     for sealed in [false, true] {
-        crash_at_every_change(with_a_replica(sealed), begin_fill, |store, is_done, when| {
+        crash_at_every_change(with_a_replica(sealed), begin_fill, |store, has_succeeded, when| {
             let state = store.state(SMALL).unwrap();
-            let is_filled = state.sealed.is_some() && state.epoch >= FILL && !state.filling;
+            let is_filled = state.sealed.is_some() && state.epoch >= FILL_EPOCH && !state.filling;
             assert!(!is_filled, "{when}: {state:?}");
-            assert_eq!(state.filling, state.epoch == FILL, "{when}: {state:?}");
+            assert_eq!(state.filling, state.epoch == FILL_EPOCH, "{when}: {state:?}");
             let expected_members = if state.filling { members() } else { members()[..2].to_vec() };
             assert_eq!(state.members, expected_members, "{when}");
-            assert!(!is_done || state.filling, "{when}");
-            store.holds(0..20);
+            assert!(!has_succeeded || state.filling, "{when}");
+            store.assert_holds(0..20);
             begin_fill(store).unwrap();
             assert!(store.state(SMALL).unwrap().filling, "{when}");
         });
@@ -174,34 +186,41 @@ fn with_a_damaged_replica(store: &Process<'_>) {
 
 /// Rebuilds the volume with all needles except one that no source has.
 fn rebuild(store: &Process<'_>) -> Result<(), StoreError> {
-    let Ok(FillStart::Rebuilding) = store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0) else {
+    let Ok(FillStart::Rebuilding) = store.begin_fill(SMALL, FILL_EPOCH, SizeClass::Small, &members(), 0)
+    else {
         return Err(StoreError::Closed(SMALL));
     };
     let missing = (0..19).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
-    let many: Vec<_> = missing
-        .map(|key| NewNeedle::new(FILL, NeedleKey(key), Cookie(1), 2, vec![data(key, 100)], None).unwrap())
+    let needles: Vec<_> = missing
+        .map(|key| {
+            NewNeedle::new(FILL_EPOCH, NeedleKey(key), Cookie(1), 2, vec![data(key, 100)], None).unwrap()
+        })
         .collect();
-    if !store.runtime.block_on(store.fill(SMALL, many)).iter().all(Result::is_ok) {
+    if !store.runtime.block_on(store.fill(SMALL, needles)).iter().all(Result::is_ok) {
         return Err(StoreError::Closed(SMALL));
     }
-    store.finish_fill(SMALL, FILL, true)
+    store.finish_fill(SMALL, FILL_EPOCH, true)
 }
 
 #[test]
 fn interrupted_rebuild_leaves_old_or_new_file() {
-    crash_at_every_change(with_a_damaged_replica, rebuild, |store, is_done, when| {
+    crash_at_every_change(with_a_damaged_replica, rebuild, |store, has_succeeded, when| {
         let state = store.state(SMALL).unwrap();
         let is_new = state.read_only.is_none();
-        assert!(is_new || !is_done, "{when}");
-        assert_eq!((is_new, is_new, state.filling), (state.epoch == FILL, state.incomplete, false), "{when}");
-        store.holds(0..19);
+        assert!(is_new || !has_succeeded, "{when}");
+        assert_eq!(
+            (is_new, is_new, state.filling),
+            (state.epoch == FILL_EPOCH, state.incomplete, false),
+            "{when}"
+        );
+        store.assert_holds(0..19);
         assert_eq!((store.count(".anew."), store.count(".replaced-")), (0, usize::from(is_new)), "{when}");
         let reported = store.infos().remove(0).fill_problem;
         assert_eq!(reported.is_some_and(|reported| reported.contains(".replaced-")), is_new, "{when}");
         if is_new {
             assert_eq!(state.sealed, Some(end_of(store, SMALL)), "{when}");
         } else {
-            store.holds(19..20);
+            store.assert_holds(19..20);
             rebuild(store).unwrap();
             assert_eq!(read_only(store, SMALL), None, "{when}");
         }
@@ -221,15 +240,15 @@ fn interrupted_compaction_leaves_old_or_new_file() {
         Err(_) => Err(StoreError::Closed(SMALL)),
     };
     for incomplete in [false, true] {
-        let before = |store: &Process<'_>| {
+        let setup = |store: &Process<'_>| {
             with_garbage(store);
             if incomplete {
                 store.volume(SMALL).unwrap().mark_incomplete().unwrap();
             }
         };
-        crash_at_every_change(before, work, |store, is_done, when| {
+        crash_at_every_change(setup, work, |store, has_succeeded, when| {
             let state = store.state(SMALL).unwrap();
-            let expected = (EARLIER, false, None, incomplete);
+            let expected = (SEAL_EPOCH, false, None, incomplete);
             assert_eq!(
                 (state.epoch, state.filling, state.read_only.as_ref(), state.incomplete),
                 expected,
@@ -238,9 +257,9 @@ fn interrupted_compaction_leaves_old_or_new_file() {
             let end = Some(end_of(store, SMALL));
             assert_eq!((&state.members[..], state.sealed), (&members()[..2], end), "{when}");
             let info = store.infos().remove(0);
-            assert!(!is_done || info.garbage_bytes == 0, "{when}");
+            assert!(!has_succeeded || info.garbage_bytes == 0, "{when}");
             assert_eq!(info.needles, 10, "{when}");
-            store.holds(10..20);
+            store.assert_holds(10..20);
             // The old file is not kept after a compaction, even if the volume was incomplete.
             assert_eq!((store.count(".anew."), store.count(".replaced-")), (0, 0), "{when}");
             compact(store, SMALL).unwrap();
@@ -259,9 +278,9 @@ fn interrupted_removal_is_atomic() {
     crash_at_every_change(
         |store| create(store).unwrap(),
         remove,
-        |store, is_done, when| {
+        |store, has_succeeded, when| {
             if let Some(state) = store.state(SMALL) {
-                assert!(!is_done && state.members == members(), "{when}: {state:?}");
+                assert!(!has_succeeded && state.members == members(), "{when}: {state:?}");
             }
             // The master repeats the command.
             store.remove_empty_volume(SMALL).unwrap();

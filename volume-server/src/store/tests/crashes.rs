@@ -1,4 +1,9 @@
 //! Tests recovery from files left by crashes and faulty disks.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. A read fails with `Absent` if the needle certainly
+//! does not exist, and with `Lost` if it may have been in an unreadable record. An *incarnation* is the
+//! random id of one data file; a replacement file gets a new one.
 
 use super::*;
 
@@ -31,7 +36,7 @@ async fn truncated_last_batch_keeps_earlier_needles() {
             let store = open(copy.path());
             assert_eq!(read_only(&store, volume), None, "cut at {cut}");
             for key in 0..4 {
-                holds(&store, volume, key, 90 + key as usize).await;
+                assert_holds(&store, volume, key, 90 + key as usize).await;
             }
             // The torn tail is removed from the volume and quarantined byte for byte, without trailing zeros.
             let quarantined = files_like(copy.path(), "torn");
@@ -51,8 +56,8 @@ async fn truncated_last_batch_keeps_earlier_needles() {
             store.close();
             drop(store);
             let store = open(copy.path());
-            holds(&store, volume, 3, 93).await;
-            holds(&store, volume, 20, 500).await;
+            assert_holds(&store, volume, 3, 93).await;
+            assert_holds(&store, volume, 20, 500).await;
             // The truncated records may have been acknowledged, so their needles are never reported as
             // absent.
             let unknown = store.read(volume, NeedleKey(12), Cookie(1)).await;
@@ -154,7 +159,7 @@ async fn recovery_survives_a_crash() {
     let store = open(dir.path());
     assert_eq!(files_like(dir.path(), "torn").len(), 2, "an earlier quarantine file is not overwritten");
     assert!(end_of(&store, LARGE) > last);
-    holds(&store, LARGE, 10, 60).await;
+    assert_holds(&store, LARGE, 10, 60).await;
 }
 
 #[tokio::test]
@@ -168,7 +173,7 @@ async fn checkpoint_of_another_incarnation_is_ignored() {
     let copy = crash_copy(other.path());
     std::fs::copy(dir.path().join("00000007.checkpoint"), copy.path().join("00000007.checkpoint")).unwrap();
     let store = open(copy.path());
-    holds(&store, SMALL, 2, 100).await;
+    assert_holds(&store, SMALL, 2, 100).await;
     assert!(matches!(store.read(SMALL, NeedleKey(1), Cookie(1)).await, Err(ReadError::Absent(_))));
 }
 

@@ -1,13 +1,19 @@
 //! Tests full and failing disks.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. `Call::Publish` is the rename that puts a file in
+//! place. *Zeroing ahead* preallocates a file by writing zeros beyond its last record. The *reserve* is the
+//! free disk space that appends may not use. A *fill* copies a volume's needles to this server from other
+//! replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one.
 
 use std::io::ErrorKind;
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
-fn faulty() -> (tempfile::TempDir, FaultyDisk, Store) {
+fn store_on_faulty_disk() -> (tempfile::TempDir, FaultyDisk, Store) {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     let store = try_open(config(dir.path()), Arc::new(disk.clone())).unwrap();
@@ -16,17 +22,18 @@ fn faulty() -> (tempfile::TempDir, FaultyDisk, Store) {
     (dir, disk, store)
 }
 
-const EVERY_TIME: Fault =
+/// Every write to the data file of `SMALL` finds the disk full. Tests override fields for other faults.
+const DISK_FULL_FAULT: Fault =
     Fault { call: Call::Write, ends_with: "7.vol", kind: ErrorKind::StorageFull, partial: 0, once: false };
 
 #[tokio::test]
 async fn full_disk_rejects_the_append_and_recovers() {
     for (volume, ends_with) in [(SMALL, "7.vol"), (LARGE, "8.vol")] {
         for partial in [0, 10, 40, 400, 5000, 100_000] {
-            let (dir, disk, store) = faulty();
+            let (dir, disk, store) = store_on_faulty_disk();
             put(&store, volume, 1, 3000).await.unwrap();
             let end = end_of(&store, volume);
-            disk.set(Fault { ends_with, partial, ..EVERY_TIME });
+            disk.set(Fault { ends_with, partial, ..DISK_FULL_FAULT });
             let results = store.append(volume, vec![needle(2, 3000), needle(3, 3000)]).await;
             assert_eq!(results, [Err(AppendError::StorageFull), Err(AppendError::StorageFull)]);
             assert!(matches!(store.read(volume, NeedleKey(2), Cookie(1)).await, Err(ReadError::Absent(_))));
@@ -41,11 +48,11 @@ async fn full_disk_rejects_the_append_and_recovers() {
             assert_eq!(put(&store, LARGE, 4, 10).await, Err(AppendError::StorageFull));
             store.refresh_space();
             put(&store, volume, 2, 2000).await.unwrap();
-            holds(&store, volume, 1, 3000).await;
-            holds(&store, volume, 2, 2000).await;
+            assert_holds(&store, volume, 1, 3000).await;
+            assert_holds(&store, volume, 2, 2000).await;
             store.close();
             drop(store);
-            holds(&open(dir.path()), volume, 2, 2000).await;
+            assert_holds(&open(dir.path()), volume, 2, 2000).await;
         }
     }
 }
@@ -78,14 +85,14 @@ async fn reserve_rejects_appends_until_space_is_freed() {
 
 #[tokio::test]
 async fn failed_sync_is_permanent_and_never_retried() {
-    let (dir, disk, store) = faulty();
+    let (dir, disk, store) = store_on_faulty_disk();
     put(&store, LARGE, 1, 3000).await.unwrap();
     disk.set(Fault {
         call: Call::Sync,
         ends_with: "8.vol",
         kind: ErrorKind::Other,
         once: true,
-        ..EVERY_TIME
+        ..DISK_FULL_FAULT
     });
     let failed = put(&store, LARGE, 2, 3000).await;
     assert!(matches!(failed, Err(AppendError::ReadOnly { .. })), "{failed:?}");
@@ -94,7 +101,7 @@ async fn failed_sync_is_permanent_and_never_retried() {
         assert!(matches!(put(&store, LARGE, key, 10).await, Err(AppendError::ReadOnly { .. })));
     }
     assert!(matches!(store.read(LARGE, NeedleKey(2), Cookie(1)).await, Err(ReadError::Absent(_))));
-    holds(&store, LARGE, 1, 3000).await;
+    assert_holds(&store, LARGE, 1, 3000).await;
     put(&store, SMALL, 1, 10).await.unwrap();
     store.close();
     assert_eq!(disk.count(Call::Sync, "8.vol"), syncs, "a failed sync is not retried, even at shutdown");
@@ -103,31 +110,31 @@ async fn failed_sync_is_permanent_and_never_retried() {
     let store = open(dir.path());
     assert!(read_only(&store, LARGE).unwrap().contains("sync failed"));
     assert!(matches!(put(&store, LARGE, 11, 10).await, Err(AppendError::ReadOnly { .. })));
-    holds(&store, LARGE, 1, 3000).await;
+    assert_holds(&store, LARGE, 1, 3000).await;
     store.seal(LARGE, Epoch(9)).unwrap();
 }
 
 #[tokio::test]
 async fn failed_write_or_zeroing_makes_the_volume_read_only() {
-    let (_dir, disk, store) = faulty();
-    disk.set(Fault { ends_with: "8.vol", kind: ErrorKind::Other, once: true, ..EVERY_TIME });
+    let (_dir, disk, store) = store_on_faulty_disk();
+    disk.set(Fault { ends_with: "8.vol", kind: ErrorKind::Other, once: true, ..DISK_FULL_FAULT });
     assert!(matches!(put(&store, LARGE, 1, 10).await, Err(AppendError::ReadOnly { .. })));
     assert!(read_only(&store, LARGE).unwrap().contains("write failed"));
-    disk.set(Fault { call: Call::Preallocator, kind: ErrorKind::Other, ..EVERY_TIME });
+    disk.set(Fault { call: Call::Preallocator, kind: ErrorKind::Other, ..DISK_FULL_FAULT });
     let mut key = 0;
     while put(&store, SMALL, key, 100_000).await.is_ok() {
         key += 1;
     }
     assert!(read_only(&store, SMALL).unwrap().contains("zeroing ahead failed"));
     for key in 0..key {
-        holds(&store, SMALL, key, 100_000).await;
+        assert_holds(&store, SMALL, key, 100_000).await;
     }
 }
 
 #[tokio::test]
 async fn full_disk_only_stops_zeroing() {
-    let (dir, disk, store) = faulty();
-    disk.set(Fault { call: Call::Preallocator, ..EVERY_TIME });
+    let (dir, disk, store) = store_on_faulty_disk();
+    disk.set(Fault { call: Call::Preallocator, ..DISK_FULL_FAULT });
     for key in 0..60 {
         put(&store, SMALL, key, 50_000).await.unwrap();
     }
@@ -139,23 +146,23 @@ async fn full_disk_only_stops_zeroing() {
     let copy = crash_copy(dir.path());
     let store = open(copy.path());
     for key in 0..90 {
-        holds(&store, SMALL, key, 50_000).await;
+        assert_holds(&store, SMALL, key, 50_000).await;
     }
 }
 
 #[tokio::test]
 async fn failed_undo_makes_the_volume_read_only() {
-    let (_dir, disk, store) = faulty();
+    let (_dir, disk, store) = store_on_faulty_disk();
     put(&store, LARGE, 1, 10).await.unwrap();
-    disk.set(Fault { ends_with: "8.vol", partial: 20, ..EVERY_TIME });
-    disk.set(Fault { call: Call::SetLen, ends_with: "8.vol", kind: ErrorKind::Other, ..EVERY_TIME });
+    disk.set(Fault { ends_with: "8.vol", partial: 20, ..DISK_FULL_FAULT });
+    disk.set(Fault { call: Call::SetLen, ends_with: "8.vol", kind: ErrorKind::Other, ..DISK_FULL_FAULT });
     assert!(matches!(put(&store, LARGE, 2, 10).await, Err(AppendError::ReadOnly { .. })));
 }
 
 #[tokio::test]
 async fn append_fails_if_its_epoch_cannot_be_persisted() {
-    let (dir, disk, store) = faulty();
-    disk.set(Fault { call: Call::Publish, ends_with: "8.state", kind: ErrorKind::Other, ..EVERY_TIME });
+    let (dir, disk, store) = store_on_faulty_disk();
+    disk.set(Fault { call: Call::Publish, ends_with: "8.state", kind: ErrorKind::Other, ..DISK_FULL_FAULT });
     let higher = NewNeedle::new(Epoch(8), NeedleKey(1), Cookie(1), 2, vec![data(1, 10)], None).unwrap();
     assert!(matches!(store.append(LARGE, vec![higher]).await[..], [Err(AppendError::ReadOnly { .. })]));
     assert!(store.seal(SMALL, Epoch(8)).is_ok());
@@ -166,8 +173,13 @@ async fn append_fails_if_its_epoch_cannot_be_persisted() {
 
 #[tokio::test]
 async fn failed_checkpoint_loses_nothing() {
-    let (dir, disk, store) = faulty();
-    disk.set(Fault { call: Call::Publish, ends_with: ".checkpoint", kind: ErrorKind::Other, ..EVERY_TIME });
+    let (dir, disk, store) = store_on_faulty_disk();
+    disk.set(Fault {
+        call: Call::Publish,
+        ends_with: ".checkpoint",
+        kind: ErrorKind::Other,
+        ..DISK_FULL_FAULT
+    });
     for key in 0..20 {
         put(&store, SMALL, key, 100).await.unwrap();
     }
@@ -175,7 +187,7 @@ async fn failed_checkpoint_loses_nothing() {
     drop(store);
     let store = open(dir.path());
     for key in 0..20 {
-        holds(&store, SMALL, key, 100).await;
+        assert_holds(&store, SMALL, key, 100).await;
     }
     put(&store, SMALL, 20, 100).await.unwrap();
 }
@@ -183,7 +195,7 @@ async fn failed_checkpoint_loses_nothing() {
 #[tokio::test]
 async fn recovery_rewrites_and_syncs_unsynced_records() {
     for torn in [false, true] {
-        let (dir, _disk, store) = faulty();
+        let (dir, _disk, store) = store_on_faulty_disk();
         for key in 0..5 {
             put(&store, LARGE, key, 3000).await.unwrap();
         }
@@ -207,7 +219,7 @@ async fn recovery_rewrites_and_syncs_unsynced_records() {
             assert_eq!(changes, [Call::Write, Call::Sync]);
         }
         for key in 0..4 {
-            holds(&store, LARGE, key, 3000).await;
+            assert_holds(&store, LARGE, key, 3000).await;
         }
         store.close();
         drop(store);
@@ -223,7 +235,7 @@ async fn recovery_rewrites_and_syncs_unsynced_records() {
 async fn recovery_failure_is_persisted_and_limited_to_its_volume() {
     for torn in [false, true] {
         for call in [Call::Sync, Call::Write, Call::SetLen] {
-            let (dir, _disk, store) = faulty();
+            let (dir, _disk, store) = store_on_faulty_disk();
             put(&store, LARGE, 1, 3000).await.unwrap();
             put(&store, LARGE, 2, 3000).await.unwrap();
             put(&store, SMALL, 1, 100).await.unwrap();
@@ -234,31 +246,31 @@ async fn recovery_failure_is_persisted_and_limited_to_its_volume() {
                 file.set_len(end - 10).unwrap();
             }
             let disk = FaultyDisk::default();
-            disk.set(Fault { call, ends_with: "8.vol", kind: ErrorKind::Other, ..EVERY_TIME });
+            disk.set(Fault { call, ends_with: "8.vol", kind: ErrorKind::Other, ..DISK_FULL_FAULT });
             let store = try_open(config(copy.path()), Arc::new(disk.clone())).unwrap();
-            holds(&store, SMALL, 1, 100).await;
-            holds(&store, LARGE, 1, 3000).await;
+            assert_holds(&store, SMALL, 1, 100).await;
+            assert_holds(&store, LARGE, 1, 3000).await;
             let fails = torn || call != Call::SetLen;
             assert_eq!(read_only(&store, LARGE).is_some(), fails, "{torn} {call:?}");
             store.close();
             drop(store);
             let store = open(copy.path());
             assert_eq!(read_only(&store, LARGE).is_some(), fails, "{torn} {call:?}: forgotten by a restart");
-            holds(&store, LARGE, 1, 3000).await;
+            assert_holds(&store, LARGE, 1, 3000).await;
         }
     }
 }
 
 #[tokio::test]
 async fn recovery_without_space_retries_at_next_start() {
-    let (dir, _disk, store) = faulty();
+    let (dir, _disk, store) = store_on_faulty_disk();
     put(&store, LARGE, 1, 3000).await.unwrap();
     put(&store, LARGE, 2, 3000).await.unwrap();
     let copy = crash_copy(dir.path());
     let file = std::fs::OpenOptions::new().write(true).open(vol(copy.path(), LARGE)).unwrap();
     file.set_len(end_of(&store, LARGE) - 10).unwrap();
     let disk = FaultyDisk::default();
-    disk.set(Fault { ends_with: "", ..EVERY_TIME });
+    disk.set(Fault { ends_with: "", ..DISK_FULL_FAULT });
     let store = try_open(config(copy.path()), Arc::new(disk)).unwrap();
     let found = store.read(LARGE, NeedleKey(1), Cookie(1)).await;
     assert!(matches!(found, Err(ReadError::Broken { .. })), "{found:?}");
@@ -266,14 +278,14 @@ async fn recovery_without_space_retries_at_next_start() {
     drop(store);
     let store = open(copy.path());
     assert_eq!(read_only(&store, LARGE), None, "the volume is healthy");
-    holds(&store, LARGE, 1, 3000).await;
+    assert_holds(&store, LARGE, 1, 3000).await;
     put(&store, LARGE, 3, 10).await.unwrap();
     assert_eq!(files_like(copy.path(), "torn").len(), 1);
 }
 
 #[tokio::test]
 async fn unreadable_file_does_not_affect_other_volumes() {
-    let (dir, _disk, store) = faulty();
+    let (dir, _disk, store) = store_on_faulty_disk();
     for key in 0..5 {
         put(&store, SMALL, key, 100).await.unwrap();
         put(&store, LARGE, key, 100).await.unwrap();
@@ -282,11 +294,11 @@ async fn unreadable_file_does_not_affect_other_volumes() {
     drop(store);
     for file in ["7.checkpoint", "7.state", "7.vol"] {
         let disk = FaultyDisk::default();
-        disk.set(Fault { call: Call::Read, ends_with: file, kind: ErrorKind::Other, ..EVERY_TIME });
+        disk.set(Fault { call: Call::Read, ends_with: file, kind: ErrorKind::Other, ..DISK_FULL_FAULT });
         let store = try_open(config(dir.path()), Arc::new(disk.clone())).unwrap();
-        holds(&store, LARGE, 4, 100).await;
+        assert_holds(&store, LARGE, 4, 100).await;
         if file == "7.checkpoint" {
-            holds(&store, SMALL, 4, 100).await;
+            assert_holds(&store, SMALL, 4, 100).await;
             put(&store, LARGE, 100, 10).await.unwrap();
         } else {
             let found = store.read(SMALL, NeedleKey(4), Cookie(1)).await;
@@ -296,21 +308,21 @@ async fn unreadable_file_does_not_affect_other_volumes() {
         drop(store);
         // The fault was the disk's, so the volume opens normally afterwards.
         let store = open(dir.path());
-        holds(&store, SMALL, 4, 100).await;
+        assert_holds(&store, SMALL, 4, 100).await;
         assert_eq!(read_only(&store, SMALL), None);
     }
 }
 
 #[tokio::test]
 async fn interrupted_creation_can_always_be_repeated() {
-    let (dir, disk, store) = faulty();
+    let (dir, disk, store) = store_on_faulty_disk();
     let new = VolumeId(9);
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "inventory",
         kind: ErrorKind::Other,
         once: true,
-        ..EVERY_TIME
+        ..DISK_FULL_FAULT
     });
     assert!(store.create(new, EPOCH, SizeClass::Small).is_err());
     // Leave the state file of the second attempt with the data file of the first.
@@ -319,7 +331,7 @@ async fn interrupted_creation_can_always_be_repeated() {
         ends_with: "9.vol",
         kind: ErrorKind::Other,
         once: true,
-        ..EVERY_TIME
+        ..DISK_FULL_FAULT
     });
     assert!(store.create(new, EPOCH, SizeClass::Small).is_err());
     let copy = crash_copy(dir.path());
@@ -328,7 +340,7 @@ async fn interrupted_creation_can_always_be_repeated() {
     for store in [&store, &restarted] {
         store.create(new, EPOCH, SizeClass::Small).unwrap();
         put(store, new, 1, 100).await.unwrap();
-        holds(store, new, 1, 100).await;
+        assert_holds(store, new, 1, 100).await;
     }
 }
 
@@ -359,7 +371,7 @@ pub(super) fn wait_for(disk: &FaultyDisk, call: Call, ends_with: &str) {
 
 #[tokio::test]
 async fn seal_replies_before_truncation_and_blocks_writes_until_then() {
-    let (dir, disk, store) = faulty();
+    let (dir, disk, store) = store_on_faulty_disk();
     for key in 0..10 {
         put(&store, SMALL, key, 1000).await.unwrap();
     }
@@ -383,43 +395,43 @@ async fn seal_replies_before_truncation_and_blocks_writes_until_then() {
     let store = open(dir.path());
     assert_eq!(read_only(&store, SMALL), None);
     for key in 0..11 {
-        holds(&store, SMALL, key, 1000).await;
+        assert_holds(&store, SMALL, key, 1000).await;
     }
 }
 
 #[tokio::test]
 async fn unpersisted_seal_is_reported() {
-    let (_dir, disk, store) = faulty();
+    let (_dir, disk, store) = store_on_faulty_disk();
     put(&store, SMALL, 1, 10).await.unwrap();
-    disk.set(Fault { call: Call::Publish, ends_with: "7.state", kind: ErrorKind::Other, ..EVERY_TIME });
+    disk.set(Fault { call: Call::Publish, ends_with: "7.state", kind: ErrorKind::Other, ..DISK_FULL_FAULT });
     assert!(store.seal(SMALL, Epoch(8)).is_err());
     assert!(read_only(&store, SMALL).unwrap().contains("seal could not be persisted"));
     // A full disk is transient, so the volume does not become read-only.
-    disk.set(Fault { call: Call::Publish, ends_with: "8.state", ..EVERY_TIME });
+    disk.set(Fault { call: Call::Publish, ends_with: "8.state", ..DISK_FULL_FAULT });
     assert!(store.seal(LARGE, Epoch(8)).is_err());
     assert_eq!(read_only(&store, LARGE), None);
 }
 
 #[tokio::test]
 async fn rebuild_with_failed_sync_does_not_replace_the_old_file() {
-    let (dir, disk, store) = faulty();
+    let (dir, disk, store) = store_on_faulty_disk();
     put(&store, SMALL, 1, 3000).await.unwrap();
     store.seal(SMALL, EPOCH).unwrap();
     store.volume(SMALL).unwrap().fail("a sync failed");
-    let later = Epoch(EPOCH.0 + 1);
-    let begun = store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap();
+    let later_epoch = Epoch(EPOCH.0 + 1);
+    let begun = store.begin_fill(SMALL, later_epoch, SizeClass::Small, &[], 0).unwrap();
     assert_eq!(begun, FillStart::Rebuilding);
-    let copy = NewNeedle::new(later, NeedleKey(1), Cookie(1), 2, vec![data(1, 3000)], None).unwrap();
+    let copy = NewNeedle::new(later_epoch, NeedleKey(1), Cookie(1), 2, vec![data(1, 3000)], None).unwrap();
     assert_eq!(store.fill(SMALL, vec![copy]).await, [Ok(())]);
-    disk.set(Fault { call: Call::Sync, ends_with: "anew.vol", kind: ErrorKind::Other, ..EVERY_TIME });
-    let failed = store.finish_fill(SMALL, later, false);
+    disk.set(Fault { call: Call::Sync, ends_with: "anew.vol", kind: ErrorKind::Other, ..DISK_FULL_FAULT });
+    let failed = store.finish_fill(SMALL, later_epoch, false);
     assert!(matches!(failed, Err(StoreError::NotFillable { .. })), "{failed:?}");
-    holds(&store, SMALL, 1, 3000).await;
+    assert_holds(&store, SMALL, 1, 3000).await;
     disk.heal();
     store.close();
     drop(store);
     // The next startup does not switch to it either.
     let store = open(dir.path());
     assert_eq!(store.state(SMALL).unwrap().epoch, EPOCH);
-    holds(&store, SMALL, 1, 3000).await;
+    assert_holds(&store, SMALL, 1, 3000).await;
 }

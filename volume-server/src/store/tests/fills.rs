@@ -2,6 +2,12 @@
 //! fill.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. An *incomplete*
+//! volume may have lost needles without knowing which. A read fails with `Absent` if the needle certainly
+//! does not exist, and with `Lost` if it may have been in an unreadable record. A volume's *members* are the
+//! servers that hold its replicas. The *journal* holds the tombstones written after a volume was sealed. A
+//! *broken* volume is one that cannot be opened.
 
 use std::io::ErrorKind;
 
@@ -10,14 +16,14 @@ use hay_common::limits::GIB;
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
-const FILL: Epoch = Epoch(7);
+const FILL_EPOCH: Epoch = Epoch(7);
 
 fn name(key: u128) -> (NeedleKey, Cookie) {
     (NeedleKey(key), Cookie(1))
 }
 
 /// A sealed volume with three needles, and an empty one.
-async fn sealed() -> (tempfile::TempDir, Store) {
+async fn store_with_sealed_volume() -> (tempfile::TempDir, Store) {
     let (dir, store) = fresh();
     for key in 0..3 {
         put(&store, SMALL, key, 100).await.unwrap();
@@ -27,20 +33,20 @@ async fn sealed() -> (tempfile::TempDir, Store) {
     (dir, store)
 }
 
-fn begin(store: &Store, id: VolumeId, class: SizeClass) -> Result<FillStart, StoreError> {
-    store.begin_fill(id, FILL, class, &[NodeId::from_random(1)], 0)
+fn begin_fill(store: &Store, id: VolumeId, class: SizeClass) -> Result<FillStart, StoreError> {
+    store.begin_fill(id, FILL_EPOCH, class, &[NodeId::from_random(1)], 0)
 }
 
-type Before = fn(&Store, Epoch);
+type Setup = fn(&Store, Epoch);
 
 #[tokio::test]
 async fn mismatched_fill_changes_nothing() {
-    let later = Epoch(FILL.0 + 1);
+    let later = Epoch(FILL_EPOCH.0 + 1);
     let describe = |result: Result<FillStart, StoreError>| match result {
         Err(StoreError::NotFillable { reason, .. }) => reason,
         other => format!("{other:?}"),
     };
-    let cases: [(&str, Before, SizeClass, &str); 4] = [
+    let cases: [(&str, Setup, SizeClass, &str); 4] = [
         (
             "filled in that epoch",
             |store, later| store.seal(SMALL, later).unwrap(),
@@ -66,11 +72,11 @@ async fn mismatched_fill_changes_nothing() {
             "the volume is at epoch 8, but the copy was requested in epoch 7",
         ),
     ];
-    for (label, before, class, answer) in cases {
-        let (dir, store) = sealed().await;
+    for (label, before, class, expected_result) in cases {
+        let (dir, store) = store_with_sealed_volume().await;
         before(&store, later);
         let state = store.state(SMALL).unwrap();
-        assert_eq!(describe(begin(&store, SMALL, class)), answer, "{label}");
+        assert_eq!(describe(begin_fill(&store, SMALL, class)), expected_result, "{label}");
         assert_eq!(store.state(SMALL).unwrap(), state, "{label}");
         assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{label}");
     }
@@ -97,7 +103,7 @@ async fn fill_requires_space_for_the_missing_bytes() {
         disk.set_free(GIB + free);
         store.refresh_space();
         let before = store.state(SMALL).unwrap();
-        match store.begin_fill(SMALL, FILL, SizeClass::Small, &[], stored_bytes + needed) {
+        match store.begin_fill(SMALL, FILL_EPOCH, SizeClass::Small, &[], stored_bytes + needed) {
             Ok(begun) => assert!(fits && begun == FillStart::Filling, "{free} bytes free, {needed} needed"),
             Err(StoreError::InsufficientSpace { needed: reported, .. }) => {
                 assert!(!fits && reported == needed, "{free} bytes free, {needed} needed: {reported}");
@@ -110,8 +116,8 @@ async fn fill_requires_space_for_the_missing_bytes() {
 
 #[tokio::test]
 async fn unopenable_volume_rejects_fill_cancellation_and_deletes() {
-    let (dir, store) = sealed().await;
-    assert_eq!(begin(&store, SMALL, SizeClass::Small).unwrap(), FillStart::Filling);
+    let (dir, store) = store_with_sealed_volume().await;
+    assert_eq!(begin_fill(&store, SMALL, SizeClass::Small).unwrap(), FillStart::Filling);
     store.close();
     drop(store);
     let disk = FaultyDisk::default();
@@ -131,7 +137,7 @@ async fn unopenable_volume_rejects_fill_cancellation_and_deletes() {
     store.abort_fill(SMALL).unwrap();
     let state = store.state(SMALL).unwrap();
     assert!(!state.filling && !state.incomplete && state.sealed.is_some(), "{state:?}");
-    holds(&store, SMALL, 1, 100).await;
+    assert_holds(&store, SMALL, 1, 100).await;
 }
 
 #[tokio::test]
@@ -154,7 +160,7 @@ async fn delete_does_not_report_possibly_lost_needles_as_absent() {
         }
         assert!(matches!(store.read(SMALL, NeedleKey(1), Cookie(1)).await, Err(ReadError::Lost(_))));
         assert_eq!(delete(&[2]).unwrap(), 1);
-        begin(&store, SMALL, SizeClass::Small).unwrap();
+        begin_fill(&store, SMALL, SizeClass::Small).unwrap();
         let refused = delete(&[3]);
         assert!(matches!(refused, Err(DeleteError::Refused(AppendError::Filling(_)))), "{refused:?}");
     }
@@ -165,7 +171,7 @@ async fn delete_does_not_report_possibly_lost_needles_as_absent() {
 async fn corrupt_tombstones_are_reported() {
     // Corruption in the last batch is indistinguishable from a torn write.
     for (flipped, reappearing_key, is_reported) in [(40, 0, true), (100, 1, false)] {
-        let (dir, store) = sealed().await;
+        let (dir, store) = store_with_sealed_volume().await;
         for key in 0..2 {
             assert_eq!(store.delete(SMALL, vec![name(key)]).unwrap(), 1);
         }
@@ -181,7 +187,7 @@ async fn corrupt_tombstones_are_reported() {
             let reason = read_only(&store, SMALL);
             assert_eq!(reason.is_some(), is_reported, "byte {flipped}: {reason:?}");
             assert!(reason.is_none_or(|reason| reason.contains("journal of its deletions")));
-            holds(&store, SMALL, reappearing_key, 100).await;
+            assert_holds(&store, SMALL, reappearing_key, 100).await;
             assert!(matches!(
                 store.read(SMALL, NeedleKey(1 - reappearing_key), Cookie(1)).await,
                 Err(ReadError::Absent(_))

@@ -2,6 +2,9 @@
 //!
 //! Generate one with `HAY_FIXTURE=DIR cargo test -p hay-volume-server fixtures`, which uses a manual clock
 //! and a fixed seed. A format change gets a new directory. Existing ones never change.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A volume's
+//! *members* are the servers that hold its replicas.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,10 +16,10 @@ use super::*;
 
 const CREATED_MS: u64 = 1_700_000_000_000;
 /// The fixture that `write` reproduces.
-const NEWEST: &str = "volumes-2";
+const NEWEST_FIXTURE: &str = "volumes-2";
 
-/// An additional volume of small contents that is not sealed.
-const OPEN: VolumeId = VolumeId(9);
+/// An additional volume of the small size class that is not sealed.
+const UNSEALED: VolumeId = VolumeId(9);
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures").join(name)
@@ -24,7 +27,7 @@ fn fixture(name: &str) -> PathBuf {
 
 /// The volume, key and length of each live needle. One is empty, and one spans two blocks.
 const NEEDLES: &[(VolumeId, u128, usize)] =
-    &[(SMALL, 0, 0), (SMALL, 1, 1), (SMALL, 3, 300), (LARGE, 4, 65_537), (LARGE, 5, 7), (OPEN, 6, 64)];
+    &[(SMALL, 0, 0), (SMALL, 1, 1), (SMALL, 3, 300), (LARGE, 4, 65_537), (LARGE, 5, 7), (UNSEALED, 6, 64)];
 /// The deleted needles: one in a sealed volume and one in a writable one.
 const DELETED: &[(VolumeId, u128, usize)] = &[(SMALL, 2, 8), (LARGE, 7, 100)];
 
@@ -35,7 +38,7 @@ async fn write(dir: &Path) {
     let replicas = [store.node(), NodeId::from_random(77)];
     store.create_replica(SMALL, EPOCH, SizeClass::Small, &replicas).unwrap();
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
-    store.create(OPEN, EPOCH, SizeClass::Small).unwrap();
+    store.create(UNSEALED, EPOCH, SizeClass::Small).unwrap();
     for (volume, key, len) in NEEDLES.iter().chain(DELETED) {
         put(&store, *volume, *key, *len).await.unwrap();
         clock.advance(std::time::Duration::from_secs(60));
@@ -59,20 +62,20 @@ async fn read(dir: &Path) {
     let expected = [
         (SMALL, Epoch(4), VolumeState::Sealed, None),
         (LARGE, EPOCH, VolumeState::Writable, None),
-        (OPEN, EPOCH, VolumeState::Writable, None),
+        (UNSEALED, EPOCH, VolumeState::Writable, None),
     ];
     assert_eq!(states, expected);
     assert_eq!(store.state(SMALL).unwrap().members, [store.node(), NodeId::from_random(77)]);
     for (volume, key, len) in NEEDLES {
-        holds(&store, *volume, *key, *len).await;
+        assert_holds(&store, *volume, *key, *len).await;
     }
     for (volume, key, _) in DELETED {
         let gone = store.read(*volume, NeedleKey(*key), Cookie(1)).await;
         assert!(matches!(gone, Err(ReadError::Absent(_))), "{gone:?}");
     }
     // The store also accepts new appends.
-    put(&store, OPEN, 100, 5000).await.unwrap();
-    holds(&store, OPEN, 100, 5000).await;
+    put(&store, UNSEALED, 100, 5000).await.unwrap();
+    assert_holds(&store, UNSEALED, 100, 5000).await;
 }
 
 /// Reads all files except the lock. Trailing zeros are stripped, because their extent depends on timing.
@@ -108,7 +111,7 @@ async fn output_matches_the_newest_fixture() {
     let output_dir = std::env::var_os("HAY_FIXTURE").map(PathBuf::from);
     let dir = output_dir.as_deref().unwrap_or(temporary.path());
     write(dir).await;
-    let (now, then) = (files(dir), files(&fixture(NEWEST)));
+    let (now, then) = (files(dir), files(&fixture(NEWEST_FIXTURE)));
     assert_eq!(now.keys().collect::<Vec<_>>(), then.keys().collect::<Vec<_>>());
     for (name, bytes) in now {
         assert!(

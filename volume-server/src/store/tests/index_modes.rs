@@ -1,5 +1,9 @@
 //! Tests the on-disk needle index: the store behaves the same, memory use stays low, and no damage to the
 //! index files loses a needle.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. *Rows* are the key-value entries of an on-disk
+//! index.
 
 use std::process::Command;
 
@@ -109,7 +113,7 @@ async fn assert_intact(store: &Store) {
         assert!(matches!(absent, Err(ReadError::Absent(_))), "{key}: {absent:?}");
     }
     for key in 20..NEEDLES {
-        holds(store, SMALL, key, 20).await;
+        assert_holds(store, SMALL, key, 20).await;
     }
     let infos = store.infos();
     assert_eq!((infos[0].needles, &infos[0].read_only), (NEEDLES as u64 - 20, &None));
@@ -216,10 +220,10 @@ async fn check_index_corruption(mode: IndexMode) {
 }
 
 /// Checks the needle count and a sample of the needles.
-async fn has_all(store: &Store, keys: std::ops::Range<u128>) {
+async fn assert_holds_keys(store: &Store, keys: std::ops::Range<u128>) {
     assert_eq!(store.infos()[0].needles, (keys.end - keys.start) as u64);
     for key in keys.step_by(7) {
-        holds(store, SMALL, key, 20).await;
+        assert_holds(store, SMALL, key, 20).await;
     }
 }
 
@@ -231,35 +235,35 @@ async fn large_index_is_written_in_batches() {
 }
 
 async fn check_batched_writes(mode: IndexMode) {
-    const MANY: u128 = 3 * INDEX_CHANGES_MAX as u128;
+    const NEEDLE_COUNT: u128 = 3 * INDEX_CHANGES_MAX as u128;
     let dir = tempfile::tempdir().unwrap();
     let store = open_with(IndexMode::Memory, dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-    append_keys(&store, 0..MANY).await;
+    append_keys(&store, 0..NEEDLE_COUNT).await;
     // After a kill there is no checkpoint, so the whole file is replayed.
     let copy = crash_copy(dir.path());
     let store = open_with(mode, copy.path());
-    has_all(&store, 0..MANY).await;
-    append_keys(&store, MANY..2 * MANY).await;
+    assert_holds_keys(&store, 0..NEEDLE_COUNT).await;
+    append_keys(&store, NEEDLE_COUNT..2 * NEEDLE_COUNT).await;
     store.close();
     drop(store);
 
     // Simulate a kill during the load: some rows exist, but no header row.
     let engine = engine(copy.path(), mode);
-    let rows = engine.scan(&[], &[0xff; 32], MANY as usize).unwrap();
-    engine.delete_range(&rows[0].0, &rows[MANY as usize / 2].0).unwrap();
+    let rows = engine.scan(&[], &[0xff; 32], NEEDLE_COUNT as usize).unwrap();
+    engine.delete_range(&rows[0].0, &rows[NEEDLE_COUNT as usize / 2].0).unwrap();
     drop(engine);
     let store = open_with(mode, copy.path());
-    has_all(&store, 0..2 * MANY).await;
+    assert_holds_keys(&store, 0..2 * NEEDLE_COUNT).await;
 
     store.seal(SMALL, EPOCH).unwrap();
     wait_until_truncated(&store, SMALL);
-    delete(&store, 0..MANY);
+    delete(&store, 0..NEEDLE_COUNT);
     assert!(compact(&store, SMALL).unwrap() > 0);
-    has_all(&store, MANY..2 * MANY).await;
+    assert_holds_keys(&store, NEEDLE_COUNT..2 * NEEDLE_COUNT).await;
     store.close();
     drop(store);
-    has_all(&open_with(mode, copy.path()), MANY..2 * MANY).await;
+    assert_holds_keys(&open_with(mode, copy.path()), NEEDLE_COUNT..2 * NEEDLE_COUNT).await;
 }
 
 #[tokio::test]
@@ -306,7 +310,7 @@ async fn measure_index_memory() {
         peak_bytes = peak_bytes.max(anonymous_bytes().unwrap());
     }
     for key in (0..count).step_by(count as usize / 1000) {
-        holds(&store, SMALL, key, 20).await;
+        assert_holds(&store, SMALL, key, 20).await;
     }
     let grown = peak_bytes.max(anonymous_bytes().unwrap()).saturating_sub(before);
     println!("{count} needles: {} KiB more, {:?}", grown >> 10, store.stats());

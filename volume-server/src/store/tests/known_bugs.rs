@@ -2,6 +2,14 @@
 //! table.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. An
+//! *incarnation* is the random id of one data file; a replacement file gets a new one. An *incomplete* volume
+//! may have lost needles without knowing which. A read fails with `Absent` if the needle certainly does not
+//! exist, and with `Lost` if it may have been in an unreadable record. A *fill* copies a volume's needles to
+//! this server from other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or
+//! unwritable one.
 
 use std::fs;
 
@@ -12,7 +20,7 @@ use super::*;
 
 /// Builds a directory whose volume 7 holds five needles plus `more`. It is sealed, and then the needles in
 /// `deleted` are deleted.
-async fn written(seed: u64, more: &[u128], deleted: &[u128]) -> tempfile::TempDir {
+async fn sealed_directory(seed: u64, more: &[u128], deleted: &[u128]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (clock, random) = (SystemClock::shared(), SeededRandom::shared(seed));
     let store = Store::open(config(dir.path()), RealDisk::shared(), clock, random).unwrap();
@@ -31,7 +39,7 @@ async fn written(seed: u64, more: &[u128], deleted: &[u128]) -> tempfile::TempDi
 /// Another system combined shards from different generations of a volume and returned wrong bytes.
 #[tokio::test]
 async fn files_of_different_incarnations_are_never_combined() {
-    let (one, other) = (written(1, &[], &[]).await, written(2, &[9], &[0, 1]).await);
+    let (one, other) = (sealed_directory(1, &[], &[]).await, sealed_directory(2, &[9], &[0, 1]).await);
     for ending in ["vol", "state", "checkpoint", "tombstones"] {
         let mixed = crash_copy(one.path());
         let name = format!("00000007.{ending}");
@@ -44,7 +52,7 @@ async fn files_of_different_incarnations_are_never_combined() {
         }
         assert_eq!(read_only(&store, SMALL), None, "{ending}");
         for key in 0..5 {
-            holds(&store, SMALL, key, 100).await;
+            assert_holds(&store, SMALL, key, 100).await;
         }
         let foreign = store.read(SMALL, NeedleKey(9), Cookie(1)).await;
         assert!(matches!(foreign, Err(ReadError::Absent(_))), "{ending}: {foreign:?}");
@@ -74,9 +82,10 @@ async fn only_complete_replica_reports_absence() {
         let found = read(&other, key).await;
         assert!(matches!(found, Err(ReadError::Lost(_))), "deleted or lost: {found:?}");
     }
+    // Only the corrupt replica marks its listing of needle names as incomplete.
     assert!(!store.names(LARGE, 0, 10).unwrap().incomplete && other.names(LARGE, 0, 10).unwrap().incomplete);
     for key in [0, 3, 4] {
-        holds(&other, LARGE, key, 100).await;
+        assert_holds(&other, LARGE, key, 100).await;
     }
 }
 
@@ -122,13 +131,13 @@ async fn startup_keeps_a_rewrite_whose_original_is_gone() {
     let store = open(copy.path());
     assert!(!written.exists());
     for key in 0..5 {
-        holds(&store, SMALL, key, 100).await;
+        assert_holds(&store, SMALL, key, 100).await;
     }
 }
 
 #[tokio::test]
 async fn files_of_a_newer_format_are_rejected_unchanged() {
-    let dir = written(1, &[], &[]).await;
+    let dir = sealed_directory(1, &[], &[]).await;
     for (ending, head) in
         [("vol", SUPERBLOCK_BYTES), ("state", usize::MAX), ("checkpoint", Checkpoint::HEADER_BYTES)]
     {
@@ -146,7 +155,7 @@ async fn files_of_a_newer_format_are_rejected_unchanged() {
             ("state", Ok(store)) => assert!(store.broken()[0].reason.contains("version is 9")),
             ("checkpoint", Ok(store)) => {
                 for key in 0..5 {
-                    holds(&store, SMALL, key, 100).await;
+                    assert_holds(&store, SMALL, key, 100).await;
                 }
                 continue;
             }

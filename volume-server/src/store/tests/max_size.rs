@@ -1,5 +1,8 @@
 //! Tests a volume that has reached its maximum size of 32 GiB. All but its end is a sparse hole that a
 //! checkpoint covers.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A needle's *name*
+//! is its key and cookie. *Packing* shrinks a sealed volume's in-memory index to a denser form.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -13,7 +16,7 @@ use crate::store::recover::read_checkpoint;
 
 /// The space left in the volume when it is opened.
 const REMAINING_BYTES: u64 = 300_000;
-const HEADER: u64 = HEADER_BYTES as u64;
+const HEADER_LEN: u64 = HEADER_BYTES as u64;
 
 /// Extends a closed volume's file so that only `REMAINING_BYTES` are left.
 pub(crate) fn stretch(dir: &Path, volume: VolumeId) {
@@ -58,9 +61,9 @@ async fn volume_grows_to_its_maximum_size() {
         assert_eq!((free_bytes(&store), read_only(&store, volume)), (REMAINING_BYTES, None));
         put(&store, volume, 2, 100_000).await.unwrap();
         // Leave space only for a batch with one empty needle, at the last possible record offset.
-        let longest_len = length_of(free_bytes(&store) - 3 * HEADER);
+        let longest_len = length_of(free_bytes(&store) - 3 * HEADER_LEN);
         put(&store, volume, 3, longest_len).await.unwrap();
-        assert_eq!(free_bytes(&store), 2 * HEADER);
+        assert_eq!(free_bytes(&store), 2 * HEADER_LEN);
         assert_eq!(put(&store, volume, 4, 1).await, Err(AppendError::Full(volume)));
         put(&store, volume, 4, 0).await.unwrap();
         assert_eq!(free_bytes(&store), 0);
@@ -73,7 +76,7 @@ async fn volume_grows_to_its_maximum_size() {
         assert_eq!((free_bytes(&killed), read_only(&killed, volume)), (0, None));
         for store in [&killed, &store] {
             for (key, len) in needles {
-                holds(store, volume, key, len).await;
+                assert_holds(store, volume, key, len).await;
             }
             let last = store.names(volume, VOLUME_BYTES_MAX - REMAINING_BYTES, 10).unwrap();
             assert_eq!(last.names.iter().map(|(key, ..)| key.0).collect::<Vec<_>>(), [2, 3, 4]);
@@ -93,7 +96,7 @@ async fn volume_grows_to_its_maximum_size() {
         let info = store.infos().into_iter().find(|info| info.id == volume).unwrap();
         assert_eq!((info.state, info.size_bytes, info.needles), (VolumeState::Sealed, VOLUME_BYTES_MAX, 3));
         for (key, len) in &needles[..3] {
-            holds(&store, volume, *key, *len).await;
+            assert_holds(&store, volume, *key, *len).await;
         }
         let deleted = store.read(volume, NeedleKey(4), Cookie(1)).await;
         assert!(matches!(deleted, Err(ReadError::Absent(_))), "{deleted:?}");

@@ -1,4 +1,7 @@
 //! Tests of the store on real files, on copies that simulate a crash, and on a failing disk.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A *fill* copies a
+//! volume's needles to this server from other replicas.
 
 mod basic;
 mod checks;
@@ -87,7 +90,8 @@ pub(crate) async fn put(store: &Store, volume: VolumeId, key: u128, len: usize) 
     store.append(volume, vec![needle(key, len)]).await.pop().unwrap()
 }
 
-pub(crate) async fn holds(store: &Store, volume: VolumeId, key: u128, len: usize) {
+/// Asserts that the needle `key` is readable and has the `len` bytes that `put` wrote.
+pub(crate) async fn assert_holds(store: &Store, volume: VolumeId, key: u128, len: usize) {
     let found = store.read(volume, NeedleKey(key), Cookie(1)).await.unwrap();
     assert_eq!(found.codec, 2);
     assert!(found.data == data(key, len), "key {key} of {len} bytes differs");
@@ -116,6 +120,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
+/// The path of a volume's data file.
 pub(crate) fn vol(dir: &Path, volume: VolumeId) -> PathBuf {
     dir.join(format!("{:08}.vol", volume.0))
 }
@@ -130,10 +135,12 @@ pub(crate) fn end_of(store: &Store, volume: VolumeId) -> u64 {
     store.infos().iter().find(|i| i.id == volume).unwrap().size_bytes
 }
 
+/// Why the volume is read-only, if it is.
 pub(crate) fn read_only(store: &Store, volume: VolumeId) -> Option<String> {
     store.infos().iter().find(|i| i.id == volume).unwrap().read_only.clone()
 }
 
+/// The files in `dir` whose names contain `part`.
 pub(crate) fn files_like(dir: &Path, part: &str) -> Vec<PathBuf> {
     let names = RealDisk.read_dir(dir).unwrap();
     names.into_iter().filter(|n| n.to_str().unwrap().contains(part)).map(|n| dir.join(n)).collect()

@@ -1,4 +1,7 @@
 //! Random operations checked against a model of the store's contents.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +13,21 @@ use super::*;
 /// Maps volume and key to the data length.
 type Model = BTreeMap<(VolumeId, u128), usize>;
 
-async fn matches(store: &Store, model: &Model, seed: u64) {
+async fn assert_matches_model(store: &Store, model: &Model, seed: u64) {
     let needles: u64 = store.infos().iter().map(|i| i.needles).sum();
     assert_eq!(needles, model.len() as u64, "seed {seed}");
     for ((volume, key), len) in model {
-        holds(store, *volume, *key, *len).await;
+        assert_holds(store, *volume, *key, *len).await;
     }
 }
 
-async fn batch(store: &Store, model: &mut Model, rng: &mut StdRng, sealed: &[VolumeId], seed: u64) {
+async fn append_random_batch(
+    store: &Store,
+    model: &mut Model,
+    rng: &mut StdRng,
+    sealed: &[VolumeId],
+    seed: u64,
+) {
     let volume = if rng.random_bool(0.6) { SMALL } else { LARGE };
     let requested: Vec<(u128, usize)> = (0..rng.random_range(1..8))
         .map(|_| (rng.random_range(0..400u128), rng.random_range(0..3000usize)))
@@ -49,7 +58,7 @@ async fn store_matches_the_model_under_random_operations() {
         let (mut model, mut sealed) = (Model::new(), Vec::new());
         for _ in 0..60 {
             match rng.random_range(0..100) {
-                0..85 => batch(&store, &mut model, &mut rng, &sealed, seed).await,
+                0..85 => append_random_batch(&store, &mut model, &mut rng, &sealed, seed).await,
                 85..90 => {
                     store.close();
                     drop(store);
@@ -68,9 +77,9 @@ async fn store_matches_the_model_under_random_operations() {
                 }
             }
         }
-        matches(&store, &model, seed).await;
+        assert_matches_model(&store, &model, seed).await;
         store.close();
         drop(store);
-        matches(&open(dir.path()), &model, seed).await;
+        assert_matches_model(&open(dir.path()), &model, seed).await;
     }
 }

@@ -1,6 +1,13 @@
 //! Tests rebuilds of unwritable volumes: failing steps, lack of space, and recovery at the next startup.
 //!
 //! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
+//!
+//! A *fill* copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new
+//! file, which replaces a corrupt or unwritable one. `SMALL` (volume 7) and `LARGE` (volume 8) are the test
+//! volumes of the two size classes. `crash_copy` copies a directory as a killed process would leave it. An
+//! *incomplete* volume may have lost needles without knowing which. `Call::Publish` is the rename that puts a
+//! file in place. *Headroom* is free space above the reserve that is kept for writers. A volume object is
+//! *retired* once its files are replaced or deleted.
 
 use std::io::ErrorKind;
 
@@ -13,7 +20,9 @@ const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
 const NEEDLES: u128 = 5;
 
 /// A store with a sealed, read-only volume and a second, healthy one.
-async fn damaged(config: impl FnOnce(&Path) -> StoreConfig) -> (tempfile::TempDir, FaultyDisk, Store) {
+async fn store_with_failed_volume(
+    config: impl FnOnce(&Path) -> StoreConfig,
+) -> (tempfile::TempDir, FaultyDisk, Store) {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     disk.set_free(1 << 40);
@@ -29,25 +38,25 @@ async fn damaged(config: impl FnOnce(&Path) -> StoreConfig) -> (tempfile::TempDi
     (dir, disk, store)
 }
 
-fn begin(store: &Store, size_bytes: u64) -> Result<FillStart, StoreError> {
+fn begin_fill(store: &Store, size_bytes: u64) -> Result<FillStart, StoreError> {
     store.begin_fill(SMALL, LATER_EPOCH, SizeClass::Small, &[], size_bytes)
 }
 
-fn copy(key: u128) -> NewNeedle {
+fn copied_needle(key: u128) -> NewNeedle {
     NewNeedle::new(LATER_EPOCH, NeedleKey(key), Cookie(1), 2, vec![data(key, 3000)], None).unwrap()
 }
 
 /// Runs a rebuild up to, but not including, `finish_fill`.
 async fn run_rebuild(store: &Store) {
-    assert_eq!(begin(store, 0).unwrap(), FillStart::Rebuilding);
+    assert_eq!(begin_fill(store, 0).unwrap(), FillStart::Rebuilding);
     let missing = (0..NEEDLES).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
-    let results = store.fill(SMALL, missing.map(copy).collect()).await;
+    let results = store.fill(SMALL, missing.map(copied_needle).collect()).await;
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
 
 async fn assert_holds_all(store: &Store) {
     for key in 0..NEEDLES {
-        holds(store, SMALL, key, 3000).await;
+        assert_holds(store, SMALL, key, 3000).await;
     }
 }
 
@@ -55,7 +64,7 @@ async fn assert_holds_all(store: &Store) {
 async fn failed_rebuild_step_succeeds_on_retry() {
     for incomplete in [false, true] {
         for ops_before_failure in 0.. {
-            let (dir, disk, store) = damaged(config).await;
+            let (dir, disk, store) = store_with_failed_volume(config).await;
             run_rebuild(&store).await;
             disk.fail_directory_op_after(ops_before_failure);
             let finished = store.finish_fill(SMALL, LATER_EPOCH, incomplete);
@@ -94,7 +103,7 @@ async fn failed_rebuild_step_succeeds_on_retry() {
 async fn failed_cancellation_can_be_retried_or_restarted() {
     for restarts_rebuild in [false, true] {
         for ops_before_failure in 0.. {
-            let (dir, disk, store) = damaged(config).await;
+            let (dir, disk, store) = store_with_failed_volume(config).await;
             run_rebuild(&store).await;
             disk.fail_directory_op_after(ops_before_failure);
             // The failure may hit only a checkpoint, which is harmless.
@@ -120,7 +129,7 @@ async fn failed_cancellation_can_be_retried_or_restarted() {
 /// A directory with a finished rebuild that is not yet renamed into place. With `moved`, the old file has
 /// already been renamed away.
 async fn before_rename(moved: bool) -> tempfile::TempDir {
-    let (dir, disk, store) = damaged(config).await;
+    let (dir, disk, store) = store_with_failed_volume(config).await;
     run_rebuild(&store).await;
     disk.set(Fault {
         call: Call::Publish,
@@ -163,7 +172,7 @@ async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
                 assert!(reported.contains("00000007.anew"), "{when}: {reported}");
             }
             // These files may be all that is left, so a new rebuild must not overwrite them.
-            let refused = begin(&store, 0);
+            let refused = begin_fill(&store, 0);
             assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{when}: {refused:?}");
             store.close();
             drop(store);
@@ -184,22 +193,22 @@ async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
 #[tokio::test]
 async fn rebuild_requires_space_for_itself_and_writers() {
     let config = |dir: &Path| StoreConfig { reserve_bytes: GIB, ..config(dir) };
-    let (dir, disk, store) = damaged(config).await;
+    let (dir, disk, store) = store_with_failed_volume(config).await;
     let free = |bytes| {
         disk.set_free(GIB + bytes);
         store.refresh_space();
     };
     free(VOLUME_HEADROOM_BYTES + 20_000);
-    let refused = begin(&store, 20_001);
+    let refused = begin_fill(&store, 20_001);
     assert!(matches!(refused, Err(StoreError::InsufficientSpace { needed: 20_001, .. })), "{refused:?}");
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
-    assert_eq!(begin(&store, 20_000).unwrap(), FillStart::Rebuilding);
-    assert_eq!(store.fill(SMALL, vec![copy(0)]).await, [Ok(())]);
+    assert_eq!(begin_fill(&store, 20_000).unwrap(), FillStart::Rebuilding);
+    assert_eq!(store.fill(SMALL, vec![copied_needle(0)]).await, [Ok(())]);
     // Writers use up space meanwhile. The rebuild fails, and they can continue.
     free(FILL_HEADROOM_BYTES + 2000);
-    assert_eq!(store.fill(SMALL, vec![copy(1)]).await, [Err(AppendError::StorageFull)]);
+    assert_eq!(store.fill(SMALL, vec![copied_needle(1)]).await, [Err(AppendError::StorageFull)]);
     put(&store, LARGE, 1, 100_000).await.unwrap();
-    assert!(begin(&store, 20_000).is_err(), "not enough free space for the rest");
+    assert!(begin_fill(&store, 20_000).is_err(), "not enough free space for the rest");
     store.abort_rebuild(SMALL).unwrap();
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(read_only(&store, SMALL).unwrap().contains("a sync failed"));
@@ -212,12 +221,12 @@ async fn rebuild_requires_space_for_itself_and_writers() {
 
 #[tokio::test]
 async fn cancelled_fill_cannot_change_the_volume() {
-    let (dir, _disk, store) = damaged(config).await;
+    let (dir, _disk, store) = store_with_failed_volume(config).await;
     let before = store.state(SMALL).unwrap();
     run_rebuild(&store).await;
     store.abort_fill(SMALL).unwrap();
     // The fill task has not noticed the cancellation.
-    assert_eq!(store.fill(SMALL, vec![copy(99)]).await, [Err(AppendError::Sealed(SMALL))]);
+    assert_eq!(store.fill(SMALL, vec![copied_needle(99)]).await, [Err(AppendError::Sealed(SMALL))]);
     let refused = store.finish_fill(SMALL, LATER_EPOCH, false);
     assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{refused:?}");
     assert_eq!(store.state(SMALL).unwrap(), before);
@@ -227,7 +236,7 @@ async fn cancelled_fill_cannot_change_the_volume() {
 
 #[tokio::test]
 async fn finished_rebuild_cannot_be_cancelled() {
-    let (dir, disk, store) = damaged(config).await;
+    let (dir, disk, store) = store_with_failed_volume(config).await;
     run_rebuild(&store).await;
     disk.set(Fault {
         call: Call::Publish,
@@ -256,15 +265,15 @@ async fn old_journal_does_not_apply_to_the_new_file() {
     let deleted = NEEDLES - 1;
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(deleted), Cookie(1))]).unwrap(), 1);
     store.volume(SMALL).unwrap().fail("a sync failed");
-    assert_eq!(begin(&store, 0).unwrap(), FillStart::Rebuilding);
-    assert!(store.fill(SMALL, (0..deleted).map(copy).collect()).await.iter().all(Result::is_ok));
+    assert_eq!(begin_fill(&store, 0).unwrap(), FillStart::Rebuilding);
+    assert!(store.fill(SMALL, (0..deleted).map(copied_needle).collect()).await.iter().all(Result::is_ok));
     store.finish_fill(SMALL, LATER_EPOCH, false).unwrap();
     let killed = crash_copy(dir.path());
     let restarted = open(killed.path());
     for store in [&store, &restarted] {
         assert_eq!(read_only(store, SMALL), None);
         for key in 0..deleted {
-            holds(store, SMALL, key, 3000).await;
+            assert_holds(store, SMALL, key, 3000).await;
         }
         let gone = store.read(SMALL, NeedleKey(deleted), Cookie(1)).await;
         assert!(matches!(gone, Err(ReadError::Absent(_))), "{gone:?}");
@@ -275,7 +284,7 @@ async fn old_journal_does_not_apply_to_the_new_file() {
 /// A task may still hold a volume object after its files are replaced or deleted.
 #[tokio::test]
 async fn retired_volume_object_makes_no_changes() {
-    let (dir, _disk, store) = damaged(config).await;
+    let (dir, _disk, store) = store_with_failed_volume(config).await;
     let (empty, replaced) = (VolumeId(9), store.volume(SMALL).unwrap());
     store.create(empty, EPOCH, SizeClass::Small).unwrap();
     let removed = store.volume(empty).unwrap();

@@ -1,4 +1,9 @@
 //! Tests that scrubbing finds corruption and reports nothing else as corrupt.
+//!
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
+//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. A *fill*
+//! copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new file, which
+//! replaces a corrupt or unwritable one.
 
 use std::io::ErrorKind;
 
@@ -101,7 +106,7 @@ async fn corrupt_volume_rejects_appends_and_can_be_sealed() {
     assert_eq!((sealed.state, sealed.read_only), (hay_common::model::VolumeState::Sealed, None));
     assert!(sealed.damaged && sealed.names.is_some());
     for key in [0, 2, 3, 4] {
-        holds(&store, SMALL, key, 500).await;
+        assert_holds(&store, SMALL, key, 500).await;
     }
     // A fill rebuilds the volume instead of trusting its contents.
     assert_eq!(store.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[], 0).unwrap(), FillStart::Rebuilding);
@@ -246,7 +251,7 @@ async fn scrub_checks_superblock_and_state_file() {
     flip(dir.path(), SMALL, 2000);
     scrub(&store, SMALL);
     assert_eq!(damage(&store, SMALL), (1, Some(0)));
-    holds(&store, SMALL, 1, 100).await;
+    assert_holds(&store, SMALL, 1, 100).await;
 }
 
 #[tokio::test]
@@ -274,7 +279,7 @@ async fn volume_without_superblock_is_readable_and_rewritten() {
     let store = open(dir.path());
     assert_eq!((damage(&store, LARGE), info(&store, LARGE).class), ((0, None), SizeClass::Large));
     for key in 0..3 {
-        holds(&store, LARGE, key, 300).await;
+        assert_holds(&store, LARGE, key, 300).await;
     }
 }
 

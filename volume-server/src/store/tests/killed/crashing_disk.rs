@@ -1,4 +1,6 @@
-//! A disk that kills its process with SIGKILL at a chosen crash point, and records the points passed.
+//! A disk that kills its process with SIGKILL at a chosen crash point, and counts the hits of each point.
+//!
+//! A *crash point* is a source line that modifies the disk.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -13,34 +15,34 @@ use rustix::process::{Signal, getpid, kill_process};
 /// A source line that modifies the disk, such as `volume-server/src/store/housekeeping.rs:38`.
 pub(super) type Point = String;
 
-/// Counts the passes of each crash point, and decides where the process dies.
+/// Counts the hits of each crash point, and decides where the process dies.
 #[derive(Default)]
 pub(super) struct CrashPlan {
-    passed: Mutex<BTreeMap<Point, u32>>,
-    /// The point at which to die, and the number of passes before that.
-    end: Option<(Point, u32)>,
+    hit_counts: Mutex<BTreeMap<Point, u32>>,
+    /// The point at which to die, and the number of its hits before that.
+    kill_at: Option<(Point, u32)>,
 }
 
 impl CrashPlan {
-    pub fn crashing_at(end: Option<(Point, u32)>) -> Arc<Self> {
-        Arc::new(Self { end, ..Self::default() })
+    pub fn crashing_at(kill_at: Option<(Point, u32)>) -> Arc<Self> {
+        Arc::new(Self { kill_at, ..Self::default() })
     }
 
-    pub fn passed(&self) -> BTreeMap<Point, u32> {
-        self.passed.lock().clone()
+    pub fn hit_counts(&self) -> BTreeMap<Point, u32> {
+        self.hit_counts.lock().clone()
     }
 
     #[track_caller]
-    fn pass(&self) {
+    fn record_hit(&self) {
         let from = Location::caller();
         let point = format!("{}:{}", from.file(), from.line());
         // The lock is held through the kill, so no other thread gets past its next disk modification.
-        let mut passed = self.passed.lock();
-        let times = passed.entry(point.clone()).or_default();
-        if self.end == Some((point, *times)) {
+        let mut hit_counts = self.hit_counts.lock();
+        let hits = hit_counts.entry(point.clone()).or_default();
+        if self.kill_at == Some((point, *hits)) {
             kill_process(getpid(), Signal::KILL).unwrap();
         }
-        *times += 1;
+        *hits += 1;
     }
 }
 
@@ -68,26 +70,26 @@ impl DiskFile for Crashing<Arc<dyn DiskFile>> {
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let all: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         let (front, back) = all.split_at(all.len() / 2);
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.write_all_at(&[IoSlice::new(front)], offset)?;
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.write_all_at(&[IoSlice::new(back)], offset + front.len() as u64)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.sync_data()
     }
 
     fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.preallocate_zeros(from, from.midpoint(to))?;
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.preallocate_zeros(from.midpoint(to), to)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.set_len(len)
     }
 
@@ -99,13 +101,13 @@ impl DiskFile for Crashing<Arc<dyn DiskFile>> {
 impl Disk for Crashing<SharedDisk> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::CreateNew {
-            self.plan.pass();
+            self.plan.record_hit();
         }
         Ok(Arc::new(Crashing { inner: self.inner.open(path, mode)?, plan: self.plan.clone() }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.create_dir_all(path)
     }
 
@@ -118,17 +120,17 @@ impl Disk for Crashing<SharedDisk> {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.remove_file(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.plan.pass();
+        self.plan.record_hit();
         self.inner.sync_dir(path)
     }
 

@@ -25,12 +25,12 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// The environment variable that holds the victim's working directory.
+/// The environment variable that holds the child process's working directory.
 const WORK_DIR: &str = "HAY_KILLED_DIR";
 /// A volume is sealed when it has this many needles.
-const NEEDLES: u64 = 60;
+const NEEDLES_PER_VOLUME: u64 = 60;
 /// The operation log lines that each process writes before it is killed.
-const LINES: usize = 150;
+const LOG_LINES_BEFORE_KILL: usize = 150;
 /// Maximum polls for those lines, 5 ms apart.
 const POLLS_MAX: u32 = 12_000;
 /// The number of consecutive processes that reuse one directory.
@@ -99,7 +99,7 @@ fn writable(store: &Store) -> VolumeId {
     let infos = store.infos();
     let last = infos.last().map_or(VolumeId(0), |info| info.id);
     match infos.iter().find(|info| info.state == VolumeState::Writable) {
-        Some(info) if info.needles < NEEDLES => return info.id,
+        Some(info) if info.needles < NEEDLES_PER_VOLUME => return info.id,
         Some(info) => store.seal(info.id, info.epoch).unwrap(),
         None => {}
     }
@@ -149,7 +149,7 @@ fn compact_all(store: &Store, log: &OperationLog, is_finished: &AtomicBool) {
     }
 }
 
-/// The victim process. Run as an ordinary test, it stops by itself and verifies the result.
+/// The child process that gets killed. Run as an ordinary test, it stops by itself and verifies the result.
 #[test]
 fn child_process_workload() {
     let work_dir = std::env::var_os(WORK_DIR).map(PathBuf::from);
@@ -196,9 +196,9 @@ fn check_against_log(store: &Store, dir: &Path) {
 }
 
 /// A child process that is killed on drop, so that a failing test does not leak it.
-struct Victim(Child);
+struct ChildGuard(Child);
 
-impl Drop for Victim {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -214,26 +214,26 @@ fn process(test: &str, dir: &Path) -> Command {
     command
 }
 
-fn start(dir: &Path) -> Victim {
-    Victim(process("child_process_workload", dir).spawn().unwrap())
+fn start(dir: &Path) -> ChildGuard {
+    ChildGuard(process("child_process_workload", dir).spawn().unwrap())
 }
 
-/// Waits for the victim to make progress, pauses, and kills it. Returns whether a compaction was interrupted.
-fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
+/// Waits for the child to make progress, pauses, and kills it. Returns whether a compaction was interrupted.
+fn kill(mut child: ChildGuard, dir: &Path, pause: Duration) -> bool {
     let (_, before, _) = OperationLog::read(dir);
     let mut polls = 0;
-    while OperationLog::read(dir).1 < before + LINES {
+    while OperationLog::read(dir).1 < before + LOG_LINES_BEFORE_KILL {
         polls += 1;
         assert!(polls < POLLS_MAX, "the child process makes no progress");
-        if let Some(status) = victim.0.try_wait().unwrap() {
+        if let Some(status) = child.0.try_wait().unwrap() {
             let mut output = String::new();
-            victim.0.stderr.take().unwrap().read_to_string(&mut output).unwrap();
+            child.0.stderr.take().unwrap().read_to_string(&mut output).unwrap();
             panic!("the child process exited with {status}: {output}");
         }
         std::thread::sleep(Duration::from_millis(5));
     }
     std::thread::sleep(pause);
-    drop(victim);
+    drop(child);
     !files_like(&dir.join("volumes"), ".anew.").is_empty()
 }
 

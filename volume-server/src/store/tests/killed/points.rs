@@ -1,5 +1,5 @@
-//! Kills a real process with SIGKILL at every pass of every crash point, and restarts on the files that it
-//! left.
+//! Kills a real process with SIGKILL each time that a crash point is reached, and restarts on the files that
+//! it left.
 //!
 //! The crash points are found by scanning the source for lines that modify the disk
 //! (docs/design/volume-store.md). The test fails if no scenario in [`scenarios`] was killed at one of
@@ -13,13 +13,13 @@ use super::scenarios::{self, SCENARIOS};
 use super::*;
 
 /// The environment variable that names the scenario to run.
-const SCENARIO: &str = "HAY_SCENARIO";
-/// The environment variable that sets where to kill the process, as `POINT TIMES`.
-const KILLED_AT: &str = "HAY_KILLED_AT";
-/// The file in which a surviving process lists the points that it passed, with their counts.
-const PASSED: &str = "passed";
+const SCENARIO_VAR: &str = "HAY_SCENARIO";
+/// The environment variable that sets where to kill the process, as `POINT EARLIER_HITS`.
+const KILLED_AT_VAR: &str = "HAY_KILLED_AT";
+/// The file in which a surviving process lists how often it reached each crash point.
+const HIT_COUNTS_FILE: &str = "passed";
 
-/// The calls of `hay_common::disk` that modify the disk.
+/// The source text of the calls of `hay_common::disk` that modify the disk.
 const CHANGES: [&str; 12] = [
     ".write_all_at(",
     ".write_synced_at(",
@@ -61,7 +61,7 @@ fn find_crash_points(dir: &Path) -> BTreeSet<Point> {
     points
 }
 
-/// The victim process. Run as an ordinary test, it runs every scenario to completion.
+/// The child process that gets killed. Run as an ordinary test, it runs every scenario to completion.
 #[test]
 fn child_process_scenario() {
     let Some(dir) = std::env::var_os(WORK_DIR).map(PathBuf::from) else {
@@ -72,17 +72,18 @@ fn child_process_scenario() {
         }
         return;
     };
-    let name = std::env::var(SCENARIO).unwrap();
+    let name = std::env::var(SCENARIO_VAR).unwrap();
     let (_, scenario) = SCENARIOS.into_iter().find(|(known, _)| *known == name).unwrap();
-    let plan = CrashPlan::crashing_at(std::env::var(KILLED_AT).ok().as_deref().map(point_and_times));
+    let plan =
+        CrashPlan::crashing_at(std::env::var(KILLED_AT_VAR).ok().as_deref().map(parse_point_and_count));
     scenarios::run_scenario(&dir, plan.clone(), scenario);
-    let lines = plan.passed().into_iter().map(|(point, times)| format!("{point} {times}\n"));
-    std::fs::write(dir.join(PASSED), lines.collect::<String>()).unwrap();
+    let lines = plan.hit_counts().into_iter().map(|(point, hits)| format!("{point} {hits}\n"));
+    std::fs::write(dir.join(HIT_COUNTS_FILE), lines.collect::<String>()).unwrap();
 }
 
-fn point_and_times(line: &str) -> (Point, u32) {
-    let (point, times) = line.split_once(' ').unwrap();
-    (point.to_owned(), times.parse().unwrap())
+fn parse_point_and_count(line: &str) -> (Point, u32) {
+    let (point, count) = line.split_once(' ').unwrap();
+    (point.to_owned(), count.parse().unwrap())
 }
 
 /// Runs a scenario in a child process, until it ends or reaches `killed_at`. Returns its directory and
@@ -90,7 +91,8 @@ fn point_and_times(line: &str) -> (Point, u32) {
 fn run(scenario: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut command = process("points::child_process_scenario", dir.path());
-    let ended = command.env(SCENARIO, scenario).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
+    let ended =
+        command.env(SCENARIO_VAR, scenario).envs(killed_at.map(|at| (KILLED_AT_VAR, at))).output().unwrap();
     let is_killed = ended.status.signal() == Some(rustix::process::Signal::KILL.as_raw());
     assert!(is_killed || ended.status.success(), "{scenario}: {}", String::from_utf8_lossy(&ended.stderr));
     (dir, is_killed)
@@ -98,30 +100,30 @@ fn run(scenario: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
 
 #[test]
 fn kill_at_any_crash_point_loses_nothing_acknowledged() {
-    let (mut hit, mut kills) = (BTreeSet::new(), 0);
+    let (mut tested_points, mut kills) = (BTreeSet::new(), 0);
     for (scenario, _) in SCENARIOS {
         let (full_run, _) = run(scenario, None);
-        let passed = std::fs::read_to_string(full_run.path().join(PASSED)).unwrap();
-        for (point, passes) in passed.lines().map(point_and_times) {
-            for times in 0..passes {
-                // Background threads may pass the point fewer times in this run.
-                let (dir, true) = run(scenario, Some(&format!("{point} {times}"))) else { continue };
+        let hit_counts = std::fs::read_to_string(full_run.path().join(HIT_COUNTS_FILE)).unwrap();
+        for (point, hits) in hit_counts.lines().map(parse_point_and_count) {
+            for earlier_hits in 0..hits {
+                // Background threads may reach the point fewer times in this run.
+                let (dir, true) = run(scenario, Some(&format!("{point} {earlier_hits}"))) else { continue };
                 let survived = std::panic::catch_unwind(|| scenarios::verify_after_restart(dir.path()));
                 assert!(
                     survived.is_ok(),
-                    "{scenario} was killed at {point}, which it had passed {times} times"
+                    "{scenario} was killed at {point}, which it had passed {earlier_hits} times"
                 );
-                hit.insert(point.clone());
+                tested_points.insert(point.clone());
                 kills += 1;
             }
         }
     }
-    let registered = find_crash_points(Path::new("volume-server/src"));
-    let untested: Vec<_> = registered.difference(&hit).collect();
+    let source_points = find_crash_points(Path::new("volume-server/src"));
+    let untested: Vec<_> = source_points.difference(&tested_points).collect();
     assert!(untested.is_empty(), "no scenario reaches {untested:#?}; extend killed/scenarios.rs");
     // The write in `atomic_publish` is inside a closure, which cannot track its caller's location.
     let is_unknown = |point: &&Point| !point.starts_with("crates/common/src/disk/publish.rs:");
-    let unknown: Vec<_> = hit.difference(&registered).filter(is_unknown).collect();
+    let unknown: Vec<_> = tested_points.difference(&source_points).filter(is_unknown).collect();
     assert!(unknown.is_empty(), "{unknown:#?} modify the disk with a call that is not listed in CHANGES");
-    println!("{kills} processes were killed at {} crash points", hit.len());
+    println!("{kills} processes were killed at {} crash points", tested_points.len());
 }

@@ -1,5 +1,10 @@
 //! The scenarios of the processes that are killed at crash points, and the checks made after a
 //! restart. Together the scenarios reach every line of the store that modifies the disk.
+//!
+//! A *crash point* is a source line that modifies the disk. The *operation log* is a file in which the child
+//! process records its requests and their acknowledgements. `SMALL` (volume 7) and `LARGE` (volume 8) are the
+//! test volumes of the two size classes. `Call::Publish` is the rename that puts a file in place. *Zeroing
+//! ahead* preallocates a file by writing zeros beyond its last record.
 
 use std::io::ErrorKind;
 
@@ -25,7 +30,7 @@ pub(super) const SCENARIOS: [NamedScenario; 7] = [
 
 const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
 /// A marker file beside the operation log: the scenario made a volume read-only on purpose.
-const FAILED: &str = "failed";
+const READ_ONLY_MARKER: &str = "failed";
 /// A marker file: the scenario deleted a state file, which only `hay fsck --repair` recreates.
 const STATE_FILE_DELETED: &str = "stateless";
 
@@ -44,8 +49,8 @@ pub(super) fn run_scenario(dir: &Path, plan: Arc<CrashPlan>, scenario: fn(&Scena
     scenario(&ScenarioEnv { dir: dir.to_owned(), faults, disk, log: OperationLog::open(dir) });
 }
 
-/// Restarts on the files that a process left. Checks that everything acknowledged holds and that every volume
-/// still works.
+/// Restarts on the files that a process left. Checks that no acknowledged operation was lost and that every
+/// volume still works.
 pub(super) fn verify_after_restart(dir: &Path) {
     let volumes = dir.join("volumes");
     if dir.join(STATE_FILE_DELETED).exists() {
@@ -55,7 +60,7 @@ pub(super) fn verify_after_restart(dir: &Path) {
     check_against_log(&store, dir);
     for info in store.infos() {
         if let Some(reason) = &info.read_only {
-            assert!(dir.join(FAILED).exists(), "volume {} is read-only: {reason}", info.id);
+            assert!(dir.join(READ_ONLY_MARKER).exists(), "volume {} is read-only: {reason}", info.id);
         } else if info.state == VolumeState::Sealed {
             compact(&store, info.id).unwrap();
         } else {
@@ -180,7 +185,7 @@ fn compaction(env: &ScenarioEnv) {
 /// The old file is kept.
 fn repair(env: &ScenarioEnv) {
     let store = env.start_with_needles(LARGE, SizeClass::Large);
-    env.write_marker(FAILED);
+    env.write_marker(READ_ONLY_MARKER);
     env.fails_once(Call::Sync, "8.vol", ErrorKind::Other);
     block_on(store.append(LARGE, vec![needle_for(EPOCH, 5)])).remove(0).unwrap_err();
     assert_eq!(
@@ -235,7 +240,7 @@ fn fsck(env: &ScenarioEnv) {
     std::fs::create_dir(&index).unwrap();
     std::fs::write(index.join("CURRENT"), "nothing that LevelDB wrote").unwrap();
     env.fsck();
-    env.write_marker(FAILED);
+    env.write_marker(READ_ONLY_MARKER);
     env.write_marker(STATE_FILE_DELETED);
     std::fs::remove_file(env.file(LARGE, "state")).unwrap();
     env.fsck();

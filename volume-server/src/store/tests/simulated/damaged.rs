@@ -1,5 +1,9 @@
 //! Flips one bit per 64 bytes of every file while the store is stopped, or makes each read during startup
 //! return wrong bytes once.
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
+//! a snapshot of the simulated disk. A needle's *name* is its key and cookie. A *broken* volume is one that
+//! cannot be opened.
 
 use super::*;
 use enumerated::{Coverage, INITIAL_STATES, InitialState};
@@ -15,11 +19,11 @@ const DELETES: usize = 2;
 const PART_BYTES: u64 = 2 * HEADER_BYTES as u64;
 
 /// A machine after more appends and deletes, whose process stopped with step `end`.
-fn ended(before: InitialState, end: Step, fault_level: FaultLevel) -> CheckResult<Machine> {
-    let mut machine = before.machine(fault_level, Choices::first())?;
+fn stopped_machine(initial_state: InitialState, end: Step, fault_level: FaultLevel) -> CheckResult<Machine> {
+    let mut machine = initial_state.machine(fault_level, Choices::first())?;
     let more = [Step::Append; APPENDS].into_iter().chain([Step::Delete; DELETES]).chain([end]);
     for step in more {
-        machine.step(step, before.volume())?;
+        machine.step(step, initial_state.volume())?;
     }
     machine.process = None;
     Ok(machine)
@@ -27,10 +31,10 @@ fn ended(before: InitialState, end: Step, fault_level: FaultLevel) -> CheckResul
 
 pub(super) fn damage() -> CheckResult<Coverage> {
     let mut coverage = Coverage::default();
-    for before in [InitialState::Small, InitialState::Large, InitialState::Sealed] {
+    for initial_state in [InitialState::Small, InitialState::Large, InitialState::Sealed] {
         // With and without a complete checkpoint.
         for end in [Step::Restart, Step::Kill] {
-            let machine = ended(before, end, FaultLevel::Corruption)?;
+            let machine = stopped_machine(initial_state, end, FaultLevel::Corruption)?;
             coverage.workloads += 1;
             let image = machine.disk.image();
             for path in image.paths() {
@@ -38,9 +42,9 @@ pub(super) fn damage() -> CheckResult<Coverage> {
                     let bit = (part * PART_BYTES + part * 5 % PART_BYTES) * 8 + part % 8;
                     let bit = bit % (image.len_of(path) * 8);
                     let violation = |violation| {
-                        format!("{before:?}, {end:?}, bit {bit} of {}: {violation}", path.display())
+                        format!("{initial_state:?}, {end:?}, bit {bit} of {}: {violation}", path.display())
                     };
-                    corrupted(&machine, &image, path, bit, before.volume()).map_err(violation)?;
+                    check_bit_flip(&machine, &image, path, bit, initial_state.volume()).map_err(violation)?;
                     coverage.interruptions += 1;
                 }
             }
@@ -49,7 +53,7 @@ pub(super) fn damage() -> CheckResult<Coverage> {
     Ok(coverage)
 }
 
-fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId) -> CheckResult {
+fn check_bit_flip(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId) -> CheckResult {
     let mut image = image.clone();
     image.flip_bit(path, bit);
     let mut machine = machine.with(image.clone(), &machine.expected);
@@ -68,7 +72,7 @@ fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: Volume
     ensure(machine.unreadable <= unreadable_max, || {
         format!("{} needles are unreadable", machine.unreadable)
     })?;
-    let is_seen = machine.unreadable == 0 || is_found(&machine, image, id)?;
+    let is_seen = machine.unreadable == 0 || is_corruption_detected(&machine, image, id)?;
     ensure(is_seen, || "a scrub does not detect the unreadable needles".to_owned())?;
     // No other replica has the corrupt needle. Compaction must neither treat it as intact nor drop it.
     machine.step(Step::Compact, id)?;
@@ -76,7 +80,7 @@ fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: Volume
 }
 
 /// Whether startup, or a scrub before any read, detects corruption.
-fn is_found(machine: &Machine, image: Image, id: VolumeId) -> CheckResult<bool> {
+fn is_corruption_detected(machine: &Machine, image: Image, id: VolumeId) -> CheckResult<bool> {
     let mut machine = machine.with(image, &machine.expected);
     if machine.open().is_err() || machine.has_broken() {
         return Ok(true);
@@ -96,16 +100,17 @@ fn bit_flip_affects_only_its_record() {
 /// Partly cached reads lose nothing either.
 pub(super) fn bad_reads() -> CheckResult<Coverage> {
     let mut coverage = Coverage::default();
-    for before in INITIAL_STATES {
+    for initial_state in INITIAL_STATES {
         for end in [Step::Restart, Step::Kill] {
-            let machine = ended(before, end, FaultLevel::CrashesOnly)?;
+            let machine = stopped_machine(initial_state, end, FaultLevel::CrashesOnly)?;
             coverage.workloads += 1;
             partial_cache_hits(&machine)
-                .map_err(|violation| format!("{before:?}, {end:?}, in part: {violation}"))?;
+                .map_err(|violation| format!("{initial_state:?}, {end:?}, in part: {violation}"))?;
             for byte in [0, 0xa5] {
                 for after in 0.. {
-                    let violation =
-                        |violation| format!("{before:?}, {end:?}, read {after} gives {byte}: {violation}");
+                    let violation = |violation| {
+                        format!("{initial_state:?}, {end:?}, read {after} gives {byte}: {violation}")
+                    };
                     if !misread(&machine, after, byte).map_err(violation)? {
                         break;
                     }

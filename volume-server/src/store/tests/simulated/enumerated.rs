@@ -1,4 +1,10 @@
 //! Enumerates short workloads, interrupts each at every point, and checks the disk states that could result.
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
+//! a snapshot of the simulated disk. `Choices` supplies the simulation's random decisions; `first()` and
+//! `last()` always take the first or the last option. A *fill* copies a volume's needles to this server from
+//! other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A
+//! *probe* tries appends, to check that the store accepts exactly the valid ones.
 
 use super::*;
 use hay_simulated_disk::Failure;
@@ -7,10 +13,11 @@ use steps::STEPS;
 /// The initial state of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InitialState {
+    /// No volume exists.
     Nothing,
-    /// A zeroed volume of small contents, with needles.
+    /// A preallocated volume of the small size class, with needles.
     Small,
-    /// A volume of large contents, whose file grows with each append.
+    /// A volume of the large size class, whose file grows with each append.
     Large,
     Sealed,
     /// A volume that is read-only after a failed sync.
@@ -105,7 +112,8 @@ impl Workload {
     }
 }
 
-/// Calls `verify` on every workload of up to `steps` steps. It returns whether the last step had any effect.
+/// Calls `verify` on every workload of up to `steps` steps. `verify` returns whether the last step had any
+/// effect.
 fn each_workload(
     before: InitialState,
     steps: usize,
@@ -115,9 +123,9 @@ fn each_workload(
     while let Some(first) = pending.pop() {
         for last in STEPS {
             let workload = Workload { before, first: first.clone(), last: *last };
-            let is_done = verify(&workload)
+            let had_effect = verify(&workload)
                 .map_err(|violation| format!("{before:?}, {first:?}, {last:?}: {violation}"))?;
-            if is_done && first.len() + 1 < steps {
+            if had_effect && first.len() + 1 < steps {
                 pending.push(first.iter().copied().chain([*last]).collect());
             }
         }
@@ -131,9 +139,9 @@ pub(super) fn crashes(before: InitialState, bounds: Bounds) -> CheckResult<Cover
     each_workload(before, bounds.steps, |workload| {
         let mut machine = workload.prepared(FaultLevel::CrashesOnly, Choices::first())?;
         machine.disk.record();
-        let is_done = workload.finish(&mut machine)?;
+        let had_effect = workload.finish(&mut machine)?;
         let snapshots = machine.disk.take_snapshots();
-        if !is_done {
+        if !had_effect {
             return Ok(false);
         }
         coverage.workloads += 1;
@@ -165,7 +173,7 @@ fn check_crash_image(
     let mut verdict = Ok(());
     let interruptions = explore(survivors, |choices| {
         if verdict.is_ok() {
-            let mut restarted = machine.without_power(image, expected, choices);
+            let mut restarted = machine.after_power_failure(image, expected, choices);
             verdict =
                 restarted.verify().map_err(|violation| format!("the power failed, {choices:?}: {violation}"));
         }
@@ -179,10 +187,10 @@ pub(super) fn failures(before: InitialState, steps: usize) -> CheckResult<Covera
     each_workload(before, steps, |workload| {
         let mut machine = workload.prepared(FaultLevel::CallsFail, Choices::first())?;
         let first = machine.disk.calls();
-        let is_done = workload.finish(&mut machine)?;
+        let had_effect = workload.finish(&mut machine)?;
         let calls = machine.disk.calls() - first;
-        coverage.workloads += usize::from(is_done);
-        for number in 0..if is_done { calls } else { 0 } {
+        coverage.workloads += usize::from(had_effect);
+        for number in 0..if had_effect { calls } else { 0 } {
             for failure in [Failure::Io, Failure::Full] {
                 // A failed write stores nothing or almost everything. Data that a failed sync dropped may or
                 // may not stay readable.
@@ -198,7 +206,7 @@ pub(super) fn failures(before: InitialState, steps: usize) -> CheckResult<Covera
                 }
             }
         }
-        Ok(is_done)
+        Ok(had_effect)
     })?;
     Ok(coverage)
 }
@@ -210,7 +218,7 @@ fn verify_survival(mut machine: Machine) -> CheckResult {
         machine.probe()?;
     }
     for mut choices in [Choices::first(), Choices::last()] {
-        machine.without_power(&machine.disk.image(), &machine.expected, &mut choices).verify()?;
+        machine.after_power_failure(&machine.disk.image(), &machine.expected, &mut choices).verify()?;
     }
     machine.verify()
 }

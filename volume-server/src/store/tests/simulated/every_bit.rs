@@ -1,5 +1,9 @@
 //! Flips every bit of every file, one at a time. The offline check must report it, and a server must lose
 //! only what the flip hits.
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
+//! a snapshot of the simulated disk. `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the
+//! two size classes. The *inventory* is the file that lists the volumes that must exist on this server.
 
 use std::ffi::OsStr;
 
@@ -38,7 +42,7 @@ fn check_detects(disk: &SimulatedDisk, path: &Path) -> CheckResult {
     ensure(is_named, || format!("the check does not detect the corruption: {report:?}"))
 }
 
-fn flipped(machine: &Machine, image: &Image, path: &Path, bit: u64) -> CheckResult {
+fn check_bit_flip(machine: &Machine, image: &Image, path: &Path, bit: u64) -> CheckResult {
     let mut image = image.clone();
     image.flip_bit(path, bit);
     let mut machine = machine.with(image, &machine.expected);
@@ -63,7 +67,7 @@ fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
     for name in paths {
         let path = Path::new(DIR).join(name);
         for bit in 8 * from as u64..8 * image.len_of(&path) {
-            flipped(machine, &image, &path, bit)
+            check_bit_flip(machine, &image, &path, bit)
                 .unwrap_or_else(|violation| panic!("bit {bit} of {name}: {violation}"));
             count += 1;
         }

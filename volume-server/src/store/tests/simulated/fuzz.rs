@@ -1,4 +1,8 @@
 //! Fuzzes one file of a directory: truncates or extends it, or drops, repeats or swaps its blocks.
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. `SMALL`
+//! (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. The *inventory* is the
+//! file that lists the volumes that must exist on this server.
 
 use std::io::IoSlice;
 
@@ -45,7 +49,7 @@ fn corrupt_file_never_yields_wrong_data_or_absence() {
         let is_repaired = choices.flip();
         if is_repaired {
             let is_state = path.extension().is_some_and(|ending| ending == "state");
-            machine.expected.values_mut().for_each(|volume| volume.may_have_new_state = is_state);
+            machine.expected.values_mut().for_each(|volume| volume.may_have_recreated_state = is_state);
             repair(&machine.disk).unwrap();
         }
         let started = machine.start();

@@ -1,5 +1,9 @@
 //! Tests the store on a simulated disk against a reference model. See `simulated-disk/src/lib.rs` for the
 //! fault model.
+//!
+//! An *image* is a snapshot of the simulated disk. `Choices` supplies the simulation's random decisions;
+//! `first()` and `last()` always take the first or the last option. A *probe* tries appends, to check that
+//! the store accepts exactly the valid ones. A needle's *name* is its key and cookie.
 
 mod damaged;
 mod disabled_rules;
@@ -100,7 +104,7 @@ impl Machine {
     }
 
     /// A stopped copy of this machine after a power failure with `image` on its disk.
-    fn without_power(&self, image: &Image, expected: &Expected, choices: &mut Choices) -> Self {
+    fn after_power_failure(&self, image: &Image, expected: &Expected, choices: &mut Choices) -> Self {
         let mut machine = self.with(image.after_power_loss(choices), expected);
         machine.expected.values_mut().for_each(ExpectedVolume::lose_power);
         machine
@@ -146,9 +150,9 @@ impl Machine {
         self.compare_with_model(true)
     }
 
-    /// Compares the store with the model. With `is_fresh`, the process has just read its files, so its view
-    /// resolves unknown outcomes. Later, its view of a half-failed command may differ from the disk.
-    fn compare_with_model(&mut self, is_fresh: bool) -> CheckResult {
+    /// Compares the store with the model. With `has_just_started`, the process has just read its files, so
+    /// its view resolves unknown outcomes. Later, its view of a half-failed command may differ from the disk.
+    fn compare_with_model(&mut self, has_just_started: bool) -> CheckResult {
         let Some(Process { store, runtime }) = &self.process else { return Ok(()) };
         let node = *self.node.get_or_insert(store.node());
         ensure(node == store.node(), || format!("the server id changed from {node} to {}", store.node()))?;
@@ -161,7 +165,7 @@ impl Machine {
             store,
             &mut self.expected,
             self.fault_level,
-            is_fresh,
+            has_just_started,
         ))?;
         Ok(())
     }
@@ -177,7 +181,8 @@ impl Machine {
         self.start()?;
         let image_after_startup = self.disk.image();
         if image_after_startup.has_unsynced() {
-            let mut again = self.without_power(&image_after_startup, &self.expected, &mut Choices::first());
+            let mut again =
+                self.after_power_failure(&image_after_startup, &self.expected, &mut Choices::first());
             again.start().map_err(|violation| format!("after startup and a power loss: {violation}"))?;
         }
         self.probe()?;

@@ -1,4 +1,9 @@
 //! A reference model of the store, which tracks what was acknowledged and what may or may not have happened.
+//!
+//! A needle's *name* is its key and cookie. A *fill* copies a volume's needles to this server from other
+//! replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A volume's
+//! *members* are the servers that hold its replicas. A *probe* tries appends, to check that the store accepts
+//! exactly the valid ones. A *broken* volume is one that cannot be opened.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +45,7 @@ pub(super) struct ExpectedVolume {
     /// The highest epoch sent.
     pub epoch_sent: Epoch,
     /// The epochs of the commands whose member lists may be the current one.
-    pub members_of: Vec<Epoch>,
+    pub member_epochs: Vec<Epoch>,
     /// The length and state of each needle.
     pub needles: BTreeMap<Name, (usize, NeedleState)>,
     /// During a rebuild, the needles that the new file holds.
@@ -48,7 +53,7 @@ pub(super) struct ExpectedVolume {
     /// The disk has permanently corrupted one of its files.
     pub is_corrupt: bool,
     /// Its state file was corrupted and then repaired.
-    pub may_have_new_state: bool,
+    pub may_have_recreated_state: bool,
 }
 
 /// A distinct member list for each epoch.
@@ -68,11 +73,11 @@ impl ExpectedVolume {
             has_failed: Some(false),
             epoch: Epoch(0),
             epoch_sent: EPOCH,
-            members_of: vec![EPOCH],
+            member_epochs: vec![EPOCH],
             needles: BTreeMap::new(),
             rebuild: None,
             is_corrupt: false,
-            may_have_new_state: false,
+            may_have_recreated_state: false,
         }
     }
 
@@ -127,8 +132,8 @@ pub(super) enum FaultLevel {
     Corruption,
 }
 
-pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> CheckResult {
-    if holds { Ok(()) } else { Err(otherwise()) }
+pub(super) fn ensure(condition: bool, otherwise: impl FnOnce() -> String) -> CheckResult {
+    if condition { Ok(()) } else { Err(otherwise()) }
 }
 
 /// Compares the store's volumes and needles with the model, and resolves unknown outcomes from what it
@@ -138,7 +143,7 @@ pub(super) async fn compare_with_model(
     store: &Store,
     expected: &mut Expected,
     fault_level: FaultLevel,
-    is_fresh: bool,
+    has_just_started: bool,
 ) -> CheckResult<usize> {
     let infos = store.infos();
     let broken = store.broken();
@@ -152,11 +157,11 @@ pub(super) async fn compare_with_model(
         let Some(info) = infos.iter().find(|info| info.id == *id) else {
             ensure(volume.is_created != Some(true), || with_volume_id("the volume is missing".to_owned()))?;
             // A volume whose creation failed may still appear at the next startup.
-            volume.is_created = volume.is_created.or(is_fresh.then_some(false));
+            volume.is_created = volume.is_created.or(has_just_started.then_some(false));
             continue;
         };
         let state = store.state(*id).ok_or_else(|| with_volume_id("the volume has no state".to_owned()))?;
-        compare(info, &state, volume, fault_level, is_fresh).map_err(with_volume_id)?;
+        compare(info, &state, volume, fault_level, has_just_started).map_err(with_volume_id)?;
         unreadable += read_all(store, info, volume, fault_level).await.map_err(with_volume_id)?;
     }
     expected.retain(|_, volume| volume.is_created != Some(false));
@@ -168,9 +173,9 @@ fn compare(
     state: &State,
     volume: &mut ExpectedVolume,
     fault_level: FaultLevel,
-    is_fresh: bool,
+    has_just_started: bool,
 ) -> CheckResult {
-    if volume.may_have_new_state && state.members.is_empty() {
+    if volume.may_have_recreated_state && state.members.is_empty() {
         // A state file recreated by a repair must make the volume read-only.
         let is_unwritable = state.read_only.is_some() && state.incomplete;
         return ensure(is_unwritable, || {
@@ -180,7 +185,7 @@ fn compare(
     let observe = |known: &mut Option<bool>, seen: bool, label: &str| -> CheckResult {
         let fits = known.is_none_or(|known| known == seen);
         ensure(fits, || format!("{label}: it is {seen}, and was {known:?} ({info:?})"))?;
-        *known = known.or(is_fresh.then_some(seen));
+        *known = known.or(has_just_started.then_some(seen));
         Ok(())
     };
     observe(&mut volume.is_created, true, "created")?;
@@ -199,12 +204,12 @@ fn compare(
     volume.epoch = info.epoch;
     let has_these_members = |epoch: &&Epoch| state.members == members(**epoch);
     let members_epoch = *volume
-        .members_of
+        .member_epochs
         .iter()
         .find(has_these_members)
         .ok_or_else(|| format!("its members are {:?}", state.members))?;
-    if is_fresh {
-        volume.members_of = vec![members_epoch];
+    if has_just_started {
+        volume.member_epochs = vec![members_epoch];
     }
     Ok(())
 }

@@ -1,11 +1,14 @@
 //! Long seeded workloads with every kind of disk fault.
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. `SMALL`
+//! (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes.
 
 use steps::STEPS;
 
 use super::*;
 
 /// The number of steps per seed.
-const LENGTH: u32 = 60;
+const STEPS_PER_SEED: u32 = 60;
 
 /// The fingerprint of a run: digests of all disk calls and of the final disk contents.
 pub(super) type Trace = (u64, u64);
@@ -26,7 +29,7 @@ pub(super) fn run(seed: u64) -> CheckResult<Trace> {
     let mut machine = Machine::new(Choices::seeded(seed), fault_level);
     let mut number = 0;
     machine.start()?;
-    while number < LENGTH && machine.process.is_some() {
+    while number < STEPS_PER_SEED && machine.process.is_some() {
         number += 1;
         one_step(&mut machine, &mut choices)
             .map_err(|violation| format!("seed {seed}, step {number}: {violation}"))?;

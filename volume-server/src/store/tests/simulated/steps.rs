@@ -1,5 +1,10 @@
 //! The operations of a simulated workload. To add one, add an entry to [`STEPS`] and a match arm to
 //! [`Machine::step`].
+//!
+//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. A needle's
+//! *name* is its key and cookie. A *fill* copies a volume's needles to this server from other replicas. A
+//! *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A volume's *members* are
+//! the servers that hold its replicas. A *broken* volume is one that cannot be opened.
 
 use super::*;
 use model::NeedleState;
@@ -99,8 +104,8 @@ impl Machine {
         work(store)
     }
 
-    /// Runs a command on a volume. `allow_either` first updates the model to allow either outcome. Returns the
-    /// result if the command succeeded.
+    /// Runs a command on a volume. `allow_either` first updates the model to allow either outcome. Returns
+    /// the result if the command succeeded.
     fn run_command<T>(
         &mut self,
         id: VolumeId,
@@ -110,7 +115,7 @@ impl Machine {
         allow_either(self.volume(id));
         self.expected_during_step = self.expected.clone();
         match self.call_store(work) {
-            Ok(answer) => Ok(Some(answer)),
+            Ok(result) => Ok(Some(result)),
             Err(error) => self.check_failure_allowed(&error).map(|()| None),
         }
     }
@@ -178,17 +183,17 @@ impl Machine {
         };
         results
             .iter()
-            .filter_map(|answer| answer.as_ref().err())
+            .filter_map(|result| result.as_ref().err())
             .try_for_each(|error| self.check_failure_allowed(error))?;
         Ok(results.iter().map(Result::is_ok).collect())
     }
 
-    /// Appends needles of these lengths in one batch, with an epoch `newer` above the volume's.
-    pub fn append(&mut self, id: VolumeId, lengths: &[usize], newer: u64) -> CheckResult<bool> {
+    /// Appends needles of these lengths in one batch, with an epoch `epoch_increase` above the volume's.
+    pub fn append(&mut self, id: VolumeId, lengths: &[usize], epoch_increase: u64) -> CheckResult<bool> {
         let Some(volume) = self.model_if(id, |volume| volume.is_open() == Some(true)) else {
             return Ok(false);
         };
-        let epoch = Epoch(volume.epoch.0 + newer);
+        let epoch = Epoch(volume.epoch.0 + epoch_increase);
         let needles: Vec<(Name, usize)> = lengths.iter().map(|len| (self.new_name(), *len)).collect();
         let volume = self.volume(id);
         volume.epoch_sent = volume.epoch_sent.max(epoch);
@@ -215,8 +220,8 @@ impl Machine {
         self.volume(id).needles.insert(name, (len, NeedleState::DeletePending));
         self.expected_during_step = self.expected.clone();
         let names = vec![name, (name.0, Cookie(99))];
-        let Ok(answer) = self.call_store(|store| Ok(store.delete(id, names))) else { return Ok(true) };
-        let deleted = match &answer {
+        let Ok(result) = self.call_store(|store| Ok(store.delete(id, names))) else { return Ok(true) };
+        let deleted = match &result {
             Ok(count) => *count,
             // The second name is unknown, so it could be among the lost records.
             Err(DeleteError::Lost { deleted, .. }) => *deleted,
@@ -224,8 +229,8 @@ impl Machine {
         };
         // A needle whose header was unreadable at startup may reappear later, so it does not count as
         // deleted.
-        let is_lost = deleted == 0 && answer.is_err() && self.fault_level == FaultLevel::Corruption;
-        ensure(deleted == 1 || is_lost, || format!("{deleted} needles were deleted: {answer:?}"))?;
+        let is_lost = deleted == 0 && result.is_err() && self.fault_level == FaultLevel::Corruption;
+        ensure(deleted == 1 || is_lost, || format!("{deleted} needles were deleted: {result:?}"))?;
         let needle_state = if is_lost { NeedleState::Stored } else { NeedleState::Deleted };
         self.volume(id).needles.insert(name, (len, needle_state));
         Ok(true)
@@ -319,7 +324,7 @@ impl Machine {
             volume.epoch_sent = volume.epoch_sent.max(epoch);
             if !has_failed {
                 (volume.is_sealed, volume.is_filling) = (None, None);
-                volume.members_of.push(epoch);
+                volume.member_epochs.push(epoch);
             }
         };
         match self.run_command(id, allow_either, |store| {
@@ -328,7 +333,7 @@ impl Machine {
             Some(FillStart::Filling) => {
                 let volume = self.volume(id);
                 (volume.is_sealed, volume.is_filling) = (Some(false), Some(true));
-                (volume.epoch, volume.members_of) = (epoch, vec![epoch]);
+                (volume.epoch, volume.member_epochs) = (epoch, vec![epoch]);
             }
             Some(FillStart::Rebuilding) => {
                 // A volume that could not be opened may be intact at the next startup.
@@ -350,8 +355,8 @@ impl Machine {
         // A volume left sealed by an interrupted finish needs a new `BeginFill` first.
         let accepts_more =
             |volume: &ExpectedVolume| volume.rebuild.is_some() || volume.is_sealed == Some(false);
-        let model_if = self.model_if(id, |volume| is_being_filled(volume) && accepts_more(volume));
-        let Some(volume) = model_if else { return Ok(false) };
+        let model = self.model_if(id, |volume| is_being_filled(volume) && accepts_more(volume));
+        let Some(volume) = model else { return Ok(false) };
         let mut needles = vec![(self.new_name(), 300)];
         match &volume.rebuild {
             Some(rebuild) => {
@@ -385,7 +390,7 @@ impl Machine {
         let allow_either = |volume: &mut ExpectedVolume| {
             (volume.is_sealed, volume.is_filling) = (None, None);
             volume.has_failed = volume.has_failed.filter(|_| volume.rebuild.is_none());
-            volume.members_of.push(epoch);
+            volume.member_epochs.push(epoch);
             volume.send(&new);
         };
         // Needles lost to corruption were not restored by this fill.
@@ -393,7 +398,7 @@ impl Machine {
         if self.run_command(id, allow_either, |store| store.finish_fill(id, epoch, incomplete))?.is_some() {
             let volume = self.volume(id);
             (volume.is_sealed, volume.is_filling, volume.has_failed) = (Some(true), Some(false), Some(false));
-            (volume.epoch, volume.members_of, volume.rebuild) = (epoch, vec![epoch], None);
+            (volume.epoch, volume.member_epochs, volume.rebuild) = (epoch, vec![epoch], None);
             new.into_iter().for_each(|(name, len)| volume.stored(name, len));
         }
         Ok(true)
