@@ -1,5 +1,8 @@
 //! Engine conformance tests for the audit log: records are written with their actions, and chains verify to
 //! the end.
+//!
+//! `TOKEN` is the administrator's token. A *chain* is the hash-linked audit records of one tenant and stream.
+//! A *denial* records refused requests.
 
 use hay_common::audit::{Action as AuditAction, Chain, Denied, Fault, Outcome, Record, Stream, Verifier};
 
@@ -10,7 +13,7 @@ use crate::audit::{
 };
 use crate::limits::LOG_TIME_JUMP_MAX;
 
-const KEPT_MS: u64 = 600_000;
+const RETENTION_MS: u64 = 600_000;
 
 /// The records of each chain, or the fault that verification found.
 pub type Log = BTreeMap<Chain, Result<Vec<Record>, Fault>>;
@@ -53,7 +56,7 @@ impl<'e> AdminDriver<'e> {
         engine.apply(&[bootstrap()]);
         let mut admin = Self { engine, sequence: 0, wall_ms: START_MS };
         admin.op(Op::OpenSessions { sessions: vec![SessionId::from_random(9)] });
-        admin.change(create(7)).unwrap();
+        admin.change(create_tenant(7)).unwrap();
         assert!(admin.log().is_empty(), "nothing is audited before the version is active");
         admin.op(Op::ActivateVersion { version: SINCE });
         admin
@@ -122,15 +125,16 @@ impl<'e> AdminDriver<'e> {
     }
 }
 
+/// The id of tenant `n`, which is not the administrator's tenant.
 pub fn other(n: u128) -> TenantId {
     TenantId::from_random(n << 64)
 }
 
-fn create(n: u128) -> Change {
+fn create_tenant(n: u128) -> Change {
     Change::CreateTenant { name: format!("t{n}"), tenant: other(n), root: EntryId::from_random(n << 8) }
 }
 
-fn key(n: u128, name: &str) -> Change {
+fn create_key(n: u128, name: &str) -> Change {
     let principal = PrincipalId::from_random(n << 8);
     let token = TokenHash([n as u8 + 100; 32]);
     Change::CreateKey { tenant: other(n), name: name.to_owned(), principal, token, access: Access::Read }
@@ -140,11 +144,11 @@ fn key(n: u128, name: &str) -> Change {
 pub fn check_audit_log(engine: &mut dyn Engine) {
     use hay_common::audit::CLUSTER;
     let mut admin = AdminDriver::open(engine);
-    admin.change(create(1)).unwrap();
+    admin.change(create_tenant(1)).unwrap();
     // A retry and a refused command write no record.
-    admin.resend(create(1)).unwrap();
-    assert_eq!(admin.change(create(1)), Err(ErrorCode::AlreadyExists));
-    admin.change(key(1, "laptop")).unwrap();
+    admin.resend(create_tenant(1)).unwrap();
+    assert_eq!(admin.change(create_tenant(1)), Err(ErrorCode::AlreadyExists));
+    admin.change(create_key(1, "laptop")).unwrap();
     let quota = Quota { hard_bytes: Some(300), ..Quota::default() };
     admin.change(Change::SetQuota { tenant: other(1), quota }).unwrap();
     let id = BackupId::from_random(5);
@@ -170,18 +174,18 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     assert_eq!(event.other, Some(tenant()));
     assert!(event.detail.ends_with("may read"), "{}", event.detail);
     // A tenant's log outlives the tenant.
-    admin.advance(KEPT_MS / 2);
+    admin.advance(RETENTION_MS / 2);
     admin.change(Change::DeleteTenant { tenant: other(1) }).unwrap();
-    admin.change(create(2)).unwrap();
+    admin.change(create_tenant(2)).unwrap();
     admin.engine.restart(true);
     assert_eq!(admin.chain_text(other(1), Stream::Admin).1.last().unwrap(), "DeleteTenant t1 Done 1");
 
     // The oldest records expire, and the rest still verify.
-    let due = |admin: &AdminDriver<'_>| view(admin.engine, |rows| is_due(rows, KEPT_MS).unwrap());
+    let due = |admin: &AdminDriver<'_>| view(admin.engine, |rows| is_due(rows, RETENTION_MS).unwrap());
     assert!(!due(&admin));
-    admin.advance(KEPT_MS / 2);
+    admin.advance(RETENTION_MS / 2);
     assert!(due(&admin));
-    let expire = |admin: &mut AdminDriver<'_>, max| admin.op(Op::ExpireAudit { kept_ms: KEPT_MS, max });
+    let expire = |admin: &mut AdminDriver<'_>, max| admin.op(Op::ExpireAudit { kept_ms: RETENTION_MS, max });
     assert_eq!(expire(&mut admin, 1), Reply::Progress { done: 1, more: true });
     admin.log();
     assert!(matches!(expire(&mut admin, 100), Reply::Progress { more: false, .. }));
@@ -190,7 +194,7 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     assert_eq!(admin.chain_text(CLUSTER, Stream::Admin), (0, vec![]));
     admin.audited(Op::BeginBackup { id, keep_ms: 1_000 });
     assert_eq!(admin.chain_text(CLUSTER, Stream::Admin).0, 3, "numbering continues");
-    admin.advance(KEPT_MS);
+    admin.advance(RETENTION_MS);
     assert!(matches!(expire(&mut admin, 100), Reply::Progress { more: false, .. }));
     let remaining_tenants: Vec<TenantId> = admin.log().keys().map(|chain| chain.tenant).collect();
     assert_eq!(remaining_tenants, [CLUSTER, CLUSTER, other(2)], "no records of the deleted tenant remain");

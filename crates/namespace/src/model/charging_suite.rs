@@ -1,4 +1,12 @@
 //! Engine conformance tests for usage metering and charging.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. To *drain* a manifest (the chunk list of a large file) is to release its chunk
+//! references. *Log time* is the clock that is replicated through the log. A *share* lets other tenants
+//! *import* files without copying their bytes; its *reference* is the secret that they present. A *merge*
+//! moves references from one copy (the *loser*) to another (the *winner*). A metering *round* apportions each
+//! content's bytes among its *holders*, the tenants that reference it.
 
 use hay_common::charging::Charging;
 
@@ -81,13 +89,16 @@ pub fn tick(driver: &mut MultiTenant<'_>, ms: u64) {
 /// Completes all pending cleanup without advancing log time.
 pub fn clear(driver: &mut MultiTenant<'_>) {
     while [Op::Drain, Op::ClearTenants].map(|op| progress_count(driver.op(op))) != [0, 0] {}
-    audit(driver.engine);
+    check_invariants(driver.engine);
 }
 
 /// Each tenant's chargeable bytes according to its meter. `None` means that it pays for its own files.
 pub fn chargeable_by_tenant(driver: &MultiTenant<'_>) -> BTreeMap<TenantId, Option<u64>> {
     let usage = rows_of::<UsageRow>(&dump(driver.engine), Family::Usage);
-    usage.into_iter().filter_map(|(key, row)| Some((tenant_in(&key), row.meter?.chargeable_bytes))).collect()
+    usage
+        .into_iter()
+        .filter_map(|(key, row)| Some((tenant_in_key(&key), row.meter?.chargeable_bytes)))
+        .collect()
 }
 
 /// The usage report of tenant `n`, from the day of `from_ms` onwards.
@@ -96,7 +107,7 @@ pub fn usage_report(driver: &MultiTenant<'_>, n: u8, from_ms: u64) -> UsageRepor
     view(driver.engine, |rows| code(report(rows, &TOKEN, period))).unwrap()
 }
 
-fn shared(
+fn list_shared_contents(
     driver: &MultiTenant<'_>,
     n: u8,
     side: Side,
@@ -178,9 +189,13 @@ pub fn check_charging(engine: &mut dyn Engine) {
     let days = usage_report(&driver, 3, started_ms).days;
     let [(first, before), (second, after)] = days[..] else { panic!("{days:?}") };
     assert_eq!((first, second), (day_ms, day_ms + DAY_MS));
-    let [until, since] = [day_ms + DAY_MS - started_ms, now_ms - day_ms - DAY_MS].map(u128::from);
-    assert_eq!((before.stored, before.charged), (322 * until, 144 * until));
-    assert_eq!((after.stored, after.charged, after.bytes, after.files), (322 * since, 144 * since, 322, 3));
+    let [first_day_ms, second_day_ms] =
+        [day_ms + DAY_MS - started_ms, now_ms - day_ms - DAY_MS].map(u128::from);
+    assert_eq!((before.stored, before.charged), (322 * first_day_ms, 144 * first_day_ms));
+    assert_eq!(
+        (after.stored, after.charged, after.bytes, after.files),
+        (322 * second_day_ms, 144 * second_day_ms, 322, 3)
+    );
     assert_eq!(
         view(driver.engine, |rows| stale_meters(rows, None, 9).unwrap()).0.len(),
         4,
@@ -205,14 +220,21 @@ pub fn check_charging(engine: &mut dyn Engine) {
     assert_eq!(usage_report(&driver, 2, now_ms).days[0].1.shared_in, 108);
     assert_eq!(usage_report(&driver, 3, now_ms).days[0].1.shared_out, 108);
     let from = (chunk(8).hash, tenant_id(3), ShareType::Explicit);
-    assert_eq!(shared(&driver, 2, Side::From, None), [from]);
-    assert_eq!(shared(&driver, 2, Side::From, Some(7)), []);
-    assert_eq!(shared(&driver, 3, Side::To, Some(8)), [(chunk(8).hash, tenant_id(2), ShareType::Explicit)]);
+    assert_eq!(list_shared_contents(&driver, 2, Side::From, None), [from]);
+    assert_eq!(list_shared_contents(&driver, 2, Side::From, Some(7)), []);
+    assert_eq!(
+        list_shared_contents(&driver, 3, Side::To, Some(8)),
+        [(chunk(8).hash, tenant_id(2), ShareType::Explicit)]
+    );
     assert!(
-        shared(&driver, 1, Side::From, None).is_empty() && shared(&driver, 3, Side::From, None).is_empty()
+        list_shared_contents(&driver, 1, Side::From, None).is_empty()
+            && list_shared_contents(&driver, 3, Side::From, None).is_empty()
     );
     driver.act(2, delete("theirs", false)).unwrap();
-    assert!(shared(&driver, 2, Side::From, None).is_empty() && shared(&driver, 3, Side::To, None).is_empty());
+    assert!(
+        list_shared_contents(&driver, 2, Side::From, None).is_empty()
+            && list_shared_contents(&driver, 3, Side::To, None).is_empty()
+    );
 
     // A deleted tenant's usage records remain for the retention period.
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();

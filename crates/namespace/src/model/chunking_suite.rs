@@ -1,5 +1,8 @@
 //! Engine conformance tests for content-defined chunking policies, and for uploads that are rechunked at
 //! completion.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first.
 
 use hay_common::chunking::Chunking;
 use hay_common::ids::UploadId;
@@ -14,8 +17,8 @@ use crate::schema::uploads::UploadMode;
 use crate::uploads::query::{UploadState, find};
 use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteRechunked, UploadOp, UploadProgress};
 
-const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
-const CONTENT: Option<Chunking> = Some(Chunking::Content);
+const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
+const CONTENT_DEFINED: Option<Chunking> = Some(Chunking::Content);
 
 impl MultiTenant<'_> {
     fn set_chunking(&mut self, n: u8, path: &str, chunking: Option<Chunking>) -> Result<(), ErrorCode> {
@@ -40,9 +43,9 @@ pub fn check_chunking(engine: &mut dyn Engine) {
 fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
     driver.put(1, "a/b/e", NewContent::Empty);
     assert_eq!(driver.chunking_for(1, "a/b/x", None), Chunking::Fixed);
-    assert_eq!(driver.set_chunking(1, "nowhere/", CONTENT), Err(ErrorCode::NotFound));
-    assert_eq!(driver.set_chunking(9, "", CONTENT), Err(ErrorCode::NotFound));
-    let own = SetChunking { tenant: tenant_id(1), path: String::new(), chunking: CONTENT };
+    assert_eq!(driver.set_chunking(1, "nowhere/", CONTENT_DEFINED), Err(ErrorCode::NotFound));
+    assert_eq!(driver.set_chunking(9, "", CONTENT_DEFINED), Err(ErrorCode::NotFound));
+    let own = SetChunking { tenant: tenant_id(1), path: String::new(), chunking: CONTENT_DEFINED };
     let own = Administer { change: Change::Chunking(own), idempotency: None };
     assert_eq!(
         driver.act(1, Action::Administer(own)),
@@ -50,10 +53,13 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
         "only administrators may set the policy"
     );
 
-    driver.set_chunking(1, "", CONTENT).unwrap();
+    driver.set_chunking(1, "", CONTENT_DEFINED).unwrap();
     driver.set_chunking(1, "a/b/", Some(Chunking::Fixed)).unwrap();
-    let at = |driver: &MultiTenant<'_>, path| driver.chunking_for(1, path, None);
-    assert_eq!((at(driver, "x"), at(driver, "a/b/x")), (Chunking::Content, Chunking::Fixed));
+    let chunking_at = |driver: &MultiTenant<'_>, path| driver.chunking_for(1, path, None);
+    assert_eq!(
+        (chunking_at(driver, "x"), chunking_at(driver, "a/b/x")),
+        (Chunking::Content, Chunking::Fixed)
+    );
     assert_eq!(driver.chunking_for(2, "x", None), Chunking::Fixed, "the tree belongs to another tenant");
     // A file that is one chunk under any policy needs no lookup.
     let min_chunk_bytes = CDC_CHUNK_BYTES_MIN as u64;
@@ -70,7 +76,7 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
         idempotency: None,
     };
     driver.act(1, Action::Rename(rename)).unwrap();
-    assert_eq!(at(driver, "moved/b/x"), Chunking::Fixed, "the policy follows the rename");
+    assert_eq!(chunking_at(driver, "moved/b/x"), Chunking::Fixed, "the policy follows the rename");
     driver.engine.restart(true);
     let (policy, all) =
         view(driver.engine, |rows| code(at_path(rows, (&token(1)).into(), "moved/b/x"))).unwrap();
@@ -79,18 +85,23 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
     while let Reply::Progress { more: true, .. } =
         driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 10 })
     {}
-    assert_eq!(at(driver, "a/b/x"), Chunking::Content);
+    assert_eq!(chunking_at(driver, "a/b/x"), Chunking::Content);
     driver.act(1, delete("moved/", true)).unwrap();
-    assert_eq!(at(driver, "moved/b/x"), Chunking::Content, "a new directory at the old path has no policy");
+    assert_eq!(
+        chunking_at(driver, "moved/b/x"),
+        Chunking::Content,
+        "a new directory at the old path has no policy"
+    );
 
     // The policies are removed with the tenant.
-    let rows = |driver: &MultiTenant<'_>| dump(driver.engine).range(keys::all(Family::Chunking)).count();
-    assert_eq!(rows(driver), 1);
+    let policy_count =
+        |driver: &MultiTenant<'_>| dump(driver.engine).range(keys::all(Family::Chunking)).count();
+    assert_eq!(policy_count(driver), 1);
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
-    assert_eq!(rows(driver), 0);
-    driver.set_chunking(2, "", CONTENT).unwrap();
+    assert_eq!(policy_count(driver), 0);
+    driver.set_chunking(2, "", CONTENT_DEFINED).unwrap();
     driver.set_chunking(2, "", None).unwrap();
-    assert_eq!(rows(driver), 0, "the policy is removed");
+    assert_eq!(policy_count(driver), 0, "the policy is removed");
 }
 
 fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
@@ -98,7 +109,7 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     let begin = BeginUpload {
         upload,
         file: put("large", NewContent::Empty),
-        size: Some(2 * CHUNK),
+        size: Some(2 * CHUNK_BYTES),
         mode: UploadMode::Sequential,
         digest: None,
         client_metadata: "before".to_owned(),
@@ -108,13 +119,14 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     act(driver, UploadOp::Begin(begin)).unwrap();
     let with_new_copy =
         |(nth, chunk): (usize, Chunk)| ChunkRef { chunk, new_copy: Some(copy(5_100 + nth as u128)) };
-    let received = split_into_chunks(51, 2 * CHUNK).into_iter().enumerate().map(with_new_copy).collect();
+    let received =
+        split_into_chunks(51, 2 * CHUNK_BYTES).into_iter().enumerate().map(with_new_copy).collect();
     let add_chunks =
         AddChunks { upload, offset: 0, expected_bytes: Some(0), chunks: ChunkSource::Inline(received) };
     act(driver, UploadOp::AddChunks(add_chunks)).unwrap();
 
     // The tenant already has the second chunk.
-    let chunks = [part(61, CHUNK / 2), part(52, CHUNK), part(62, CHUNK / 2)];
+    let chunks = [part(61, CHUNK_BYTES / 2), part(52, CHUNK_BYTES), part(62, CHUNK_BYTES / 2)];
     let manifest = ManifestId::from_random(0x52);
     let stored = [
         with_new_copy((10, chunks[0])),
@@ -125,7 +137,7 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     driver.act(2, Action::AddReferences(add)).unwrap();
     let content =
         |size| NewContent::Manifest { id: manifest, root: content_hash(&chunks), chunk_count: 3, size };
-    let progress = UploadProgress { chunks: 2, bytes: 2 * CHUNK, replaced: 0 };
+    let progress = UploadProgress { chunks: 2, bytes: 2 * CHUNK_BYTES, replaced: 0 };
     let complete_with = |progress, content| {
         let (path, client_metadata) = ("large".to_owned(), "after".to_owned());
         UploadOp::CompleteRechunked(CompleteRechunked { upload, path, progress, content, client_metadata })
@@ -135,13 +147,13 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     let single_chunk = |n: usize| NewContent::Chunk(with_new_copy((n, part(63, 5))));
     let queued = |driver: &MultiTenant<'_>| driver.counters().delete_queue;
     let stale = UploadProgress { replaced: 1, ..progress };
-    assert_eq!(act(driver, complete(stale, 2 * CHUNK)), Err(ErrorCode::UploadConflict));
-    assert_eq!(act(driver, complete(progress, CHUNK)), Err(ErrorCode::InvalidArgument));
+    assert_eq!(act(driver, complete(stale, 2 * CHUNK_BYTES)), Err(ErrorCode::UploadConflict));
+    assert_eq!(act(driver, complete(progress, CHUNK_BYTES)), Err(ErrorCode::InvalidArgument));
     let before = queued(driver);
     assert_eq!(act(driver, complete_with(progress, single_chunk(20))), Err(ErrorCode::InvalidArgument));
     assert_eq!(queued(driver), before + 1, "the unused copy is queued for collection");
-    let answer = act(driver, complete(progress, 2 * CHUNK)).unwrap();
-    assert_eq!(act(driver, complete(progress, 2 * CHUNK)), Ok(answer), "retry after a lost reply");
+    let answer = act(driver, complete(progress, 2 * CHUNK_BYTES)).unwrap();
+    assert_eq!(act(driver, complete(progress, 2 * CHUNK_BYTES)), Ok(answer), "retry after a lost reply");
     let before = queued(driver);
     assert_eq!(
         act(driver, complete_with(progress, single_chunk(21))),
@@ -165,6 +177,6 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     let request = ChunkRange { count: 9, ..ChunkRange::default() };
     let (entry, located) =
         view(driver.engine, |rows| code(query::resolve(rows, &token(2), "large", request))).unwrap();
-    assert_eq!(located.iter().map(|with_new_copy| with_new_copy.chunk).collect::<Vec<_>>(), chunks);
+    assert_eq!(located.iter().map(|located| located.chunk).collect::<Vec<_>>(), chunks);
     assert_eq!(entry.content_hash, Some(content_hash(&chunks)));
 }

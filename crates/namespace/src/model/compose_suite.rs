@@ -1,5 +1,9 @@
 //! Engine conformance tests for server-side copies: what they share with their sources, and who may create
 //! them.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
+//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use hay_common::limits::COMPOSED_PARTS_MAX;
 use hay_permissions::Relation;
@@ -177,16 +181,16 @@ fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
     assert_eq!(driver.act_in(2, 3, Action::Compose(out)), Err(ErrorCode::Forbidden));
 
     let manifest = driver.manifest_of(2, "rebuilt");
-    let pages = |driver: &MultiTenant<'_>| {
+    let read_manifest_page = |driver: &MultiTenant<'_>| {
         view(driver.engine, |r| code(query::read_manifest(r, &token(2), manifest, 0, 9)))
     };
-    assert_eq!(pages(driver).map(|chunks| chunks.len()), Ok(3));
+    assert_eq!(read_manifest_page(driver).map(|chunks| chunks.len()), Ok(3));
     let late = driver.copy_of(2, "in/small", "late");
     driver.revoke(1, 1).unwrap();
     for path in ["large", "small", "rebuilt"] {
         assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
     }
-    assert_eq!(pages(driver), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(read_manifest_page(driver), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.act(2, Action::Compose(late)), Err(ErrorCode::ShareWithdrawn));
     assert!(driver.reads(2, "other").is_ok(), "imported from another share");
 }

@@ -1,5 +1,13 @@
 //! Engine conformance tests for encryption: policy enforcement, and decryption keys before and after a tenant
 //! is deleted.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *staged* copy is kept in the metadata until the *packer* moves it to a volume. A
+//! *marked* copy has been chosen for deletion by the garbage collector. A *share* lets other tenants *import*
+//! files without copying their bytes; its *reference* is the secret that they present. A *secret* is the key
+//! from which content keys are derived. `sealed` builds an encrypted content. A *merge* moves references from
+//! one copy (the *loser*) to another (the *winner*).
 
 use hay_common::encryption::{Encryption, EncryptionParams, KeyMaterial, WrappedKey};
 use hay_common::ids::{DomainKeyId, NeedleKey, UploadId};
@@ -22,8 +30,9 @@ use crate::schema::uploads::UploadMode;
 use crate::shares::CreateShare;
 use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress};
 
-const CHUNK: u32 = CHUNK_BYTES_MAX as u32;
+const CHUNK_BYTES: u32 = CHUNK_BYTES_MAX as u32;
 
+/// Secret number `n`, wrapped by the master key `old`.
 pub fn key(n: u8) -> WrappedKey {
     let id = DomainKeyId::from_random(u128::from(n) << 70);
     WrappedKey { id, master: "old".to_owned(), secret: vec![n; 3] }
@@ -31,8 +40,8 @@ pub fn key(n: u8) -> WrappedKey {
 
 /// A copy encrypted with the secret `key(n)`.
 fn encrypted_copy(id: u128, encryption: Encryption, n: u8) -> Copy {
-    let seal = EncryptionParams { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
-    Copy { codec: Codec::PLAIN.with_encryption(encryption, seal), ..copy(id) }
+    let params = EncryptionParams { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
+    Copy { codec: Codec::PLAIN.with_encryption(encryption, params), ..copy(id) }
 }
 
 /// Content `n` with a new encrypted copy.
@@ -48,11 +57,11 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
     let mut needles: BTreeSet<_> =
         all.range(keys::all(Family::EncryptedNeedle)).map(|(key, _)| key.clone()).collect();
     for (key, row) in rows_of::<CopyRow>(all, Family::Copy) {
-        if let Some(seal) = row.copy.codec.encryption_params() {
-            let name = encrypted_needle(seal.needle, row.copy.id);
+        if let Some(params) = row.copy.codec.encryption_params() {
+            let name = encrypted_needle(params.needle, row.copy.id);
             assert!(needles.remove(&name), "encrypted needle has no index row");
             let EncryptedNeedleRow { hash } = Row::decode(&all[&name]).unwrap();
-            assert_eq!(hash, hash_in(&key, 1));
+            assert_eq!(hash, hash_in_key(&key, 1));
         }
     }
     assert!(needles.is_empty(), "index rows without a needle");
@@ -60,9 +69,9 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
         all.range(keys::all(Family::ImportedKey)).map(|(key, _)| key.clone()).collect();
     let mut dependency_rows: BTreeSet<_> =
         all.range(keys::all(Family::SecretDependency)).map(|(key, _)| key.clone()).collect();
-    for (row_key, own) in rows_of::<ContentRefRow>(all, Family::ContentRef) {
-        let (tenant, hash) = (tenant_in(&row_key), hash_in(&row_key, 17));
-        let copy = CopyRow::decode(&all[&keys::copy(&hash, own.copy)]).unwrap().copy;
+    for (row_key, content_ref) in rows_of::<ContentRefRow>(all, Family::ContentRef) {
+        let (tenant, hash) = (tenant_in_key(&row_key), hash_in_key(&row_key, 17));
+        let copy = CopyRow::decode(&all[&keys::copy(&hash, content_ref.copy)]).unwrap().copy;
         let exists = all.contains_key(&keys::tenant(tenant));
         match copy.codec.encryption() {
             Encryption::None => {}
@@ -99,7 +108,7 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
         assert!(is_imported || !row.is_retired, "unused secret remains");
     }
     for (row_key, row) in rows_of::<TenantRow>(all, Family::Tenant) {
-        assert_eq!(all.contains_key(&encryption(Some(tenant_in(&row_key)))), row.is_encrypted);
+        assert_eq!(all.contains_key(&encryption(Some(tenant_in_key(&row_key)))), row.is_encrypted);
     }
 }
 
@@ -130,11 +139,11 @@ impl MultiTenant<'_> {
         (chunks[0].copy.id, chunks[0].key_material.as_deref().cloned())
     }
 
-    fn maintain_keys(&mut self, done: KeyMaintenance) -> u64 {
-        let Reply::Progress { done, more: false } = self.op(Op::KeyMaintenance(done)) else {
+    fn maintain_keys(&mut self, maintenance: KeyMaintenance) -> u64 {
+        let Reply::Progress { done, more: false } = self.op(Op::KeyMaintenance(maintenance)) else {
             panic!("unexpected reply")
         };
-        audit(self.engine);
+        check_invariants(self.engine);
         done
     }
 }
@@ -198,10 +207,10 @@ fn check_tenant_contents_encrypted(driver: &mut MultiTenant<'_>) {
     let found = |driver: &MultiTenant<'_>, path: Option<&str>| {
         let queried = vec![(chunk(1).hash, true), (chunk(2).hash, false)];
         let caller = Caller::from(&token(1));
-        let (owned, seal) =
+        let (owned, params) =
             view(driver.engine, |rows| code(filter_by_encryption(rows, caller, path, queried.clone())))
                 .unwrap();
-        (owned, seal.map(|seal| (seal.encryption, seal.key.id)))
+        (owned, params.map(|params| (params.encryption, params.key.id)))
     };
     let required = Some((Encryption::Tenant, key(1).id));
     assert_eq!(found(driver, Some("again")), (vec![false, false], required));
@@ -255,22 +264,23 @@ fn check_per_directory_policies(driver: &mut MultiTenant<'_>) {
 
 /// Covers multi-chunk files of which some chunks arrived before the policy was set.
 fn check_policy_change_during_upload(driver: &mut MultiTenant<'_>) {
-    let chunks = split_into_chunks(41, 2 * u64::from(CHUNK));
+    let chunks = split_into_chunks(41, 2 * u64::from(CHUNK_BYTES));
     let plain = |nth: usize| ChunkRef { chunk: chunks[nth], new_copy: Some(copy(4100 + nth as u128)) };
-    let secret = |nth: usize| {
+    let encrypted = |nth: usize| {
         let new_copy = Some(encrypted_copy(4200 + nth as u128, Encryption::Tenant, 4));
         ChunkRef { chunk: chunks[nth], new_copy }
     };
     driver.put(4, "late/e", NewContent::Empty);
     let [large, fully_encrypted, upload] = [0x41, 0x42, 0x43];
     let add = |driver: &mut MultiTenant<'_>, manifest, nth: usize, chunk| {
-        let (manifest, first_offset) = (ManifestId::from_random(manifest), nth as u64 * u64::from(CHUNK));
+        let (manifest, first_offset) =
+            (ManifestId::from_random(manifest), nth as u64 * u64::from(CHUNK_BYTES));
         let add = AddReferences { manifest, first_number: nth as u32, first_offset, chunks: vec![chunk] };
         driver.act(4, Action::AddReferences(add)).unwrap();
     };
     let upload_op = |driver: &mut MultiTenant<'_>, change| driver.act(4, Action::Upload(change));
     let add_chunk = |nth: usize, chunk| {
-        let offset = nth as u64 * u64::from(CHUNK);
+        let offset = nth as u64 * u64::from(CHUNK_BYTES);
         let chunks = ChunkSource::Inline(vec![chunk]);
         UploadOp::AddChunks(AddChunks {
             upload: UploadId::from_random(upload),
@@ -292,25 +302,25 @@ fn check_policy_change_during_upload(driver: &mut MultiTenant<'_>) {
     upload_op(driver, add_chunk(0, plain(0))).unwrap();
     add(driver, large, 0, plain(0));
     driver.set_encryption(4, "late/", Some(Encryption::Tenant), Some(key(4))).unwrap();
-    upload_op(driver, add_chunk(1, secret(1))).unwrap();
-    add(driver, large, 1, secret(1));
+    upload_op(driver, add_chunk(1, encrypted(1))).unwrap();
+    add(driver, large, 1, encrypted(1));
     let file = |id| {
         let (id, root) = (ManifestId::from_random(id), ContentHash([9; 32]));
-        NewContent::Manifest { id, root, chunk_count: 2, size: 2 * u64::from(CHUNK) }
+        NewContent::Manifest { id, root, chunk_count: 2, size: 2 * u64::from(CHUNK_BYTES) }
     };
     assert_eq!(driver.try_put(4, "late/large", file(large)), Err(ErrorCode::Overloaded));
     driver.try_put(4, "early", file(large)).unwrap();
     let complete = UploadOp::Complete(CompleteUpload {
         upload: UploadId::from_random(upload),
         path: "late/upload".into(),
-        progress: UploadProgress { chunks: 2, bytes: 2 * u64::from(CHUNK), replaced: 0 },
+        progress: UploadProgress { chunks: 2, bytes: 2 * u64::from(CHUNK_BYTES), replaced: 0 },
         root: ContentHash([9; 32]),
     });
     assert_eq!(upload_op(driver, complete), Err(ErrorCode::UploadIncomplete));
     let abort = UploadOp::Abort { upload: UploadId::from_random(upload), started_by: None };
     upload_op(driver, abort).unwrap();
     // When the file is resent, all of it is encrypted.
-    (0..2).for_each(|nth| add(driver, fully_encrypted, nth, secret(nth)));
+    (0..2).for_each(|nth| add(driver, fully_encrypted, nth, encrypted(nth)));
     driver.try_put(4, "late/large", file(fully_encrypted)).unwrap();
 }
 
@@ -387,13 +397,13 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     let early = KeyMaintenance { content_keys: vec![rewrap_content_key(2, 7)], ..no_change.clone() };
     assert_eq!(driver.maintain_keys(early), 0, "there is no such secret");
     let elsewhere = RewrappedContentKey { copy: copy(9).id, ..rewrap_content_key(2, 7) };
-    let done = KeyMaintenance {
+    let maintenance = KeyMaintenance {
         new_secrets: vec![(tenant_id(2), key(7))],
         content_keys: vec![elsewhere, rewrap_content_key(2, 7)],
         ..no_change.clone()
     };
-    assert_eq!(driver.maintain_keys(done.clone()), 2);
-    assert_eq!(driver.maintain_keys(done), 0, "already applied");
+    assert_eq!(driver.maintain_keys(maintenance.clone()), 2);
+    assert_eq!(driver.maintain_keys(maintenance), 0, "already applied");
     assert_eq!(driver.copy_and_keys(2, "got/it").1, Some(KeyMaterial { key: key(7), content_key: vec![2] }));
     assert_eq!(pending_dependencies(driver).len(), 1);
     let master_key_by_secret = |driver: &MultiTenant<'_>| {
@@ -402,12 +412,12 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
         keys.into_iter().map(|key| (key.id, key.master)).collect::<BTreeMap<_, _>>()
     };
     assert!(master_key_by_secret(driver).contains_key(&key(1).id), "an importer still depends on the secret");
-    let done = KeyMaintenance {
+    let maintenance = KeyMaintenance {
         new_secrets: vec![(tenant_id(3), key(8))],
         content_keys: vec![rewrap_content_key(3, 8)],
         ..no_change.clone()
     };
-    assert_eq!(driver.maintain_keys(done), 2);
+    assert_eq!(driver.maintain_keys(maintenance), 2);
     // Contents that only the deleted tenant had can no longer be decrypted.
     assert!(
         !master_key_by_secret(driver).contains_key(&key(1).id) && pending_dependencies(driver).is_empty()
@@ -427,8 +437,8 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     // Rotate the master key.
     let new = WrappedKey { master: "new".to_owned(), secret: vec![1], ..key(7) };
     let rewrap = |before: &str| RewrappedSecret { old_master_key: before.to_owned(), key: new.clone() };
-    let done = KeyMaintenance { rewrapped: vec![rewrap("other")], ..no_change.clone() };
-    assert_eq!(driver.maintain_keys(done), 0);
+    let maintenance = KeyMaintenance { rewrapped: vec![rewrap("other")], ..no_change.clone() };
+    assert_eq!(driver.maintain_keys(maintenance), 0);
     assert_eq!(driver.maintain_keys(KeyMaintenance { rewrapped: vec![rewrap("old")], ..no_change }), 1);
     assert_eq!(driver.copy_and_keys(2, "got/it").1, Some(KeyMaterial { key: new, content_key: vec![2] }));
     driver.act(2, delete("got/", true)).unwrap();

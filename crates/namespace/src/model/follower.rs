@@ -5,18 +5,18 @@ use crate::apply::Refusal;
 use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
 
 /// An entry's id and, for a file, its content.
-type Expected = (EntryId, Option<FileSummary>);
+type MirroredEntry = (EntryId, Option<FileSummary>);
 
 /// A mirror of a tree as of some feed position.
 #[derive(Clone)]
 pub struct Follower {
     token: TokenHash,
-    tree: BTreeMap<String, Expected>,
+    tree: BTreeMap<String, MirroredEntry>,
     cursor: ChangeCursor,
 }
 
 /// Lists the tree from the rows.
-fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, Expected> {
+fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, MirroredEntry> {
     let query = ListQuery { recursive: true, limit: 10_000, ..ListQuery::default() };
     let (entries, more) = query::list(rows, token, &query).unwrap();
     assert!(!more, "test trees fit in one page");
@@ -113,13 +113,13 @@ pub fn audit_feeds(all: &MemoryRows) {
     let mut retained_changes: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
     for (key, row) in rows_of::<ChangeRow>(all, Family::Change) {
         retained_changes
-            .entry(tenant_in(&key))
+            .entry(tenant_in_key(&key))
             .or_default()
             .push((keys::change_number(&key).unwrap(), row.ms));
     }
     let mut queued: Vec<Vec<u8>> = Vec::new();
     for (key, feed) in rows_of::<FeedRow>(all, Family::Feed) {
-        let tenant = tenant_in(&key);
+        let tenant = tenant_in_key(&key);
         let changes = retained_changes.remove(&tenant).unwrap_or_default();
         let numbers: Vec<u64> = changes.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, (feed.expired + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");

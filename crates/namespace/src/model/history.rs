@@ -1,4 +1,10 @@
 //! Random command histories, with every reply checked against a simple reference model.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references. A *staged* copy is kept in the metadata until the *packer* moves it to a
+//! volume. A *marked* copy has been chosen for deletion by the garbage collector. A directory rename is
+//! *pending* while its rows are still being moved; an *overlay* shows them under the new path meanwhile.
 
 use super::follower::Follower;
 use super::*;
@@ -28,7 +34,7 @@ struct Reference {
 type Predicted = Result<(), ErrorCode>;
 
 impl Reference {
-    fn owned(&self) -> BTreeMap<ContentHash, u64> {
+    fn reference_counts(&self) -> BTreeMap<ContentHash, u64> {
         let mut owned = BTreeMap::new();
         // A manifest that several files share counts once.
         let mut seen = BTreeSet::new();
@@ -69,7 +75,7 @@ impl Reference {
 
     /// Drops the copies of unreferenced contents.
     fn drop_unreferenced_copies(&mut self) {
-        let owned = self.owned();
+        let owned = self.reference_counts();
         self.copies.retain(|hash, _| owned.contains_key(hash));
     }
 
@@ -78,7 +84,7 @@ impl Reference {
         (1..parts.len()).map(|n| parts[..n].join("/") + "/").collect()
     }
 
-    fn file_above(&self, path: &str) -> bool {
+    fn has_file_ancestor(&self, path: &str) -> bool {
         Self::parents(path).iter().any(|p| self.files.contains_key(p.trim_end_matches('/')))
     }
 
@@ -97,7 +103,7 @@ impl Reference {
         if !self.files.contains_key(path) {
             self.check_name_available(path)?;
         }
-        if self.file_above(path) {
+        if self.has_file_ancestor(path) {
             return Err(ErrorCode::NotDirectory);
         }
         if self.directories.contains(&format!("{path}/")) {
@@ -145,7 +151,7 @@ impl Reference {
             return if make.exist_ok { Ok(()) } else { Err(ErrorCode::IsDirectory) };
         }
         self.check_name_available(path)?;
-        if self.file_above(path) || self.files.contains_key(path.trim_end_matches('/')) {
+        if self.has_file_ancestor(path) || self.files.contains_key(path.trim_end_matches('/')) {
             return Err(ErrorCode::NotDirectory);
         }
         self.directories.extend(Self::parents(path));
@@ -190,7 +196,7 @@ impl Reference {
         if taken { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
-    fn below(&self, directory: &str) -> usize {
+    fn count_below(&self, directory: &str) -> usize {
         let files = self.files.keys().chain(&self.directories);
         files.filter(|path| path.starts_with(directory) && *path != directory).count()
     }
@@ -221,7 +227,7 @@ impl Reference {
             return Err(ErrorCode::Overloaded);
         }
         if existing(to) {
-            if to.ends_with('/') && self.below(to) > 0 {
+            if to.ends_with('/') && self.count_below(to) > 0 {
                 return Err(ErrorCode::DirectoryNotEmpty);
             }
             if !rename.replace {
@@ -230,10 +236,10 @@ impl Reference {
         } else {
             other_kind(to)?;
         }
-        if self.file_above(to) {
+        if self.has_file_ancestor(to) {
             return Err(ErrorCode::NotDirectory);
         }
-        if from.ends_with('/') && 1 + self.below(from) > rename.batch_size as usize {
+        if from.ends_with('/') && 1 + self.count_below(from) > rename.batch_size as usize {
             let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
             let touches = |name: &String| [from, to].iter().any(|other| overlap(name, other));
             if self.pending.iter().any(|(old, new)| touches(old) || touches(new)) {
@@ -261,7 +267,7 @@ impl Reference {
         (stored.map(|chunk| u64::from(chunk.size)).sum(), objects as u64)
     }
 
-    fn client(&mut self, action: &Action) -> Predicted {
+    fn predict(&mut self, action: &Action) -> Predicted {
         let (before, (bytes, objects)) = (self.clone(), self.usage());
         self.act(action)?;
         let (bytes_after, objects_after) = self.usage();
@@ -335,7 +341,7 @@ pub struct History<'e> {
     sequence: u64,
     wall_ms: u64,
     /// Applied commands with their replies.
-    done: Vec<(ClientCommand, Answer)>,
+    applied: Vec<(ClientCommand, Answer)>,
     /// Refused puts that supplied new copies, with their errors. A final refusal repeats on retry. Otherwise
     /// a retry with the same copies may succeed while the session lives.
     refused: Vec<(ClientCommand, ErrorCode)>,
@@ -367,7 +373,7 @@ impl<'e> History<'e> {
             session,
             sequence: 0,
             wall_ms: START_MS,
-            done: Vec::new(),
+            applied: Vec::new(),
             refused: Vec::new(),
             reused_copies: BTreeSet::new(),
             deleted: BTreeSet::new(),
@@ -396,10 +402,10 @@ impl<'e> History<'e> {
         condition
     }
 
-    fn chunk_ref(&mut self, copies: bool) -> ChunkRef {
+    fn chunk_ref(&mut self, has_new_copy: bool) -> ChunkRef {
         let (id, chunk) = (self.rng.random::<u128>(), chunk(self.rng.random_range(0..5)));
-        let again = if self.rng.random_range(0..4) == 0 { self.known_copy(&chunk.hash) } else { None };
-        ChunkRef { chunk, new_copy: copies.then(|| again.unwrap_or_else(|| copy(id))) }
+        let reused = if self.rng.random_range(0..4) == 0 { self.known_copy(&chunk.hash) } else { None };
+        ChunkRef { chunk, new_copy: has_new_copy.then(|| reused.unwrap_or_else(|| copy(id))) }
     }
 
     /// Picks a previously named copy in any state. Naming it again may give it a new reference.
@@ -431,7 +437,7 @@ impl<'e> History<'e> {
     fn action(&mut self) -> Action {
         match self.rng.random_range(0..18) {
             0..6 => {
-                let copies = self.rng.random_range(0..3) > 0;
+                let has_new_copy = self.rng.random_range(0..3) > 0;
                 let content = match self.rng.random_range(0..8) {
                     0 => NewContent::Empty,
                     1..3 if !self.reference.unpublished.is_empty() => {
@@ -443,7 +449,7 @@ impl<'e> History<'e> {
                             size: chunks.iter().map(|c| u64::from(c.size)).sum(),
                         }
                     }
-                    _ => NewContent::Chunk(self.chunk_ref(copies)),
+                    _ => NewContent::Chunk(self.chunk_ref(has_new_copy)),
                 };
                 let (path, condition) = (self.path(false), self.condition());
                 let entry_id = EntryId::from_random(self.rng.random());
@@ -501,10 +507,10 @@ impl<'e> History<'e> {
                 Action::Administer(Administer { change, idempotency: None })
             }
             14.. => {
-                let (directory, same) = (self.rng.random(), self.rng.random_range(0..9) > 0);
+                let (directory, is_same_kind) = (self.rng.random(), self.rng.random_range(0..9) > 0);
                 Action::Rename(Rename {
                     from: self.path(directory),
-                    to: self.path(directory == same),
+                    to: self.path(directory == is_same_kind),
                     replace: self.rng.random(),
                     condition: self.condition(),
                     directory_seed: self.rng.random(),
@@ -537,14 +543,14 @@ impl<'e> History<'e> {
         let mut expected = Vec::new();
         for _ in 0..self.rng.random_range(1..7) {
             self.wall_ms += self.rng.random_range(0..50);
-            if !self.done.is_empty() && self.rng.random_range(0..6) == 0 {
-                let (command, answer) = self.done[self.rng.random_range(0..self.done.len())].clone();
+            if !self.applied.is_empty() && self.rng.random_range(0..6) == 0 {
+                let (command, answer) = self.applied[self.rng.random_range(0..self.applied.len())].clone();
                 proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command) });
                 expected.push((None, Some(answer)));
                 continue;
             }
-            let again = if self.rng.random_range(0..8) == 0 { self.refused.pop() } else { None };
-            if let Some((command, code)) = &again
+            let retry = if self.rng.random_range(0..8) == 0 { self.refused.pop() } else { None };
+            if let Some((command, code)) = &retry
                 && code.remedy() == Remedy::FixRequest
             {
                 proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command.clone()) });
@@ -552,8 +558,8 @@ impl<'e> History<'e> {
                 continue;
             }
             self.sequence += 1;
-            let action = again.map_or_else(|| self.action(), |(command, _)| command.action);
-            let predicted = self.reference.client(&action);
+            let action = retry.map_or_else(|| self.action(), |(command, _)| command.action);
+            let predicted = self.reference.predict(&action);
             self.reference.drop_unreferenced_copies();
             let command =
                 ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
@@ -578,7 +584,7 @@ impl<'e> History<'e> {
             let got = result.as_ref().map(|_| ()).map_err(|f| f.code);
             assert_eq!(got, predicted.unwrap(), "{proposal:?} gave {result:?}");
             if let (Ok(answer), Op::Client(command)) = (result, &proposal.op) {
-                self.done.push((command.clone(), answer));
+                self.applied.push((command.clone(), answer));
             }
         }
     }
@@ -599,12 +605,13 @@ impl<'e> History<'e> {
             compose.sources[0].entry = file.entry_id;
         }
         let action = Action::Compose(compose);
-        let predicted = if is_stale { Err(ErrorCode::SourceChanged) } else { self.reference.client(&action) };
+        let predicted =
+            if is_stale { Err(ErrorCode::SourceChanged) } else { self.reference.predict(&action) };
         self.apply_single(action, predicted);
     }
 
     /// Continues a recursive delete. Another directory may have taken the path in the meantime.
-    fn delete_rest(&mut self) {
+    fn continue_delete(&mut self) {
         let path = self.path(true);
         let existing =
             view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, ChunkRange::default()).ok());
@@ -612,7 +619,7 @@ impl<'e> History<'e> {
         let directory_id = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
         let delete = Delete { path, condition: self.condition(), recursive: true, idempotency: None };
         let action = Action::ContinueDelete(directory_id, delete);
-        let predicted = if same.is_some() { self.reference.client(&action) } else { Ok(()) };
+        let predicted = if same.is_some() { self.reference.predict(&action) } else { Ok(()) };
         self.apply_single(action, predicted);
     }
 
@@ -625,7 +632,7 @@ impl<'e> History<'e> {
         let reply = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0);
         let Reply::Client(result) = reply else { panic!("{reply:?}") };
         assert_eq!(result.as_ref().map(|_| ()).map_err(|f| f.code), predicted, "{command:?}: {result:?}");
-        self.done.extend(result.ok().map(|answer| (command, answer)));
+        self.applied.extend(result.ok().map(|answer| (command, answer)));
     }
 
     fn sweep(&mut self) {
@@ -733,7 +740,7 @@ impl<'e> History<'e> {
         for step in 0..steps {
             match self.rng.random_range(0..24) {
                 0..15 => self.batch(),
-                15 => self.delete_rest(),
+                15 => self.continue_delete(),
                 16..18 => self.copy(),
                 18..20 => self.sweep(),
                 20..22 => self.collect(),
@@ -752,13 +759,13 @@ impl<'e> History<'e> {
     }
 
     fn check(&mut self) {
-        audit(self.engine);
+        check_invariants(self.engine);
         let owned: BTreeMap<ContentHash, u64> =
             rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef)
                 .into_iter()
-                .map(|(key, own)| (hash_in(&key, 17), own.references))
+                .map(|(key, content_ref)| (hash_in_key(&key, 17), content_ref.references))
                 .collect();
-        assert_eq!(owned, self.reference.owned(), "references");
+        assert_eq!(owned, self.reference.reference_counts(), "references");
         self.check_copies();
         self.check_listings();
         self.check_followers();
@@ -797,10 +804,10 @@ impl<'e> History<'e> {
         let all = dump(self.engine);
         let used: BTreeMap<ContentHash, (CopyId, bool)> = rows_of::<ContentRefRow>(&all, Family::ContentRef)
             .into_iter()
-            .map(|(key, own)| {
-                let hash = hash_in(&key, 17);
-                let row = CopyRow::decode(&all[&keys::copy(&hash, own.copy)]).unwrap();
-                (hash, (own.copy, row.copy.state == CopyState::Damaged))
+            .map(|(key, content_ref)| {
+                let hash = hash_in_key(&key, 17);
+                let row = CopyRow::decode(&all[&keys::copy(&hash, content_ref.copy)]).unwrap();
+                (hash, (content_ref.copy, row.copy.state == CopyState::Damaged))
             })
             .collect();
         assert_eq!(used, self.reference.copies, "copies in use");
@@ -817,16 +824,16 @@ impl<'e> History<'e> {
 
     fn check_listings(&mut self) {
         let all = self.reference.listing();
-        assert_eq!(self.pages("", "", true), all);
+        assert_eq!(self.list_all_pages("", "", true), all);
         let directories: Vec<String> =
             self.reference.directories.iter().cloned().chain([String::new()]).collect();
         let directory = directories[self.rng.random_range(0..directories.len())].clone();
         let below = |path: &str| path.strip_prefix(&directory).filter(|p| !p.is_empty()).map(str::to_owned);
         let is_direct = |path: &str| below(path).is_some_and(|p| !p.trim_end_matches('/').contains('/'));
         let direct: Vec<_> = all.iter().filter(|(p, _)| is_direct(p)).cloned().collect();
-        assert_eq!(self.pages(&directory, "", false), direct, "list of {directory:?}");
+        assert_eq!(self.list_all_pages(&directory, "", false), direct, "list of {directory:?}");
         let deep: Vec<_> = all.iter().filter(|(p, _)| below(p).is_some()).cloned().collect();
-        assert_eq!(self.pages(&directory, "", true), deep, "recursive list of {directory:?}");
+        assert_eq!(self.list_all_pages(&directory, "", true), deep, "recursive list of {directory:?}");
         // A random prefix of an existing name, or one that matches nothing.
         let names: Vec<String> =
             direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
@@ -834,11 +841,15 @@ impl<'e> History<'e> {
         let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
         for (recursive, mut expected) in [(false, direct), (true, deep)] {
             expected.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
-            assert_eq!(self.pages(&directory, &prefix, recursive), expected, "{prefix:?} in {directory:?}");
+            assert_eq!(
+                self.list_all_pages(&directory, &prefix, recursive),
+                expected,
+                "{prefix:?} in {directory:?}"
+            );
         }
     }
 
-    fn pages(&mut self, directory: &str, prefix: &str, recursive: bool) -> Vec<(String, u64)> {
+    fn list_all_pages(&mut self, directory: &str, prefix: &str, recursive: bool) -> Vec<(String, u64)> {
         let limit = self.rng.random_range(1..9);
         let mut query = ListQuery {
             directory: directory.into(),
@@ -878,7 +889,7 @@ impl<'e> History<'e> {
             assert!(matches!(replies[0], Reply::Client(Ok(_))), "{replies:?}");
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Drain }]);
-        let counters = audit(self.engine);
+        let counters = check_invariants(self.engine);
         assert_eq!((counters.references, counters.contents_owned, counters.manifests_draining), (0, 0, 0));
         assert!(counters.copies > 0);
         let mut ops = vec![Op::MarkGarbage { grace_ms: 0, max: 10_000 }];
@@ -890,7 +901,7 @@ impl<'e> History<'e> {
         let all = view(self.engine, |rows| gc::marked_copies(rows, &gc::Cursor::start(), 10_000).unwrap());
         let (copies, _) = all.expect("all copies await collection");
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::RemoveCopies { copies } }]);
-        let counters = audit(self.engine);
+        let counters = check_invariants(self.engine);
         // Copies supplied by refused commands wait for the end of their session.
         assert!(counters.copies <= counters.delete_queue, "{counters:?}");
         let log = view(self.engine, |rows| audit_suite::verified(rows, 7));

@@ -1,5 +1,12 @@
 //! Engine conformance tests for shared manifest leaves. Reads and reference counts are checked after each
 //! step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. To *drain* a
+//! manifest (the chunk list of a large file) is to release its chunk references. A *share* lets other tenants
+//! *import* files without copying their bytes; its *reference* is the secret that they present. A *leaf* is a
+//! full block of a manifest's chunk list, which a tenant's files can have in common. The *tail* is the chunks
+//! after the last leaf.
 
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
 
@@ -27,7 +34,7 @@ pub fn audit_leaves(all: &MemoryRows) {
     }
     for (key, part) in rows_of::<Part>(all, Family::Refs) {
         let Part::Leaf(row) = part else { continue };
-        let tenant = tenant_in(&key);
+        let tenant = tenant_in_key(&key);
         let Some(ManifestState::Published { root, chunk_count, size, .. }) = state(tenant, row.leaf) else {
             panic!("{row:?} is missing");
         };
@@ -61,34 +68,34 @@ impl File {
 struct LeafHistory<'e> {
     driver: MultiTenant<'e>,
     rng: StdRng,
-    ids: u128,
-    last: Option<(TenantId, ManifestId)>,
+    last_id: u128,
+    last_deduplicated: Option<(TenantId, ManifestId)>,
     files: BTreeMap<(u8, String), File>,
 }
 
 impl<'e> LeafHistory<'e> {
     fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
         let (driver, rng) = (MultiTenant::open(engine, 2), StdRng::seed_from_u64(seed));
-        Self { driver, rng, ids: 0, last: None, files: BTreeMap::new() }
+        Self { driver, rng, last_id: 0, last_deduplicated: None, files: BTreeMap::new() }
     }
 
     /// Stores a file in batches of `batch_size` chunks.
     fn store(&mut self, n: u8, path: &str, file: File, batch_size: usize) {
-        self.ids += 1;
-        let id = ManifestId::from_random(self.ids << 70);
+        self.last_id += 1;
+        let id = ManifestId::from_random(self.last_id << 70);
         let (contents, mut number, mut offset) = (file.contents(), 0, 0);
-        let one = |content: &u64| {
+        let to_chunk_ref = |content: &u64| {
             let new = copy(u128::from(*content) + u128::from(n) * 100_000);
             ChunkRef { chunk: chunk(*content), new_copy: Some(new) }
         };
-        for subset in contents.chunks(batch_size) {
-            let chunks: Vec<ChunkRef> = subset.iter().map(one).collect();
-            let size: u64 = chunks.iter().map(|one| u64::from(one.chunk.size)).sum();
+        for batch in contents.chunks(batch_size) {
+            let chunks: Vec<ChunkRef> = batch.iter().map(to_chunk_ref).collect();
+            let size: u64 = chunks.iter().map(|chunk_ref| u64::from(chunk_ref.chunk.size)).sum();
             let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
             let command = self.driver.command(Action::AddReferences(add));
             let reply = self.driver.op(Op::Client(ClientCommand { token: token(n), ..command }));
             assert_eq!(reply, Reply::Client(Ok(Answer::Added)));
-            (number, offset) = (number + subset.len() as u32, offset + size);
+            (number, offset) = (number + batch.len() as u32, offset + size);
         }
         let chunks: Vec<Chunk> = contents.iter().map(|n| chunk(*n)).collect();
         let root = content_hash(&chunks);
@@ -96,7 +103,7 @@ impl<'e> LeafHistory<'e> {
         self.files.insert((n, path.to_owned()), file);
     }
 
-    fn store_any(&mut self) {
+    fn store_random_file(&mut self) {
         let leaves = (0..self.rng.random_range(1..=3)).map(|_| self.rng.random_range(0..LEAVES)).collect();
         let tail = if self.rng.random() { 0 } else { self.rng.random_range(1..150) };
         let path = format!("f{}", self.rng.random_range(0..FILES));
@@ -111,10 +118,10 @@ impl<'e> LeafHistory<'e> {
 
     /// Deduplicates one leaf of the next queued file. Returns whether there was one.
     fn dedup_step(&mut self) -> bool {
-        let last = self.last;
+        let last = self.last_deduplicated;
         let next = view(self.driver.engine, |rows| next_to_dedup(rows, last).unwrap());
         let Some((tenant, manifest)) = next else { return false };
-        self.last = next;
+        self.last_deduplicated = next;
         match self.driver.op(Op::DedupLeaf { tenant, manifest }) {
             // An identical leaf was deleted and its references are still being released.
             Reply::Progress { done: 0, more } => {
@@ -143,7 +150,7 @@ impl<'e> LeafHistory<'e> {
             let contents = file.contents();
             let any = self.rng.random_range(0..contents.len());
             for at in [0, any, MANIFEST_FANOUT - 2, contents.len() - 1] {
-                let size = |subset: &[u64]| subset.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
+                let size = |batch: &[u64]| batch.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
                 let offset = size(&contents[..at]);
                 let request = ChunkRange { offset: offset + 3, suffix: None, count: 5 };
                 let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
@@ -194,10 +201,10 @@ pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
     let mut leaf_history = LeafHistory::new(engine, seed);
     for _ in 0..steps {
         match leaf_history.rng.random_range(0..12) {
-            0..3 => leaf_history.store_any(),
+            0..3 => leaf_history.store_random_file(),
             3 => {
-                let subset = leaf_history.files.keys().next().cloned();
-                subset.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
+                let first_file = leaf_history.files.keys().next().cloned();
+                first_file.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
             }
             4..9 => {
                 leaf_history.dedup_step();

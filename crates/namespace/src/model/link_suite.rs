@@ -1,4 +1,7 @@
 //! Engine conformance tests for links between tenants' trees: access is checked after each step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::model::EntryInfo;

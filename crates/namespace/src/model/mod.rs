@@ -1,4 +1,10 @@
 //! Test support: a consistency check of all rows, and a simple reference model that predicts every reply.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references. A *staged* copy is kept in the metadata until the *packer* moves it to a
+//! volume. A *marked* copy has been chosen for deletion by the garbage collector. A directory rename is
+//! *pending* while its rows are still being moved; an *overlay* shows them under the new path meanwhile.
 
 #![allow(
     clippy::unwrap_used,
@@ -53,9 +59,12 @@ pub mod principal_suite;
 pub mod sharing_history;
 pub mod upload_history;
 
+pub use self::check_invariants as audit;
 pub use self::history::History;
 
+/// The administrator's token.
 pub const TOKEN: TokenHash = TokenHash([7; 32]);
+/// The token of a read-only key.
 pub const READER: TokenHash = TokenHash([8; 32]);
 pub const START_MS: u64 = 1_700_000_000_000;
 
@@ -87,12 +96,14 @@ impl Engine for MemoryRows {
     fn restart(&mut self, _crash: bool) {}
 }
 
+/// Runs `inspect` on the engine's current rows.
 pub fn view<T>(engine: &dyn Engine, mut inspect: impl FnMut(&dyn Rows) -> T) -> T {
     let mut seen = None;
     engine.read(&mut |rows| seen = Some(inspect(rows)));
     seen.unwrap()
 }
 
+/// A copy of all rows.
 pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     view(engine, |rows| {
         let mut all = BTreeMap::new();
@@ -126,6 +137,7 @@ pub fn dump_without_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     all
 }
 
+/// The administrator's tenant.
 pub fn tenant() -> TenantId {
     TenantId::from_random(1)
 }
@@ -148,6 +160,7 @@ pub fn chunk(n: u64) -> Chunk {
     Chunk { hash: ContentHash(hash), size: 100 + n as u32 }
 }
 
+/// A live copy in a volume. Its id and cookie are derived from `id`.
 pub fn copy(id: u128) -> Copy {
     Copy {
         id: CopyId::from_random(id),
@@ -196,10 +209,12 @@ pub fn delete(path: &str, recursive: bool) -> Action {
     })
 }
 
+/// Content `n` with a newly uploaded copy.
 pub fn with_copy(n: u64, copy_id: u128) -> NewContent {
     NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy: Some(copy(copy_id)) })
 }
 
+/// Content `n` by hash only. The tenant must already have a copy.
 pub fn without_copy(n: u64) -> NewContent {
     NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy: None })
 }
@@ -210,11 +225,11 @@ pub fn rows_of<R: Row>(all: &BTreeMap<Vec<u8>, Vec<u8>>, family: Family) -> Vec<
     all.range(range).map(|(key, value)| (key.clone(), R::decode(value).unwrap())).collect()
 }
 
-fn tenant_in(key: &[u8]) -> TenantId {
+fn tenant_in_key(key: &[u8]) -> TenantId {
     TenantId::from_slice(&key[1..17]).unwrap()
 }
 
-fn hash_in(key: &[u8], at: usize) -> ContentHash {
+fn hash_in_key(key: &[u8], at: usize) -> ContentHash {
     ContentHash::from_slice(&key[at..at + 32]).unwrap()
 }
 
@@ -227,7 +242,7 @@ fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
         if key[0] == Family::Entry as u8 {
             let load_overlay = |tenant| RenameOverlay::load(stored, tenant).unwrap();
             if let Some(overlay) =
-                overlays.entry(tenant_in(key)).or_insert_with_key(|tenant| load_overlay(*tenant))
+                overlays.entry(tenant_in_key(key)).or_insert_with_key(|tenant| load_overlay(*tenant))
             {
                 name = overlay.visible_key(key);
                 assert_eq!(
@@ -243,7 +258,7 @@ fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
 }
 
 /// Checks that all rows are consistent with each other. Every count must be exact after every command.
-pub fn audit(engine: &dyn Engine) -> Counters {
+pub fn check_invariants(engine: &dyn Engine) -> Counters {
     let stored = dump(engine);
     follower::audit_feeds(&stored);
     let all = with_visible_paths(&stored);
@@ -255,7 +270,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();
     let mut manifest_references: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
     for (key, entry) in &entries {
-        let (tenant, path) = (tenant_in(key), std::str::from_utf8(keys::entry_path(key)).unwrap());
+        let (tenant, path) = (tenant_in_key(key), std::str::from_utf8(keys::entry_path(key)).unwrap());
         let used = usage.entry(tenant).or_default();
         match entry.content {
             Content::Directory => used.directories += u64::from(!path.is_empty()),
@@ -278,19 +293,19 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         match part {
             Part::Chunks(refs) => {
                 for chunk in refs.chunks {
-                    *expected_refs.entry((tenant_in(&key), chunk.hash)).or_default() += 1;
+                    *expected_refs.entry((tenant_in_key(&key), chunk.hash)).or_default() += 1;
                 }
             }
-            Part::Leaf(row) => *manifest_references.entry((tenant_in(&key), row.leaf)).or_default() += 1,
+            Part::Leaf(row) => *manifest_references.entry((tenant_in_key(&key), row.leaf)).or_default() += 1,
         }
     }
     for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
         if let ManifestState::Unpublished { bytes, .. } = row.state {
-            usage.entry(tenant_in(&key)).or_default().uploading_bytes += bytes;
+            usage.entry(tenant_in_key(&key)).or_default().uploading_bytes += bytes;
         }
     }
     for (key, row) in rows_of::<UsageRow>(&all, Family::Usage) {
-        let counted = usage.remove(&tenant_in(&key)).unwrap_or_default();
+        let counted = usage.remove(&tenant_in_key(&key)).unwrap_or_default();
         assert_eq!(row, UsageRow { quota: row.quota, meter: row.meter, ..counted }, "usage");
     }
     let tenants_with_renames =
@@ -308,41 +323,41 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         let user = user.map(|row| PrincipalRow::decode(row).unwrap().kind);
         assert_eq!(token.user.map(PrincipalKind::User), user, "a user's tokens carry the user's role");
     }
-    let mut ids = 0;
+    let mut access_key_count = 0;
     for (key, row) in rows_of::<KeyRow>(&all, Family::TenantKey) {
-        let last = [(row.token, row.id, row.ends_ms)];
-        let before = row.previous.iter().map(|old| (old.token, old.id, Some(old.ends_ms)));
-        for (hash, id, ends_ms) in last.into_iter().chain(before) {
+        let current_secret = [(row.token, row.id, row.ends_ms)];
+        let previous_secrets = row.previous.iter().map(|old| (old.token, old.id, Some(old.ends_ms)));
+        for (hash, id, ends_ms) in current_secret.into_iter().chain(previous_secrets) {
             let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
             assert_eq!(
                 (token.principal, token.tenant),
-                (row.principal, tenant_in(&key)),
+                (row.principal, tenant_in_key(&key)),
                 "a key and its token"
             );
             assert_eq!((token.administrator, token.access), (row.administrator, row.access));
             assert_eq!(token.ends_ms, ends_ms);
             if let Some(id) = id {
                 assert_eq!(AccessKeyRow::decode(&all[&access_key(id)]).unwrap().token, hash);
-                ids += 1;
+                access_key_count += 1;
             }
         }
     }
-    assert_eq!(all.range(keys::all(Family::AccessKey)).count(), ids, "secrets without a key");
+    assert_eq!(all.range(keys::all(Family::AccessKey)).count(), access_key_count, "secrets without a key");
     for (key, row) in rows_of::<principals::IdentityRow>(&all, Family::Identity) {
-        let (tenant, hash) = (tenant_in(&key), TokenHash(row.identity.token_hash()));
+        let (tenant, hash) = (tenant_in_key(&key), TokenHash(row.identity.token_hash()));
         assert_eq!(key, principals::identity(tenant, row.user, &hash));
         let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
         assert_eq!((token.principal, token.tenant), (row.user, tenant), "an identity and its token");
     }
     for (key, row) in rows_of::<PrincipalRow>(&all, Family::Principal) {
-        if !all.contains_key(&keys::tenant(tenant_in(&key))) {
+        if !all.contains_key(&keys::tenant(tenant_in_key(&key))) {
             // The tenant is being deleted.
             continue;
         }
-        let visible_rows = principals::principal_name(tenant_in(&key), row.is_group(), &row.name);
-        let visible_rows = all.get(&visible_rows).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
+        let name_key = principals::principal_name(tenant_in_key(&key), row.is_group(), &row.name);
+        let named_id = all.get(&name_key).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
         assert_eq!(
-            visible_rows.map(|id| principals::principal(tenant_in(&key), id)),
+            named_id.map(|id| principals::principal(tenant_in_key(&key), id)),
             Some(key),
             "a principal and its name"
         );
@@ -353,24 +368,31 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let mut held_copies = BTreeSet::new();
     let mut shared: BTreeSet<_> =
         all.range(keys::all(Family::SharedContent)).map(|(key, _)| key.clone()).collect();
-    for (key, own) in rows_of::<ContentRefRow>(&all, Family::ContentRef) {
-        let (tenant, hash) = (tenant_in(&key), hash_in(&key, 17));
-        assert_eq!(expected_refs.remove(&(tenant, hash)), Some(own.references), "references to {hash}");
-        assert!(all.contains_key(&keys::copy(&hash, own.copy)), "reference row of {hash} has no copy");
+    for (key, content_ref) in rows_of::<ContentRefRow>(&all, Family::ContentRef) {
+        let (tenant, hash) = (tenant_in_key(&key), hash_in_key(&key, 17));
+        assert_eq!(
+            expected_refs.remove(&(tenant, hash)),
+            Some(content_ref.references),
+            "references to {hash}"
+        );
         assert!(
-            all.contains_key(&keys::copy_tenant(own.copy, tenant)),
+            all.contains_key(&keys::copy(&hash, content_ref.copy)),
+            "reference row of {hash} has no copy"
+        );
+        assert!(
+            all.contains_key(&keys::copy_tenant(content_ref.copy, tenant)),
             "reference row of {hash} has no holder row"
         );
-        if let Some(from) = own.from {
+        if let Some(from) = content_ref.from {
             assert!(
                 shared.remove(&shared_content(tenant, Side::From, &hash, from)),
                 "{hash} was imported from {from}"
             );
             shared.remove(&shared_content(from, Side::To, &hash, tenant));
         }
-        held_copies.insert(own.copy);
+        held_copies.insert(content_ref.copy);
         counted.contents_owned += 1;
-        counted.references += own.references;
+        counted.references += content_ref.references;
     }
     assert!(expected_refs.is_empty(), "contents without a reference row: {expected_refs:?}");
     assert!(shared.is_empty(), "stale rows of imported contents: {shared:?}");
@@ -405,20 +427,20 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         if let Location::Staged { group: 0, number } = row.copy.location {
             let StagedRow { hash, copy, codec, data } =
                 staged.remove(&number).expect("a staged copy has data");
-            assert_eq!((hash, copy, codec), (hash_in(&key, 1), row.copy.id, row.copy.codec));
+            assert_eq!((hash, copy, codec), (hash_in_key(&key, 1), row.copy.id, row.copy.codec));
             assert_eq!(data.length(), row.copy.stored_bytes);
             assert!(held_copies.contains(&copy), "staged copy {copy} has no holder");
         }
-        let (held_copies, queued) = (held_copies.contains(&row.copy.id), queued.contains(&row.copy.id));
+        let (is_held, is_queued) = (held_copies.contains(&row.copy.id), queued.contains(&row.copy.id));
         if row.copy.state == CopyState::PendingDeletion {
             let Location::Volume { volume, cookie } = row.copy.location else { panic!("{row:?}") };
             assert_eq!(marked.remove(&row.copy.id), Some((volume, cookie)), "{row:?}");
-            assert!(!held_copies, "copy {} is marked for deletion but still referenced", row.copy.id);
+            assert!(!is_held, "copy {} is marked for deletion but still referenced", row.copy.id);
             collected.marked += 1;
             collected.marked_bytes += u64::from(row.copy.stored_bytes);
         } else {
-            let is_of_backup = BackupPart::from_hash(&hash_in(&key, 1)).is_some();
-            assert!(held_copies || queued || is_of_backup, "copy {} leaks", row.copy.id);
+            let is_backup_part = BackupPart::from_hash(&hash_in_key(&key, 1)).is_some();
+            assert!(is_held || is_queued || is_backup_part, "copy {} leaks", row.copy.id);
         }
         counted.copies += 1;
         counted.copy_bytes += u64::from(row.copy.stored_bytes);
@@ -429,7 +451,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let row = row.unwrap_or_default();
     assert_eq!((row.marked, row.marked_bytes), (collected.marked, collected.marked_bytes));
     for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
-        let (tenant, id) = (tenant_in(&key), ManifestId::from_slice(&key[17..]).unwrap());
+        let (tenant, id) = (tenant_in_key(&key), ManifestId::from_slice(&key[17..]).unwrap());
         match row.state {
             ManifestState::Unpublished { expires_ms, .. } => {
                 // An upload's manifest expires with the upload.

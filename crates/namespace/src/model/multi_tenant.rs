@@ -1,5 +1,11 @@
 //! A multi-tenant test driver, and the engine conformance tests for shares. All counts are checked after each
 //! step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. To *drain* a manifest (the chunk list of a large file) is to release its chunk
+//! references. *Log time* is the clock that is replicated through the log. A *share* lets other tenants
+//! *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use hay_common::audit::{Action as AuditAction, Chain, Stream};
 use hay_common::ids::{ImportId, ShareId};
@@ -23,10 +29,12 @@ pub fn tenant_id(n: u8) -> TenantId {
     TenantId::from_random(u128::from(n) << 64)
 }
 
+/// The token of tenant `n`'s key.
 pub fn token(n: u8) -> TokenHash {
     TokenHash([n + 100; 32])
 }
 
+/// Reduces a refusal to its error code.
 pub fn code<T>(result: OpResult<T>) -> Result<T, ErrorCode> {
     match result {
         Ok(value) => Ok(value),
@@ -35,11 +43,11 @@ pub fn code<T>(result: OpResult<T>) -> Result<T, ErrorCode> {
     }
 }
 
-fn reference(n: u8) -> SecretHash {
+fn secret_hash(n: u8) -> SecretHash {
     SecretHash([n; 32])
 }
 
-/// Share `n` has reference `n`.
+/// The id of share `n`.
 pub fn share_id(n: u8) -> ShareId {
     ShareId::from_random(u128::from(n) << 80)
 }
@@ -49,7 +57,7 @@ pub fn share_of(path: &str, n: u8) -> CreateShare {
     CreateShare {
         share: share_id(n),
         path: path.to_owned(),
-        reference: reference(n),
+        reference: secret_hash(n),
         expires_ms: None,
         allowed: Vec::new(),
         max_imports: None,
@@ -103,7 +111,7 @@ impl<'e> MultiTenant<'e> {
             Some(tree) => Op::ClientIn { tree: tenant_id(tree), command },
         });
         let reply = self.op(Op::Audited(Audited { token, request: None, op }));
-        audit(self.engine);
+        check_invariants(self.engine);
         match reply {
             Reply::Client(result) => result.map_err(|failure| failure.code),
             other => panic!("{other:?}"),
@@ -132,8 +140,9 @@ impl<'e> MultiTenant<'e> {
 
     /// Stores a file of several chunks, each with a new copy.
     pub fn put_large(&mut self, n: u8, path: &str, chunks: &[u64]) {
-        let one = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 5_000)) };
-        self.put_chunks(n, path, &chunks.iter().map(one).collect::<Vec<_>>());
+        let to_chunk_ref =
+            |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 5_000)) };
+        self.put_chunks(n, path, &chunks.iter().map(to_chunk_ref).collect::<Vec<_>>());
     }
 
     /// Stores a file of these chunks.
@@ -145,7 +154,7 @@ impl<'e> MultiTenant<'e> {
             let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
             self.act(n, Action::AddReferences(add)).unwrap();
             number += batch.len() as u32;
-            offset += batch.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+            offset += batch.iter().map(|chunk_ref| u64::from(chunk_ref.chunk.size)).sum::<u64>();
         }
         let root = ContentHash([9; 32]);
         self.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
@@ -181,7 +190,7 @@ impl<'e> MultiTenant<'e> {
         (password, batch_size): (Option<u8>, u32),
     ) -> Result<(ImportId, ImportTotals, bool), ErrorCode> {
         let import = ImportId::from_random(u128::from(self.sequence + 1) << 90);
-        let (reference, password) = (reference(share), password.map(reference));
+        let (reference, password) = (secret_hash(share), password.map(secret_hash));
         let request = ImportShared { import, reference, password, target: target.to_owned(), batch_size };
         self.import_step(n, SharingChange::Import(request))
     }
@@ -228,15 +237,16 @@ impl<'e> MultiTenant<'e> {
                 .map(|op| {
                     matches!(self.op(op), Reply::Ticked { .. } | Reply::Progress { done: 0, more: false })
                 });
-            audit(self.engine);
+            check_invariants(self.engine);
             if idle == [true; 4] {
                 return;
             }
         }
     }
 
+    /// Checks the invariants of all rows, and returns the counters.
     pub fn counters(&self) -> Counters {
-        audit(self.engine)
+        check_invariants(self.engine)
     }
 
     /// The actions and objects in the shares stream of tenant `n`'s audit log.
@@ -279,7 +289,7 @@ pub fn check_shares(engine: &mut dyn Engine) {
     assert_eq!(driver.reads(2, "in/theirs/sub/large"), Ok(large));
     assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound), "the share no longer exists");
 
-    // One row revokes the files, even after the importer has renamed them.
+    // Revoking the share makes the imported files unreadable, even if the importer has renamed them.
     let rename = Rename {
         from: "in/theirs/sub/".to_owned(),
         to: "mine/".to_owned(),
@@ -293,16 +303,16 @@ pub fn check_shares(engine: &mut dyn Engine) {
     let resolve =
         |rows: &dyn Rows| code(query::resolve(rows, &token(2), "mine/large", ChunkRange::default()));
     let manifest = view(driver.engine, resolve).unwrap().0.manifest.unwrap();
-    let pages = |driver: &MultiTenant<'_>| {
+    let read_manifest_page = |driver: &MultiTenant<'_>| {
         view(driver.engine, |r| code(query::read_manifest(r, &token(2), manifest, 1, 9)))
     };
-    assert_eq!(pages(&driver).map(|chunks| chunks.len()), Ok(2));
+    assert_eq!(read_manifest_page(&driver).map(|chunks| chunks.len()), Ok(2));
     assert_eq!(driver.revoke(2, 1), Err(ErrorCode::NotFound), "the share belongs to another tenant");
     driver.revoke(1, 1).unwrap();
     for path in ["in/theirs/e", "in/theirs/f", "mine/large"] {
         assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
     }
-    assert_eq!(pages(&driver), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(read_manifest_page(&driver), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.reads(2, "same"), Ok(vec![copy(200).id]));
     assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound));
     assert_eq!(driver.revoke(1, 1), Err(ErrorCode::NotFound));

@@ -1,4 +1,8 @@
 //! Engine conformance tests for shared namespaces: access is checked after each step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *mount* is
+//! the entry `shared/NAME` through which a member reaches a shared namespace.
 
 use hay_common::audit::Action as AuditAction;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
@@ -80,14 +84,14 @@ pub fn audit_namespaces(all: &MemoryRows) {
     let exists = |tenant: TenantId| all.contains_key(&keys::tenant(tenant));
     let mut mounts = BTreeSet::new();
     for (key, row) in rows_of::<EntryRow>(all, Family::Entry) {
-        if let Some(to) = row.link_target().filter(|_| row.is_mount() && exists(tenant_in(&key))) {
+        if let Some(to) = row.link_target().filter(|_| row.is_mount() && exists(tenant_in_key(&key))) {
             let path = String::from_utf8(keys::entry_path(&key).to_vec()).unwrap();
-            mounts.insert((to.tenant, tenant_in(&key), path));
+            mounts.insert((to.tenant, tenant_in_key(&key), path));
         }
     }
     let mut member_count = 0;
     for (key, row) in rows_of::<MemberRow>(all, Family::NamespaceMember) {
-        let (namespace, tenant) = (tenant_in(&key), last_id(&key).unwrap());
+        let (namespace, tenant) = (tenant_in_key(&key), last_id(&key).unwrap());
         if !exists(tenant) || !exists(namespace) {
             continue;
         }
@@ -112,9 +116,10 @@ pub fn audit_namespaces(all: &MemoryRows) {
         }
     }
     let index_keys = rows_of::<EmptyValue>(all, Family::Membership).into_iter();
-    let index_keys = index_keys.filter(|(key, _)| exists(tenant_in(key)) && exists(last_id(key).unwrap()));
+    let index_keys =
+        index_keys.filter(|(key, _)| exists(tenant_in_key(key)) && exists(last_id(key).unwrap()));
     let index_keys: Vec<_> =
-        index_keys.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in(&key))).collect();
+        index_keys.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in_key(&key))).collect();
     assert!(
         index_keys.len() == member_count && index_keys.iter().all(|key| all.contains_key(key)),
         "memberships"

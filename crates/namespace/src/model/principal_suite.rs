@@ -1,4 +1,8 @@
 //! Engine conformance tests for users and groups: access is checked after each step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token.
 
 use hay_common::identity::Identity;
 use hay_common::ids::KeyId;
@@ -94,7 +98,7 @@ pub fn permit(path: &str, to: Grantee, relation: Relation) -> Action {
 }
 
 impl MultiTenant<'_> {
-    /// Changes the first tenant's users, with the token `caller`.
+    /// Changes the first tenant's users, with the token `caller_token`.
     pub fn change_principals(
         &mut self,
         caller_token: TokenHash,
@@ -202,7 +206,7 @@ pub fn check_principals(engine: &mut dyn Engine) {
     );
     assert_eq!(driver.change_principals(EVE, add_identity("eve", "a-1")), Err(ErrorCode::AlreadyExists));
 
-    // Access ends with the commit.
+    // Access ends as soon as the deletion or role change commits.
     driver.change_principals(EVE, delete_principal(group("staff"))).unwrap();
     assert_eq!(driver.visible_size(ANN, 2, "theirs"), not_found);
     driver.change_principals(TOKEN, set_role("eve", Role::Member)).unwrap();

@@ -1,6 +1,12 @@
 //! Random multi-tenant histories for any engine. Tenants store, share, link, import, revoke and are deleted,
 //! interleaved with merges, garbage collection and crashes. A simple reference model predicts each tenant's
 //! files after every step.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *marked* copy
+//! has been chosen for deletion by the garbage collector. A *share* lets other tenants *import* files without
+//! copying their bytes; its *reference* is the secret that they present. A *merge* moves references from one
+//! copy (the *loser*) to another (the *winner*).
 
 use hay_permissions::Relation;
 
@@ -33,7 +39,7 @@ impl File {
 }
 
 /// A share, and whether importers keep their files after it is revoked.
-struct Shared {
+struct ShareModel {
     owner: u8,
     path: String,
     generation: u128,
@@ -48,7 +54,7 @@ struct SharingHistory<'e> {
     files: BTreeMap<(u8, String), File>,
     /// Each link counts as an empty file.
     links: BTreeSet<(u8, String)>,
-    shares: BTreeMap<u8, Shared>,
+    shares: BTreeMap<u8, ShareModel>,
     last_share: u8,
     revoked_shares: BTreeSet<u8>,
     /// Copies whose needles were deleted.
@@ -90,15 +96,15 @@ impl SharingHistory<'_> {
 
     fn step(&mut self) {
         let n = self.tenants[self.rng.random_range(0..self.tenants.len())];
-        let at = (n, format!("f{}", self.rng.random_range(0..NAMES)));
+        let tenant_path = (n, format!("f{}", self.rng.random_range(0..NAMES)));
         match self.rng.random_range(0..18) {
-            0..5 => self.put(at),
+            0..5 => self.put(tenant_path),
             5 => {
-                let deleted = self.driver.act(n, delete(&at.1, false));
-                assert_eq!(deleted.is_ok(), self.files.remove(&at).is_some(), "{at:?}");
+                let deleted = self.driver.act(n, delete(&tenant_path.1, false));
+                assert_eq!(deleted.is_ok(), self.files.remove(&tenant_path).is_some(), "{tenant_path:?}");
             }
-            6 | 7 => self.share(at),
-            8..11 => self.import(at),
+            6 | 7 => self.share(tenant_path),
+            8..11 => self.import(tenant_path),
             11 => self.revoke(),
             12 => self.link(n),
             13 => _ = self.merge_copies(1),
@@ -108,21 +114,22 @@ impl SharingHistory<'_> {
                 let crash = self.rng.random();
                 self.driver.engine.restart(crash);
             }
-            _ if self.rng.random_range(0..4) == 0 => self.replace(n),
+            _ if self.rng.random_range(0..4) == 0 => self.replace_tenant(n),
             _ => {}
         }
     }
 
     /// Stores a file of one or several chunks, possibly replacing another.
-    fn put(&mut self, at: (u8, String)) {
+    fn put(&mut self, tenant_path: (u8, String)) {
         let count = if self.rng.random() { 1 } else { self.rng.random_range(2..5) };
         let (contents, chunks): (Vec<u64>, Vec<ChunkRef>) = (0..count).map(|_| self.content()).unzip();
         match chunks.as_slice() {
-            [one] => self.driver.put(at.0, &at.1, NewContent::Chunk(*one)),
-            several => self.driver.put_chunks(at.0, &at.1, several),
+            [one] => self.driver.put(tenant_path.0, &tenant_path.1, NewContent::Chunk(*one)),
+            several => self.driver.put_chunks(tenant_path.0, &tenant_path.1, several),
         }
-        let generation = self.files.get(&at).map(|file| file.generation).unwrap_or_else(|| self.next_id());
-        self.files.insert(at, File { contents, source_share: None, generation });
+        let generation =
+            self.files.get(&tenant_path).map(|file| file.generation).unwrap_or_else(|| self.next_id());
+        self.files.insert(tenant_path, File { contents, source_share: None, generation });
     }
 
     fn share(&mut self, (owner, path): (u8, String)) {
@@ -131,33 +138,35 @@ impl SharingHistory<'_> {
         let own = self.files.get(&(owner, path.clone())).filter(|file| file.source_share.is_none());
         assert_eq!(created.is_ok(), own.is_some(), "{owner} shares {path}");
         if let Some(File { generation, .. }) = own {
-            self.shares.insert(share, Shared { owner, path, generation: *generation, keep });
+            self.shares.insert(share, ShareModel { owner, path, generation: *generation, keep });
             self.last_share = share;
         }
     }
 
-    fn import(&mut self, at: (u8, String)) {
+    fn import(&mut self, tenant_path: (u8, String)) {
         let Some(last_index) = self.shares.len().checked_sub(1) else { return };
         let share = *self.shares.keys().nth(self.rng.random_range(0..=last_index)).unwrap();
-        let Shared { owner, path, generation, keep } = &self.shares[&share];
+        let ShareModel { owner, path, generation, keep } = &self.shares[&share];
         let source_file =
             self.files.get(&(*owner, path.clone())).filter(|file| file.generation == *generation);
-        let source_file = source_file.filter(|_| *owner != at.0 && !self.files.contains_key(&at)).cloned();
+        let source_file = source_file
+            .filter(|_| *owner != tenant_path.0 && !self.files.contains_key(&tenant_path))
+            .cloned();
         let source_share = (!keep).then_some(share);
-        let import_result = self.driver.import(at.0, share, &at.1);
+        let import_result = self.driver.import(tenant_path.0, share, &tenant_path.1);
         assert_eq!(
             import_result.is_ok(),
             source_file.is_some(),
-            "{at:?} by share {share}: {import_result:?}"
+            "{tenant_path:?} by share {share}: {import_result:?}"
         );
         if let Some(file) = source_file {
             let generation = self.next_id();
-            self.files.insert(at, File { source_share, generation, ..file });
+            self.files.insert(tenant_path, File { source_share, generation, ..file });
         }
     }
 
     fn revoke(&mut self) {
-        if let Some((share, Shared { owner, keep, .. })) = self.shares.pop_first() {
+        if let Some((share, ShareModel { owner, keep, .. })) = self.shares.pop_first() {
             self.driver.revoke(owner, share).unwrap();
             self.revoked_shares.extend((!keep).then_some(share));
         }
@@ -165,9 +174,9 @@ impl SharingHistory<'_> {
 
     /// Creates a link to another tenant's file, or removes the existing link.
     fn link(&mut self, n: u8) {
-        let at = (n, "l".to_owned());
-        if self.links.remove(&at) {
-            self.driver.act(n, delete(&at.1, false)).unwrap();
+        let tenant_path = (n, "l".to_owned());
+        if self.links.remove(&tenant_path) {
+            self.driver.act(n, delete(&tenant_path.1, false)).unwrap();
             return;
         }
         let source_file =
@@ -175,12 +184,12 @@ impl SharingHistory<'_> {
         let Some((owner, path)) = source_file.map(|(existing, _)| existing.clone()) else { return };
         self.driver.act(owner, grant(&path, n, Relation::VIEWER)).unwrap();
         let ids = self.next_id() as u64;
-        self.driver.act(n, link(owner, &path, &at.1, ids)).unwrap();
-        self.links.insert(at);
+        self.driver.act(n, link(owner, &path, &tenant_path.1, ids)).unwrap();
+        self.links.insert(tenant_path);
     }
 
     /// Deletes a tenant and creates another. Importers keep what they imported from it.
-    fn replace(&mut self, n: u8) {
+    fn replace_tenant(&mut self, n: u8) {
         self.driver.administer(Change::DeleteTenant { tenant: tenant_id(n) }).unwrap();
         self.files.retain(|(owner, _), _| *owner != n);
         self.links.retain(|(owner, _)| *owner != n);
@@ -225,7 +234,7 @@ impl SharingHistory<'_> {
     }
 
     fn check(&self) {
-        audit(self.driver.engine);
+        check_invariants(self.driver.engine);
         for ((n, path), file) in &self.files {
             let request = ChunkRange { count: 64, ..ChunkRange::default() };
             let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
@@ -267,7 +276,7 @@ impl SharingHistory<'_> {
         self.check();
         let existing: Vec<ContentHash> = rows_of::<CopyRow>(&dump(self.driver.engine), Family::Copy)
             .iter()
-            .map(|(key, _)| hash_in(key, 1))
+            .map(|(key, _)| hash_in_key(key, 1))
             .collect();
         let referenced: BTreeSet<ContentHash> =
             self.files.values().flat_map(|file| &file.contents).map(|content| chunk(*content).hash).collect();

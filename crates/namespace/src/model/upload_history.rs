@@ -1,4 +1,8 @@
 //! Random histories of resumable uploads, with every reply checked against a simple reference model.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload.
 
 use hay_common::ids::UploadId;
 use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
@@ -11,8 +15,8 @@ use crate::uploads::{
     AddChunks, BeginUpload, ChunkSource, CompleteUpload, ConcatPart, JoinUploads, UploadOp, UploadProgress,
 };
 
-const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
-const LIFE_MS: u64 = 600_000;
+const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
+const UPLOAD_TTL_MS: u64 = 600_000;
 
 /// Content number `n` with the given size.
 pub fn part(n: u64, size: u64) -> Chunk {
@@ -28,7 +32,9 @@ fn total_bytes(chunks: &[Chunk]) -> u64 {
 
 /// Splits `bytes` into chunks. All but the last are full.
 pub fn split_into_chunks(n: u64, bytes: u64) -> Vec<Chunk> {
-    (0..bytes.div_ceil(CHUNK)).map(|nth| part(n + nth, CHUNK.min(bytes - nth * CHUNK))).collect()
+    (0..bytes.div_ceil(CHUNK_BYTES))
+        .map(|nth| part(n + nth, CHUNK_BYTES.min(bytes - nth * CHUNK_BYTES)))
+        .collect()
 }
 
 /// The reference model's view of an upload.
@@ -91,7 +97,7 @@ pub struct UploadHistory<'e> {
     open: BTreeMap<u128, UploadModel>,
     files: BTreeMap<String, Vec<Chunk>>,
     /// Completed uploads, with their replies.
-    done: Vec<(UploadId, CompleteUpload, Answer)>,
+    completed: Vec<(UploadId, CompleteUpload, Answer)>,
 }
 
 impl<'e> UploadHistory<'e> {
@@ -105,7 +111,7 @@ impl<'e> UploadHistory<'e> {
         ]);
         let rng = StdRng::seed_from_u64(seed);
         let (open, files) = (BTreeMap::new(), BTreeMap::new());
-        Self { engine, rng, session, sequence: 0, wall_ms: START_MS, open, files, done: Vec::new() }
+        Self { engine, rng, session, sequence: 0, wall_ms: START_MS, open, files, completed: Vec::new() }
     }
 
     fn op(&mut self, op: Op) -> Reply {
@@ -138,19 +144,19 @@ impl<'e> UploadHistory<'e> {
         };
         let is_part = mode == UploadMode::Sequential && self.rng.random_range(0..3) == 0;
         let path = if is_part { String::new() } else { format!("f{}", self.rng.random_range(0..4)) };
-        let size = self.rng.random_range(0..3 * CHUNK);
+        let size = self.rng.random_range(0..3 * CHUNK_BYTES);
         let size = (is_part || self.rng.random()).then_some(size);
         let id: u128 = self.rng.random();
         let file =
             PutFile { entry_id: EntryId::from_random(self.rng.random()), ..put(&path, NewContent::Empty) };
         let upload = UploadId::from_random(id);
         let (client_metadata, digest) = (String::new(), None);
-        let begin = BeginUpload { upload, file, size, mode, digest, client_metadata, ttl_ms: LIFE_MS };
+        let begin = BeginUpload { upload, file, size, mode, digest, client_metadata, ttl_ms: UPLOAD_TTL_MS };
         assert_eq!(self.upload(UploadOp::Begin(begin)), Ok(Answer::Upload { id: upload }));
         self.open.insert(id, UploadModel { path, mode, size, rows: BTreeMap::new(), replaced: 0 });
     }
 
-    fn any(&mut self) -> Option<(u128, UploadModel)> {
+    fn random_upload(&mut self) -> Option<(u128, UploadModel)> {
         let at = self.rng.random_range(0..self.open.len().max(1));
         self.open.iter().nth(at).map(|(id, upload_model)| (*id, upload_model.clone()))
     }
@@ -177,7 +183,7 @@ impl<'e> UploadHistory<'e> {
     }
 
     fn send(&mut self) {
-        let Some((id, mut upload_model)) = self.any() else { return self.begin() };
+        let Some((id, mut upload_model)) = self.random_upload() else { return self.begin() };
         let n = self.rng.random_range(0..6);
         let (offset, expected_bytes, chunks) = match upload_model.mode {
             UploadMode::Pieces { bytes } => {
@@ -193,15 +199,16 @@ impl<'e> UploadHistory<'e> {
             }
             UploadMode::Sequential => {
                 let received_bytes = upload_model.bytes();
-                let max_bytes = upload_model.size.unwrap_or(3 * CHUNK).saturating_sub(received_bytes);
+                let max_bytes = upload_model.size.unwrap_or(3 * CHUNK_BYTES).saturating_sub(received_bytes);
                 if max_bytes == 0 {
                     return;
                 }
                 let more = if self.rng.random() { max_bytes } else { self.rng.random_range(1..=max_bytes) };
-                let full = received_bytes - received_bytes % CHUNK;
+                let full = received_bytes - received_bytes % CHUNK_BYTES;
                 let parts = upload_model.rows.get(&full).map_or(0, Vec::len);
-                let is_small =
-                    received_bytes > full && received_bytes - full + more < CHUNK && parts < REFS_PER_ROW_MAX;
+                let is_small = received_bytes > full
+                    && received_bytes - full + more < CHUNK_BYTES
+                    && parts < REFS_PER_ROW_MAX;
                 match is_small && self.rng.random() {
                     true => (received_bytes, Some(received_bytes), vec![part(n, more)]),
                     false => (full, Some(received_bytes), split_into_chunks(n, received_bytes - full + more)),
@@ -230,15 +237,15 @@ impl<'e> UploadHistory<'e> {
                 let before = upload_model.rows.insert(offset, chunks.clone());
                 upload_model.replaced += u64::from(before.is_some_and(|before| before != chunks));
             }
-            UploadMode::Sequential if offset % CHUNK != 0 => {
-                upload_model.rows.entry(offset - offset % CHUNK).or_default().extend(chunks);
+            UploadMode::Sequential if offset % CHUNK_BYTES != 0 => {
+                upload_model.rows.entry(offset - offset % CHUNK_BYTES).or_default().extend(chunks);
             }
             UploadMode::Sequential => {
                 upload_model.replaced += u64::from(upload_model.rows.remove(&offset).is_some());
                 let rows = chunks.iter().enumerate();
                 upload_model
                     .rows
-                    .extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK, vec![*chunk])));
+                    .extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK_BYTES, vec![*chunk])));
             }
         }
         self.open.insert(id, upload_model);
@@ -246,7 +253,7 @@ impl<'e> UploadHistory<'e> {
 
     /// Sends an invalid request, which must leave no trace.
     fn send_invalid(&mut self) {
-        let Some((id, upload_model)) = self.any() else { return };
+        let Some((id, upload_model)) = self.random_upload() else { return };
         let (upload, received_bytes) = (UploadId::from_random(id), upload_model.bytes());
         let inline_source = |chunks: Vec<Chunk>| {
             ChunkSource::Inline(
@@ -276,7 +283,8 @@ impl<'e> UploadHistory<'e> {
     }
 
     fn complete(&mut self) {
-        let Some((id, upload_model)) = self.any().filter(|(_, upload_model)| !upload_model.path.is_empty())
+        let Some((id, upload_model)) =
+            self.random_upload().filter(|(_, upload_model)| !upload_model.path.is_empty())
         else {
             return;
         };
@@ -296,16 +304,17 @@ impl<'e> UploadHistory<'e> {
         }
         let answer = result.unwrap_or_else(|code| panic!("{code}: {upload_model:?}"));
         self.files.insert(upload_model.path.clone(), upload_model.chunks());
-        self.done.push((upload, complete(progress), answer));
+        self.completed.push((upload, complete(progress), answer));
         self.open.remove(&id);
     }
 
     /// A completed upload cannot be changed.
     fn retry_completed(&mut self) {
-        if self.done.is_empty() {
+        if self.completed.is_empty() {
             return;
         }
-        let (upload, complete, answer) = self.done[self.rng.random_range(0..self.done.len())].clone();
+        let (upload, complete, answer) =
+            self.completed[self.rng.random_range(0..self.completed.len())].clone();
         assert_eq!(self.upload(UploadOp::Complete(complete)), Ok(answer));
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::UploadConflict));
         let chunks = ChunkSource::Inline(vec![ChunkRef { chunk: part(1, 5), new_copy: Some(copy(1)) }]);
@@ -346,7 +355,7 @@ impl<'e> UploadHistory<'e> {
     }
 
     fn abort(&mut self) {
-        let Some((id, _)) = self.any() else { return };
+        let Some((id, _)) = self.random_upload() else { return };
         let upload = UploadId::from_random(id);
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Ok(Answer::Abandoned));
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::NotFound));
@@ -354,8 +363,8 @@ impl<'e> UploadHistory<'e> {
     }
 
     /// Waits until all open uploads have expired.
-    fn wait(&mut self) {
-        let until = self.wall_ms + LIFE_MS + 1;
+    fn expire_uploads(&mut self) {
+        let until = self.wall_ms + UPLOAD_TTL_MS + 1;
         while self.wall_ms < until {
             self.wall_ms = until.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
             self.op(Op::Tick);
@@ -374,7 +383,7 @@ impl<'e> UploadHistory<'e> {
                 32..34 => self.retry_completed(),
                 34 => self.join(),
                 35 => self.abort(),
-                36 => self.wait(),
+                36 => self.expire_uploads(),
                 _ => {
                     let crash = self.rng.random();
                     self.engine.restart(crash);
@@ -390,14 +399,15 @@ impl<'e> UploadHistory<'e> {
     /// Checks the reference counts and the reported state of each upload.
     fn check(&mut self) {
         while matches!(self.op(Op::Drain), Reply::Progress { more: true, .. }) {}
-        audit(self.engine);
+        check_invariants(self.engine);
         let mut expected: BTreeMap<ContentHash, u64> = BTreeMap::new();
         let files = self.files.values().flatten().copied();
         for chunk in files.chain(self.open.values().flat_map(UploadModel::chunks)) {
             *expected.entry(chunk.hash).or_default() += 1;
         }
         let owned = rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef);
-        let owned = owned.into_iter().map(|(key, own)| (hash_in(&key, 17), own.references));
+        let owned =
+            owned.into_iter().map(|(key, content_ref)| (hash_in_key(&key, 17), content_ref.references));
         assert_eq!(owned.collect::<BTreeMap<_, _>>(), expected, "references");
         let open = &self.open;
         view(self.engine, |rows| {
@@ -427,12 +437,12 @@ impl<'e> UploadHistory<'e> {
     /// Deletes everything. Only garbage awaiting collection may remain.
     fn finish(&mut self) {
         self.check();
-        self.wait();
+        self.expire_uploads();
         for path in std::mem::take(&mut self.files).into_keys() {
             self.act(delete(&path, false)).unwrap();
         }
         self.check();
-        let counters = audit(self.engine);
+        let counters = check_invariants(self.engine);
         assert_eq!(
             (counters.references, counters.manifests_unpublished, counters.manifests_draining),
             (0, 0, 0)

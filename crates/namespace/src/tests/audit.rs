@@ -1,4 +1,7 @@
 //! Tests of the audit log's tamper detection and access control.
+//!
+//! `TOKEN` is the administrator's token. A *chain* is the hash-linked audit records of one tenant and stream.
+//! A *denial* records refused requests.
 
 use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 

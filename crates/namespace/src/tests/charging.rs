@@ -1,5 +1,12 @@
 //! Random histories of tenants with overlapping contents. Charges are checked against a model that reads only
 //! their files and apportions each content byte by byte.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
+//! *reference* is the secret that they present. A *merge* moves references from one copy (the *loser*) to
+//! another (the *winner*). A metering *round* apportions each content's bytes among its *holders*, the
+//! tenants that reference it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -176,10 +183,8 @@ fn run_history(seed: u64) {
             continue;
         }
         let expected = model.apportion_charge(mode);
-        let found: BTreeMap<_, _> = found
-            .into_iter()
-            .map(|(tenant, chargeable_by_tenant)| (tenant, chargeable_by_tenant.unwrap()))
-            .collect();
+        let found: BTreeMap<_, _> =
+            found.into_iter().map(|(tenant, bytes)| (tenant, bytes.unwrap())).collect();
         let distinct: BTreeSet<_> = model.since.keys().map(|(hash, _)| *hash).collect();
         let distinct = (0..CONTENTS).map(chunk).filter(|chunk| distinct.contains(&chunk.hash));
         assert_eq!(
@@ -187,11 +192,8 @@ fn run_history(seed: u64) {
             distinct.map(|chunk| u64::from(chunk.size)).sum::<u64>(),
             "seed {seed}: together they pay for each content once"
         );
-        let paying: BTreeMap<_, _> = found
-            .iter()
-            .filter(|(_, chargeable_by_tenant)| **chargeable_by_tenant > 0)
-            .map(|(t, p)| (*t, *p))
-            .collect();
+        let paying: BTreeMap<_, _> =
+            found.iter().filter(|(_, bytes)| **bytes > 0).map(|(tenant, bytes)| (*tenant, *bytes)).collect();
         assert_eq!(paying, expected, "seed {seed}, {mode}");
         model.chargeable = found;
     }
@@ -213,19 +215,19 @@ fn new_tenant_is_charged_from_next_round() {
     set_charging_mode(&mut driver, Charging::Split);
     run_metering(&mut driver, 9);
     // For an existing and a new tenant alike, new contents are charged from the next round on.
-    let late = super::tenants::id(77);
+    let late = super::tenants::tenant_id(77);
     driver.act_as(TOKEN, super::tenants::create("late", 77)).unwrap();
     driver.act_as(TOKEN, super::tenants::create_key(late, "key", 77, Access::Write)).unwrap();
     driver.put(2, "b", with_copy(2, 200));
     driver.act_as(super::tenants::token(77), Action::PutFile(put("c", with_copy(3, 300)))).unwrap();
     let sizes = [1, 2, 3].map(|n| u64::from(chunk(n).size));
-    let now = |driver: &MultiTenant<'_>| {
+    let current_charges = |driver: &MultiTenant<'_>| {
         [tenant_id(1), tenant_id(2), late].map(|tenant| chargeable_by_tenant(driver)[&tenant])
     };
-    assert_eq!(now(&driver), [Some(sizes[0]), Some(0), Some(0)]);
+    assert_eq!(current_charges(&driver), [Some(sizes[0]), Some(0), Some(0)]);
     set_charging_mode(&mut driver, Charging::Split);
     run_metering(&mut driver, 9);
-    assert_eq!(now(&driver), sizes.map(Some));
+    assert_eq!(current_charges(&driver), sizes.map(Some));
 }
 
 #[test]

@@ -1,3 +1,5 @@
+//! Tests of chunking policies.
+
 use crate::model::chunking_suite::check_chunking;
 use crate::rows::MemoryRows;
 

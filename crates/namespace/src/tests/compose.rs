@@ -1,4 +1,8 @@
 //! Tests of server-side copies.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *secret* is
+//! the key from which content keys are derived. `sealed` builds an encrypted content.
 
 use hay_common::encryption::Encryption;
 

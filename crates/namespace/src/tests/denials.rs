@@ -1,4 +1,7 @@
 //! Tests of how denials are grouped under a flood.
+//!
+//! A *denial* is an audit record of refused requests. It goes to the log of the caller or of the tree's
+//! owner.
 
 use hay_common::audit::Outcome;
 use rand::rngs::StdRng;

@@ -1,3 +1,10 @@
+//! Tests of encryption metadata.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
+//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
+//! A *secret* is the key from which content keys are derived. `sealed` builds an encrypted content.
+
 use std::collections::BTreeSet;
 
 use hay_common::encryption::Encryption;
@@ -60,13 +67,13 @@ fn check_reports_missing_secrets() {
         [theirs].into(),
         "the secret would be destroyed with its tenant"
     );
-    let seal = CopyRow::decode(&rows[&keys::copy(&own, copy(200).id)])
+    let params = CopyRow::decode(&rows[&keys::copy(&own, copy(200).id)])
         .unwrap()
         .copy
         .codec
         .encryption_params()
         .unwrap();
-    assert_eq!(without(encrypted_needle(seal.needle, copy(200).id)), [own].into());
+    assert_eq!(without(encrypted_needle(params.needle, copy(200).id)), [own].into());
 }
 
 /// A gateway must verify that it can decrypt a copy before deduplicating against it, even with another
@@ -106,8 +113,8 @@ fn imported_content_is_never_reuploaded_as_plaintext() {
     driver.import(3, 1, "got").unwrap();
     let upload_encryption = |rows: &dyn Rows| {
         let Chunk { hash, size } = chunk(1);
-        let (_, seal) = prepare_write(rows, tenant_id(3), Some("again"), Some((&hash, size))).unwrap();
-        seal.map(|seal| (seal.encryption, seal.key.id))
+        let (_, params) = prepare_write(rows, tenant_id(3), Some("again"), Some((&hash, size))).unwrap();
+        params.map(|params| (params.encryption, params.key.id))
     };
     assert_eq!(upload_encryption(&rows), Some((Encryption::Content, key(2).id)));
 }

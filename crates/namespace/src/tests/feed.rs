@@ -1,4 +1,7 @@
 //! Tests of the change feed.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token.
 
 use super::*;
 use crate::feed::query::{ChangeCursor, Since};
@@ -21,7 +24,7 @@ impl World {
         (page.changes.iter().map(|record| text(&record.row.change)).collect(), page.next)
     }
 
-    fn mv(&mut self, from: &str, to: &str, batch_size: u32) -> Result<Answer, ErrorCode> {
+    fn rename_replacing(&mut self, from: &str, to: &str, batch_size: u32) -> Result<Answer, ErrorCode> {
         self.act(Action::Rename(Rename {
             from: from.to_owned(),
             to: to.to_owned(),
@@ -46,11 +49,11 @@ fn changes_appear_once_in_commit_order() {
     world.mkdir("m/", true).unwrap();
     world.mkdir("m/", true).unwrap();
     assert_eq!(world.put("a/b", NewContent::Empty), Err(ErrorCode::IsDirectory));
-    world.act(report(2, 101)).unwrap();
-    world.mv("a/b/f", "a/g", 10).unwrap();
+    world.act(report_damaged(2, 101)).unwrap();
+    world.rename_replacing("a/b/f", "a/g", 10).unwrap();
     // A directory rename is one record, whatever its size, and moving its rows adds none.
     world.put("a/h", NewContent::Empty).unwrap();
-    world.mv("a/", "n/x/", 1).unwrap();
+    world.rename_replacing("a/", "n/x/", 1).unwrap();
     world.op(Op::MoveEntries { tenant: tenant(), entries: 1 });
     world.act(delete("n/x/h", false)).unwrap();
     world.act(delete("n/", true)).unwrap();
@@ -100,9 +103,9 @@ fn partial_delete_records_each_removed_entry() {
 
 #[test]
 fn expired_cursor_is_refused() {
-    const KEPT_MS: u64 = 600_000;
+    const RETENTION_MS: u64 = 600_000;
     let mut world = World::new();
-    let expire = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: KEPT_MS, max });
+    let expire = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: RETENTION_MS, max });
     world.put("a", NewContent::Empty).unwrap();
     let (_, early) = world.changes_since(Since::Oldest, "");
     for n in 0..5 {
@@ -110,23 +113,23 @@ fn expired_cursor_is_refused() {
     }
     let (_, late) = world.changes_since(Since::Oldest, "");
     assert_eq!(expire(&mut world, 10), Reply::Progress { done: 0, more: false });
-    world.advance(KEPT_MS / 2);
+    world.advance(RETENTION_MS / 2);
     world.put("c", NewContent::Empty).unwrap();
-    world.advance(KEPT_MS / 2);
+    world.advance(RETENTION_MS / 2);
     // Expiring a few records at a time loses none of the rest.
     assert_eq!(expire(&mut world, 1), Reply::Progress { done: 1, more: true });
-    audit(&world.rows);
+    check_invariants(&world.rows);
     assert_eq!(world.changes_since(Since::Cursor(early), "").0.len(), 6, "all later changes are retained");
     assert_eq!(expire(&mut world, 2), Reply::Progress { done: 2, more: true });
     let expired = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
     assert_eq!(expired, Err(ErrorCode::ChangesGone));
     assert_eq!(expire(&mut world, 100), Reply::Progress { done: 3, more: false });
-    audit(&world.rows);
+    check_invariants(&world.rows);
     assert_eq!(world.changes_since(Since::Oldest, "").0, ["new c 0"]);
     assert_eq!(world.changes_since(Since::Cursor(late), "").0, ["new c 0"]);
     // An up-to-date cursor never expires.
     let (_, last) = world.changes_since(Since::Oldest, "");
-    world.advance(2 * KEPT_MS);
+    world.advance(2 * RETENTION_MS);
     assert_eq!(expire(&mut world, 100), Reply::Progress { done: 1, more: false });
     assert_eq!(world.changes_since(Since::Cursor(last), "").0, [""; 0]);
     world.put("d", NewContent::Empty).unwrap();

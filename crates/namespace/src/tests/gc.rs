@@ -1,4 +1,8 @@
 //! Tests of garbage collection, including copies that are referenced again at each stage.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. *Log time* is the clock that is replicated through the log. A *marked* copy has been chosen for
+//! deletion by the garbage collector.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -122,16 +126,16 @@ fn copies_of_refused_commands_are_collected() {
     }
     let counters = world.counters();
     assert_eq!((counters.copies, counters.delete_queue, counters.references), (4, 3, 1));
-    let removed = |world: &mut World| {
+    let mark_all = |world: &mut World| {
         while world.mark().1 {}
         let mut marked: Vec<CopyId> = world.marked().iter().map(|marked| marked.copy).collect();
         marked.sort();
         marked
     };
     world.advance(GRACE_MS);
-    assert_eq!(removed(&mut world), [copy(100).id, copy(301).id]);
+    assert_eq!(mark_all(&mut world), [copy(100).id, copy(301).id]);
     world.advance(SESSION_TTL.as_millis() as u64);
-    assert_eq!(removed(&mut world), [copy(100).id, copy(200).id, copy(301).id]);
+    assert_eq!(mark_all(&mut world), [copy(100).id, copy(200).id, copy(301).id]);
 }
 
 /// Only the rows of copies that are still marked, and at the reported location, are removed.
@@ -158,7 +162,7 @@ fn remove_copies_skips_unmarked_and_moved_copies() {
 fn unreferenced_damaged_copy_is_collected() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
-    world.act(report(1, 100)).unwrap();
+    world.act(report_damaged(1, 100)).unwrap();
     world.advance(2 * GRACE_MS);
     assert!(!world.is_due(), "a damaged copy may be the only one");
     world.put("b", with_copy(1, 101)).unwrap();
@@ -206,13 +210,13 @@ impl Rows for ScanRecorder<'_> {
 #[test]
 fn scans_skip_consumed_delete_queue() {
     let mut world = World::new();
-    let remove = |world: &mut World, names: Range<u64>| {
+    let put_and_delete = |world: &mut World, names: Range<u64>| {
         for n in names {
             world.put(&format!("f{n}"), with_copy(n, 100 + u128::from(n))).unwrap();
             world.act(delete(&format!("f{n}"), false)).unwrap();
         }
     };
-    remove(&mut world, 1..6);
+    put_and_delete(&mut world, 1..6);
     let all: Vec<Key> =
         world.rows.range(keys::all(keys::Family::DeleteQueue)).map(|(key, _)| key.clone()).collect();
     world.advance(GRACE_MS);
@@ -232,7 +236,7 @@ fn scans_skip_consumed_delete_queue() {
     // Without a grace period, copies are marked at the same log time at which others still enter the queue.
     let mark_now = |world: &mut World| world.op(Op::MarkGarbage { grace_ms: 0, max: 100 });
     for n in [10, 20, 30, 40] {
-        remove(&mut world, n..n + 3);
+        put_and_delete(&mut world, n..n + 3);
         assert_eq!(mark_now(&mut world), Reply::Progress { done: 3, more: false });
     }
     assert_eq!(world.counters().delete_queue, 0);

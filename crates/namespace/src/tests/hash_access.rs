@@ -1,9 +1,12 @@
 //! Tests that a content hash in an internal call gives no access to another tenant's content. Gateways hash
 //! what clients send, so such a call would require deceiving a gateway.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes.
 
 use hay_common::ids::TenantId;
 
-use super::tenants::{code, id, token};
+use super::tenants::{code, tenant_id, token};
 use super::*;
 
 const OWNER: u8 = 1;
@@ -11,7 +14,7 @@ const OTHER: u8 = 2;
 
 /// The owner has content 1 as a file, and contents 2 and 3 as the chunks of another.
 fn world() -> World {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     world.act_as(token(OWNER), Action::PutFile(put("secret", with_copy(1, 100)))).unwrap();
     let chunks = [2, 3].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(u128::from(n) + 100)) });
     let add =
@@ -51,7 +54,8 @@ fn hash_gives_no_access_to_foreign_content() {
     // Queries reveal nothing either.
     let caller = |tree: Option<TenantId>| Caller { token: token(OTHER), tree };
     let hashes = [1, 2, 3].map(|n| chunk(n).hash);
-    for (tree, refused) in [(None, ErrorCode::NotFound), (Some(id(u128::from(OWNER))), ErrorCode::Forbidden)]
+    for (tree, refused) in
+        [(None, ErrorCode::NotFound), (Some(tenant_id(u128::from(OWNER))), ErrorCode::Forbidden)]
     {
         assert_eq!(query::contents_owned(&world.rows, caller(tree), &hashes).unwrap(), [false; 3]);
         let read = code(query::read_manifest(&world.rows, caller(tree), manifest(), 0, 9));
@@ -63,7 +67,7 @@ fn hash_gives_no_access_to_foreign_content() {
             query::check_put(&world.rows, caller(None), &put("mine", known), Some(&known), None).unwrap();
         assert!(!checked.needs_no_upload);
         // Nor can a damage report by hash affect the owner's copy.
-        let report = report(n, 100 + u128::from(n) - u128::from(n == 1));
+        let report = report_damaged(n, 100 + u128::from(n) - u128::from(n == 1));
         let before = rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy);
         assert_eq!(world.act_as(token(OTHER), report), Ok(Answer::Reported));
         assert_eq!(rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy), before);

@@ -1,4 +1,6 @@
 //! Tests of OpenID Connect identities: which user one maps to, and who may set that.
+//!
+//! `TOKEN` is the administrator's token.
 
 use hay_common::audit::{Action as AuditAction, Chain, Record, Stream};
 use hay_common::identity::Identity;
@@ -104,12 +106,12 @@ fn managers_map_each_identity_to_one_user() {
     driver.change_principals(user_token(2), add_identity("eve", "a-1")).unwrap();
 
     let log = verified(&rows, 0);
-    let audited = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let audited = |action| {
+    let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let event_of = |action| {
         let is_expected = |record: &&Record| record.event.action == action && record.event.object == "ann";
-        audited.iter().find(is_expected).unwrap().event.clone()
+        records.iter().find(is_expected).unwrap().event.clone()
     };
-    let (added, removed) = (audited(AuditAction::AddIdentity), audited(AuditAction::RemoveIdentity));
+    let (added, removed) = (event_of(AuditAction::AddIdentity), event_of(AuditAction::RemoveIdentity));
     assert_eq!((added.object.as_str(), removed.object.as_str()), ("ann", "ann"));
     assert_eq!((added.detail.as_str(), &removed.detail), ("a-1 of https://id.example", &added.detail));
 }

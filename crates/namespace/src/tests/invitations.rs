@@ -1,4 +1,9 @@
 //! Tests of the mount path that an invitation reserves.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
+//! *reference* is the secret that they present. A *mount* is the entry `shared/NAME` through which a member
+//! reaches a shared namespace.
 
 use hay_permissions::Relation;
 

@@ -1,4 +1,9 @@
 //! Tests of shared manifest leaves.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. To *drain* a manifest (the chunk list of a large file) is to release its chunk references. A
+//! *leaf* is a full block of a manifest's chunk list, which a tenant's files can have in common. The *tail*
+//! is the chunks after the last leaf.
 
 use super::*;
 use crate::leaves::next_to_dedup;
@@ -52,7 +57,7 @@ fn leaf_dedup_waits_for_version() {
     assert_eq!(rows(&world, Family::Refs), MANIFEST_FANOUT + 65);
     for (done, more) in [(1024, true), (65, false), (0, false)] {
         assert_eq!(world.op(Op::DedupLeaf { tenant, manifest }), Reply::Progress { done, more });
-        audit(&world.rows);
+        check_invariants(&world.rows);
     }
     // One row points to the leaf, 16 hold its chunks, and two hold the tail.
     assert_eq!(rows(&world, Family::Refs), 1 + 16 + 2);

@@ -1,9 +1,13 @@
 //! Tests of suspending and renaming tenants.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
+//! *reference* is the secret that they present.
 
 use hay_permissions::Relation;
 
 use super::*;
-use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
+use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{create, create_user_key, key, permit, secret, user_token};
 use crate::permissions::Grantee;
 
@@ -21,9 +25,9 @@ fn suspended_tenant_admits_only_administrators() {
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Manager))).unwrap();
     driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
-    driver.store_file(own(1), "d/f", 1).unwrap();
-    driver.store_file(own(1), "d/g", 2).unwrap();
-    driver.store_file(own(2), "theirs", 3).unwrap();
+    driver.store_file(tenant_token(1), "d/f", 1).unwrap();
+    driver.store_file(tenant_token(1), "d/g", 2).unwrap();
+    driver.store_file(tenant_token(2), "theirs", 3).unwrap();
     driver.act(1, permit("d", tenant_grantee("t2"), Relation::VIEWER)).unwrap();
     driver.act(2, permit("theirs", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     driver.share(1, share_of("d/", 1)).unwrap();
@@ -38,7 +42,7 @@ fn suspended_tenant_admits_only_administrators() {
     // Repeating the command changes nothing.
     assert_eq!(driver.administer(suspend), done);
     let refused = Err(ErrorCode::Forbidden);
-    for token in [own(1), user_token(1)] {
+    for token in [tenant_token(1), user_token(1)] {
         assert_eq!(
             (driver.visible_size(token, 1, "d/f"), driver.visible_size(token, 2, "theirs")),
             (refused, refused)
@@ -53,17 +57,17 @@ fn suspended_tenant_admits_only_administrators() {
     for n in 1..=3 {
         assert_eq!(driver.visible_size(user_token(n), 1, "d/f"), refused);
     }
-    assert_eq!(driver.visible_size(own(2), 1, "d/f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.visible_size(tenant_token(2), 1, "d/f"), Err(ErrorCode::NotFound));
     assert_eq!(driver.import(2, 1, "third"), Err(ErrorCode::NotFound));
     assert_eq!(driver.resume(2, pending, 100), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.reads(2, "first/f").map(|copies| copies.len()), Ok(1));
     assert_eq!(driver.visible_size(TOKEN, 1, "d/f"), Ok(101));
 
     driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();
-    for token in [own(1), user_token(1), user_token(2), user_token(3), own(2)] {
+    for token in [tenant_token(1), user_token(1), user_token(2), user_token(3), tenant_token(2)] {
         assert_eq!(driver.visible_size(token, 1, "d/f"), Ok(101));
     }
-    assert_eq!(driver.visible_size(own(1), 2, "theirs"), Ok(103));
+    assert_eq!(driver.visible_size(tenant_token(1), 2, "theirs"), Ok(103));
     driver.resume(2, pending, 100).unwrap();
     driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }).unwrap();
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
@@ -74,8 +78,8 @@ fn suspended_tenant_admits_only_administrators() {
 fn reused_tenant_name_inherits_nothing() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 3);
-    driver.store_file(own(1), "f", 1).unwrap();
-    driver.store_file(own(2), "g", 2).unwrap();
+    driver.store_file(tenant_token(1), "f", 1).unwrap();
+    driver.store_file(tenant_token(2), "g", 2).unwrap();
     driver.act(2, permit("g", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     let for_first = crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
     driver.share(2, for_first).unwrap();
@@ -83,22 +87,22 @@ fn reused_tenant_name_inherits_nothing() {
     for (name, refused) in [("t2", ErrorCode::AlreadyExists), ("a/b", ErrorCode::InvalidArgument)] {
         assert_eq!(driver.administer(rename(1, name)), Err(refused));
     }
-    assert_eq!(driver.change_principals(own(1), rename(1, "new")), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.change_principals(tenant_token(1), rename(1, "new")), Err(ErrorCode::Forbidden));
     assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
     assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
     // Another tenant takes the old name.
     driver.administer(rename(3, "t1")).unwrap();
     assert_eq!(
-        (driver.visible_size(own(1), 1, "f"), driver.visible_size(own(1), 2, "g")),
+        (driver.visible_size(tenant_token(1), 1, "f"), driver.visible_size(tenant_token(1), 2, "g")),
         (Ok(101), Ok(102))
     );
-    assert_eq!(driver.visible_size(own(3), 2, "g"), Err(ErrorCode::NotFound));
-    assert_eq!(driver.visible_size(own(3), 3, "f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.visible_size(tenant_token(3), 2, "g"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.visible_size(tenant_token(3), 3, "f"), Err(ErrorCode::NotFound));
     assert_eq!(driver.import(3, 1, "in"), Err(ErrorCode::Forbidden));
     driver.import(1, 1, "in").unwrap();
     // A new grant by name goes to the name's current holder.
     driver.act(1, permit("f", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
-    assert_eq!(driver.visible_size(own(3), 1, "f"), Ok(101));
+    assert_eq!(driver.visible_size(tenant_token(3), 1, "f"), Ok(101));
 }
 
 #[test]

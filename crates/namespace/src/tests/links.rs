@@ -1,4 +1,9 @@
 //! Tests of links between tenants: who may create them, and what access they give.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *restricted caller* has only the access that was granted to it. A *share* lets
+//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +42,7 @@ fn new_file(path: &str, n: u64) -> Action {
 }
 
 /// Tenant 1 has files. Tenant 2 has one link to a file and one to their directory.
-fn linked(rows: &mut MemoryRows) -> MultiTenant<'_> {
+fn with_links(rows: &mut MemoryRows) -> MultiTenant<'_> {
     let mut driver = MultiTenant::open(rows, 3);
     driver.put(1, "dir/f", with_copy(1, 100));
     driver.put(1, "dir/sub/g", with_copy(2, 101));
@@ -56,7 +61,7 @@ fn link_conformance() {
 #[test]
 fn resolve_follows_link_and_reports_target() {
     let mut rows = MemoryRows::new();
-    let driver = linked(&mut rows);
+    let driver = with_links(&mut rows);
     for (path, expected) in [
         ("own/f", Ok(101)),
         ("own/dir", Ok(0)),
@@ -92,7 +97,7 @@ fn resolve_follows_link_and_reports_target() {
 #[test]
 fn linked_directory_listing_paginates() {
     let mut rows = MemoryRows::new();
-    linked(&mut rows);
+    with_links(&mut rows);
     for recursive in [false, true] {
         let (mut seen, mut after) = (Vec::new(), String::new());
         loop {
@@ -119,7 +124,7 @@ fn linked_directory_listing_paginates() {
 #[test]
 fn link_grants_no_access() {
     let mut rows = MemoryRows::new();
-    let mut driver = linked(&mut rows);
+    let mut driver = with_links(&mut rows);
     // A restricted caller in the link's tree sees its name, but neither its target's path nor its content.
     driver.act(2, grant("own", 3, VIEWER)).unwrap();
     for path in ["own/f", "own/dir/f", "own/dir/nothing", "own/f/below"] {
@@ -146,7 +151,7 @@ fn link_grants_no_access() {
 #[test]
 fn only_link_owner_learns_why_it_is_broken() {
     let mut rows = MemoryRows::new();
-    let mut driver = linked(&mut rows);
+    let mut driver = with_links(&mut rows);
     let link_results = |driver: &MultiTenant<'_>| {
         [driver.resolved_size(2, 2, "own/f"), driver.resolved_size(2, 2, "own/dir/sub/g")]
     };
@@ -246,7 +251,7 @@ fn administrator_write_through_link_needs_tenant_access() {
 #[test]
 fn link_creation_requires_access_on_both_sides() {
     let mut rows = MemoryRows::new();
-    let mut driver = linked(&mut rows);
+    let mut driver = with_links(&mut rows);
     driver.put(2, "own/there", NewContent::Empty);
     for (source, target, refused) in [
         ("dir/f", "own/there", ErrorCode::AlreadyExists),
@@ -315,7 +320,7 @@ fn link_creation_requires_access_on_both_sides() {
 #[test]
 fn commands_do_not_follow_links() {
     let mut rows = MemoryRows::new();
-    let mut driver = linked(&mut rows);
+    let mut driver = with_links(&mut rows);
     driver.act(1, grant("dir", 2, Relation::OWNER)).unwrap();
     let before = driver.list_with_targets(1, 1, "");
     let make = |path: &str| {
@@ -362,7 +367,7 @@ fn commands_do_not_follow_links() {
 #[test]
 fn import_skips_links() {
     let mut rows = MemoryRows::new();
-    let mut driver = linked(&mut rows);
+    let mut driver = with_links(&mut rows);
     driver.share(2, share_of("own/", 1)).unwrap();
     let (totals, more) = driver.import(3, 1, "in").unwrap();
     assert_eq!((totals.files, totals.skipped, more), (1, 2, false));
@@ -379,40 +384,40 @@ fn import_skips_links() {
 
 /// The reference model's view of an entry: a file's size, or a link's target.
 #[derive(Debug, Clone, PartialEq)]
-enum Expected {
+enum EntryModel {
     File(u64),
     Link { from: u8, path: String, id: u64 },
 }
 
 #[derive(Default)]
 struct Reference {
-    entries: BTreeMap<(u8, String), (u64, Expected)>,
-    /// Grants as (file id, grantee). `directories` holds those on `d/` as (owner, grantee).
-    files: Vec<(u64, u8)>,
-    directories: Vec<(u8, u8)>,
+    entries: BTreeMap<(u8, String), (u64, EntryModel)>,
+    /// Grants as (file id, grantee). `directory_grants` holds those on `d/` as (owner, grantee).
+    file_grants: Vec<(u64, u8)>,
+    directory_grants: Vec<(u8, u8)>,
 }
 
 impl Reference {
     fn can_read(&self, n: u8, (from, path): (u8, &str)) -> bool {
         let existing = self.entries.get(&(from, path.to_owned()));
         n == from
-            || (path.starts_with("d/") && self.directories.contains(&(from, n)))
-            || existing.is_some_and(|(id, _)| self.files.contains(&(*id, n)))
+            || (path.starts_with("d/") && self.directory_grants.contains(&(from, n)))
+            || existing.is_some_and(|(id, _)| self.file_grants.contains(&(*id, n)))
     }
 
     fn read(&self, n: u8, path: &str) -> Result<u64, ErrorCode> {
         match self.entries.get(&(n, path.to_owned())) {
             None => Err(ErrorCode::NotFound),
-            Some((_, Expected::File(bytes))) => Ok(*bytes),
-            Some((_, Expected::Link { from, path, id })) => {
+            Some((_, EntryModel::File(bytes))) => Ok(*bytes),
+            Some((_, EntryModel::Link { from, path, id })) => {
                 let existing = self.entries.get(&(*from, path.clone()));
                 match existing {
                     _ if !self.can_read(n, (*from, path)) => match existing {
                         Some((now, _)) if now == id => Err(ErrorCode::LinkRevoked),
                         _ => Err(ErrorCode::LinkDangling),
                     },
-                    Some((_, Expected::File(bytes))) => Ok(*bytes),
-                    Some((_, Expected::Link { .. })) => Err(ErrorCode::IsLink),
+                    Some((_, EntryModel::File(bytes))) => Ok(*bytes),
+                    Some((_, EntryModel::Link { .. })) => Err(ErrorCode::IsLink),
                     None => Err(ErrorCode::LinkDangling),
                 }
             }
@@ -425,7 +430,7 @@ impl Reference {
 #[test]
 fn random_links_match_model() {
     const PATHS: [&str; 4] = ["a", "b", "d/a", "d/b"];
-    let mut read = BTreeMap::new();
+    let mut outcome_counts = BTreeMap::new();
     for seed in 0..8 {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
@@ -444,12 +449,12 @@ fn random_links_match_model() {
             match rng.random_range(0..12) {
                 0..=2 => {
                     let put = driver.act(n, new_file(path, step)).map(drop);
-                    let is_link = matches!(model.entries.get(&at), Some((_, Expected::Link { .. })));
+                    let is_link = matches!(model.entries.get(&at), Some((_, EntryModel::Link { .. })));
                     assert_eq!(put, if is_link { Err(ErrorCode::IsLink) } else { Ok(()) });
                     if !is_link {
                         // A replaced file keeps its id.
                         let id = model.entries.get(&at).map_or(step, |(id, _)| *id);
-                        model.entries.insert(at, (id, Expected::File(100 + step)));
+                        model.entries.insert(at, (id, EntryModel::File(100 + step)));
                     }
                 }
                 3 => assert_eq!(
@@ -467,38 +472,41 @@ fn random_links_match_model() {
                     }
                 }
                 5 if n != other => {
-                    let is_file = matches!(model.entries.get(&at), Some((_, Expected::File(_))));
+                    let is_file = matches!(model.entries.get(&at), Some((_, EntryModel::File(_))));
                     assert_eq!(driver.act(n, grant(path, other, VIEWER)).is_ok(), is_file);
                     model
-                        .files
+                        .file_grants
                         .extend(model.entries.get(&at).filter(|_| is_file).map(|(id, _)| (*id, other)));
                 }
                 6 if n != other => {
                     let id = model.entries.get(&at).map(|(id, _)| *id);
-                    let before = model.files.len();
-                    model.files.retain(|(file, to)| Some(*file) != id || *to != other);
-                    assert_eq!(driver.act(n, revoke(path, other)).is_ok(), model.files.len() < before);
+                    let before = model.file_grants.len();
+                    model.file_grants.retain(|(file, to)| Some(*file) != id || *to != other);
+                    assert_eq!(driver.act(n, revoke(path, other)).is_ok(), model.file_grants.len() < before);
                 }
                 7 if n != other => {
                     driver.act(n, grant("d", other, VIEWER)).unwrap();
-                    model.directories.push((n, other));
+                    model.directory_grants.push((n, other));
                 }
                 8 if n != other => {
-                    let before = model.directories.len();
-                    model.directories.retain(|one| *one != (n, other));
-                    assert_eq!(driver.act(n, revoke("d", other)).is_ok(), model.directories.len() < before);
+                    let before = model.directory_grants.len();
+                    model.directory_grants.retain(|one| *one != (n, other));
+                    assert_eq!(
+                        driver.act(n, revoke("d", other)).is_ok(),
+                        model.directory_grants.len() < before
+                    );
                 }
                 _ if n != other => {
                     let is_created = driver.act(n, link(other, to, path, step)).is_ok();
                     let source = model.entries.get(&existing).filter(|_| model.can_read(n, (other, to)));
                     let should_succeed =
-                        matches!(source, Some((_, Expected::File(_)))) && !model.entries.contains_key(&at);
+                        matches!(source, Some((_, EntryModel::File(_)))) && !model.entries.contains_key(&at);
                     assert_eq!(is_created, should_succeed, "{n} {path} to {existing:?}");
                     if should_succeed {
                         let id = source.unwrap().0;
                         model
                             .entries
-                            .insert(at, (step, Expected::Link { from: other, path: to.to_owned(), id }));
+                            .insert(at, (step, EntryModel::Link { from: other, path: to.to_owned(), id }));
                     }
                 }
                 _ => {
@@ -509,12 +517,12 @@ fn random_links_match_model() {
             for (n, path) in (1..=3).flat_map(|n| PATHS.map(|path| (n, path))) {
                 let expected = model.read(n, path);
                 assert_eq!(driver.resolved_size(n, n, path), expected, "step {step}: {n} {path}");
-                *read.entry(expected.map(drop).map_err(|code| code.as_str())).or_insert(0) += 1;
+                *outcome_counts.entry(expected.map(drop).map_err(|code| code.as_str())).or_insert(0) += 1;
             }
             follower.catch_up(driver.engine, 7).unwrap();
             follower.check(driver.engine);
         }
     }
     // The histories must cover found, missing, revoked and dangling results.
-    assert!(read.len() >= 4, "{read:?}");
+    assert!(outcome_counts.len() >= 4, "{outcome_counts:?}");
 }

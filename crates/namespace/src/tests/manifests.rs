@@ -1,14 +1,18 @@
 //! Tests of files with many chunks.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references.
 
 use super::*;
 
-fn add(manifest: u128, first: u32, offset: u64, chunks: &[u64]) -> Action {
-    let one = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 500)) };
+fn add_references(manifest: u128, first: u32, offset: u64, chunks: &[u64]) -> Action {
+    let to_chunk_ref = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 500)) };
     Action::AddReferences(AddReferences {
         manifest: ManifestId::from_random(manifest),
         first_number: first,
         first_offset: offset,
-        chunks: chunks.iter().map(one).collect(),
+        chunks: chunks.iter().map(to_chunk_ref).collect(),
     })
 }
 
@@ -21,17 +25,17 @@ fn manifest_accepts_only_consistent_batches() {
     let mut world = World::new();
     // Chunks 1..=4 have 101..=104 bytes.
     for (action, expected) in [
-        (add(1, 1, 5, &[]), Err(ErrorCode::InvalidArgument)),
-        (add(1, 0, 7, &[1]), Err(ErrorCode::InvalidArgument)),
-        (add(1, 2, 203, &[3]), Ok(Answer::Added)),
-        (add(1, 0, 0, &[1, 2, 3]), Err(ErrorCode::InvalidArgument)),
-        (add(1, 1, 0, &[2]), Err(ErrorCode::InvalidArgument)),
-        (add(1, 1, 101, &[2]), Ok(Answer::Added)),
-        (add(1, 1, 101, &[2]), Ok(Answer::Added)),
-        (add(1, 1, 101, &[3]), Err(ErrorCode::InvalidArgument)),
-        (add(1, FILE_CHUNKS_MAX, 0, &[1]), Err(ErrorCode::TooLarge)),
+        (add_references(1, 1, 5, &[]), Err(ErrorCode::InvalidArgument)),
+        (add_references(1, 0, 7, &[1]), Err(ErrorCode::InvalidArgument)),
+        (add_references(1, 2, 203, &[3]), Ok(Answer::Added)),
+        (add_references(1, 0, 0, &[1, 2, 3]), Err(ErrorCode::InvalidArgument)),
+        (add_references(1, 1, 0, &[2]), Err(ErrorCode::InvalidArgument)),
+        (add_references(1, 1, 101, &[2]), Ok(Answer::Added)),
+        (add_references(1, 1, 101, &[2]), Ok(Answer::Added)),
+        (add_references(1, 1, 101, &[3]), Err(ErrorCode::InvalidArgument)),
+        (add_references(1, FILE_CHUNKS_MAX, 0, &[1]), Err(ErrorCode::TooLarge)),
         (Action::PutFile(put("f", manifest(1, 3, 306))), Err(ErrorCode::InvalidArgument)),
-        (add(1, 0, 0, &[1]), Ok(Answer::Added)),
+        (add_references(1, 0, 0, &[1]), Ok(Answer::Added)),
         (Action::PutFile(put("f", manifest(1, 3, 305))), Err(ErrorCode::InvalidArgument)),
         (Action::PutFile(put("f", manifest(1, 2, 306))), Err(ErrorCode::InvalidArgument)),
         (Action::PutFile(put("f", manifest(2, 3, 306))), Err(ErrorCode::CopyGone)),
@@ -40,7 +44,7 @@ fn manifest_accepts_only_consistent_batches() {
     }
     world.put("f", manifest(1, 3, 306)).unwrap();
     assert_eq!(
-        world.act(add(1, 3, 306, &[4])),
+        world.act(add_references(1, 3, 306, &[4])),
         Err(ErrorCode::InvalidArgument),
         "a published manifest cannot be extended"
     );
@@ -56,7 +60,7 @@ fn resolve_finds_chunks_by_range() {
     let (mut number, mut offset, mut starts) = (0u32, 0u64, Vec::new());
     for len in [1usize, 64, 2, 33, 64, 64, 5, 64, 1] {
         let chunks: Vec<u64> = (0..len as u64).map(|n| (u64::from(number) + n) * 37 % 5000).collect();
-        world.act(add(1, number, offset, &chunks)).unwrap();
+        world.act(add_references(1, number, offset, &chunks)).unwrap();
         for n in &chunks {
             starts.push(offset);
             offset += u64::from(chunk(*n).size);
@@ -98,7 +102,7 @@ fn draining_is_batched() {
     let rows = DRAIN_BATCH_MAX as u32 / 64 * 2 + 1;
     for row in 0..rows {
         let (first, offset) = (row * 64, u64::from(row) * 64 * 101);
-        let command = world.command(add(1, first, offset, &[1; 64]));
+        let command = world.command(add_references(1, first, offset, &[1; 64]));
         world.send(&command).unwrap();
     }
     let (count, size) = (rows * 64, u64::from(rows) * 64 * 101);
@@ -109,7 +113,7 @@ fn draining_is_batched() {
     let mut batch_sizes = Vec::new();
     loop {
         let Reply::Progress { done, more } = world.op(Op::Drain) else { panic!() };
-        audit(&world.rows);
+        check_invariants(&world.rows);
         batch_sizes.push(done);
         if !more {
             break;
@@ -123,11 +127,11 @@ fn draining_is_batched() {
 #[test]
 fn unfinished_manifest_expires() {
     let mut world = World::new();
-    world.act(add(1, 0, 0, &[1, 2])).unwrap();
+    world.act(add_references(1, 0, 0, &[1, 2])).unwrap();
     world.advance(MANIFEST_TTL.as_millis() as u64 / 2);
     world.op(Op::OpenSessions { sessions: vec![SessionId::from_random(10)] });
     world.session = SessionId::from_random(10);
-    world.act(add(1, 2, 203, &[3])).unwrap();
+    world.act(add_references(1, 2, 203, &[3])).unwrap();
     world.advance(MANIFEST_TTL.as_millis() as u64 - 1);
     world.op(Op::Expire);
     assert_eq!(world.counters().manifests_unpublished, 1, "each batch renews it");

@@ -1,4 +1,9 @@
 //! Tests of merging several tenants' copies of a content into one.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. A *staged* copy is kept in the metadata until the *packer* moves it to a volume. A *marked*
+//! copy has been chosen for deletion by the garbage collector. A *merge* moves references from one copy (the
+//! *loser*) to another (the *winner*).
 
 use std::collections::BTreeSet;
 
@@ -16,7 +21,7 @@ fn token(n: u8) -> TokenHash {
     TokenHash([0x40 + n; 32])
 }
 
-fn other(n: u8) -> TenantId {
+fn tenant_id(n: u8) -> TenantId {
     TenantId::from_random(1_000 + u128::from(n))
 }
 
@@ -26,7 +31,7 @@ fn world() -> World {
     for n in 0..3 {
         let reply = world.op(Op::Bootstrap(Bootstrap {
             tenant_name: format!("t{n}"),
-            tenant: other(n),
+            tenant: tenant_id(n),
             root: EntryId::from_random(2_000 + u128::from(n)),
             principal: PrincipalId::from_random(3_000 + u128::from(n)),
             token: token(n),
@@ -45,15 +50,17 @@ impl World {
     fn merge(&mut self, n: u64, winner: u128, loser: u128, max: u32) -> (u64, bool) {
         let merge = Merge { hash: chunk(n).hash, winner: copy(winner).id, loser: copy(loser).id, max };
         let reply = self.op(Op::Merge(merge));
-        audit(&self.rows);
+        check_invariants(&self.rows);
         match reply {
             Reply::Progress { done, more } => (done, more),
             other => panic!("{other:?}"),
         }
     }
 
-    fn used_by(&self, n: u8, content: u64) -> CopyId {
-        ContentRefRow::decode(&self.rows[&keys::content_ref(other(n), &chunk(content).hash)]).unwrap().copy
+    fn copy_used_by(&self, n: u8, content: u64) -> CopyId {
+        ContentRefRow::decode(&self.rows[&keys::content_ref(tenant_id(n), &chunk(content).hash)])
+            .unwrap()
+            .copy
     }
 
     fn duplicates(&self) -> Vec<Duplicates> {
@@ -77,7 +84,7 @@ fn staged_copy_is_merged_after_packing() {
     }
     assert_eq!(world.duplicates(), []);
     assert_eq!(world.merge(7, 100, 101, 10), (0, false));
-    let packed = world.stored(10);
+    let packed = world.packed_needles(10);
     assert_eq!(world.pack(&packed), 2);
     assert_eq!(world.duplicates().len(), 1);
     assert_eq!(world.merge(7, 100, 101, 10), (1, false));
@@ -98,7 +105,7 @@ fn merge_moves_references_and_frees_loser() {
     assert_eq!(found.iter().map(|found| found.chunk).collect::<Vec<_>>(), [chunk(7)]);
     assert_eq!(found[0].copies.len(), 3);
     assert_eq!(world.merge(7, 100, 101, 9), (1, false));
-    assert_eq!([0, 1, 2].map(|n| world.used_by(n, 7)), [100, 100, 102].map(|id| copy(id).id));
+    assert_eq!([0, 1, 2].map(|n| world.copy_used_by(n, 7)), [100, 100, 102].map(|id| copy(id).id));
     assert_eq!(world.merge(7, 100, 101, 9), (0, false), "the copy is unreferenced");
     assert_eq!(world.merge(7, 100, 102, 9), (1, false));
     assert!(world.duplicates().is_empty());
@@ -123,7 +130,7 @@ fn merge_rejects_unusable_winner() {
     assert_eq!(world.merge(7, 999, 101, 9), (0, false), "a missing copy cannot win");
     // Merging replaces a tenant's damaged copy with a good one.
     assert_eq!(world.merge(7, 101, 100, 9), (1, false));
-    assert_eq!(world.used_by(0, 7), copy(101).id);
+    assert_eq!(world.copy_used_by(0, 7), copy(101).id);
     // An unreferenced copy is about to be collected, so it cannot win.
     world.act_as_tenant(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
     world.act_as_tenant(2, delete("a", false)).unwrap();
@@ -139,10 +146,10 @@ fn merge_tolerates_inconsistent_rows() {
     for n in 0..2 {
         world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
-    world.rows.insert(keys::copy_tenant(copy(101).id, other(2)), EmptyValue.encode());
+    world.rows.insert(keys::copy_tenant(copy(101).id, tenant_id(2)), EmptyValue.encode());
     let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
     assert_eq!(world.op(Op::Merge(merge)), Reply::Progress { done: 1, more: false });
-    assert_eq!(world.used_by(1, 7), copy(100).id);
+    assert_eq!(world.copy_used_by(1, 7), copy(100).id);
 }
 
 #[test]
@@ -163,10 +170,10 @@ fn merge_is_batched() {
 fn cross_tenant_dedup_needs_no_own_copy() {
     let mut world = world();
     world.act_as_tenant(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
-    let across = |world: &mut World, n: u8, path: &str, content| {
+    let put_with_cross_tenant_dedup = |world: &mut World, n: u8, path: &str, content| {
         let command = ClientCommand { token: token(n), ..world.command(Action::PutFile(put(path, content))) };
         let reply = world.op(Op::AcrossTenants(Box::new(Op::Client(command))));
-        audit(&world.rows);
+        check_invariants(&world.rows);
         match reply {
             Reply::Client(result) => result.map(drop).map_err(|failure| failure.code),
             other => panic!("{other:?}"),
@@ -178,20 +185,24 @@ fn cross_tenant_dedup_needs_no_own_copy() {
         Err(ErrorCode::CopyGone),
         "refused unless cross-tenant deduplication is enabled"
     );
-    assert_eq!(across(&mut world, 1, "a", without_copy(7)), Ok(()));
-    assert_eq!((world.used_by(1, 7), world.counters().copies), (copy(100).id, 1));
+    assert_eq!(put_with_cross_tenant_dedup(&mut world, 1, "a", without_copy(7)), Ok(()));
+    assert_eq!((world.copy_used_by(1, 7), world.counters().copies), (copy(100).id, 1));
     let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
     for content in [without_copy(8), NewContent::Chunk(other)] {
-        assert_eq!(across(&mut world, 2, "a", content), Err(ErrorCode::CopyGone), "{content:?}");
+        assert_eq!(
+            put_with_cross_tenant_dedup(&mut world, 2, "a", content),
+            Err(ErrorCode::CopyGone),
+            "{content:?}"
+        );
     }
     // Neither an unreferenced copy nor a damaged one is used for deduplication.
     for n in 0..2 {
         world.act_as_tenant(n, delete("a", false)).unwrap();
     }
-    assert_eq!(across(&mut world, 2, "a", without_copy(7)), Err(ErrorCode::CopyGone));
+    assert_eq!(put_with_cross_tenant_dedup(&mut world, 2, "a", without_copy(7)), Err(ErrorCode::CopyGone));
     world.act_as_tenant(0, Action::PutFile(put("b", with_copy(9, 200)))).unwrap();
-    world.act_as_tenant(0, report(9, 200)).unwrap();
-    assert_eq!(across(&mut world, 2, "b", without_copy(9)), Err(ErrorCode::CopyGone));
+    world.act_as_tenant(0, report_damaged(9, 200)).unwrap();
+    assert_eq!(put_with_cross_tenant_dedup(&mut world, 2, "b", without_copy(9)), Err(ErrorCode::CopyGone));
 }
 
 #[test]
@@ -286,11 +297,14 @@ fn random_merges_neither_lose_nor_leak_needles() {
             Race { world: world(), random, needles, verified_merges: Vec::new(), copies: 1_000, merged: 0 };
         for _ in 0..60 {
             race.step();
-            audit(&race.world.rows);
-            for (_, own) in
+            check_invariants(&race.world.rows);
+            for (_, content_ref) in
                 rows_of::<ContentRefRow>(&dump(&race.world.rows), crate::schema::keys::Family::ContentRef)
             {
-                assert!(race.needles.contains(&own.copy), "seed {seed}: a referenced needle was deleted");
+                assert!(
+                    race.needles.contains(&content_ref.copy),
+                    "seed {seed}: a referenced needle was deleted"
+                );
             }
         }
         for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {

@@ -1,3 +1,9 @@
+//! Tests of basic file and directory commands, and the [`World`] driver that other tests share.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
+//! log.
+
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
 use hay_common::limits::*;
@@ -82,10 +88,11 @@ impl World {
         ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action }
     }
 
+    /// Applies an action as the administrator, then checks the invariants of all rows.
     fn act(&mut self, action: Action) -> Result<Answer, ErrorCode> {
         let command = self.command(action);
         let result = self.send(&command);
-        audit(&self.rows);
+        check_invariants(&self.rows);
         result
     }
 
@@ -103,6 +110,7 @@ impl World {
         }))
     }
 
+    /// Advances the clock and log time by `ms`.
     fn advance(&mut self, ms: u64) {
         let until = self.wall_ms + ms;
         while self.wall_ms < until {
@@ -111,8 +119,9 @@ impl World {
         }
     }
 
+    /// Checks the invariants of all rows, and returns the counters.
     fn counters(&self) -> Counters {
-        audit(&self.rows)
+        check_invariants(&self.rows)
     }
 
     fn resolve(&self, path: &str, request: ChunkRange) -> Result<(EntryKind, u64, Vec<u32>), ErrorCode> {
@@ -292,18 +301,20 @@ fn marked_copy_gains_no_references() {
     // The row switches to the new copy, and the marked one is left to the collector.
     let command = world.command(Action::PutFile(put("b", with_copy(1, 102))));
     assert!(world.send(&command).is_ok());
-    let own = ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(1).hash)]).unwrap();
-    assert_eq!((own.references, own.copy), (2, copy(102).id));
+    let content_ref =
+        ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(1).hash)]).unwrap();
+    assert_eq!((content_ref.references, content_ref.copy), (2, copy(102).id));
 }
 
-fn report(n: u64, copy_id: u128) -> Action {
+fn report_damaged(n: u64, copy_id: u128) -> Action {
     Action::ReportDamaged { hash: chunk(n).hash, copy: copy(copy_id).id }
 }
 
 fn copy_in_use(world: &World, n: u64) -> (CopyId, CopyState) {
-    let own = ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(n).hash)]).unwrap();
-    let row = CopyRow::decode(&world.rows[&keys::copy(&chunk(n).hash, own.copy)]).unwrap();
-    (own.copy, row.copy.state)
+    let content_ref =
+        ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(n).hash)]).unwrap();
+    let row = CopyRow::decode(&world.rows[&keys::copy(&chunk(n).hash, content_ref.copy)]).unwrap();
+    (content_ref.copy, row.copy.state)
 }
 
 #[test]
@@ -312,7 +323,7 @@ fn damaged_copy_is_readable_until_replaced() {
     world.put("a", with_copy(1, 100)).unwrap();
     let request = ChunkRange { count: 1, ..ChunkRange::default() };
     let before = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
-    assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
+    assert_eq!(world.act(report_damaged(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(100).id, CopyState::Damaged));
     assert_eq!(world.counters().delete_queue, 0, "a damaged copy may be the only one");
     // Reads still use the copy, because the fault may be transient.
@@ -333,7 +344,7 @@ fn damaged_copy_is_readable_until_replaced() {
     let healed = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
     assert_eq!(healed.id, copy(101).id);
     // Another report about the replaced copy does nothing.
-    assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
+    assert_eq!(world.act(report_damaged(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(101).id, CopyState::Live));
 }
 
@@ -342,12 +353,12 @@ fn damaged_copy_is_released_and_foreign_reports_ignored() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     let before = dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id));
-    for elsewhere in [report(1, 999), report(2, 100)] {
+    for elsewhere in [report_damaged(1, 999), report_damaged(2, 100)] {
         assert_eq!(world.act(elsewhere), Ok(Answer::Reported));
     }
     assert_eq!(dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id)), before);
     // A read-only key can report damage too.
-    let mut command = world.command(report(1, 100));
+    let mut command = world.command(report_damaged(1, 100));
     command.token = READER;
     assert_eq!(world.send(&command), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1).1, CopyState::Damaged);
@@ -376,7 +387,7 @@ fn damaged_copy_outlives_all_references() {
         world.send(&command).unwrap()
     };
     as_other(&mut world, Action::PutFile(put("a", with_copy(1, 100))));
-    world.act(report(1, 100)).unwrap();
+    world.act(report_damaged(1, 100)).unwrap();
     world.put("b", with_copy(1, 101)).unwrap();
     assert_eq!(world.counters().delete_queue, 0, "the other tenant has no other copy");
     as_other(&mut world, Action::PutFile(put("b", with_copy(1, 102))));

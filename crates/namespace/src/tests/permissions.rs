@@ -1,4 +1,9 @@
 //! Tests of permissions between tenants.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
+//! log. A *restricted caller* has only the access that was granted to it. A *share* lets other tenants
+//! *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -7,7 +12,7 @@ use hay_common::audit::{Action as AuditAction, Chain, Event, Stream};
 use hay_common::ids::ImportId;
 use hay_permissions::Relation;
 
-use super::tenants::{change, code, create, create_key, end, id, token};
+use super::tenants::{change, code, create, create_key, delete_tenant, tenant_id, token};
 use super::*;
 use crate::audit::AuditedRead;
 use crate::model::audit_suite::verified;
@@ -21,8 +26,8 @@ use crate::schema::shares::SecretHash;
 use crate::shares::query::list as shares;
 use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
-const A: u8 = 1;
-const B: u8 = 2;
+const OWNER_TENANT: u8 = 1;
+const GRANTEE_TENANT: u8 = 2;
 
 fn tenant_b() -> Grantee {
     Grantee::Tenant { name: "b".into() }
@@ -66,35 +71,35 @@ fn rename(from: &str, to: &str, batch_size: u32) -> Action {
 impl World {
     /// Tenant `a` with some files, and tenant `b` with none.
     fn with_grantee() -> Self {
-        let mut world = Self::with_two();
+        let mut world = Self::with_two_tenants();
         world.op(Op::ActivateVersion { version: STATE_VERSION });
         for (n, path) in (1..).zip(["file", "dir/one", "dir/sub/two", "other/three"]) {
-            world.a(new_file(path, n)).unwrap();
+            world.act_as_owner(new_file(path, n)).unwrap();
         }
         world
     }
 
-    fn a(&mut self, action: Action) -> Result<Answer, ErrorCode> {
-        self.act_as(token(A), action)
+    fn act_as_owner(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_as(token(OWNER_TENANT), action)
     }
 
     /// Acts as tenant `b` in the tree of `a`.
-    fn b(&mut self, action: Action) -> Result<Answer, ErrorCode> {
-        self.act_in(token(B), id(1), action)
+    fn act_as_grantee(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_in(token(GRANTEE_TENANT), tenant_id(1), action)
     }
 
-    fn b_reads(&self, path: &str) -> Result<u64, ErrorCode> {
-        self.reads_in(Caller { token: token(B), tree: Some(id(1)) }, path)
+    fn grantee_reads(&self, path: &str) -> Result<u64, ErrorCode> {
+        self.reads_in(Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) }, path)
     }
 
-    fn b_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
+    fn grantee_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
         let query = ListQuery { directory: directory.into(), recursive: true, ..ListQuery::default() };
-        let caller = Caller { token: token(B), tree: Some(id(1)) };
+        let caller = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
         code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
     /// The numbers of `Grant`, `GrantIndex` and `GrantExpiry` rows.
-    fn tuples(&self) -> [usize; 3] {
+    fn grant_row_counts(&self) -> [usize; 3] {
         let all = dump(&self.rows);
         let granted = rows_of::<GrantRow>(&all, Family::Grant);
         for (key, row) in &granted {
@@ -103,9 +108,9 @@ impl World {
                 GrantIndexRow::decode(&all[&grants::subject_index(row.holder, tenant, &tuple)]).unwrap();
             assert_eq!(index_row.expires_ms, row.expires_ms);
         }
-        let index_row = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
-        assert_eq!(index_row, granted.len());
-        [granted.len(), index_row, rows_of::<EmptyValue>(&all, Family::GrantExpiry).len()]
+        let index_count = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
+        assert_eq!(index_count, granted.len());
+        [granted.len(), index_count, rows_of::<EmptyValue>(&all, Family::GrantExpiry).len()]
     }
 }
 
@@ -113,15 +118,18 @@ impl World {
 fn grant_covers_subtree_until_revoked() {
     let mut world = World::with_grantee();
     let not_found = Err(ErrorCode::NotFound);
-    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (not_found, Err(ErrorCode::NotFound)));
+    assert_eq!(
+        (world.grantee_reads("dir/one"), world.grantee_lists("dir/")),
+        (not_found, Err(ErrorCode::NotFound))
+    );
     // A directory may be named without its slash.
-    assert_eq!(world.a(grant("dir", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
-    assert_eq!((world.b_reads("dir/one"), world.b_reads("dir/sub/two")), (Ok(102), Ok(103)));
-    assert_eq!((world.b_lists("dir/"), world.b_lists("dir/sub/")), (Ok(3), Ok(1)));
+    assert_eq!(world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
+    assert_eq!((world.grantee_reads("dir/one"), world.grantee_reads("dir/sub/two")), (Ok(102), Ok(103)));
+    assert_eq!((world.grantee_lists("dir/"), world.grantee_lists("dir/sub/")), (Ok(3), Ok(1)));
     for hidden_path in ["file", "other/three", "other/", "nowhere", "nowhere/", ""] {
-        assert_eq!(world.b_reads(hidden_path), not_found, "{hidden_path:?}");
+        assert_eq!(world.grantee_reads(hidden_path), not_found, "{hidden_path:?}");
     }
-    assert_eq!(world.b_lists(""), Err(ErrorCode::NotFound));
+    assert_eq!(world.grantee_lists(""), Err(ErrorCode::NotFound));
     // A viewer cannot write, and learns nothing about other paths.
     for (action, refused) in [
         (new_file("dir/new", 7), ErrorCode::Forbidden),
@@ -132,24 +140,27 @@ fn grant_covers_subtree_until_revoked() {
         (rename("dir/one", "dir/1", 1_000), ErrorCode::Forbidden),
         (rename("file", "dir/1", 1_000), ErrorCode::NotFound),
         (grant("dir/one", Grantee::Everybody, Relation::VIEWER), ErrorCode::Forbidden),
-        (end(id(1)), ErrorCode::NotFound),
+        (delete_tenant(tenant_id(1)), ErrorCode::NotFound),
     ] {
         let before = dump_without_copies(&world.rows);
-        assert_eq!(world.b(action.clone()), Err(refused), "{action:?}");
+        assert_eq!(world.act_as_grantee(action.clone()), Err(refused), "{action:?}");
         assert_eq!(dump_without_copies(&world.rows), before);
     }
     // The same holds for a tree that does not exist.
-    let elsewhere = Caller { token: token(B), tree: Some(id(9)) };
+    let elsewhere = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(9)) };
     assert_eq!(world.reads_in(elsewhere, "dir/one"), not_found);
 
     assert_eq!(
-        world.a(revoke("dir/one", tenant_b())),
+        world.act_as_owner(revoke("dir/one", tenant_b())),
         Err(ErrorCode::NotFound),
         "the grant is on a parent directory"
     );
-    assert_eq!(world.a(revoke("dir/", tenant_b())), Ok(Answer::Done));
-    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (not_found, Err(ErrorCode::NotFound)));
-    assert_eq!(world.tuples(), [0; 3]);
+    assert_eq!(world.act_as_owner(revoke("dir/", tenant_b())), Ok(Answer::Done));
+    assert_eq!(
+        (world.grantee_reads("dir/one"), world.grantee_lists("dir/")),
+        (not_found, Err(ErrorCode::NotFound))
+    );
+    assert_eq!(world.grant_row_counts(), [0; 3]);
 }
 
 /// A gateway keeps serving a deleted file for a while, so a revocation must not look like a deletion.
@@ -159,85 +170,88 @@ fn revocation_during_download_is_forbidden() {
     let manifest = ManifestId::from_random(55);
     let chunks = [62, 63].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(n.into())) });
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: chunks.to_vec() };
-    world.a(Action::AddReferences(add)).unwrap();
+    world.act_as_owner(Action::AddReferences(add)).unwrap();
     let root = ContentHash([9; 32]);
     let content = NewContent::Manifest { id: manifest, root, chunk_count: 2, size: 162 + 163 };
     let long = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
-    world.a(Action::PutFile(long)).unwrap();
+    world.act_as_owner(Action::PutFile(long)).unwrap();
     let continue_download = |world: &World| {
-        let grantee = Caller { token: token(B), tree: Some(id(1)) };
+        let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
         code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
     };
-    world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
     assert_eq!(continue_download(&world), Ok(1));
-    world.a(revoke("dir", tenant_b())).unwrap();
+    world.act_as_owner(revoke("dir", tenant_b())).unwrap();
     assert_eq!(continue_download(&world), Err(ErrorCode::Forbidden));
     // A grant on the file itself is removed with the file.
-    world.a(grant("dir/long", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("dir/long", tenant_b(), Relation::VIEWER)).unwrap();
     assert_eq!(continue_download(&world), Ok(1));
-    world.a(delete("dir/long", false)).unwrap();
+    world.act_as_owner(delete("dir/long", false)).unwrap();
     world.op(Op::Expire);
-    assert_eq!((continue_download(&world), world.tuples()), (Err(ErrorCode::NotFound), [0; 3]));
+    assert_eq!((continue_download(&world), world.grant_row_counts()), (Err(ErrorCode::NotFound), [0; 3]));
 }
 
 #[test]
 fn grants_follow_entry_not_path() {
     let mut world = World::with_grantee();
-    world.a(grant("file", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("file", tenant_b(), Relation::VIEWER)).unwrap();
     // Replacing the content keeps the same file.
-    world.a(new_file("file", 11)).unwrap();
-    assert_eq!(world.b_reads("file"), Ok(111));
-    world.a(rename("file", "dir/renamed", 1_000)).unwrap();
-    world.a(new_file("file", 12)).unwrap();
-    assert_eq!((world.b_reads("dir/renamed"), world.b_reads("file")), (Ok(111), Err(ErrorCode::NotFound)));
-    world.a(delete("dir/renamed", false)).unwrap();
-    world.a(new_file("dir/renamed", 13)).unwrap();
-    assert_eq!(world.b_reads("dir/renamed"), Err(ErrorCode::NotFound));
+    world.act_as_owner(new_file("file", 11)).unwrap();
+    assert_eq!(world.grantee_reads("file"), Ok(111));
+    world.act_as_owner(rename("file", "dir/renamed", 1_000)).unwrap();
+    world.act_as_owner(new_file("file", 12)).unwrap();
+    assert_eq!(
+        (world.grantee_reads("dir/renamed"), world.grantee_reads("file")),
+        (Ok(111), Err(ErrorCode::NotFound))
+    );
+    world.act_as_owner(delete("dir/renamed", false)).unwrap();
+    world.act_as_owner(new_file("dir/renamed", 13)).unwrap();
+    assert_eq!(world.grantee_reads("dir/renamed"), Err(ErrorCode::NotFound));
     world.op(Op::Expire);
-    assert_eq!(world.tuples(), [0; 3]);
+    assert_eq!(world.grant_row_counts(), [0; 3]);
 
     // A directory with a pending rename.
-    world.a(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
-    world.a(rename("dir/", "moved/", 1)).unwrap();
+    world.act_as_owner(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(rename("dir/", "moved/", 1)).unwrap();
     for _ in 0..10 {
         assert_eq!(
-            (world.b_reads("moved/sub/two"), world.b_reads("moved/one")),
+            (world.grantee_reads("moved/sub/two"), world.grantee_reads("moved/one")),
             (Ok(103), Err(ErrorCode::NotFound))
         );
-        world.op(Op::MoveEntries { tenant: id(1), entries: 1 });
+        world.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
     }
     // All grants are removed with the directory, however many there are.
     for n in 0..20 {
-        world.act(create_key(id(2), &format!("k{n}"), 100 + n, Access::Read)).unwrap();
+        world.act(create_key(tenant_id(2), &format!("k{n}"), 100 + n, Access::Read)).unwrap();
         let key = Grantee::Key {
             tenant: "b".into(),
             principal: PrincipalId::from_random(u128::from(100 + n) << 8),
         };
-        world.a(grant("moved/one", key, Relation::VIEWER)).unwrap();
+        world.act_as_owner(grant("moved/one", key, Relation::VIEWER)).unwrap();
     }
-    assert_eq!(world.tuples(), [21, 21, 0]);
-    world.a(delete("moved/", true)).unwrap();
+    assert_eq!(world.grant_row_counts(), [21, 21, 0]);
+    world.act_as_owner(delete("moved/", true)).unwrap();
     world.op(Op::Expire);
-    assert_eq!(world.tuples(), [0; 3]);
+    assert_eq!(world.grant_row_counts(), [0; 3]);
 }
 
 #[test]
 fn editor_writes_count_against_owner() {
     let mut world = World::with_grantee();
-    world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
-    world.a(grant("file", tenant_b(), Relation::EDITOR)).unwrap();
-    let usage = |world: &World, n| UsageRow::decode(&world.rows[&keys::usage(id(n))]).unwrap().files;
+    world.act_as_owner(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+    world.act_as_owner(grant("file", tenant_b(), Relation::EDITOR)).unwrap();
+    let usage = |world: &World, n| UsageRow::decode(&world.rows[&keys::usage(tenant_id(n))]).unwrap().files;
     assert_eq!((usage(&world, 1), usage(&world, 2)), (4, 0));
-    world.b(new_file("dir/deep/new", 21)).unwrap();
+    world.act_as_grantee(new_file("dir/deep/new", 21)).unwrap();
     assert_eq!((usage(&world, 1), usage(&world, 2)), (5, 0));
-    assert_eq!(world.reads_in(Caller { token: token(A), tree: None }, "dir/deep/new"), Ok(121));
-    world.b(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
-    world.b(delete("dir/one", false)).unwrap();
-    world.b(new_file("file", 22)).unwrap();
+    assert_eq!(world.reads_in(Caller { token: token(OWNER_TENANT), tree: None }, "dir/deep/new"), Ok(121));
+    world.act_as_grantee(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
+    world.act_as_grantee(delete("dir/one", false)).unwrap();
+    world.act_as_grantee(new_file("file", 22)).unwrap();
     // The grantee may not change the parent directory.
     for action in [delete("dir/", true), delete("file", false), rename("dir/newer", "newer", 1_000)] {
         assert!(
-            matches!(world.b(action.clone()), Err(ErrorCode::Forbidden | ErrorCode::NotFound)),
+            matches!(world.act_as_grantee(action.clone()), Err(ErrorCode::Forbidden | ErrorCode::NotFound)),
             "{action:?}"
         );
     }
@@ -250,8 +264,8 @@ fn editor_writes_count_against_owner() {
             chunks: vec![ChunkRef { chunk: chunk(23), new_copy: Some(copy(n)) }],
         })
     };
-    world.b(upload(501)).unwrap();
-    assert_eq!(world.act_in(token(A), id(2), upload(502)), Err(ErrorCode::NotFound));
+    world.act_as_grantee(upload(501)).unwrap();
+    assert_eq!(world.act_in(token(OWNER_TENANT), tenant_id(2), upload(502)), Err(ErrorCode::NotFound));
 
     // Restricted callers cannot learn which contents the tenant has.
     let known = without_copy(3);
@@ -260,33 +274,33 @@ fn editor_writes_count_against_owner() {
         let caller = Caller { token: super::tenants::token(token), tree };
         query::check_put(&world.rows, caller, &request, Some(&known), None).unwrap().needs_no_upload
     };
-    assert!(needs_no_upload(A, None) && !needs_no_upload(B, Some(id(1))));
-    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    assert!(needs_no_upload(OWNER_TENANT, None) && !needs_no_upload(GRANTEE_TENANT, Some(tenant_id(1))));
+    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
     assert_eq!(query::contents_owned(&world.rows, grantee, &[chunk(3).hash]).unwrap(), [false]);
 
     // A read-only key cannot write anywhere.
-    world.act(create_key(id(2), "reader", 3, Access::Read)).unwrap();
-    assert_eq!(world.act_in(token(3), id(1), new_file("dir/x", 24)), Err(ErrorCode::Forbidden));
-    assert_eq!(world.reads_in(Caller { token: token(3), tree: Some(id(1)) }, "dir/newer"), Ok(121));
+    world.act(create_key(tenant_id(2), "reader", 3, Access::Read)).unwrap();
+    assert_eq!(world.act_in(token(3), tenant_id(1), new_file("dir/x", 24)), Err(ErrorCode::Forbidden));
+    assert_eq!(world.reads_in(Caller { token: token(3), tree: Some(tenant_id(1)) }, "dir/newer"), Ok(121));
 }
 
 #[test]
 fn owners_can_grant_to_single_key() {
     let mut world = World::with_grantee();
-    world.act(create_key(id(2), "second", 4, Access::Write)).unwrap();
-    let first = PrincipalId::from_random(u128::from(B) << 8);
+    world.act(create_key(tenant_id(2), "second", 4, Access::Write)).unwrap();
+    let first = PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8);
     let key = |principal| Grantee::Key { tenant: "b".into(), principal };
-    world.a(grant("dir", key(first), Relation::OWNER)).unwrap();
-    let second = Caller { token: token(4), tree: Some(id(1)) };
+    world.act_as_owner(grant("dir", key(first), Relation::OWNER)).unwrap();
+    let second = Caller { token: token(4), tree: Some(tenant_id(1)) };
     assert_eq!(
-        (world.b_reads("dir/one"), world.reads_in(second, "dir/one")),
+        (world.grantee_reads("dir/one"), world.reads_in(second, "dir/one")),
         (Ok(102), Err(ErrorCode::NotFound))
     );
-    assert_eq!(world.b(grant("dir/sub", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
+    assert_eq!(world.act_as_grantee(grant("dir/sub", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
     assert_eq!(world.reads_in(second, "dir/sub/two"), Ok(103));
-    assert_eq!(world.b(grant("other", tenant_b(), Relation::VIEWER)), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as_grantee(grant("other", tenant_b(), Relation::VIEWER)), Err(ErrorCode::NotFound));
     // An administrator grants to everybody.
-    world.act_in(TOKEN, id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    world.act_in(TOKEN, tenant_id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
     assert_eq!(world.reads_in(second, "other/three"), Ok(104));
 
     let unknown_principal = PrincipalId::from_random(0xdead);
@@ -299,10 +313,10 @@ fn owners_can_grant_to_single_key() {
         (grant("dir", tenant_b(), Relation::PARENT), ErrorCode::InvalidArgument),
         (revoke("other", Grantee::Everybody), ErrorCode::NotFound),
     ] {
-        assert_eq!(world.a(action.clone()), Err(refused), "{action:?}");
+        assert_eq!(world.act_as_owner(action.clone()), Err(refused), "{action:?}");
     }
 
-    let caller = Caller { token: token(A), tree: None };
+    let caller = Caller { token: token(OWNER_TENANT), tree: None };
     let listed_grants = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
         grants.into_iter().map(|one| (one.path, one.relation, one.to)).collect()
     };
@@ -331,9 +345,9 @@ fn owners_can_grant_to_single_key() {
     assert_eq!(has_access(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
 
     // A read-only key of the tree's tenant, and one of an owner.
-    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     for (n, name) in [(1, "a"), (2, "b")] {
-        world.act(create_key(id(n), "reader", 60 + n as u8, Access::Read)).unwrap();
+        world.act(create_key(tenant_id(n), "reader", 60 + n as u8, Access::Read)).unwrap();
         let reader = || {
             let principal = PrincipalId::from_random((60 + n) << 8);
             Some(Grantee::Key { tenant: name.into(), principal })
@@ -366,27 +380,27 @@ fn only_tree_owner_creates_shares() {
     let mut world = World::with_grantee();
     world.act(new_file("gift", 31)).unwrap();
     world.act(share("gift", 1)).unwrap();
-    world.a(share("dir/one", 2)).unwrap();
+    world.act_as_owner(share("dir/one", 2)).unwrap();
     // An owner by grant still cannot manage shares or import.
-    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     for action in [share("dir/one", 3), sharing(SharingChange::Revoke(share_id(2))), import(1, "dir/gift")] {
         let before = world.rows.clone();
-        assert_eq!(world.b(action.clone()), Err(ErrorCode::NotFound), "{action:?}");
+        assert_eq!(world.act_as_grantee(action.clone()), Err(ErrorCode::NotFound), "{action:?}");
         assert_eq!(world.rows, before);
     }
-    world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
+    world.act(create_key(tenant_id(1), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_as(token(3), share("dir/one", 3)), Err(ErrorCode::Forbidden));
     let listing =
         |token, tree| code(shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len());
-    assert_eq!(listing(token(B), Some(id(1))), Err(ErrorCode::NotFound));
+    assert_eq!(listing(token(GRANTEE_TENANT), Some(tenant_id(1))), Err(ErrorCode::NotFound));
     assert_eq!(listing(token(3), None), Err(ErrorCode::Forbidden));
-    assert_eq!((listing(token(A), None), listing(TOKEN, Some(id(1)))), (Ok(1), Ok(1)));
+    assert_eq!((listing(token(OWNER_TENANT), None), listing(TOKEN, Some(tenant_id(1)))), (Ok(1), Ok(1)));
     // An administrator can, and the audit log records the administrator's tenant.
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
-    let op = Box::new(Op::ClientIn { tree: id(1), command });
+    let op = Box::new(Op::ClientIn { tree: tenant_id(1), command });
     world.op(Op::Audited(Audited { token: TOKEN, request: None, op }));
     let log = verified(&world.rows, 0);
-    let last = log[&Chain { tenant: id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
+    let last = log[&Chain { tenant: tenant_id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
     assert_eq!((last.event.action, last.event.other), (AuditAction::RevokeShare, Some(tenant())));
 }
 
@@ -398,22 +412,25 @@ fn grantees_read_only_irrevocable_imports() {
     world.act(grant("gift", Grantee::Everybody, Relation::VIEWER)).unwrap();
     world.act(share("gift", 1)).unwrap();
     world.act(sharing(SharingChange::Create(CreateShare { keep: true, ..share_of("gift", 2) }))).unwrap();
-    world.a(import(1, "dir/gift")).unwrap();
-    world.a(import(2, "dir/kept")).unwrap();
-    let row = EntryRow::decode(&world.rows[&keys::entry(id(1), b"dir/gift")]).unwrap();
+    world.act_as_owner(import(1, "dir/gift")).unwrap();
+    world.act_as_owner(import(2, "dir/kept")).unwrap();
+    let row = EntryRow::decode(&world.rows[&keys::entry(tenant_id(1), b"dir/gift")]).unwrap();
     assert!(!row.has_grants(), "the owner's grants do not apply to the import");
-    assert_eq!(world.b_reads("dir/gift"), Err(ErrorCode::NotFound));
-    world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
-    assert_eq!((world.b_reads("dir/gift"), world.b_reads("dir/kept")), (Err(ErrorCode::Forbidden), Ok(131)));
-    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    assert_eq!(world.grantee_reads("dir/gift"), Err(ErrorCode::NotFound));
+    world.act_as_owner(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+    assert_eq!(
+        (world.grantee_reads("dir/gift"), world.grantee_reads("dir/kept")),
+        (Err(ErrorCode::Forbidden), Ok(131))
+    );
+    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
     let request = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
     let (listing, _) = query::list(&world.rows, grantee, &request).unwrap();
-    let audited = |path: &str| {
+    let hash_shown_and_size = |path: &str| {
         let entry = listing.iter().find(|entry| entry.path == path).unwrap();
         (entry.content_hash.is_some(), entry.size)
     };
-    assert_eq!((audited("dir/gift"), audited("dir/kept")), ((false, 0), (true, 131)));
-    let own = Caller { token: token(A), tree: None };
+    assert_eq!((hash_shown_and_size("dir/gift"), hash_shown_and_size("dir/kept")), ((false, 0), (true, 131)));
+    let own = Caller { token: token(OWNER_TENANT), tree: None };
     assert_eq!(world.reads_in(own, "dir/gift"), Ok(131));
     world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
     assert_eq!(world.reads_in(own, "dir/gift"), Err(ErrorCode::ShareWithdrawn));
@@ -422,24 +439,25 @@ fn grantees_read_only_irrevocable_imports() {
 #[test]
 fn inaccessible_tree_looks_nonexistent() {
     let mut world = World::with_grantee();
-    let refusal = |world: &World, name: &str, path: &str| match open(&world.rows, &token(B), name, path) {
-        Err(Refusal::Failure(failure)) => failure,
-        other => panic!("{other:?}"),
-    };
+    let refusal =
+        |world: &World, name: &str, path: &str| match open(&world.rows, &token(GRANTEE_TENANT), name, path) {
+            Err(Refusal::Failure(failure)) => failure,
+            other => panic!("{other:?}"),
+        };
     let unknown = refusal(&world, "nobody", "dir/one");
     for path in ["dir/one", "dir/nothing", "", "dir/"] {
         assert_eq!(refusal(&world, "a", path), unknown);
     }
-    world.a(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
     for path in ["dir/one", "dir/nothing", "", "dir/"] {
         assert_eq!(refusal(&world, "a", path), unknown);
     }
     // A caller who may read a directory may also learn that a path in it does not exist.
     for path in ["dir/sub/two", "dir/sub/nothing", "dir/sub"] {
-        assert_eq!(open(&world.rows, &token(B), "a", path).unwrap(), id(1));
+        assert_eq!(open(&world.rows, &token(GRANTEE_TENANT), "a", path).unwrap(), tenant_id(1));
     }
-    assert_eq!(open(&world.rows, &token(B), "b", "any").unwrap(), id(2));
-    assert_eq!(open(&world.rows, &TOKEN, "a", "any").unwrap(), id(1));
+    assert_eq!(open(&world.rows, &token(GRANTEE_TENANT), "b", "any").unwrap(), tenant_id(2));
+    assert_eq!(open(&world.rows, &TOKEN, "a", "any").unwrap(), tenant_id(1));
 }
 
 #[test]
@@ -450,11 +468,11 @@ fn grant_expires_while_log_time_lags() {
         expires_ms: Some(world.wall_ms + ms),
     };
     let change = until(&world, 0);
-    assert_eq!(world.a(permit("file", tenant_b(), change)), Err(ErrorCode::InvalidArgument));
+    assert_eq!(world.act_as_owner(permit("file", tenant_b(), change)), Err(ErrorCode::InvalidArgument));
     let change = until(&world, 50_000);
-    world.a(permit("file", tenant_b(), change)).unwrap();
-    assert_eq!(world.b_reads("file"), Ok(101));
-    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    world.act_as_owner(permit("file", tenant_b(), change)).unwrap();
+    assert_eq!(world.grantee_reads("file"), Ok(101));
+    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
     let at = |clock_ms| {
         let rows: &dyn Rows = &ClockedRows { rows: &world.rows, clock_ms };
         code(query::resolve(rows, grantee, "file", ChunkRange::default()).map(|(entry, _)| entry.size))
@@ -462,43 +480,46 @@ fn grant_expires_while_log_time_lags() {
     assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
     // An extended grant survives its original expiry.
     let change = until(&world, 90_000);
-    world.a(permit("file", tenant_b(), change)).unwrap();
-    assert_eq!(world.tuples(), [1, 1, 1]);
+    world.act_as_owner(permit("file", tenant_b(), change)).unwrap();
+    assert_eq!(world.grant_row_counts(), [1, 1, 1]);
     world.advance(60_000);
     world.op(Op::Expire);
-    assert_eq!((world.b_reads("file"), world.tuples()), (Ok(101), [1, 1, 1]));
+    assert_eq!((world.grantee_reads("file"), world.grant_row_counts()), (Ok(101), [1, 1, 1]));
     world.advance(30_000);
-    assert_eq!(world.b_reads("file"), Err(ErrorCode::NotFound));
+    assert_eq!(world.grantee_reads("file"), Err(ErrorCode::NotFound));
     world.op(Op::Expire);
-    assert_eq!(world.tuples(), [0; 3]);
+    assert_eq!(world.grant_row_counts(), [0; 3]);
 }
 
 #[test]
 fn grants_are_removed_with_tenant() {
     for deleted in [1, 2] {
         let mut world = World::with_grantee();
-        world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
+        world.act_as_owner(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
         world
-            .a(grant(
+            .act_as_owner(grant(
                 "file",
-                Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(u128::from(B) << 8) },
+                Grantee::Key {
+                    tenant: "b".into(),
+                    principal: PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8),
+                },
                 Relation::VIEWER,
             ))
             .unwrap();
-        world.act(end(id(deleted))).unwrap();
+        world.act(delete_tenant(tenant_id(deleted))).unwrap();
         if deleted == 1 {
-            assert_eq!(world.b_reads("dir/one"), Err(ErrorCode::NotFound));
+            assert_eq!(world.grantee_reads("dir/one"), Err(ErrorCode::NotFound));
             let upload = AddReferences {
                 manifest: ManifestId::from_random(77),
                 first_number: 0,
                 first_offset: 0,
                 chunks: vec![ChunkRef { chunk: chunk(77), new_copy: Some(copy(77)) }],
             };
-            assert_eq!(world.b(Action::AddReferences(upload)), Err(ErrorCode::NotFound));
+            assert_eq!(world.act_as_grantee(Action::AddReferences(upload)), Err(ErrorCode::NotFound));
         }
         world.sweep();
         world.op(Op::Expire);
-        assert_eq!(world.tuples(), [0; 3]);
+        assert_eq!(world.grant_row_counts(), [0; 3]);
     }
 }
 
@@ -522,19 +543,21 @@ impl Rows for CountingRows<'_> {
 #[test]
 fn check_cost_is_independent_of_grantee_count() {
     let mut world = World::with_grantee();
-    world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
     let reads = |world: &World, caller: Caller, path| {
         let rows = CountingRows(&world.rows, Cell::default());
         query::resolve(&rows, caller, path, ChunkRange::default()).unwrap();
         rows.1.get()
     };
-    let (grantee, own) =
-        (Caller { token: token(B), tree: Some(id(1)) }, Caller { token: token(A), tree: None });
+    let (grantee, own) = (
+        Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) },
+        Caller { token: token(OWNER_TENANT), tree: None },
+    );
     let before = [reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")];
     for n in 10..30 {
         let name = format!("t{n}");
         world.act(create(&name, n)).unwrap();
-        world.a(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
+        world.act_as_owner(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
     }
     assert_eq!([reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")], before);
     // A tenant's reads of its own files cost the same as without grants.
@@ -544,15 +567,15 @@ fn check_cost_is_independent_of_grantee_count() {
 #[test]
 fn grant_to_revoked_key_is_revocable() {
     let mut world = World::with_grantee();
-    world.act(create_key(id(2), "second", 4, Access::Read)).unwrap();
+    world.act(create_key(tenant_id(2), "second", 4, Access::Read)).unwrap();
     let key = || Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(4 << 8) };
     let long = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
-    world.a(permit("file", key(), long)).unwrap();
-    world.act(super::tenants::revoke(id(2), "second")).unwrap();
-    assert_eq!(world.a(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
-    assert_eq!(world.a(revoke("file", key())), Ok(Answer::Done));
+    world.act_as_owner(permit("file", key(), long)).unwrap();
+    world.act(super::tenants::revoke(tenant_id(2), "second")).unwrap();
+    assert_eq!(world.act_as_owner(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as_owner(revoke("file", key())), Ok(Answer::Done));
     // No expiry row is left waiting for a distant time.
-    assert_eq!(world.tuples(), [0; 3]);
+    assert_eq!(world.grant_row_counts(), [0; 3]);
 }
 
 #[test]
@@ -561,12 +584,12 @@ fn grant_expired_during_downtime_allows_no_writes() {
     let mut world = World::with_grantee();
     let expires_ms = Some(world.wall_ms + 30 * DAY_MS);
     let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms };
-    world.a(permit("dir", tenant_b(), change)).unwrap();
+    world.act_as_owner(permit("dir", tenant_b(), change)).unwrap();
     // Log time catches up only in steps.
     world.wall_ms += 30 * DAY_MS - 1;
-    world.b(new_file("dir/before", 31)).unwrap();
+    world.act_as_grantee(new_file("dir/before", 31)).unwrap();
     world.wall_ms += 1;
-    assert_eq!(world.b(new_file("dir/after", 32)), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as_grantee(new_file("dir/after", 32)), Err(ErrorCode::NotFound));
 }
 
 #[test]
@@ -574,60 +597,67 @@ fn temporary_owner_cannot_grant_beyond_expiry() {
     let mut world = World::with_grantee();
     let end = world.wall_ms + 50_000;
     let until = |relation, expires_ms| PermissionChange::Grant { relation, expires_ms };
-    world.a(permit("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
+    world.act_as_owner(permit("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
     for (expires_ms, expected) in [
         (None, Err(ErrorCode::Forbidden)),
         (Some(end + 1), Err(ErrorCode::Forbidden)),
         (Some(end), Ok(Answer::Done)),
     ] {
         let change = until(Relation::VIEWER, expires_ms);
-        assert_eq!(world.b(permit("dir/sub", Grantee::Everybody, change)), expected, "{expires_ms:?}");
-        assert_eq!(world.b(permit("dir", tenant_b(), until(Relation::OWNER, expires_ms))), expected);
+        assert_eq!(
+            world.act_as_grantee(permit("dir/sub", Grantee::Everybody, change)),
+            expected,
+            "{expires_ms:?}"
+        );
+        assert_eq!(
+            world.act_as_grantee(permit("dir", tenant_b(), until(Relation::OWNER, expires_ms))),
+            expected
+        );
     }
 }
 
 #[test]
 fn errors_are_redacted_for_grantees() {
     let mut world = World::with_grantee();
-    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     let refusal = |world: &mut World, action: Action| {
-        let command = ClientCommand { token: token(B), ..world.command(action) };
-        match world.op(Op::ClientIn { tree: id(1), command }) {
+        let command = ClientCommand { token: token(GRANTEE_TENANT), ..world.command(action) };
+        match world.op(Op::ClientIn { tree: tenant_id(1), command }) {
             Reply::Client(Err(failure)) => (failure.code, failure.message),
             other => panic!("{other:?}"),
         }
     };
     // The new path of a renamed directory.
-    world.a(rename("dir/sub/", "secret/", 1)).unwrap();
+    world.act_as_owner(rename("dir/sub/", "secret/", 1)).unwrap();
     let (error_code, text) = refusal(&mut world, new_file("dir/sub/new", 41));
     assert_eq!(error_code, ErrorCode::Overloaded);
     assert!(!text.contains("secret"), "{text}");
     // The tenant's usage.
     let quota = Quota { hard_objects: Some(4), ..Quota::default() };
-    world.act(change(Change::SetQuota { tenant: id(1), quota })).unwrap();
+    world.act(change(Change::SetQuota { tenant: tenant_id(1), quota })).unwrap();
     let (error_code, text) = refusal(&mut world, new_file("dir/new", 42));
     assert_eq!(error_code, ErrorCode::QuotaExceeded);
     assert!(!text.contains(|c: char| c.is_ascii_digit()), "{text}");
-    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
     let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("expected a put") };
     match query::check_put(&world.rows, grantee, &put, None, None) {
         Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
         other => panic!("{other:?}"),
     }
     // Grants above the directory that the grantee owns.
-    world.a(grant("", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    world.act_as_owner(grant("", Grantee::Everybody, Relation::VIEWER)).unwrap();
     let listed_grants = |caller| {
         let (grants, _) = list(&world.rows, caller, &GrantSelector::At("dir/one".into())).unwrap();
         grants.into_iter().map(|grant| grant.path).collect::<Vec<_>>()
     };
     assert_eq!(listed_grants(grantee), ["dir/"]);
-    assert_eq!(listed_grants(Caller { token: token(A), tree: None }), ["dir/", ""]);
+    assert_eq!(listed_grants(Caller { token: token(OWNER_TENANT), tree: None }), ["dir/", ""]);
 }
 
 #[test]
 fn grants_are_audited() {
     let mut world = World::with_grantee();
-    world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
+    world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     let temporary =
         PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(4_107_542_400_000) };
     for action in [
@@ -635,14 +665,14 @@ fn grants_are_audited() {
         grant("other", Grantee::Everybody, Relation::VIEWER),
         revoke("dir/one", Grantee::Everybody),
     ] {
-        let command = ClientCommand { token: token(B), ..world.command(action) };
-        let op = Box::new(Op::ClientIn { tree: id(1), command });
-        world.op(Op::Audited(Audited { token: token(B), request: None, op }));
+        let command = ClientCommand { token: token(GRANTEE_TENANT), ..world.command(action) };
+        let op = Box::new(Op::ClientIn { tree: tenant_id(1), command });
+        world.op(Op::Audited(Audited { token: token(GRANTEE_TENANT), request: None, op }));
     }
     let log = verified(&world.rows, 0);
-    let audited = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let grantee = Some(PrincipalId::from_random(u128::from(B) << 8));
-    let audited: Vec<_> = audited
+    let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let grantee = Some(PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8));
+    let records: Vec<_> = records
         .iter()
         .map(|record| &record.event)
         .map(|event| (event.principal, event.other, event.action, &*event.object, &*event.detail))
@@ -651,22 +681,22 @@ fn grants_are_audited() {
         (None, None, AuditAction::GrantPermission, "dir", "owner to tenant b"),
         (
             grantee,
-            Some(id(2)),
+            Some(tenant_id(2)),
             AuditAction::GrantPermission,
             "dir/one",
             "viewer to everybody until 2100-03-01T00:00:00.000Z",
         ),
-        (grantee, Some(id(2)), AuditAction::RevokePermission, "dir/one", "all of everybody"),
+        (grantee, Some(tenant_id(2)), AuditAction::RevokePermission, "dir/one", "all of everybody"),
     ];
-    assert_eq!(audited, expected);
+    assert_eq!(records, expected);
 
     let read = AuditedRead {
-        token: token(B),
+        token: token(GRANTEE_TENANT),
         request: None,
         path: "dir/one".into(),
         entry: EntryId::from_random(1),
     };
-    world.op(Op::RecordReads { tree: id(1), reads: vec![read] });
+    world.op(Op::RecordReads { tree: tenant_id(1), reads: vec![read] });
     let make = MakeDirectory {
         path: "dir/sub/".to_owned(),
         entry_id: EntryId::from_random(0x7000),
@@ -681,23 +711,26 @@ fn grants_are_audited() {
         Action::MakeDirectory(make),
         delete("dir/newer", false),
     ] {
-        let _ = world.b(action);
+        let _ = world.act_as_grantee(action);
     }
-    world.a(new_file("dir/own", 53)).unwrap();
+    world.act_as_owner(new_file("dir/own", 53)).unwrap();
     let log = verified(&world.rows, 0);
-    let records_of = |stream| log[&Chain { tenant: id(1), stream }].as_ref().unwrap();
+    let records_of = |stream| log[&Chain { tenant: tenant_id(1), stream }].as_ref().unwrap();
     let read: Vec<_> =
         records_of(Stream::CrossTenantReads).iter().map(|record| record.event.action).collect();
     assert_eq!(read, [AuditAction::Read], "writes do not evict the records of reads");
-    let audited = records_of(Stream::CrossTenantChanges).iter();
+    let records = records_of(Stream::CrossTenantChanges).iter();
     let change = |event: &Event| {
-        assert_eq!((event.principal, event.other, event.action), (grantee, Some(id(2)), AuditAction::Write));
+        assert_eq!(
+            (event.principal, event.other, event.action),
+            (grantee, Some(tenant_id(2)), AuditAction::Write)
+        );
         (event.object.clone(), event.detail.clone())
     };
-    let audited: Vec<_> = audited.map(|record| change(&record.event)).collect();
+    let records: Vec<_> = records.map(|record| change(&record.event)).collect();
     let expected = [("dir/new", "stored"), ("dir/new", "renamed to dir/newer"), ("dir/newer", "removed")];
     assert_eq!(
-        audited,
+        records,
         expected.map(|(path, what)| (path.to_owned(), what.to_owned())),
         "refused and no-op writes are not recorded"
     );

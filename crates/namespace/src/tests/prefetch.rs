@@ -1,4 +1,6 @@
 //! Tests that views of the rows pass prefetch hints on to the engine.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first.
 
 use std::cell::RefCell;
 use std::ops::Range;

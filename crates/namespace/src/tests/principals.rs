@@ -1,4 +1,9 @@
 //! Tests of users and groups: management, access and deletion.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
+//! *reference* is the secret that they present.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -9,13 +14,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::permissions::CountingRows;
-use super::tenants::{code, create_key, end, id, revoke};
+use super::tenants::{code, create_key, delete_tenant, revoke};
 use super::*;
 use crate::apply::apply;
 use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::feed::query::{ChangesQuery, Since, changes};
 use crate::model::audit_suite::verified;
-use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
+use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{
     add, check_principals, create, create_user_key, delete_principal, group, permit, principal_id, remove,
     set_role, user, user_token,
@@ -57,7 +62,7 @@ fn managers_administer_only_users() {
         (create(1, "other", MEMBER), ErrorCode::InvalidArgument),
         (create(3, "ann", MEMBER), ErrorCode::AlreadyExists),
         (create(3, "a/b", PrincipalKind::Group), ErrorCode::InvalidArgument),
-        (create(3, &id(3).to_string(), MEMBER), ErrorCode::InvalidArgument),
+        (create(3, &tenant_id(3).to_string(), MEMBER), ErrorCode::InvalidArgument),
         (create_user_key(1, "ann", Access::Read), ErrorCode::AlreadyExists),
         (create_user_key(9, "nobody", Access::Read), ErrorCode::NotFound),
         (add("ann", user("ann")), ErrorCode::NotFound),
@@ -84,7 +89,7 @@ fn managers_administer_only_users() {
         super::tenants::create("more", 77),
         create_key(tenant_id(1), "more", 99, Access::Write),
         revoke(tenant_id(1), "key"),
-        end(tenant_id(2)),
+        delete_tenant(tenant_id(2)),
     ] {
         assert_eq!(driver.act_as(user_token(2), action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
     }
@@ -103,7 +108,7 @@ fn ordinary_users_cannot_query_tenant() {
     let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
     driver.change_principals(user_token(2), create_user_key(1, "ann", Access::Write)).unwrap();
-    driver.store_file(own(1), "d/a", 1).unwrap();
+    driver.store_file(tenant_token(1), "d/a", 1).unwrap();
     // This holds even if the user may read the whole tree.
     for granted in [false, true] {
         if granted {
@@ -146,15 +151,15 @@ fn other_tenants_must_use_principal_ids() {
     let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
     driver.change_principals(user_token(2), create(3, "staff", PrincipalKind::Group)).unwrap();
-    driver.store_file(own(1), "d/a", 1).unwrap();
+    driver.store_file(tenant_token(1), "d/a", 1).unwrap();
     let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
     for to in [&ann, &staff, &Grantee::Tenant { name: "t2".into() }] {
         driver.act(1, permit("d", to.clone(), Relation::OWNER)).unwrap();
     }
-    let caller = Caller { token: own(2), tree: Some(tenant_id(1)) };
+    let caller = Caller { token: tenant_token(2), tree: Some(tenant_id(1)) };
     // Another tenant must not learn whether a user name exists.
-    let principal_ref = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
-    assert_eq!(principal_ref, Err(ErrorCode::Forbidden));
+    let grant_by_name = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
+    assert_eq!(grant_by_name, Err(ErrorCode::Forbidden));
     let by_id = |n| Grantee::Key { tenant: "t1".into(), principal: principal_id(n) };
     driver.in_tree(caller, permit("d/a", by_id(3), Relation::VIEWER)).unwrap();
 
@@ -166,7 +171,7 @@ fn other_tenants_must_use_principal_ids() {
     };
     let second = Grantee::Tenant { name: "t2".into() };
     assert_eq!(
-        listed_grants(&driver, Caller { token: own(1), tree: None }),
+        listed_grants(&driver, Caller { token: tenant_token(1), tree: None }),
         [second.clone(), staff, ann.clone()]
     );
     assert_eq!(listed_grants(&driver, caller), [second, by_id(3), by_id(1)]);
@@ -174,14 +179,14 @@ fn other_tenants_must_use_principal_ids() {
         let query_result = code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
         assert_eq!(query_result, Err(ErrorCode::Forbidden));
         assert_eq!(code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
-        let own = Caller { token: own(1), tree: None };
+        let own = Caller { token: tenant_token(1), tree: None };
         assert_eq!(code(check(rows, own, "", Relation::VIEWER, Some(&ann))), Ok(false));
         let eve = Grantee::Named(user("eve"));
         assert_eq!(code(check(rows, own, "", Relation::OWNER, Some(&eve))), Ok(true));
     });
     // A deleted group's grants in its own tree were removed with it. Those in other trees can be revoked by
     // its id.
-    driver.store_file(own(2), "e", 2).unwrap();
+    driver.store_file(tenant_token(2), "e", 2).unwrap();
     driver.act(2, permit("e", by_id(3), Relation::VIEWER)).unwrap();
     driver.change_principals(user_token(2), delete_principal(group("staff"))).unwrap();
     let revocation = |path: &str| {
@@ -210,9 +215,9 @@ fn principal_changes_are_audited() {
     driver.act_as(user_token(2), revoke(tenant_id(1), "token 1")).unwrap();
     driver.change_principals(user_token(2), delete_principal(user("ann"))).unwrap();
     let log = verified(&rows, 0);
-    let results = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
     let results: Vec<_> =
-        results.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
+        records.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
     let expected = [
         (AuditAction::CreateUser, "ann"),
         (AuditAction::CreateGroup, "staff"),
@@ -244,7 +249,7 @@ fn random_groups_match_transitive_closure() {
         }
         for n in 0..GROUPS {
             driver.change_principals(TOKEN, create(n + 50, &format!("g{n}"), PrincipalKind::Group)).unwrap();
-            driver.store_file(own(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
+            driver.store_file(tenant_token(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
             let to = Grantee::Named(group(&format!("g{n}")));
             driver.act(1, permit(&format!("f{n}"), to, Relation::VIEWER)).unwrap();
         }
@@ -292,7 +297,7 @@ fn random_groups_match_transitive_closure() {
 
 /// Adds `ann` to `groups` groups. With `is_cyclic`, the groups and `staff` instead all contain each
 /// other. Writes rows directly, because commands would be slow.
-fn join_many(rows: &mut MemoryRows, groups: u128, is_cyclic: bool) {
+fn add_many_groups(rows: &mut MemoryRows, groups: u128, is_cyclic: bool) {
     let all = (1..=groups).map(|n| PrincipalId::from_random(n << 32));
     let all: Vec<_> = all.chain([principal_id(3)]).collect();
     for id in &all {
@@ -349,13 +354,13 @@ fn group_lookup_is_bounded() {
         ] {
             driver.change_principals(user_token(2), change).unwrap();
         }
-        driver.store_file(own(1), &format!("{directory}old"), 1).unwrap();
+        driver.store_file(tenant_token(1), &format!("{directory}old"), 1).unwrap();
         for depth in 1..=20 {
             driver.act(1, permit(&"d/".repeat(depth), viewer.clone(), Relation::VIEWER)).unwrap();
         }
         driver.act(1, permit("d/", editor.clone(), Relation::EDITOR)).unwrap();
         let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file.clone())) };
-        join_many(&mut rows, groups, is_cyclic);
+        add_many_groups(&mut rows, groups, is_cyclic);
         for (version, expected) in [(4, Ok(())), (5, bounded_result)] {
             use_version(&mut rows, version);
             let counted = CountingRows(&rows, Cell::default());
@@ -388,7 +393,7 @@ fn viewer_gets_forbidden_despite_expired_grants() {
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
     driver.change_principals(user_token(2), create_user_key(1, "ann", Access::Write)).unwrap();
     let directories: Vec<_> = (1..=20).map(|depth| "d/".repeat(depth)).collect();
-    driver.store_file(own(1), &format!("{}old", directories[19]), 1).unwrap();
+    driver.store_file(tenant_token(1), &format!("{}old", directories[19]), 1).unwrap();
     for directory in &directories {
         let others = Grantee::Tenant { name: "t2".to_owned() };
         driver.act(1, permit(directory, others, Relation::VIEWER)).unwrap();
@@ -396,7 +401,7 @@ fn viewer_gets_forbidden_despite_expired_grants() {
     driver.act(1, permit("d/", Grantee::Named(user("ann")), Relation::VIEWER)).unwrap();
     let file = put(&format!("{}new", directories[19]), with_copy(2, 9_002));
     let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file)) };
-    join_many(&mut rows, GROUPS, false);
+    add_many_groups(&mut rows, GROUPS, false);
     let (by, path) = (principal_id(2), String::new());
     let expired_grant =
         GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: by, holder: tenant_id(1), path }.encode();

@@ -1,17 +1,20 @@
 //! Tests of quotas: the early check before bytes are uploaded, and the exact check in the commit.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token.
 
 use super::*;
 
-pub(super) fn limit(quota: Quota) -> Action {
+pub(super) fn set_quota(quota: Quota) -> Action {
     Action::Administer(Administer { change: Change::SetQuota { tenant: tenant(), quota }, idempotency: None })
 }
 
-pub(super) fn bytes(hard: u64) -> Quota {
+pub(super) fn byte_quota(hard: u64) -> Quota {
     Quota { hard_bytes: Some(hard), ..Quota::default() }
 }
 
 impl World {
-    fn add(&mut self, id: u128, first: u32, n: u64) -> Result<Answer, ErrorCode> {
+    fn add_chunk(&mut self, id: u128, first: u32, n: u64) -> Result<Answer, ErrorCode> {
         let chunks = vec![ChunkRef { chunk: chunk(n), new_copy: Some(copy(id + u128::from(first))) }];
         let first_offset = u64::from(first) * u64::from(chunk(n).size);
         let manifest = ManifestId::from_random(id);
@@ -37,7 +40,7 @@ impl World {
 #[test]
 fn hard_limit_is_exact() {
     let mut world = World::new();
-    world.act(limit(bytes(203))).unwrap();
+    world.act(set_quota(byte_quota(203))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
     assert_eq!(world.check_early("b", 103), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("b", with_copy(3, 3)), Err(ErrorCode::QuotaExceeded));
@@ -53,10 +56,10 @@ fn hard_limit_is_exact() {
     world.put("c", with_copy(3, 6)).unwrap();
 
     // Lowering the limit deletes nothing, and refuses only changes that add usage.
-    world.act(limit(bytes(10))).unwrap();
+    world.act(set_quota(byte_quota(10))).unwrap();
     world.put("c", without_copy(0)).unwrap();
     assert_eq!(world.put("c", with_copy(1, 7)), Err(ErrorCode::QuotaExceeded));
-    world.act(limit(Quota { hard_objects: Some(3), ..Quota::default() })).unwrap();
+    world.act(set_quota(Quota { hard_objects: Some(3), ..Quota::default() })).unwrap();
     assert_eq!(world.put("d", NewContent::Empty), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.check_early("d", 0), Err(ErrorCode::QuotaExceeded));
     world.put("c", with_copy(1, 8)).unwrap();
@@ -65,14 +68,14 @@ fn hard_limit_is_exact() {
 #[test]
 fn uploads_in_progress_count_against_quota() {
     let mut world = World::new();
-    world.act(limit(bytes(330))).unwrap();
+    world.act(set_quota(byte_quota(330))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
-    world.add(0x100, 0, 0).unwrap();
-    world.add(0x100, 1, 0).unwrap();
+    world.add_chunk(0x100, 0, 0).unwrap();
+    world.add_chunk(0x100, 1, 0).unwrap();
     assert_eq!(world.check_early("b", 100), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("b", with_copy(0, 2)), Err(ErrorCode::QuotaExceeded));
-    assert_eq!(world.add(0x100, 2, 0), Err(ErrorCode::QuotaExceeded));
-    assert_eq!(world.add(0x200, 0, 0), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.add_chunk(0x100, 2, 0), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.add_chunk(0x200, 0, 0), Err(ErrorCode::QuotaExceeded));
     // Once the manifest is published, its bytes count as the file's.
     let (id, chunks) = (ManifestId::from_random(0x100), [chunk(0), chunk(0)]);
     let root = hay_common::manifest::content_hash(&chunks);
@@ -80,8 +83,8 @@ fn uploads_in_progress_count_against_quota() {
     assert_eq!(world.check_early("b", 30), Err(ErrorCode::QuotaExceeded));
     world.act(delete("large", false)).unwrap();
     // Abandoned and expired uploads release their quota.
-    world.add(0x300, 0, 0).unwrap();
-    world.add(0x400, 0, 0).unwrap();
+    world.add_chunk(0x300, 0, 0).unwrap();
+    world.add_chunk(0x400, 0, 0).unwrap();
     assert_eq!(world.check_early("b", 100), Err(ErrorCode::QuotaExceeded));
     world.act(Action::AbandonManifest { manifest: ManifestId::from_random(0x300) }).unwrap();
     assert_eq!(world.check_early("b", 100), Ok(()));
@@ -124,7 +127,7 @@ fn tenant_bytes_cannot_overflow() {
     }
 }
 
-fn objects(hard: u64) -> Quota {
+fn object_quota(hard: u64) -> Quota {
     Quota { hard_objects: Some(hard), ..Quota::default() }
 }
 
@@ -132,7 +135,7 @@ fn objects(hard: u64) -> Quota {
 #[test]
 fn directories_count_as_objects() {
     let mut world = World::new();
-    world.act(limit(objects(4))).unwrap();
+    world.act(set_quota(object_quota(4))).unwrap();
     world.mkdir("a/b/", false).unwrap();
     // New parents count too. Three objects exceed the limit, and none of them is left behind.
     assert_eq!(world.mkdir("c/d/e/", false), Err(ErrorCode::QuotaExceeded));
@@ -165,5 +168,5 @@ fn directories_count_as_objects() {
     world.act(rename("c/d", "g/d")).unwrap();
     world.mkdir("e/", false).unwrap();
     assert_eq!(world.mkdir("h/", false), Err(ErrorCode::QuotaExceeded));
-    audit(&world.rows);
+    check_invariants(&world.rows);
 }

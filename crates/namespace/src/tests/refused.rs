@@ -1,8 +1,12 @@
 //! Tests of the accounting for refused and interrupted uploads, whose bytes occupy space but belong to no
 //! file.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references. A *restricted caller* has only the access that was granted to it.
 
-use super::quotas::{bytes, limit};
-use super::tenants::{change, id, token};
+use super::quotas::{byte_quota, set_quota};
+use super::tenants::{change, tenant_id, token};
 use super::*;
 use crate::refused::{Discard, IncomingBytes, check_incoming};
 use crate::schema::refused::{RefusedRow, refused};
@@ -13,7 +17,7 @@ impl World {
         assert_eq!(self.act(Action::Discard(discard)), Ok(Answer::Abandoned));
     }
 
-    fn refused(&self) -> Option<u64> {
+    fn refused_bytes(&self) -> Option<u64> {
         let row = self.rows.get(&refused(tenant()))?;
         Some(RefusedRow::decode(row).unwrap().sum())
     }
@@ -33,8 +37,8 @@ fn refused_bytes_count_temporarily() {
     let mut world = World::new();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
     world.discard(None, REFUSED_BYTES_MIN, Vec::new());
-    assert_eq!(world.refused(), None, "a tenant without a quota is not tracked");
-    world.act(limit(bytes(1_000))).unwrap();
+    assert_eq!(world.refused_bytes(), None, "a tenant without a quota is not tracked");
+    world.act(set_quota(byte_quota(1_000))).unwrap();
     world.put("a", NewContent::Empty).unwrap();
     assert_eq!(world.put("a/below", with_copy(1, 100)), Err(ErrorCode::NotDirectory));
     // A complete manifest whose commit was refused.
@@ -43,7 +47,7 @@ fn refused_bytes_count_temporarily() {
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
     world.act(Action::AddReferences(add)).unwrap();
     world.discard(Some(manifest), 50, vec![ChunkRef { chunk: chunk(3), new_copy: Some(copy(300)) }]);
-    assert_eq!(world.refused(), Some(3 * 50));
+    assert_eq!(world.refused_bytes(), Some(3 * 50));
     world.op(Op::Drain);
     let counters = world.counters();
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (0, 3, 3));
@@ -69,7 +73,7 @@ fn refused_bytes_count_temporarily() {
 #[test]
 fn early_check_predicts_refused_commit() {
     let mut world = World::new();
-    world.act(limit(bytes(203))).unwrap();
+    world.act(set_quota(byte_quota(203))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
     for (path, bytes, replaces, fits) in [
         ("b", 102, false, true),
@@ -83,23 +87,23 @@ fn early_check_predicts_refused_commit() {
         let expected = if fits { Ok(()) } else { Err(ErrorCode::QuotaExceeded) };
         assert_eq!(world.may_store(path, bytes, replaces), expected, "{bytes} bytes to {path}, {replaces}");
     }
-    world.act(limit(Quota::default())).unwrap();
+    world.act(set_quota(Quota::default())).unwrap();
     assert_eq!(world.may_store("b", u64::MAX, false), Ok(()));
 }
 
 /// Otherwise any restricted caller could block the uploads of the tenant that granted it access.
 #[test]
 fn refused_bytes_count_against_sender() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
     for n in [1, 2] {
-        world.act(change(Change::SetQuota { tenant: id(n), quota: bytes(1_000) })).unwrap();
+        world.act(change(Change::SetQuota { tenant: tenant_id(n), quota: byte_quota(1_000) })).unwrap();
     }
-    let counted = |world: &World| [1, 2].map(|n| world.rows.contains_key(&refused(id(n))));
+    let counted = |world: &World| [1, 2].map(|n| world.rows.contains_key(&refused(tenant_id(n))));
     let file = Action::PutFile(put("file", with_copy(1, 100)));
-    assert_eq!(world.act_in(token(2), id(1), file), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_in(token(2), tenant_id(1), file), Err(ErrorCode::NotFound));
     assert_eq!(counted(&world), [false, true]);
-    let grantee = Caller { token: token(2), tree: Some(id(1)) };
+    let grantee = Caller { token: token(2), tree: Some(tenant_id(1)) };
     let incoming = IncomingBytes { bytes: 1, replaces: false };
     for path in [Some("file"), None] {
         let result = check_incoming(&world.rows, grantee, path, incoming);

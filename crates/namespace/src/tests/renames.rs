@@ -1,4 +1,8 @@
 //! Tests of renames: valid targets, and atomicity.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. A directory rename is *pending* while its rows are still
+//! being moved; an *overlay* shows them under the new path meanwhile.
 
 use super::*;
 use crate::pending_renames::{RenameOverlay, next_pending_tenant, pending};
@@ -17,12 +21,12 @@ fn rename(from: &str, to: &str) -> Rename {
 }
 
 /// Like [`rename`], for a directory that is too large for one commit.
-fn large(from: &str, to: &str) -> Rename {
+fn large_rename(from: &str, to: &str) -> Rename {
     Rename { batch_size: 2, ..rename(from, to) }
 }
 
 impl World {
-    fn renamed(&mut self, request: Rename) -> Result<bool, ErrorCode> {
+    fn try_rename(&mut self, request: Rename) -> Result<bool, ErrorCode> {
         let before = self.rows.clone();
         match self.act(Action::Rename(request)) {
             Ok(Answer::Renamed { replaced, .. }) => Ok(replaced),
@@ -40,18 +44,18 @@ impl World {
         }
     }
 
-    fn all(&self) -> Vec<String> {
+    fn all_paths(&self) -> Vec<String> {
         self.list("", true, 0, "").0
     }
 
     fn move_entries(&mut self, entries: u32) -> (u64, bool) {
         let reply = self.op(Op::MoveEntries { tenant: tenant(), entries });
-        audit(&self.rows);
+        check_invariants(&self.rows);
         let Reply::Progress { done, more } = reply else { panic!("{reply:?}") };
         (done, more)
     }
 
-    fn id(&self, path: &str) -> EntryId {
+    fn entry_id(&self, path: &str) -> EntryId {
         query::resolve(&self.rows, &TOKEN, path, ChunkRange::default()).unwrap().0.id
     }
 }
@@ -84,16 +88,20 @@ fn rename_validates_source_and_target() {
         ("d/e/", "d/", true, ErrorCode::DirectoryNotEmpty),
         ("d/", "empty/", false, ErrorCode::AlreadyExists),
     ] {
-        for request in [rename(from, to), large(from, to)] {
-            let refused = world.renamed(Rename { replace, ..request });
+        for request in [rename(from, to), large_rename(from, to)] {
+            let refused = world.try_rename(Rename { replace, ..request });
             assert_eq!(refused, Err(expected), "{from:?} to {to:?}");
         }
     }
-    let ids = [world.id("f"), world.id("d/"), world.id("d/e/y")];
-    assert_eq!(world.renamed(Rename { replace: true, ..rename("f", "g") }), Ok(true));
-    assert_eq!(world.renamed(Rename { replace: true, ..rename("d/", "empty/") }), Ok(true));
-    assert_eq!(world.renamed(rename("empty/", "far/off/d/")), Ok(false));
-    assert_eq!([world.id("g"), world.id("far/off/d/"), world.id("far/off/d/e/y")], ids, "ids are unchanged");
+    let ids = [world.entry_id("f"), world.entry_id("d/"), world.entry_id("d/e/y")];
+    assert_eq!(world.try_rename(Rename { replace: true, ..rename("f", "g") }), Ok(true));
+    assert_eq!(world.try_rename(Rename { replace: true, ..rename("d/", "empty/") }), Ok(true));
+    assert_eq!(world.try_rename(rename("empty/", "far/off/d/")), Ok(false));
+    assert_eq!(
+        [world.entry_id("g"), world.entry_id("far/off/d/"), world.entry_id("far/off/d/e/y")],
+        ids,
+        "ids are unchanged"
+    );
     let all = [
         "far/",
         "far/off/",
@@ -105,7 +113,7 @@ fn rename_validates_source_and_target() {
         "full/z",
         "g",
     ];
-    assert_eq!(world.all(), all);
+    assert_eq!(world.all_paths(), all);
     // The replaced file's references were dropped.
     assert_eq!(world.counters().references, 4);
 }
@@ -116,26 +124,26 @@ fn rename_checks_source_condition_and_applies_once() {
     world.put_all(&["f"]);
     let only = |hash| Condition { if_match: vec![hash], ..Condition::default() };
     let wrong = Rename { condition: only(chunk(7).hash), ..rename("f", "g") };
-    assert_eq!(world.renamed(wrong), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.try_rename(wrong), Err(ErrorCode::PreconditionFailed));
     let right = Rename { condition: only(chunk(0).hash), ..rename("f", "g") };
     let command = world.command(Action::Rename(right));
     let first = world.send(&command);
     assert!(first.is_ok());
     world.put_all(&["f"]);
     assert_eq!(world.send(&command), first);
-    assert_eq!(world.all(), ["f", "g"]);
+    assert_eq!(world.all_paths(), ["f", "g"]);
 }
 
 #[test]
 fn large_rename_is_visible_before_rows_move() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3/x", "a/5", "a/7", "a", "b0", "a-"].map(|p| if p == "a" { "aa" } else { p }));
-    let id = world.id("a/3/x");
-    assert_eq!(world.renamed(large("a/", "b/")), Ok(false));
+    let id = world.entry_id("a/3/x");
+    assert_eq!(world.try_rename(large_rename("a/", "b/")), Ok(false));
     let all = ["a-", "aa", "b/", "b/1", "b/3/", "b/3/x", "b/5", "b/7", "b0"];
     for step in 0.. {
-        assert_eq!(world.all(), all, "after {step} steps");
-        assert_eq!(world.id("b/3/x"), id);
+        assert_eq!(world.all_paths(), all, "after {step} steps");
+        assert_eq!(world.entry_id("b/3/x"), id);
         for old in ["a/", "a/1", "a/7"] {
             assert_eq!(world.resolve(old, ChunkRange::default()), Err(ErrorCode::NotFound), "{old}");
         }
@@ -154,30 +162,30 @@ fn large_rename_is_visible_before_rows_move() {
 fn directory_is_usable_during_pending_rename() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3", "a/5", "a/7"]);
-    world.renamed(large("a/", "b/")).unwrap();
+    world.try_rename(large_rename("a/", "b/")).unwrap();
     world.move_entries(3);
     // Change paths on both sides of the rename's cursor.
     world.put_all(&["b/0", "b/4", "b/7", "b/new/x"]);
     world.act(delete("b/1", false)).unwrap();
     world.act(delete("b/5", false)).unwrap();
-    world.renamed(rename("b/7", "b/2")).unwrap();
-    world.renamed(rename("b/new/", "b/1/")).unwrap();
+    world.try_rename(rename("b/7", "b/2")).unwrap();
+    world.try_rename(rename("b/new/", "b/1/")).unwrap();
     let all = ["b/", "b/0", "b/1/", "b/1/x", "b/2", "b/3", "b/4"];
-    assert_eq!(world.all(), all);
+    assert_eq!(world.all_paths(), all);
 
     // Requests for the old name, and overlapping renames, must wait.
     assert_eq!(world.put("a/1", NewContent::Empty), Err(ErrorCode::Overloaded));
     assert_eq!(world.mkdir("a/", true), Err(ErrorCode::Overloaded));
-    assert_eq!(world.renamed(rename("b/2", "a/2")), Err(ErrorCode::Overloaded));
-    assert_eq!(world.renamed(large("b/", "c/")), Err(ErrorCode::Overloaded));
+    assert_eq!(world.try_rename(rename("b/2", "a/2")), Err(ErrorCode::Overloaded));
+    assert_eq!(world.try_rename(large_rename("b/", "c/")), Err(ErrorCode::Overloaded));
     world.put("a", NewContent::Empty).unwrap();
 
     while world.move_entries(2).1 {}
-    assert_eq!(world.all(), [&["a"], &all[..]].concat());
+    assert_eq!(world.all_paths(), [&["a"], &all[..]].concat());
     world.act(delete("a", false)).unwrap();
     world.put("a/1", NewContent::Empty).unwrap();
     world.act(delete("b/", true)).unwrap();
-    assert_eq!(world.all(), ["a/", "a/1"]);
+    assert_eq!(world.all_paths(), ["a/", "a/1"]);
 }
 
 #[test]
@@ -190,14 +198,14 @@ fn move_batches_are_bounded_by_bytes() {
             PutFile { user_metadata: text(8_000), ..put(&format!("a/{n:03}"), NewContent::Empty) };
         world.act(Action::PutFile(with_metadata)).unwrap();
     }
-    world.renamed(rename("a/", "b/")).unwrap();
+    world.try_rename(rename("a/", "b/")).unwrap();
     assert_eq!(pending(&world.rows, tenant()).unwrap().moves.len(), 1, "the remaining rows are moved later");
-    assert_eq!(world.all().len(), count + 1);
+    assert_eq!(world.all_paths().len(), count + 1);
     let (moved_count, more) = world.move_entries(1_000);
     assert!(more && (moved_count as usize) < count, "{moved_count}");
     while world.move_entries(1_000).1 {}
-    assert_eq!(world.all().len(), count + 1);
-    world.renamed(rename("b/000", "c")).unwrap();
+    assert_eq!(world.all_paths().len(), count + 1);
+    world.try_rename(rename("b/000", "c")).unwrap();
     assert!(pending(&world.rows, tenant()).unwrap().moves.is_empty());
 }
 
@@ -205,12 +213,12 @@ fn move_batches_are_bounded_by_bytes() {
 fn old_name_is_reserved_during_pending_rename() {
     let mut world = World::new();
     world.put_all(&["p/a/1", "p/a/2", "p/a/3", "x/a/1"]);
-    world.renamed(large("p/a/", "q/")).unwrap();
-    world.renamed(rename("p/", "r/")).unwrap();
-    assert_eq!(world.renamed(rename("x/", "p/")), Err(ErrorCode::Overloaded));
+    world.try_rename(large_rename("p/a/", "q/")).unwrap();
+    world.try_rename(rename("p/", "r/")).unwrap();
+    assert_eq!(world.try_rename(rename("x/", "p/")), Err(ErrorCode::Overloaded));
     while world.move_entries(2).1 {}
-    world.renamed(rename("x/", "p/")).unwrap();
-    assert_eq!(world.all(), ["p/", "p/a/", "p/a/1", "q/", "q/1", "q/2", "q/3", "r/"]);
+    world.try_rename(rename("x/", "p/")).unwrap();
+    assert_eq!(world.all_paths(), ["p/", "p/a/", "p/a/1", "q/", "q/1", "q/2", "q/3", "r/"]);
 }
 
 /// Otherwise one tenant's renames would all finish before the next tenant's begin.
@@ -244,25 +252,25 @@ fn pending_renames_are_limited() {
         world.put(&format!("{n}/g"), NewContent::Empty).unwrap();
     }
     for n in 0..PENDING_RENAMES_MAX {
-        world.renamed(large(&format!("{n}/"), &format!("new-{n}/"))).unwrap();
+        world.try_rename(large_rename(&format!("{n}/"), &format!("new-{n}/"))).unwrap();
     }
-    let last = || large(&format!("{PENDING_RENAMES_MAX}/"), "last/");
-    assert_eq!(world.renamed(last()), Err(ErrorCode::Overloaded));
+    let last = || large_rename(&format!("{PENDING_RENAMES_MAX}/"), "last/");
+    assert_eq!(world.try_rename(last()), Err(ErrorCode::Overloaded));
     while world.move_entries(1).1 {}
-    world.renamed(last()).unwrap();
+    world.try_rename(last()).unwrap();
 }
 
 #[test]
 fn deletion_does_not_wait_for_pending_rename() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3", "a/5", "x/1", "x/2"]);
-    world.renamed(large("a/", "b/a/")).unwrap();
-    world.renamed(large("x/", "y/")).unwrap();
+    world.try_rename(large_rename("a/", "b/a/")).unwrap();
+    world.try_rename(large_rename("x/", "y/")).unwrap();
     world.move_entries(2);
     world.act(delete("b/", true)).unwrap();
-    assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
+    assert_eq!(world.all_paths(), ["y/", "y/1", "y/2"]);
     while world.move_entries(2).1 {}
-    assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
+    assert_eq!(world.all_paths(), ["y/", "y/1", "y/2"]);
 }
 
 #[test]
@@ -272,13 +280,13 @@ fn rename_enforces_path_limits() {
     let long = ["s".repeat(250), "s".repeat(250), "s".repeat(250), "s".repeat(200)].join("/");
     world.put_all(&[&format!("deep/{deep}"), &format!("long/{long}"), "small/1", "small/2"]);
     let longer = "n".repeat(80) + "/";
-    for make in [rename, large] {
-        assert_eq!(world.renamed(make("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
-        assert_eq!(world.renamed(make("long/", &longer)), Err(ErrorCode::InvalidPath));
+    for make in [rename, large_rename] {
+        assert_eq!(world.try_rename(make("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
+        assert_eq!(world.try_rename(make("long/", &longer)), Err(ErrorCode::InvalidPath));
     }
     // Long paths elsewhere in the tenant's tree do not block a rename.
-    world.renamed(large("small/", &longer)).unwrap();
-    world.renamed(large("deep/", "x/deep/")).unwrap();
+    world.try_rename(large_rename("small/", &longer)).unwrap();
+    world.try_rename(large_rename("deep/", "x/deep/")).unwrap();
 }
 
 /// Every scan through the pending-rename overlay equals the same scan over fully moved rows.
@@ -287,13 +295,13 @@ fn overlay_scans_match_moved_rows() {
     let mut world = World::new();
     let paths = ["a/", "a/1", "a/2/x", "a/4", "aa", "b", "c/1", "c/3", "c/5", "d/1", "e"];
     world.put_all(&paths.into_iter().filter(|p| !p.ends_with('/')).collect::<Vec<_>>());
-    world.renamed(large("c/", "0/")).unwrap();
-    world.renamed(large("a/", "bb/")).unwrap();
+    world.try_rename(large_rename("c/", "0/")).unwrap();
+    world.try_rename(large_rename("a/", "bb/")).unwrap();
     loop {
         let overlay = RenameOverlay::load(&world.rows, tenant()).unwrap();
         let Some(overlay) = overlay else { break };
         let names: Vec<Vec<u8>> = world
-            .all()
+            .all_paths()
             .into_iter()
             .chain([String::new()])
             .map(|p| keys::entry(tenant(), p.as_bytes()))
@@ -345,14 +353,14 @@ fn recursive_delete_stays_with_original_directory() {
     assert_eq!(removed as usize, DELETE_BATCH_MAX);
     let rest = Action::ContinueDelete(directory, request);
     let nothing_deleted = Ok(Answer::Deleted { removed: 0, more: false });
-    world.renamed(rename("d/", "keep/")).unwrap();
+    world.try_rename(rename("d/", "keep/")).unwrap();
     assert_eq!(world.act(rest.clone()), nothing_deleted, "the path no longer exists");
-    world.renamed(rename("new/", "d/")).unwrap();
+    world.try_rename(rename("new/", "d/")).unwrap();
     assert_eq!(world.act(rest.clone()), nothing_deleted, "another directory has the path");
     assert_eq!(world.list("d/", true, 0, "").0, ["d/file"]);
     assert_eq!(world.list("keep/", true, 0, "").0.len(), 20);
-    world.renamed(rename("d/", "new/")).unwrap();
-    world.renamed(rename("keep/", "d/")).unwrap();
+    world.try_rename(rename("d/", "new/")).unwrap();
+    world.try_rename(rename("keep/", "d/")).unwrap();
     assert_eq!(world.act(rest), Ok(Answer::Deleted { removed: 21, more: false }));
     assert_eq!(world.list("", true, 0, "").0, ["new/", "new/file"]);
 }

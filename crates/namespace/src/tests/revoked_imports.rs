@@ -1,4 +1,8 @@
 //! The list of imported contents omits revoked shares, also for rows that do not name their shares.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
+//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use crate::charging::shared::{SharedQuery, contents};
 use crate::command::{Caller, Op};

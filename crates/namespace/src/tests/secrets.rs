@@ -1,8 +1,11 @@
 //! Tests of key secrets: expiry, rotation and cleanup.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. *Log time* is the clock that is replicated through the log.
 
 use super::tenants::{code, revoke};
 use super::*;
-use crate::model::multi_tenant::{MultiTenant, tenant_id, token as own};
+use crate::model::multi_tenant::{MultiTenant, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{create, create_user_key, key, secret, set_role, user_token};
 use crate::rows::{ClockedRows, Rows};
 use crate::schema::keys::Family;
@@ -16,14 +19,14 @@ fn rotate(name: &str, n: u8, overlap_ms: u64) -> Change {
 }
 
 /// Whether each of these tokens is currently valid.
-fn valid<const N: usize>(driver: &MultiTenant<'_>, user_tokens: [u8; N]) -> [bool; N] {
-    let rows_at = |n: u8| {
+fn are_valid<const N: usize>(driver: &MultiTenant<'_>, user_tokens: [u8; N]) -> [bool; N] {
+    let authenticate = |n: u8| {
         view(driver.engine, |rows| {
             let rows = ClockedRows { rows, clock_ms: driver.wall_ms };
             code(query::whoami(&rows, &user_token(n)).map(drop))
         })
     };
-    user_tokens.map(|n| match rows_at(n) {
+    user_tokens.map(|n| match authenticate(n) {
         Ok(()) => true,
         Err(refused) => {
             assert_eq!(refused, ErrorCode::Unauthenticated);
@@ -41,28 +44,28 @@ fn old_secret_is_valid_during_overlap() {
         Ok(Answer::Secret { id }) if id == secret(1).id
     ));
     driver.change_principals(TOKEN, rotate("token 1", 2, HOUR_MS)).unwrap();
-    assert_eq!(valid(&driver, [1, 2]), [true, true]);
+    assert_eq!(are_valid(&driver, [1, 2]), [true, true]);
     driver.store_file(user_token(1), "f", 1).unwrap();
     driver.store_file(user_token(2), "g", 2).unwrap();
     // The reply was lost, so the second secret is unknown. Rotating again leaves the first one's expiry
     // unchanged.
     driver.wall_ms += HOUR_MS / 2;
     driver.change_principals(TOKEN, rotate("token 1", 3, HOUR_MS)).unwrap();
-    assert_eq!(valid(&driver, [1, 2, 3]), [true; 3]);
+    assert_eq!(are_valid(&driver, [1, 2, 3]), [true; 3]);
     driver.wall_ms += HOUR_MS / 2 - 1;
-    assert_eq!(valid(&driver, [1, 2, 3]), [true; 3]);
+    assert_eq!(are_valid(&driver, [1, 2, 3]), [true; 3]);
     driver.wall_ms += 1;
     // Log time lags far behind, but the command is still refused.
-    assert_eq!(valid(&driver, [1, 2, 3]), [false, true, true]);
+    assert_eq!(are_valid(&driver, [1, 2, 3]), [false, true, true]);
     assert_eq!(driver.store_file(user_token(1), "h", 3), Err(ErrorCode::Unauthenticated));
 
     // After a leak, an overlap of 0 invalidates all previous secrets.
     driver.change_principals(TOKEN, rotate("token 1", 4, 0)).unwrap();
-    assert_eq!(valid(&driver, [1, 2, 3, 4]), [false, false, false, true]);
+    assert_eq!(are_valid(&driver, [1, 2, 3, 4]), [false, false, false, true]);
     assert_eq!(dump(driver.engine).range(keys::all(Family::AccessKey)).count(), 1);
     driver.change_principals(TOKEN, rotate("token 1", 5, HOUR_MS)).unwrap();
     driver.act_as(TOKEN, revoke(tenant_id(1), "token 1")).unwrap();
-    assert_eq!(valid(&driver, [4, 5]), [false; 2]);
+    assert_eq!(are_valid(&driver, [4, 5]), [false; 2]);
     assert_eq!(dump(driver.engine).range(keys::all(Family::AccessKey)).count(), 0);
 }
 
@@ -80,9 +83,9 @@ fn key_expiry_covers_all_secrets() {
         view(driver.engine, |rows| tenant_keys(rows, &TOKEN, tenant_id(1), "token", 1).unwrap().0);
     assert_eq!((key_infos[0].ends_ms, &key_infos[0].previous), (Some(end), &vec![(Some(secret(1).id), end)]));
     driver.wall_ms = end - 1;
-    assert_eq!(valid(&driver, [1, 2]), [true; 2]);
+    assert_eq!(are_valid(&driver, [1, 2]), [true; 2]);
     driver.wall_ms = end;
-    assert_eq!(valid(&driver, [1, 2]), [false; 2]);
+    assert_eq!(are_valid(&driver, [1, 2]), [false; 2]);
     assert_eq!(driver.change_principals(TOKEN, rotate("token 1", 3, 0)), Err(ErrorCode::PreconditionFailed));
 }
 
@@ -99,7 +102,7 @@ fn rotation_requires_key_management_rights() {
         (user_token(2), "key", Err(ErrorCode::Forbidden)),
         (user_token(2), "nothing", Err(ErrorCode::NotFound)),
         (user_token(3), "token 3", Err(ErrorCode::Forbidden)),
-        (own(1), "key", Err(ErrorCode::Forbidden)),
+        (tenant_token(1), "key", Err(ErrorCode::Forbidden)),
     ] {
         assert_eq!(driver.change_principals(by, rotate(name, 4, HOUR_MS)), expected, "{name}");
     }
@@ -116,7 +119,7 @@ fn rotation_requires_key_management_rights() {
     // A key that predates access key ids gets one by rotation.
     driver.change_principals(TOKEN, rotate("key", 5, HOUR_MS)).unwrap();
     assert_eq!(driver.change_principals(TOKEN, rotate("key", 5, HOUR_MS)), Err(ErrorCode::AlreadyExists));
-    assert!(valid(&driver, [5])[0] && driver.visible_size(own(1), 1, "").is_ok());
+    assert!(are_valid(&driver, [5])[0] && driver.visible_size(tenant_token(1), 1, "").is_ok());
     // Repeated rotation keeps only a limited number of previous secrets.
     for n in 10..13 {
         driver.change_principals(TOKEN, rotate("key", n, HOUR_MS)).unwrap();
@@ -124,7 +127,7 @@ fn rotation_requires_key_management_rights() {
     assert_eq!(driver.change_principals(TOKEN, rotate("key", 20, HOUR_MS)), Err(ErrorCode::TooLarge));
     driver.wall_ms += HOUR_MS;
     driver.change_principals(TOKEN, rotate("key", 20, HOUR_MS)).unwrap();
-    assert_eq!(valid(&driver, [5, 10, 11, 12, 20]), [false, false, false, true, true]);
+    assert_eq!(are_valid(&driver, [5, 10, 11, 12, 20]), [false, false, false, true, true]);
 
     let first = view(driver.engine, |rows: &dyn Rows| {
         tenant_keys(rows, &TOKEN, tenant(), "", 1).unwrap().0.remove(0).name

@@ -1,4 +1,8 @@
 //! Tests of at-most-once commands, and of expiry by log time.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
+//! log.
 
 use super::*;
 
@@ -33,22 +37,22 @@ fn refused_command_frees_its_sequence() {
 #[test]
 fn commands_below_the_window_are_refused() {
     let mut world = World::new();
-    let mut numbered = |sequence, path: &str| {
+    let mut put_with_sequence = |sequence, path: &str| {
         let action = Action::PutFile(put(path, NewContent::Empty));
         let command = ClientCommand { token: TOKEN, session: world.session, sequence, action };
         world.send(&command).map(|_| ())
     };
-    assert_eq!(numbered(1, "a"), Ok(()));
-    assert_eq!(numbered(SESSION_WINDOW, "b"), Ok(()));
-    assert_eq!(numbered(1, "a"), Ok(()), "the reply is still stored");
-    assert_eq!(numbered(SESSION_WINDOW + 1, "c"), Ok(()));
-    assert_eq!(numbered(1, "a"), Err(ErrorCode::SequencePassed));
-    assert_eq!(numbered(2, "d"), Ok(()), "late but in the window");
-    assert_eq!(numbered(10 * SESSION_WINDOW, "e"), Ok(()));
+    assert_eq!(put_with_sequence(1, "a"), Ok(()));
+    assert_eq!(put_with_sequence(SESSION_WINDOW, "b"), Ok(()));
+    assert_eq!(put_with_sequence(1, "a"), Ok(()), "the reply is still stored");
+    assert_eq!(put_with_sequence(SESSION_WINDOW + 1, "c"), Ok(()));
+    assert_eq!(put_with_sequence(1, "a"), Err(ErrorCode::SequencePassed));
+    assert_eq!(put_with_sequence(2, "d"), Ok(()), "late but in the window");
+    assert_eq!(put_with_sequence(10 * SESSION_WINDOW, "e"), Ok(()));
     for passed in [1, 2, SESSION_WINDOW, SESSION_WINDOW + 1, 9 * SESSION_WINDOW] {
-        assert_eq!(numbered(passed, "f"), Err(ErrorCode::SequencePassed), "{passed}");
+        assert_eq!(put_with_sequence(passed, "f"), Err(ErrorCode::SequencePassed), "{passed}");
     }
-    assert_eq!(numbered(9 * SESSION_WINDOW + 1, "g"), Ok(()));
+    assert_eq!(put_with_sequence(9 * SESSION_WINDOW + 1, "g"), Ok(()));
     let answers = rows_of::<Answer>(&dump(&world.rows), keys::Family::Answer);
     assert_eq!(answers.len(), 2, "replies below the window are removed");
 }
@@ -67,7 +71,7 @@ fn sessions_expire_by_log_time() {
     let mut rounds = 0;
     while let Reply::Progress { more: true, .. } = world.op(Op::Expire) {
         rounds += 1;
-        audit(&world.rows);
+        check_invariants(&world.rows);
     }
     assert!(rounds >= 2, "bounded by EXPIRE_BATCH_MAX");
     assert_eq!(world.counters().sessions, 0);
@@ -75,7 +79,7 @@ fn sessions_expire_by_log_time() {
     assert_eq!(world.put("unknown", NewContent::Empty), Err(ErrorCode::SessionExpired));
 }
 
-fn open(world: &mut World, from: u128, count: u128) -> Result<(), ErrorCode> {
+fn open_sessions(world: &mut World, from: u128, count: u128) -> Result<(), ErrorCode> {
     let sessions = (from..from + count).map(SessionId::from_random).collect();
     match world.op(Op::OpenSessions { sessions }) {
         Reply::Sessions(result) => result.map(|_| ()).map_err(|f| f.code),
@@ -98,7 +102,7 @@ fn full_world() -> World {
             world.wall_ms += 1000;
             world.op(Op::Tick);
         }
-        open(&mut world, 1000 + n, 1).unwrap();
+        open_sessions(&mut world, 1000 + n, 1).unwrap();
     }
     world.put("own", NewContent::Empty).unwrap();
     assert_eq!(world.counters().sessions, SESSIONS_MAX);
@@ -108,13 +112,16 @@ fn full_world() -> World {
 #[test]
 fn session_limit_evicts_least_recently_used() {
     let mut world = World::new();
-    assert_eq!(open(&mut world, 1, 0), Err(ErrorCode::InvalidArgument));
-    assert_eq!(open(&mut world, 1, u128::from(SESSIONS_PER_GRANT_MAX) + 1), Err(ErrorCode::InvalidArgument));
+    assert_eq!(open_sessions(&mut world, 1, 0), Err(ErrorCode::InvalidArgument));
+    assert_eq!(
+        open_sessions(&mut world, 1, u128::from(SESSIONS_PER_GRANT_MAX) + 1),
+        Err(ErrorCode::InvalidArgument)
+    );
     let mut world = full_world();
     use_session(&mut world, 1001).unwrap();
     // A restarted gateway's sessions replace abandoned ones.
-    open(&mut world, 10_000, 16).unwrap();
-    audit(&world.rows);
+    open_sessions(&mut world, 10_000, 16).unwrap();
+    check_invariants(&world.rows);
     assert_eq!(use_session(&mut world, 1000), Err(ErrorCode::SessionExpired), "never used, and the oldest");
     assert_eq!(use_session(&mut world, 1016), Err(ErrorCode::SessionExpired));
     for surviving in [1001, 1017, 10_000, 10_015] {
@@ -122,7 +129,7 @@ fn session_limit_evicts_least_recently_used() {
     }
     assert!(world.put("still", NewContent::Empty).is_ok());
     // Evicted sessions are removed by the next expiry. Reopening the same sessions evicts none.
-    open(&mut world, 10_000, 16).unwrap();
+    open_sessions(&mut world, 10_000, 16).unwrap();
     assert_eq!(world.counters().sessions, SESSIONS_MAX + 16);
     world.op(Op::Expire);
     assert_eq!(world.counters().sessions, SESSIONS_MAX);
@@ -134,23 +141,23 @@ fn active_session_is_never_evicted() {
     for n in 0..u128::from(SESSIONS_MAX) - 1 {
         use_session(&mut world, 1000 + n).unwrap();
     }
-    assert_eq!(open(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
+    assert_eq!(open_sessions(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
     // All but one have been idle for long.
     world.advance(SESSION_IDLE_MIN.as_millis() as u64 - 1);
-    assert_eq!(open(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
+    assert_eq!(open_sessions(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
     use_session(&mut world, 1000).unwrap();
     world.advance(1);
-    open(&mut world, 10_000, 1).unwrap();
+    open_sessions(&mut world, 10_000, 1).unwrap();
     assert!(use_session(&mut world, 1000).is_ok());
-    // Sessions of the same grant do not evict each other.
+    // Sessions opened by the same command do not evict each other.
     let mut world = full_world();
     for n in 8..u128::from(SESSIONS_MAX) - 1 {
         use_session(&mut world, 1000 + n).unwrap();
     }
     let before = dump(&world.rows);
-    assert_eq!(open(&mut world, 10_000, 9), Err(ErrorCode::Overloaded));
+    assert_eq!(open_sessions(&mut world, 10_000, 9), Err(ErrorCode::Overloaded));
     assert_eq!(dump(&world.rows), before, "a request for sessions is refused atomically");
-    open(&mut world, 10_000, 8).unwrap();
+    open_sessions(&mut world, 10_000, 8).unwrap();
 }
 
 #[test]
@@ -175,7 +182,7 @@ fn idempotency_key_applies_once_until_expiry() {
     assert!(matches!(world.act(Action::PutFile(request(2))), Ok(Answer::Put { created: true, .. })));
     world.advance(IDEMPOTENCY_KEY_TTL.as_millis() as u64);
     world.op(Op::Expire);
-    audit(&world.rows);
+    check_invariants(&world.rows);
     assert!(rows_of::<IdempotencyRow>(&dump(&world.rows), keys::Family::Idempotency).is_empty());
 }
 
@@ -235,7 +242,7 @@ fn lifetimes_hold_while_log_time_catches_up() {
     let chunks = vec![ChunkRef { chunk: chunk(2), new_copy: Some(copy(101)) }];
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
     world.act(Action::AddReferences(add)).unwrap();
-    open(&mut world, 1000, 1).unwrap();
+    open_sessions(&mut world, 1000, 1).unwrap();
     let advance_seconds = |world: &mut World, seconds: u64| {
         for _ in 0..seconds / 10 {
             world.wall_ms += 10_000;
@@ -254,7 +261,7 @@ fn lifetimes_hold_while_log_time_catches_up() {
     // A clock that is briefly wrong by years does not extend lifetimes by years.
     let mut world = World::new();
     world.wall_ms += 20 * 365 * 24 * 3_600_000;
-    open(&mut world, 1000, 1).unwrap();
+    open_sessions(&mut world, 1000, 1).unwrap();
     world.wall_ms = START_MS;
     world.advance((SESSION_TTL + LOG_TIME_LEAD_MAX).as_millis() as u64);
     world.op(Op::Expire);
@@ -271,12 +278,12 @@ fn retried_begin_gets_stored_answer() {
     };
     let known = Some(&request.content);
     let command = world.command(Action::PutFile(request.clone()));
-    let numbered = Some((command.session, command.sequence));
-    let before = query::check_put(&world.rows, &TOKEN, &request, known, numbered).unwrap();
+    let command_id = Some((command.session, command.sequence));
+    let before = query::check_put(&world.rows, &TOKEN, &request, known, command_id).unwrap();
     assert_eq!((before.stored_answer, before.needs_no_upload), (None, true));
     let answer = world.send(&command).unwrap();
     // The precondition now fails because of this put's own effect.
-    let again = query::check_put(&world.rows, &TOKEN, &request, known, numbered).unwrap();
+    let again = query::check_put(&world.rows, &TOKEN, &request, known, command_id).unwrap();
     assert_eq!(again.stored_answer, Some(answer));
     let code = |session, sequence| match query::check_put(
         &world.rows,

@@ -1,4 +1,9 @@
 //! Tests of shared namespaces: creation, membership and mounts.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
+//! *reference* is the secret that they present. A *mount* is the entry `shared/NAME` through which a member
+//! reaches a shared namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -456,14 +461,14 @@ fn user_access_is_limited_by_mount_and_membership() {
 }
 
 /// The reference model's view of a shared namespace.
-struct Expected {
+struct NamespaceModel {
     id: TenantId,
     /// Each tenant's relation, and whether it has joined.
     members: BTreeMap<u8, (Relation, bool)>,
     has_file: bool,
 }
 
-impl Expected {
+impl NamespaceModel {
     fn owns(&self, n: u8) -> bool {
         self.members.get(&n) == Some(&(Relation::OWNER, true))
     }
@@ -484,7 +489,7 @@ fn random_namespaces_match_model() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
-        let mut model: BTreeMap<&str, Expected> = BTreeMap::new();
+        let mut model: BTreeMap<&str, NamespaceModel> = BTreeMap::new();
         let mut conflict: BTreeSet<(u8, &str)> = BTreeSet::new();
         // The inactive mounts of removed members.
         let mut inactive: BTreeSet<(u8, &str)> = BTreeSet::new();
@@ -552,7 +557,7 @@ fn random_namespaces_match_model() {
                         match request.op {
                             NamespaceOp::Create(NewNamespace { id, .. }) => {
                                 let members = [(n, (Relation::OWNER, true))].into();
-                                model.insert(name, Expected { id, members, has_file: false });
+                                model.insert(name, NamespaceModel { id, members, has_file: false });
                                 inactive.remove(&(n, name));
                             }
                             NamespaceOp::Delete => {
@@ -588,8 +593,9 @@ fn random_namespaces_match_model() {
                 }
             }
             for (n, name) in (1..=3).flat_map(|n| ["a", "b"].map(|name| (n, name))) {
-                let belongs =
-                    |namespace: &&Expected| namespace.members.get(&n).is_some_and(|(_, joined)| *joined);
+                let belongs = |namespace: &&NamespaceModel| {
+                    namespace.members.get(&n).is_some_and(|(_, joined)| *joined)
+                };
                 let expected = model.get(name).filter(belongs).is_some_and(|namespace| namespace.has_file);
                 let is_found = driver.resolved_size(n, n, &format!("shared/{name}/f")).is_ok();
                 assert_eq!(is_found, expected, "step {step}: {n} in {name}");

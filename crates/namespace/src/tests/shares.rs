@@ -1,4 +1,9 @@
 //! Tests of shares: who may import, how often, and what remains after a tenant is deleted.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. *Log time* is
+//! the clock that is replicated through the log. A *share* lets other tenants *import* files without copying
+//! their bytes; its *reference* is the secret that they present.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -16,7 +21,7 @@ use crate::schema::shares::{self, Allowed, ImportTotals, ShareRow};
 use crate::shares::query::list;
 use crate::shares::{CreateShare, Sharing, SharingChange};
 
-const ALL: u32 = IMPORT_BATCH_MAX;
+const FULL_BATCH: u32 = IMPORT_BATCH_MAX;
 
 fn one_file(bytes: u64) -> ImportTotals {
     ImportTotals { files: 1, directories: 0, bytes, skipped: 0 }
@@ -144,7 +149,7 @@ fn wrong_passwords_are_counted() {
         driver.share(1, CreateShare { password, ..share_of("f", n) }).unwrap();
     }
     let mut attempt = |share, password: Option<u8>, target: &str| {
-        driver.import_by(2, share, target, (password, ALL)).map(|(_, totals, _)| totals)
+        driver.import_by(2, share, target, (password, FULL_BATCH)).map(|(_, totals, _)| totals)
     };
     for _ in 0..2 * SHARE_WRONG_PASSWORDS_MAX {
         assert_eq!(
@@ -245,7 +250,7 @@ fn import_stops_when_shared_directory_is_replaced() {
     let (entry_id, directory_seed) = (EntryId::from_random(0x5000), 0x6000);
     let secret = PutFile { entry_id, directory_seed, ..put("d/b", with_copy(3, 102)) };
     driver.act(1, Action::PutFile(secret)).unwrap();
-    assert_eq!(driver.resume(2, import, ALL), Err(ErrorCode::NotFound));
+    assert_eq!(driver.resume(2, import, FULL_BATCH), Err(ErrorCode::NotFound));
     assert_eq!(driver.reads(2, "in/b"), Err(ErrorCode::NotFound));
     assert!(driver.reads(2, "in/a").is_ok(), "files already imported remain");
 }
@@ -259,7 +264,7 @@ fn import_replaces_damaged_copy_only_with_live_one() {
         driver.share(n, share_of("f", n)).unwrap();
     }
     for (n, id) in [(1, 100), (2, 200)] {
-        driver.act(n, report(1, id)).unwrap();
+        driver.act(n, report_damaged(1, id)).unwrap();
     }
     driver.import(2, 1, "worse").unwrap();
     let counters = driver.counters();

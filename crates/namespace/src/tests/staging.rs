@@ -1,4 +1,8 @@
 //! Tests of staged contents and of packing them into volumes.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. A *staged* copy is kept in the metadata until the
+//! *packer* moves it to a volume.
 
 use hay_common::model::Location;
 
@@ -11,13 +15,13 @@ impl World {
     }
 
     /// The number and bytes of the staged copies.
-    fn staged(&self) -> (u64, u64) {
+    fn staged_totals(&self) -> (u64, u64) {
         let totals = staging_totals(&self.rows).unwrap();
         (totals.contents, totals.bytes)
     }
 
     /// The needles that the packer would store for all staged copies, with cookies starting at `cookie`.
-    pub(super) fn stored(&self, cookie: u128) -> Vec<Packed> {
+    pub(super) fn packed_needles(&self, cookie: u128) -> Vec<Packed> {
         let oldest = oldest(&self.rows, 0, 100, 10_000).unwrap();
         let one = |(nth, (number, row)): (usize, (u64, StagedRow))| Packed {
             hash: row.hash,
@@ -30,13 +34,13 @@ impl World {
 
     pub(super) fn pack(&mut self, packed: &[Packed]) -> u64 {
         let reply = self.op(Op::Pack { packed: packed.to_vec() });
-        audit(&self.rows);
+        check_invariants(&self.rows);
         let Reply::Progress { done, more: false } = reply else { panic!("{reply:?}") };
         done
     }
 
     /// The location of a file's first chunk, and whether its bytes were returned inline.
-    fn found(&self, path: &str) -> (Location, bool) {
+    fn first_chunk_location(&self, path: &str) -> (Location, bool) {
         let request = ChunkRange { count: 1, ..ChunkRange::default() };
         let (_, chunks) = query::resolve(&self.rows, &TOKEN, path, request).unwrap();
         let staged = chunks[0].staged.clone();
@@ -49,33 +53,37 @@ impl World {
 fn staged_bytes_follow_file_lifetime() {
     let mut world = World::new();
     world.stage("a", 1, 100).unwrap();
-    assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 0 }, true));
+    assert_eq!(world.first_chunk_location("a"), (Location::Staged { group: 0, number: 0 }, true));
     world.stage("b", 1, 101).unwrap();
-    assert_eq!(world.staged(), (1, 50), "the tenant already has the content");
+    assert_eq!(world.staged_totals(), (1, 50), "the tenant already has the content");
     world.stage("a", 2, 102).unwrap();
     world.stage("b", 2, 103).unwrap();
-    assert_eq!((world.staged(), world.counters().copies), ((1, 50), 1), "the first content is unreferenced");
-    assert_eq!(world.found("b"), (Location::Staged { group: 0, number: 1 }, true));
+    assert_eq!(
+        (world.staged_totals(), world.counters().copies),
+        ((1, 50), 1),
+        "the first content is unreferenced"
+    );
+    assert_eq!(world.first_chunk_location("b"), (Location::Staged { group: 0, number: 1 }, true));
     world.act(delete("a", false)).unwrap();
     world.act(delete("b", false)).unwrap();
     let counters = world.counters();
-    assert_eq!((world.staged(), counters.copies, counters.delete_queue), ((0, 0), 0, 0));
+    assert_eq!((world.staged_totals(), counters.copies, counters.delete_queue), ((0, 0), 0, 0));
 }
 
 #[test]
 fn full_staging_area_ignores_inline_bytes() {
     let mut world = World::new();
-    let full =
+    let put_with_low_limit =
         |path: &str, n, copy| Action::PutStaged(PutStaged { staged_bytes_max: 99, ..staged(path, n, copy) });
-    let first = world.command(full("a", 1, 100));
+    let first = world.command(put_with_low_limit("a", 1, 100));
     let answer = world.send(&first).unwrap();
-    assert_eq!(world.act(full("b", 2, 101)), Err(ErrorCode::CopyGone));
-    world.act(full("b", 1, 102)).unwrap();
+    assert_eq!(world.act(put_with_low_limit("b", 2, 101)), Err(ErrorCode::CopyGone));
+    world.act(put_with_low_limit("b", 1, 102)).unwrap();
     // A retry gets the stored reply, even if the filer no longer stages bytes.
     assert_eq!(world.send(&first), Ok(answer));
     let Action::PutStaged(PutStaged { file, .. }) = first.action.clone() else { panic!() };
     assert_eq!(world.send(&ClientCommand { action: Action::PutFile(file), ..first }), Ok(answer));
-    assert_eq!(world.staged(), (1, 50));
+    assert_eq!(world.staged_totals(), (1, 50));
 }
 
 /// The filer declines to stage the bytes, so the put is retried with a copy in a volume under the same
@@ -92,7 +100,7 @@ fn late_first_attempt_has_no_effect() {
     let late = ClientCommand { action: Action::PutStaged(staged("a", 1, 100)), ..refused };
     assert_eq!(world.send(&late), Ok(answer));
     assert_eq!(world.resolve("a", ChunkRange::default()), Err(ErrorCode::NotFound));
-    assert_eq!(world.staged(), (0, 0));
+    assert_eq!(world.staged_totals(), (0, 0));
 }
 
 #[test]
@@ -102,7 +110,7 @@ fn only_single_chunk_files_are_staged() {
         let request = PutStaged { file: put("a", content), ..staged("a", 1, 101) };
         assert_eq!(world.act(Action::PutStaged(request)), Err(ErrorCode::InvalidArgument));
     }
-    assert_eq!(world.staged(), (0, 0), "a refusal leaves nothing");
+    assert_eq!(world.staged_totals(), (0, 0), "a refusal leaves nothing");
 }
 
 #[test]
@@ -111,18 +119,18 @@ fn packing_relocates_copies_and_frees_unused_needles() {
     for n in 1..=4 {
         world.stage(&format!("f{n}"), n, 100 + u128::from(n)).unwrap();
     }
-    let (first, second) = (world.stored(10), world.stored(20));
+    let (first, second) = (world.packed_needles(10), world.packed_needles(20));
     // While the needles were being stored, one file was deleted and one copy reported damaged.
     world.act(delete("f1", false)).unwrap();
     let report = Action::ReportDamaged { hash: chunk(2).hash, copy: CopyId::from_random(102) };
     world.act(report).unwrap();
     assert_eq!(world.pack(&first), 3);
     assert_eq!(
-        (world.staged(), world.counters().delete_queue),
+        (world.staged_totals(), world.counters().delete_queue),
         ((0, 0), 1),
         "the needle of the deleted file"
     );
-    assert_eq!(world.found("f3"), (first[2].copy.location, false));
+    assert_eq!(world.first_chunk_location("f3"), (first[2].copy.location, false));
     let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first[1].copy.id)]).unwrap();
     assert_eq!((damaged.copy.state, damaged.copy.location), (CopyState::Damaged, first[1].copy.location));
     // Repeating the command changes nothing. Another packer's needles are queued for collection.
@@ -130,7 +138,7 @@ fn packing_relocates_copies_and_frees_unused_needles() {
     assert_eq!(world.counters().delete_queue, 1);
     assert_eq!(world.pack(&second), 0);
     assert_eq!((world.counters().delete_queue, world.counters().copies), (5, 8));
-    assert_eq!(world.found("f3"), (first[2].copy.location, false));
+    assert_eq!(world.first_chunk_location("f3"), (first[2].copy.location, false));
 }
 
 #[test]
@@ -140,8 +148,8 @@ fn damaged_staged_copy_is_replaced() {
     let report = Action::ReportDamaged { hash: chunk(1).hash, copy: CopyId::from_random(100) };
     world.act(report).unwrap();
     world.stage("b", 1, 101).unwrap();
-    assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 1 }, true));
-    assert_eq!(world.staged(), (1, 50));
+    assert_eq!(world.first_chunk_location("a"), (Location::Staged { group: 0, number: 1 }, true));
+    assert_eq!(world.staged_totals(), (1, 50));
 }
 
 #[test]
@@ -160,7 +168,7 @@ fn large_file_can_reference_staged_copy() {
     let root = hay_common::manifest::content_hash(&[chunk(1), chunk(2)]);
     world.put("large", NewContent::Manifest { id: manifest, root, chunk_count: 2, size }).unwrap();
     world.act(delete("small", false)).unwrap();
-    assert_eq!(world.found("large"), (Location::Staged { group: 0, number: 0 }, true));
+    assert_eq!(world.first_chunk_location("large"), (Location::Staged { group: 0, number: 0 }, true));
     let read = query::read_manifest(&world.rows, &TOKEN, manifest, 0, 2).unwrap();
     assert_eq!(read.iter().map(|found| found.staged.is_some()).collect::<Vec<_>>(), [true, false]);
 }

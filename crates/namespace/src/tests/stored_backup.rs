@@ -1,4 +1,7 @@
 //! Tests of backups stored in volumes.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. A *marked* copy has been chosen for deletion by the garbage collector.
 
 use hay_common::backup::BackupPart;
 use hay_common::ids::BackupId;

@@ -1,4 +1,8 @@
 //! Tests of tenants and keys: authorisation, and cleanup after deletion.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::tenants::query::{TenantInfo, TenantSelector, tenant_keys, tenants};
 
-pub(super) fn id(n: u128) -> TenantId {
+pub(super) fn tenant_id(n: u128) -> TenantId {
     TenantId::from_random(n << 64)
 }
 
@@ -21,7 +25,11 @@ pub(super) fn change(change: Change) -> Action {
 }
 
 pub(super) fn create(name: &str, n: u128) -> Action {
-    change(Change::CreateTenant { name: name.to_owned(), tenant: id(n), root: EntryId::from_random(n << 8) })
+    change(Change::CreateTenant {
+        name: name.to_owned(),
+        tenant: tenant_id(n),
+        root: EntryId::from_random(n << 8),
+    })
 }
 
 pub(super) fn create_key(tenant: TenantId, name: &str, n: u8, access: Access) -> Action {
@@ -33,7 +41,7 @@ pub(super) fn revoke(tenant: TenantId, name: &str) -> Action {
     change(Change::RevokeKey { tenant, name: name.to_owned() })
 }
 
-pub(super) fn end(tenant: TenantId) -> Action {
+pub(super) fn delete_tenant(tenant: TenantId) -> Action {
     change(Change::DeleteTenant { tenant })
 }
 
@@ -42,7 +50,7 @@ impl World {
     pub(super) fn act_as(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token, ..self.command(action) };
         let result = self.send(&command);
-        audit(&self.rows);
+        check_invariants(&self.rows);
         result
     }
 
@@ -55,7 +63,7 @@ impl World {
     ) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token, ..self.command(action) };
         let reply = self.op(Op::ClientIn { tree, command });
-        audit(&self.rows);
+        check_invariants(&self.rows);
         match reply {
             Reply::Client(result) => result.map_err(|f| f.code),
             other => panic!("{other:?}"),
@@ -63,11 +71,11 @@ impl World {
     }
 
     /// Two tenants, `a` with key 1 and `b` with key 2.
-    pub(super) fn with_two() -> Self {
+    pub(super) fn with_two_tenants() -> Self {
         let mut world = Self::new();
         for (name, n) in [("a", 1), ("b", 2)] {
-            assert_eq!(world.act(create(name, n)), Ok(Answer::Tenant { id: id(n) }));
-            world.act(create_key(id(n), "first", n as u8, Access::Write)).unwrap();
+            assert_eq!(world.act(create(name, n)), Ok(Answer::Tenant { id: tenant_id(n) }));
+            world.act(create_key(tenant_id(n), "first", n as u8, Access::Write)).unwrap();
         }
         world
     }
@@ -88,9 +96,9 @@ impl World {
     pub(super) fn sweep(&mut self) -> usize {
         for count in 1.. {
             let drained = self.op(Op::Drain);
-            audit(&self.rows);
+            check_invariants(&self.rows);
             let cleared = self.op(Op::ClearTenants);
-            audit(&self.rows);
+            check_invariants(&self.rows);
             let idle = Reply::Progress { done: 0, more: false };
             if drained == idle && cleared == idle {
                 return count;
@@ -111,18 +119,18 @@ pub(super) fn code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
 
 #[test]
 fn administrator_tenant_is_protected_without_named_key() {
-    let mut world = World::with_two();
-    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
+    let mut world = World::with_two_tenants();
+    assert_eq!(world.act(delete_tenant(tenant())), Err(ErrorCode::PreconditionFailed));
     // Simulate metadata from before keys had names.
     let names = keys::tenant_keys(tenant());
     world.rows.retain(|key, _| !names.contains(key));
-    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
-    world.act(end(id(1))).unwrap();
+    assert_eq!(world.act(delete_tenant(tenant())), Err(ErrorCode::PreconditionFailed));
+    world.act(delete_tenant(tenant_id(1))).unwrap();
 }
 
 #[test]
 fn tenant_trees_are_isolated() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
     world.act_as(token(2), Action::PutFile(put("f", with_copy(2, 200)))).unwrap();
     assert_eq!(world.reads(token(1), "f"), Ok(101));
@@ -137,13 +145,13 @@ fn tenant_trees_are_isolated() {
 
 #[test]
 fn tenant_management_requires_administrator() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     for action in [
         create("c", 3),
-        end(id(2)),
-        end(id(1)),
-        create_key(id(1), "more", 9, Access::Write),
-        revoke(id(1), "first"),
+        delete_tenant(tenant_id(2)),
+        delete_tenant(tenant_id(1)),
+        create_key(tenant_id(1), "more", 9, Access::Write),
+        revoke(tenant_id(1), "first"),
     ] {
         assert_eq!(world.act_as(token(1), action), Err(ErrorCode::Forbidden));
     }
@@ -151,60 +159,60 @@ fn tenant_management_requires_administrator() {
     for selector in [all, TenantSelector::Named("a".into()), TenantSelector::Deleted] {
         assert_eq!(code(tenants(&world.rows, &token(1), &selector)), Err(ErrorCode::Forbidden));
     }
-    assert_eq!(code(tenant_keys(&world.rows, &token(1), id(1), "", 0)), Err(ErrorCode::Forbidden));
+    assert_eq!(code(tenant_keys(&world.rows, &token(1), tenant_id(1), "", 0)), Err(ErrorCode::Forbidden));
     let own = tenants(&world.rows, &token(1), &TenantSelector::Own).unwrap().0;
     assert_eq!(own[0].name, "a");
 
     let file = || Action::PutFile(put("f", with_copy(1, 100)));
     // Only administrators learn whether a tenant exists.
-    for tree in [id(2), id(7)] {
+    for tree in [tenant_id(2), tenant_id(7)] {
         assert_eq!(world.act_in(token(1), tree, file()), Err(ErrorCode::NotFound));
         assert_eq!(
             world.reads_in(Caller { token: token(1), tree: Some(tree) }, ""),
             Err(ErrorCode::NotFound)
         );
     }
-    world.act_in(token(1), id(1), file()).unwrap();
-    world.act_in(TOKEN, id(2), file()).unwrap();
-    assert_eq!(world.act_in(TOKEN, id(7), file()), Err(ErrorCode::NotFound));
+    world.act_in(token(1), tenant_id(1), file()).unwrap();
+    world.act_in(TOKEN, tenant_id(2), file()).unwrap();
+    assert_eq!(world.act_in(TOKEN, tenant_id(7), file()), Err(ErrorCode::NotFound));
     assert_eq!(world.reads(token(2), "f"), Ok(101));
-    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(2)) }, "f"), Ok(101));
+    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(2)) }, "f"), Ok(101));
     assert_eq!(world.tenants(TenantSelector::Named("b".into()))[0].usage.files, 1);
 }
 
 #[test]
 fn key_access_holds_until_revoked() {
-    let mut world = World::with_two();
-    world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
+    let mut world = World::with_two_tenants();
+    world.act(create_key(tenant_id(1), "reader", 3, Access::Read)).unwrap();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
     assert_eq!(world.reads(token(3), "f"), Ok(101));
     let file = || Action::PutFile(put("g", with_copy(1, 100)));
     assert_eq!(world.act_as(token(3), file()), Err(ErrorCode::Forbidden));
 
     let names = |world: &World| {
-        let keys = tenant_keys(&world.rows, &TOKEN, id(1), "", 0).unwrap().0;
+        let keys = tenant_keys(&world.rows, &TOKEN, tenant_id(1), "", 0).unwrap().0;
         keys.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     assert_eq!(names(&world), ["first", "reader"]);
-    assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "", 1).unwrap().0.len(), 1);
-    assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "first", 1).unwrap().0[0].name, "reader");
+    assert_eq!(tenant_keys(&world.rows, &TOKEN, tenant_id(1), "", 1).unwrap().0.len(), 1);
+    assert_eq!(tenant_keys(&world.rows, &TOKEN, tenant_id(1), "first", 1).unwrap().0[0].name, "reader");
     for (request, refused) in [
-        (create_key(id(1), "first", 9, Access::Read), ErrorCode::AlreadyExists),
-        (create_key(id(1), "other", 2, Access::Read), ErrorCode::AlreadyExists),
-        (create_key(id(1), "a/b", 9, Access::Read), ErrorCode::InvalidArgument),
-        (create_key(id(7), "first", 9, Access::Read), ErrorCode::NotFound),
-        (revoke(id(1), "nobody"), ErrorCode::NotFound),
-        (revoke(id(7), "first"), ErrorCode::NotFound),
+        (create_key(tenant_id(1), "first", 9, Access::Read), ErrorCode::AlreadyExists),
+        (create_key(tenant_id(1), "other", 2, Access::Read), ErrorCode::AlreadyExists),
+        (create_key(tenant_id(1), "a/b", 9, Access::Read), ErrorCode::InvalidArgument),
+        (create_key(tenant_id(7), "first", 9, Access::Read), ErrorCode::NotFound),
+        (revoke(tenant_id(1), "nobody"), ErrorCode::NotFound),
+        (revoke(tenant_id(7), "first"), ErrorCode::NotFound),
     ] {
         assert_eq!(world.act(request), Err(refused));
     }
-    let first = world.command(revoke(id(1), "first"));
+    let first = world.command(revoke(tenant_id(1), "first"));
     assert_eq!(world.send(&first), Ok(Answer::Done));
     assert_eq!(world.act_as(token(1), file()), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads(token(1), "f"), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads(token(3), "f"), Ok(101));
     // The name is free again, and a retry of the revocation does not affect the new key.
-    world.act(create_key(id(1), "first", 4, Access::Write)).unwrap();
+    world.act(create_key(tenant_id(1), "first", 4, Access::Write)).unwrap();
     assert_eq!(world.send(&first), Ok(Answer::Done));
     assert_eq!(world.reads(token(4), "f"), Ok(101));
 }
@@ -215,7 +223,7 @@ fn administrator_cannot_lock_itself_out() {
     let keys = tenant_keys(&world.rows, &TOKEN, tenant(), "", 0).unwrap().0;
     assert!(keys.len() == 1 && keys[0].administrator && keys[0].name.starts_with("administrator-"));
     assert_eq!(world.act(revoke(tenant(), &keys[0].name)), Err(ErrorCode::PreconditionFailed));
-    assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.act(delete_tenant(tenant())), Err(ErrorCode::PreconditionFailed));
     // A second administrator key, as created by `--new-token`, can revoke the first.
     let Op::Bootstrap(first) = bootstrap().op else { panic!() };
     let second = Bootstrap { principal: PrincipalId::from_random(0x55), token: token(5), ..first };
@@ -255,7 +263,7 @@ fn tenant_names_are_validated() {
 
 #[test]
 fn tenant_deletion_is_immediate_with_batched_cleanup() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     let files = DELETE_BATCH_MAX + 30;
     for n in 0..files {
         let file = put(&format!("d{}/f{n}", n % 7), with_copy(n as u64 % 5, 0x100 + n as u128));
@@ -271,25 +279,28 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     };
     world.act_as(token(1), Action::AddReferences(add)).unwrap();
 
-    let command = world.command(end(id(1)));
-    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
+    let command = world.command(delete_tenant(tenant_id(1)));
+    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: tenant_id(1) }));
     assert_eq!(world.reads(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
-    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(1)) }, ""), Err(ErrorCode::NotFound));
+    assert_eq!(
+        world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(1)) }, ""),
+        Err(ErrorCode::NotFound)
+    );
     let deleted = world.tenants(TenantSelector::Deleted);
     assert_eq!((deleted[0].name.as_str(), deleted[0].usage.files), ("a", files as u64));
     // The name can be reused immediately, but only with a new id.
     assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
     world.act(create("a", 3)).unwrap();
-    world.act(create_key(id(3), "first", 3, Access::Write)).unwrap();
+    world.act(create_key(tenant_id(3), "first", 3, Access::Write)).unwrap();
     assert_eq!(world.reads(token(3), "d1/f1"), Err(ErrorCode::NotFound));
     // A retry of the deletion does not affect the new tenant.
-    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
-    assert_eq!(world.act(end(id(1))), Err(ErrorCode::NotFound));
+    assert_eq!(world.send(&command), Ok(Answer::Tenant { id: tenant_id(1) }));
+    assert_eq!(world.act(delete_tenant(tenant_id(1))), Err(ErrorCode::NotFound));
 
     assert_eq!(world.op(Op::ClearTenants), Reply::Progress { done: DELETE_BATCH_MAX as u64, more: true });
     assert!(world.sweep() > 3);
     assert!(world.tenants(TenantSelector::Deleted).is_empty());
-    let mentions_tenant = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
+    let mentions_tenant = |key: &&Vec<u8>| key.windows(16).any(|part| part == tenant_id(1).as_bytes());
     assert_eq!(world.rows.keys().find(mentions_tenant), None, "rows of the deleted tenant remain");
     assert_eq!(world.reads(token(2), "f"), Ok(101));
     assert_eq!(world.reads(token(3), ""), Ok(0));
@@ -298,7 +309,7 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
 
 /// The reference model's view of one tenant.
 #[derive(Default)]
-struct Expected {
+struct TenantModel {
     id: u128,
     files: BTreeMap<String, u64>,
 }
@@ -310,7 +321,7 @@ fn random_tenants_stay_isolated() {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut world = World::new();
-        let mut model: BTreeMap<u8, Expected> = BTreeMap::new();
+        let mut model: BTreeMap<u8, TenantModel> = BTreeMap::new();
         for step in 1..400u128 {
             let n = rng.random_range(1..5u8);
             let action = match rng.random_range(0..12) {
@@ -318,14 +329,14 @@ fn random_tenants_stay_isolated() {
                     let created = world.act(create(&format!("t{n}"), step));
                     assert_eq!(created.is_ok(), !model.contains_key(&n));
                     if created.is_ok() {
-                        world.act(create_key(id(step), "k", n, Access::Write)).unwrap();
-                        model.insert(n, Expected { id: step, ..Expected::default() });
+                        world.act(create_key(tenant_id(step), "k", n, Access::Write)).unwrap();
+                        model.insert(n, TenantModel { id: step, ..TenantModel::default() });
                     }
                     continue;
                 }
                 1 if rng.random_range(0..3) == 0 => {
                     if let Some(removed) = model.remove(&n) {
-                        world.act(end(id(removed.id))).unwrap();
+                        world.act(delete_tenant(tenant_id(removed.id))).unwrap();
                     }
                     continue;
                 }
@@ -362,7 +373,7 @@ fn random_tenants_stay_isolated() {
             }
         }
         for tenant in model.into_values() {
-            world.act(end(id(tenant.id))).unwrap();
+            world.act(delete_tenant(tenant_id(tenant.id))).unwrap();
         }
         world.sweep();
         assert_eq!(world.counters().references, 0);
@@ -372,13 +383,13 @@ fn random_tenants_stay_isolated() {
 /// A client that deletes a tenant by name cannot resolve the same id again for a retry.
 #[test]
 fn retried_delete_returns_original_tenant() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     let delete_idempotently = |tenant| {
         let idempotency = Some(Idempotency { key: "k".to_owned(), fingerprint: [1; 32] });
         Action::Administer(Administer { change: Change::DeleteTenant { tenant }, idempotency })
     };
-    for target in [id(1), id(7), id(2)] {
-        assert_eq!(world.act(delete_idempotently(target)), Ok(Answer::Tenant { id: id(1) }));
+    for target in [tenant_id(1), tenant_id(7), tenant_id(2)] {
+        assert_eq!(world.act(delete_idempotently(target)), Ok(Answer::Tenant { id: tenant_id(1) }));
     }
     assert_eq!(world.reads(token(2), ""), Ok(0), "another tenant still exists");
 }

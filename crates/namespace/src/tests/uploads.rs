@@ -1,9 +1,13 @@
 //! Tests of resumable uploads.
+//!
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
+//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
+//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload.
 
 use hay_common::ids::UploadId;
 use hay_permissions::Relation;
 
-use super::tenants::{code, id as tenant_id, token};
+use super::tenants::{code, tenant_id, token};
 use super::*;
 use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
@@ -11,18 +15,18 @@ use crate::schema::uploads::UploadMode;
 use crate::uploads::query::{UploadState, find, list, list_all};
 use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress};
 
-const PIECE: u32 = 256 << 10;
-const PIECES: UploadMode = UploadMode::Pieces { bytes: PIECE };
+const PIECE_BYTES: u32 = 256 << 10;
+const PIECES_MODE: UploadMode = UploadMode::Pieces { bytes: PIECE_BYTES };
 const HOUR_MS: u64 = 3_600_000;
 
-fn id(n: u128) -> UploadId {
+fn upload_id(n: u128) -> UploadId {
     UploadId::from_random(n)
 }
 
 fn begin(n: u128, path: &str, mode: UploadMode, size: Option<u64>) -> BeginUpload {
     let file = put(path, NewContent::Empty);
     let (client_metadata, ttl_ms) = (String::new(), 8 * HOUR_MS);
-    BeginUpload { upload: id(n), file, size, mode, digest: None, client_metadata, ttl_ms }
+    BeginUpload { upload: upload_id(n), file, size, mode, digest: None, client_metadata, ttl_ms }
 }
 
 fn add_chunks(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
@@ -31,7 +35,12 @@ fn add_chunks(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
         ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*front) ^ u128::from(offset))) }
     });
     let chunks = ChunkSource::Inline(refs.collect());
-    Action::Upload(UploadOp::AddChunks(AddChunks { upload: id(n), offset, expected_bytes: None, chunks }))
+    Action::Upload(UploadOp::AddChunks(AddChunks {
+        upload: upload_id(n),
+        offset,
+        expected_bytes: None,
+        chunks,
+    }))
 }
 
 fn complete(n: u128, path: &str, chunks: &[Chunk]) -> Action {
@@ -39,7 +48,7 @@ fn complete(n: u128, path: &str, chunks: &[Chunk]) -> Action {
     let progress = UploadProgress { chunks: chunks.len() as u32, bytes, replaced: 0 };
     let root = hay_common::manifest::content_hash(chunks);
     Action::Upload(UploadOp::Complete(CompleteUpload {
-        upload: id(n),
+        upload: upload_id(n),
         path: path.to_owned(),
         progress,
         root,
@@ -52,7 +61,7 @@ impl World {
     }
 
     fn has_upload(&self, token: &TokenHash, n: u128) -> bool {
-        matches!(find(&self.rows, token.into(), id(n)), Ok(UploadState::Open(_)))
+        matches!(find(&self.rows, token.into(), upload_id(n)), Ok(UploadState::Open(_)))
     }
 }
 
@@ -70,8 +79,8 @@ fn upload_parameters_are_validated() {
     world.put("d/x", NewContent::Empty).unwrap();
     let pieces = |bytes: usize| UploadMode::Pieces { bytes: bytes as u32 };
     for (request, expected) in [
-        (begin(1, "a", PIECES, None), Ok(())),
-        (begin(1, "a", PIECES, None), Err(ErrorCode::InvalidArgument)),
+        (begin(1, "a", PIECES_MODE, None), Ok(())),
+        (begin(1, "a", PIECES_MODE, None), Err(ErrorCode::InvalidArgument)),
         (begin(2, "a", UploadMode::Sequential, Some(FILE_BYTES_MAX)), Ok(())),
         (begin(3, "a", UploadMode::Sequential, Some(FILE_BYTES_MAX + 1)), Err(ErrorCode::TooLarge)),
         (begin(4, "a", UploadMode::Sequential, Some(u64::MAX)), Err(ErrorCode::TooLarge)),
@@ -79,19 +88,22 @@ fn upload_parameters_are_validated() {
         (begin(6, "a", pieces(UPLOAD_PIECE_BYTES_MAX + 1), None), Err(ErrorCode::InvalidArgument)),
         (begin(7, "a", pieces(UPLOAD_PIECE_BYTES_MAX), Some(FILE_BYTES_MAX)), Ok(())),
         // Exactly 1,048,576 chunks of 256 KiB, and then one byte more.
-        (begin(8, "a", PIECES, Some(1 << 38)), Ok(())),
-        (begin(9, "a", PIECES, Some((1 << 38) + 1)), Err(ErrorCode::TooLarge)),
-        (begin(10, "", PIECES, None), Err(ErrorCode::InvalidArgument)),
+        (begin(8, "a", PIECES_MODE, Some(1 << 38)), Ok(())),
+        (begin(9, "a", PIECES_MODE, Some((1 << 38) + 1)), Err(ErrorCode::TooLarge)),
+        (begin(10, "", PIECES_MODE, None), Err(ErrorCode::InvalidArgument)),
         (begin(11, "", UploadMode::Sequential, None), Ok(())),
-        (begin(12, "d", PIECES, None), Err(ErrorCode::IsDirectory)),
-        (begin(13, "d/x/y", PIECES, None), Err(ErrorCode::NotDirectory)),
-        (begin(14, "../a", PIECES, None), Err(ErrorCode::InvalidPath)),
-        (BeginUpload { ttl_ms: 0, ..begin(15, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
-        (BeginUpload { ttl_ms: u64::MAX, ..begin(16, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
+        (begin(12, "d", PIECES_MODE, None), Err(ErrorCode::IsDirectory)),
+        (begin(13, "d/x/y", PIECES_MODE, None), Err(ErrorCode::NotDirectory)),
+        (begin(14, "../a", PIECES_MODE, None), Err(ErrorCode::InvalidPath)),
+        (BeginUpload { ttl_ms: 0, ..begin(15, "a", PIECES_MODE, None) }, Err(ErrorCode::InvalidArgument)),
+        (
+            BeginUpload { ttl_ms: u64::MAX, ..begin(16, "a", PIECES_MODE, None) },
+            Err(ErrorCode::InvalidArgument),
+        ),
         (
             BeginUpload {
                 client_metadata: "x".repeat(UPLOAD_METADATA_BYTES_MAX + 1),
-                ..begin(17, "a", PIECES, None)
+                ..begin(17, "a", PIECES_MODE, None)
             },
             Err(ErrorCode::TooLarge),
         ),
@@ -99,13 +111,17 @@ fn upload_parameters_are_validated() {
         assert_eq!(world.begin_upload(request.clone()), expected, "{request:?}");
     }
     for (offset, chunks, expected) in [
-        (0, split_into_chunks(1, u64::from(PIECE)), Ok(Answer::Added)),
-        (0, split_into_chunks(1, u64::from(PIECE) + 1), Err(ErrorCode::InvalidArgument)),
+        (0, split_into_chunks(1, u64::from(PIECE_BYTES)), Ok(Answer::Added)),
+        (0, split_into_chunks(1, u64::from(PIECE_BYTES) + 1), Err(ErrorCode::InvalidArgument)),
         (1, split_into_chunks(1, 5), Err(ErrorCode::InvalidArgument)),
         (0, vec![part(1, 5), part(2, 5)], Err(ErrorCode::InvalidArgument)),
         (0, Vec::new(), Err(ErrorCode::InvalidArgument)),
         (1 << 38, split_into_chunks(1, 5), Err(ErrorCode::TooLarge)),
-        (u64::MAX - u64::MAX % u64::from(PIECE), split_into_chunks(1, 5), Err(ErrorCode::InvalidArgument)),
+        (
+            u64::MAX - u64::MAX % u64::from(PIECE_BYTES),
+            split_into_chunks(1, 5),
+            Err(ErrorCode::InvalidArgument),
+        ),
     ] {
         assert_eq!(world.act(add_chunks(1, offset, chunks)), expected, "from byte {offset}");
     }
@@ -114,8 +130,8 @@ fn upload_parameters_are_validated() {
 #[test]
 fn new_data_extends_upload_expiry() {
     let mut world = World::new();
-    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
-    world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
+    world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
+    world.begin_upload(begin(2, "b", PIECES_MODE, None)).unwrap();
     world.advance(5 * HOUR_MS);
     world.act(add_chunks(1, 0, split_into_chunks(1, 9))).unwrap();
     world.advance(4 * HOUR_MS);
@@ -137,24 +153,27 @@ fn received_data_counts_against_quota() {
         let change = Change::SetQuota { tenant: tenant(), quota: Quota { hard_bytes, ..Quota::default() } };
         Action::Administer(Administer { change, idempotency: None })
     };
-    world.act(limit(Some(2 * u64::from(PIECE)))).unwrap();
-    let total_bytes = 3 * u64::from(PIECE);
-    assert_eq!(world.begin_upload(begin(1, "a", PIECES, Some(total_bytes))), Err(ErrorCode::QuotaExceeded));
-    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
-    let piece = |n: u64| split_into_chunks(n, u64::from(PIECE));
+    world.act(limit(Some(2 * u64::from(PIECE_BYTES)))).unwrap();
+    let total_bytes = 3 * u64::from(PIECE_BYTES);
+    assert_eq!(
+        world.begin_upload(begin(1, "a", PIECES_MODE, Some(total_bytes))),
+        Err(ErrorCode::QuotaExceeded)
+    );
+    world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
+    let piece = |n: u64| split_into_chunks(n, u64::from(PIECE_BYTES));
     for n in 0..2 {
-        world.act(add_chunks(1, n * u64::from(PIECE), piece(n))).unwrap();
+        world.act(add_chunks(1, n * u64::from(PIECE_BYTES), piece(n))).unwrap();
     }
-    assert_eq!(world.act(add_chunks(1, 2 * u64::from(PIECE), piece(2))), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.act(add_chunks(1, 2 * u64::from(PIECE_BYTES), piece(2))), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("other", with_copy(1, 1)), Err(ErrorCode::QuotaExceeded));
     // Resending a piece needs no more quota, and the received data can still be completed.
     world.act(add_chunks(1, 0, piece(0))).unwrap();
     world.act(complete(1, "a", &[piece(0), piece(1)].concat())).unwrap();
-    assert_eq!(world.resolve("a", ChunkRange::default()).unwrap().1, 2 * u64::from(PIECE));
+    assert_eq!(world.resolve("a", ChunkRange::default()).unwrap().1, 2 * u64::from(PIECE_BYTES));
     // Completion also works after the limit was lowered, because the bytes already count, whether in one
     // chunk or many.
     world.act(limit(None)).unwrap();
-    world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
+    world.begin_upload(begin(2, "b", PIECES_MODE, None)).unwrap();
     world.act(add_chunks(2, 0, piece(5))).unwrap();
     world.act(limit(Some(1))).unwrap();
     world.act(complete(2, "b", &piece(5))).unwrap();
@@ -165,7 +184,7 @@ fn preconditions_are_checked_at_start_and_completion() {
     let mut world = World::new();
     let condition = Condition { if_none_match_any: true, ..Condition::default() };
     let create_only = |n, path| {
-        let begun = begin(n, path, PIECES, Some(9));
+        let begun = begin(n, path, PIECES_MODE, Some(9));
         BeginUpload { file: PutFile { condition: condition.clone(), ..begun.file }, ..begun }
     };
     world.begin_upload(create_only(1, "a")).unwrap();
@@ -186,14 +205,14 @@ fn preconditions_are_checked_at_start_and_completion() {
 #[test]
 fn upload_is_private_to_its_principal() {
     let mut world = World::new();
-    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
+    world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
     let other = TokenHash([9; 32]);
     let row = TokenRow::new(PrincipalId::from_random(78), tenant(), Access::Write);
     world.rows.insert(keys::token(&other), row.encode());
     for action in [
         add_chunks(1, 0, split_into_chunks(1, 9)),
         complete(1, "a", &[]),
-        Action::Upload(UploadOp::Abort { upload: id(1), started_by: None }),
+        Action::Upload(UploadOp::Abort { upload: upload_id(1), started_by: None }),
     ] {
         let command = ClientCommand { token: other, ..world.command(action) };
         assert_eq!(world.send(&command), Err(ErrorCode::NotFound));
@@ -201,12 +220,12 @@ fn upload_is_private_to_its_principal() {
     assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&other, 1));
     let count_for = |token: &TokenHash| list(&world.rows, token.into(), None, 9).unwrap().0.len();
     assert_eq!((count_for(&TOKEN), count_for(&other)), (1, 0));
-    let manifest = ManifestId(id(1).0);
+    let manifest = ManifestId(upload_id(1).0);
     let reads = |token: &TokenHash| query::read_manifest(&world.rows, token, manifest, 0, 1).is_ok();
     assert!(reads(&TOKEN) && !reads(&other));
     let command = ClientCommand {
         token: READER,
-        ..world.command(Action::Upload(UploadOp::Begin(begin(2, "b", PIECES, None))))
+        ..world.command(Action::Upload(UploadOp::Begin(begin(2, "b", PIECES_MODE, None))))
     };
     assert_eq!(world.send(&command), Err(ErrorCode::Forbidden));
 }
@@ -214,7 +233,7 @@ fn upload_is_private_to_its_principal() {
 /// A caller that has lost access can hold the tenant's quota only until a manager aborts its uploads.
 #[test]
 fn manager_lists_and_aborts_other_uploads() {
-    let mut world = World::with_two();
+    let mut world = World::with_two_tenants();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
     let (a, b, tree) = (token(1), token(2), Some(tenant_id(1)));
     for (n, path) in [(1, "open/x"), (2, "shut/x")] {
@@ -233,40 +252,43 @@ fn manager_lists_and_aborts_other_uploads() {
         let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms: None };
         world.act_as(a, permit(path, change)).unwrap();
     }
-    let begun = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES, None)));
+    let begun = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES_MODE, None)));
     world.act_in(b, tenant_id(1), begun).unwrap();
-    world.act_in(b, tenant_id(1), add_chunks(1, 0, split_into_chunks(1, PIECE.into()))).unwrap();
+    world.act_in(b, tenant_id(1), add_chunks(1, 0, split_into_chunks(1, PIECE_BYTES.into()))).unwrap();
     world.act_as(a, permit("shut/", PermissionChange::Revoke { relation: None })).unwrap();
     // Further chunks are refused, although the grantee may still write elsewhere in the tree.
-    let more = add_chunks(1, PIECE.into(), split_into_chunks(2, PIECE.into()));
+    let more = add_chunks(1, PIECE_BYTES.into(), split_into_chunks(2, PIECE_BYTES.into()));
     assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
 
-    let all =
+    let list_all_uploads =
         |world: &World, token, tree, after| code(list_all(&world.rows, Caller { token, tree }, after, 1));
-    assert_eq!(all(&world, b, tree, None), Err(ErrorCode::NotFound));
-    assert_eq!(all(&world, b, None, None), Ok((Vec::new(), false)));
-    let (found, more) = all(&world, a, None, None).unwrap();
+    assert_eq!(list_all_uploads(&world, b, tree, None), Err(ErrorCode::NotFound));
+    assert_eq!(list_all_uploads(&world, b, None, None), Ok((Vec::new(), false)));
+    let (found, more) = list_all_uploads(&world, a, None, None).unwrap();
     let [upload] = found.as_slice() else { panic!("{found:?}") };
-    assert_eq!((upload.id, upload.bytes, more), (id(1), PIECE.into(), false));
-    assert_eq!(all(&world, a, None, Some((upload.started_by, upload.id))), Ok((Vec::new(), false)));
-    let abort = |started_by| Action::Upload(UploadOp::Abort { upload: id(1), started_by });
+    assert_eq!((upload.id, upload.bytes, more), (upload_id(1), PIECE_BYTES.into(), false));
+    assert_eq!(
+        list_all_uploads(&world, a, None, Some((upload.started_by, upload.id))),
+        Ok((Vec::new(), false))
+    );
+    let abort = |started_by| Action::Upload(UploadOp::Abort { upload: upload_id(1), started_by });
     assert_eq!(
         world.act_as(a, abort(None)),
         Err(ErrorCode::NotFound),
         "the upload belongs to another principal"
     );
-    let by_name = abort(Some(upload.started_by));
-    assert_eq!(world.act_in(b, tenant_id(1), by_name.clone()), Err(ErrorCode::NotFound));
-    assert_eq!(world.act_as(a, by_name), Ok(Answer::Abandoned));
-    assert_eq!(all(&world, a, None, None), Ok((Vec::new(), false)));
+    let abort_as_manager = abort(Some(upload.started_by));
+    assert_eq!(world.act_in(b, tenant_id(1), abort_as_manager.clone()), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as(a, abort_as_manager), Ok(Answer::Abandoned));
+    assert_eq!(list_all_uploads(&world, a, None, None), Ok((Vec::new(), false)));
 }
 
 /// Otherwise a million one-byte chunks would take a million rows.
 #[test]
 fn only_last_chunk_may_be_short() {
     let mut world = World::new();
-    world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
-    let piece = u64::from(PIECE);
+    world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
+    let piece = u64::from(PIECE_BYTES);
     let (done, refused) = (Ok(Answer::Added), Err(ErrorCode::InvalidArgument));
     for (number, bytes, expected) in [
         (2, 5, done),
@@ -305,7 +327,7 @@ fn uploads_paginate_and_are_limited() {
         }
     }
     assert_eq!(listed_count, UPLOADS_PER_PRINCIPAL_MAX);
-    world.act(Action::Upload(UploadOp::Abort { upload: id(1), started_by: None })).unwrap();
+    world.act(Action::Upload(UploadOp::Abort { upload: upload_id(1), started_by: None })).unwrap();
     world.begin_upload(one_more).unwrap();
 }
 
@@ -348,23 +370,23 @@ fn uploads_are_removed_with_tenant() {
         world.rows.insert(key, row.encode());
     }
     for action in [
-        Action::Upload(UploadOp::Begin(begin(1, "a", PIECES, Some(9)))),
+        Action::Upload(UploadOp::Begin(begin(1, "a", PIECES_MODE, Some(9)))),
         add_chunks(1, 0, split_into_chunks(1, 9)),
-        Action::Upload(UploadOp::Begin(begin(2, "b", PIECES, Some(9)))),
+        Action::Upload(UploadOp::Begin(begin(2, "b", PIECES_MODE, Some(9)))),
         add_chunks(2, 0, split_into_chunks(2, 9)),
         complete(2, "b", &split_into_chunks(2, 9)),
     ] {
         let command = ClientCommand { token: other, ..world.command(action) };
         world.send(&command).unwrap();
-        audit(&world.rows);
+        check_invariants(&world.rows);
     }
     let change = Change::DeleteTenant { tenant };
     world.act(Action::Administer(Administer { change, idempotency: None })).unwrap();
     for _ in 0..9 {
         world.op(Op::ClearTenants);
-        audit(&world.rows);
+        check_invariants(&world.rows);
         world.op(Op::Drain);
-        audit(&world.rows);
+        check_invariants(&world.rows);
     }
     assert_eq!(world.counters().references, 0);
     assert!(

@@ -1,4 +1,7 @@
 //! Tests of state-machine versions.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. A *version* selects the
+//! behaviour of commands, and is activated once all filers support it.
 
 use hay_common::audit::{Action as AuditAction, CLUSTER, Stream};
 use hay_permissions::Relation;
