@@ -8,7 +8,6 @@ use hay_common::limits::FREE_SPACE_CHECK_INTERVAL;
 use hay_jobs::{Job, JobBoard, Next, Progress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
-use tokio::time::Instant;
 
 use crate::limits::STORE_STATS_EVERY;
 use crate::store::Store;
@@ -73,7 +72,6 @@ impl<C: StoreCall> Job for StoreJob<C> {
     type Error = JoinError;
 
     async fn run(&mut self, _: &Progress) -> Result<Next, JoinError> {
-        let started_at = Instant::now();
         let (store, in_flight) = (self.store.clone(), self.in_flight.clone());
         let call = move || {
             C::call(&store);
@@ -81,7 +79,7 @@ impl<C: StoreCall> Job for StoreJob<C> {
             drop(in_flight);
         };
         self.store.blocking(call).await?;
-        Ok(Next::Idle(C::INTERVAL.saturating_sub(started_at.elapsed())))
+        Ok(Next::Idle(C::INTERVAL))
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {

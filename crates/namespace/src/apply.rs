@@ -384,7 +384,7 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
         }
         Action::ReportDamaged { hash, copy } => content::report_damaged(context, auth, hash, *copy),
         Action::Rename(request) => rename::rename(context, auth, request),
-        Action::SetPermission(request) => permissions::permit(context, auth, request),
+        Action::SetPermission(request) => permissions::apply_set_permission(context, auth, request),
         Action::Sharing(request) => shares::change(context, (command.token, auth), request),
         Action::Upload(request) => uploads::change(context, auth, request),
         Action::Compose(request) => compose::compose(context, (command.token, auth), request),

@@ -13,7 +13,7 @@ pub enum NeedleError {
     Header(HeaderError),
     /// The header is valid but belongs to another record: a hash collision in the index.
     #[error("the offset holds a different record")]
-    Other,
+    DifferentNeedle,
     /// The record is shorter than its header specifies.
     #[error("the record is truncated")]
     Short,
@@ -51,7 +51,7 @@ impl<'a> NeedlePrefix<'a> {
                     StoredChecksums::new(checksum, needle.length, rest).ok_or(NeedleError::Short)?;
                 Ok(Self { needle, checksums })
             }
-            _ => Err(NeedleError::Other),
+            _ => Err(NeedleError::DifferentNeedle),
         }
     }
 

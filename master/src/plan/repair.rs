@@ -6,8 +6,9 @@
 //! complete replica. While every available replica may be incomplete, replicas are added or repaired in
 //! place, but none is replaced.
 //!
-//! In a mixed volume, every replica may be incomplete regardless of its report. Each may also hold needles
-//! that no other has, even if its server is absent or has lost the file.
+//! A *mixed* volume was adopted from replicas that were written separately. Every replica may be incomplete
+//! regardless of its report. Each may also hold needles that no other has,
+//! even if its server is absent or has lost the file.
 //!
 //! A new replica is planned only on a server with space for all of it above the reserve. The server makes the
 //! final check.
@@ -313,8 +314,8 @@ impl<'a> Planner<'a> {
         let is_counted = |node: NodeId| {
             self.replicas.iter().any(|replica| replica.node == node && replica.counts_as_replica())
         };
-        // In a mixed volume, a backfill may have to stay although its target is absent. Do not count it, so
-        // that another replica is added.
+        // In a mixed volume, an absent backfill target may hold needles that no other replica has, so it remains
+        // a member. Do not count it, so that another replica is added.
         let is_unreachable =
             |node: NodeId| self.is_mixed && !self.view.live.is_reporting(node, self.view.now);
         let incoming = steps.iter().filter(|step| !(step.running && is_unreachable(step.target)));

@@ -107,7 +107,7 @@ mod tests {
         let requirement = RequiredEncryption { encryption: Encryption::Tenant, key };
         assert_eq!(RequiredEncryption::try_from(v1::SealWith::from(requirement.clone())), Ok(requirement));
         let seal = EncryptionParams { key: DomainKeyId::from_random(6), needle: NeedleKey(7) };
-        assert_eq!(codec("c", 0x41, Some(seal.into())).map(Codec::seal), Ok(Some(seal)));
+        assert_eq!(codec("c", 0x41, Some(seal.into())).map(Codec::encryption_params), Ok(Some(seal)));
         assert!(codec("c", 1, Some(seal.into())).is_err() && codec("c", 0x41, None).is_err());
     }
 }

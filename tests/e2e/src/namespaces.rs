@@ -58,9 +58,9 @@ async fn namespaces_share_files_among_current_members() {
         member_b.get_with("shared/consortium/plans/large", &[("range", "bytes=0-9")]).await.status,
         206
     );
-    member_b.put("shared/consortium/plans/small", "by member B").await.ok();
+    member_b.put("shared/consortium/plans/small", "from B").await.ok();
     let read = member_a.get("shared/consortium/plans/small").await.ok();
-    assert_eq!((read.text().as_str(), read.header("x-haystore-link")), ("by member B", None));
+    assert_eq!((read.text().as_str(), read.header("x-haystore-link")), ("from B", None));
     for path in ["shared/consortium/plans/small", "tenant:ns-A/shared/consortium/plans/small"] {
         outsider.get(path).await.refused(404, "not_found");
     }
@@ -76,7 +76,7 @@ async fn namespaces_share_files_among_current_members() {
     let listed = member_a.list_all("shared/consortium", true, 2).await;
     assert!(listed.iter().any(|(path, _)| path == "shared/consortium/plans/small"), "{listed:?}");
     rename(&member_a, "/shared/consortium/plans/small", "/shared/consortium/notes").await.ok();
-    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "by member B");
+    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "from B");
     member_a.put("own", "private").await.ok();
     rename(&member_a, "/own", "/shared/consortium/own").await.refused(400, "invalid_argument");
     rename(&member_a, "/shared", "/elsewhere").await.refused(409, "is_directory");
@@ -99,9 +99,9 @@ async fn namespaces_share_files_among_current_members() {
     for bytes in [b"by a former member".to_vec(), vec![7; 1 << 20]] {
         member_b.put("shared/consortium/notes", bytes).await.refused(410, "link_revoked");
     }
-    assert_eq!(member_a.get("shared/consortium/notes").await.ok().body, "by member B");
+    assert_eq!(member_a.get("shared/consortium/notes").await.ok().body, "from B");
     admin(&["namespace", "add-member", "consortium", "ns-B"]).ok();
-    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "by member B");
+    assert_eq!(member_b.get("shared/consortium/notes").await.ok().body, "from B");
     admin(&["namespace", "delete", "consortium", "--yes"]).ok();
     for api in [&member_a, &member_b] {
         api.get("shared/consortium/notes").await.refused(410, "link_dangling");

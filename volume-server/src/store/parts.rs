@@ -43,7 +43,7 @@ impl Located {
             let Some(mut bytes) = volume.fetch(slot, 0, PREFIX_BYTES_MAX, read_fn)? else {
                 return Ok(Found::WouldBlock);
             };
-            let Some(prefix) = volume.prefix(slot, name, &bytes)? else { return Ok(Found::Other) };
+            let Some(prefix) = volume.prefix(slot, name, &bytes)? else { return Ok(Found::DifferentNeedle) };
             let (codec, length) = (prefix.needle.codec, prefix.needle.length);
             let range = span.within(length)?;
             bytes.truncate(prefix_len(length));

@@ -90,7 +90,7 @@ pub(super) type ReadFn<'a> = &'a dyn Fn(&mut [u8], u64) -> io::Result<Option<usi
 pub(super) enum Found<T> {
     Needle(T),
     /// Another needle whose name has the same hash.
-    Other,
+    DifferentNeedle,
     /// The read would block.
     WouldBlock,
 }
@@ -189,7 +189,7 @@ impl Volume {
         };
         match NeedlePrefix::decode(bytes, self.seeds, slot.offset, name.0, name.1) {
             Ok(prefix) => Ok(Some(prefix)),
-            Err(NeedleError::Other) => Ok(None),
+            Err(NeedleError::DifferentNeedle) => Ok(None),
             Err(error) => Err(self.corrupt(slot, error.to_string())),
         }
     }
@@ -208,7 +208,8 @@ impl Volume {
         if len > SCRATCH_BYTES {
             let Some(bytes) = self.fetch(slot, 0, len, read_fn)? else { return Ok(Found::WouldBlock) };
             let found = self.verify_record(slot, name, span, &bytes)?;
-            return Ok(found.map_or(Found::Other, |(needle, range)| Found::new(needle, part(bytes, range))));
+            return Ok(found
+                .map_or(Found::DifferentNeedle, |(needle, range)| Found::new(needle, part(bytes, range))));
         }
         SCRATCH.with_borrow_mut(|scratch| {
             let target = scratch.get_mut(..len).unwrap_or_default();
@@ -217,7 +218,7 @@ impl Volume {
             };
             let found = self.verify_record(slot, name, span, bytes)?;
             let copied = |range| Bytes::copy_from_slice(bytes.get(range).unwrap_or_default());
-            Ok(found.map_or(Found::Other, |(needle, range)| Found::new(needle, copied(range))))
+            Ok(found.map_or(Found::DifferentNeedle, |(needle, range)| Found::new(needle, copied(range))))
         })
     }
 
@@ -251,7 +252,7 @@ impl Volume {
         let Some(bytes) = self.fetch(slot, 0, PREFIX_BYTES_MAX, read_fn)? else {
             return Ok(Found::WouldBlock);
         };
-        let Some(prefix) = self.prefix(slot, name, &bytes)? else { return Ok(Found::Other) };
+        let Some(prefix) = self.prefix(slot, name, &bytes)? else { return Ok(Found::DifferentNeedle) };
         let range = span.within(prefix.needle.length)?;
         let data = self.blocks(slot, &prefix, range, read_fn)?;
         Ok(data.map_or(Found::WouldBlock, |data| Found::new(prefix.needle, data)))
@@ -429,7 +430,7 @@ impl Located {
             }
             match found {
                 Ok(Found::Needle(found)) => return Ok(found),
-                Ok(Found::Other | Found::WouldBlock) => {}
+                Ok(Found::DifferentNeedle | Found::WouldBlock) => {}
                 Err(error) => {
                     self.volume.verify_after_error(&error).await;
                     failed = failed.or(Some(error));

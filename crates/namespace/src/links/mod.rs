@@ -20,7 +20,7 @@ use super::directory::check_unused_name;
 use super::path::EntryPath;
 use super::pending_renames::RenameOverlay;
 use super::permissions::{
-    Grantee, PermissionChange, RequiredAccess, SetPermission, identify, lookup_entry, permit,
+    Grantee, PermissionChange, RequiredAccess, SetPermission, apply_set_permission, identify, lookup_entry,
     tenant_has_access,
 };
 use super::shared_namespaces::is_shared_namespace;
@@ -82,13 +82,13 @@ pub(super) fn create(
         idempotency: None,
     };
     let before = quota::usage(context.batch, tenant)?;
-    let target_state = put::check_target(context.batch, tenant, &file)?;
+    let link_path_state = put::check_target(context.batch, tenant, &file)?;
     let detail = format!("leads to {:?} of tenant {target_tree}", link_target.path);
     let mut attributes = vec![Attribute::StoredTarget(link_target)];
     if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
         attributes.push(Attribute::ReadOnly);
     }
-    put::write_entry(context, tenant, (&file, target_state), (Content::Link, attributes), &before)?;
+    put::write_entry(context, tenant, (&file, link_path_state), (Content::Link, attributes), &before)?;
     let subject = (file.path.clone(), Some(request.entry_id), detail);
     let event =
         audit::share_event(context, auth, (tenant, Some(target_tree)), (AuditAction::CreateLink, subject));
@@ -129,7 +129,7 @@ fn resolve_target(
             idempotency: None,
         };
         match requester.authorize_action(context.batch, &Action::SetPermission(permission.clone()), now_ms) {
-            Ok(()) => drop(permit(context, &requester.auth, &permission)?),
+            Ok(()) => drop(apply_set_permission(context, &requester.auth, &permission)?),
             Err(Refusal::Failure(_)) => {
                 let need = match relation {
                     Relation::VIEWER => RequiredAccess::Read(target_path),

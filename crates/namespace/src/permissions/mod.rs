@@ -125,7 +125,7 @@ fn object_of(row: &EntryRow) -> Object {
 }
 
 /// Applies a grant or revocation. The caller is already authorised: see [`Requester::authorize_action`].
-pub(super) fn permit(
+pub(super) fn apply_set_permission(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     request: &SetPermission,

@@ -326,8 +326,8 @@ fn needle_decodes_only_with_its_offset_and_name() {
     assert!(decode_data(&bytes, other, 4128, KEY, COOKIE).is_err(), "another volume");
     assert!(decode_data(&bytes, seeds.for_journal(), 4128, KEY, COOKIE).is_err(), "the journal");
     assert!(decode_data(&bytes, seeds, 4136, KEY, COOKIE).is_err(), "another offset");
-    assert_eq!(decode_data(&bytes, seeds, 4128, NeedleKey(1), COOKIE), Err(NeedleError::Other));
-    assert_eq!(decode_data(&bytes, seeds, 4128, KEY, Cookie(1)), Err(NeedleError::Other));
+    assert_eq!(decode_data(&bytes, seeds, 4128, NeedleKey(1), COOKIE), Err(NeedleError::DifferentNeedle));
+    assert_eq!(decode_data(&bytes, seeds, 4128, KEY, Cookie(1)), Err(NeedleError::DifferentNeedle));
 }
 
 #[test]

@@ -24,7 +24,7 @@ impl Session {
         let report = self.reports.next().await.unwrap().unwrap();
         let acknowledgement =
             Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
-        // If the channel is full, the server already has messages from its master.
+        // The acknowledgement only shows that the master is alive. A full channel shows that too.
         let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(acknowledgement) }));
         report
     }
@@ -43,7 +43,7 @@ impl Session {
         self.commands.send(Ok(v1::HeartbeatCommand { command: Some(command) })).await.unwrap();
     }
 
-    /// Sends a message as it decodes when its command is from a newer version.
+    /// Sends `command: None`, which is how a command from a newer version decodes.
     pub async fn send_unknown_command(&self) {
         self.commands.send(Ok(v1::HeartbeatCommand { command: None })).await.unwrap();
     }
