@@ -195,7 +195,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
 fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
     match op {
         Op::Client(command) => run_client_command(context, command, None).map(Reply::Client),
-        Op::ClientIn { tree, command } => {
+        Op::ClientInTree { tree, command } => {
             run_client_command(context, command, Some(*tree)).map(Reply::Client)
         }
         Op::OpenSessions { sessions } => {

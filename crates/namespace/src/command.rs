@@ -72,7 +72,7 @@ pub enum Op {
     /// Moves tenants' references from one copy of a content to another.
     Merge(Merge),
     /// Like [`Op::Client`], but in another tenant's tree.
-    ClientIn { tree: TenantId, command: ClientCommand },
+    ClientInTree { tree: TenantId, command: ClientCommand },
     /// Removes a batch of the data of deleted tenants.
     ClearTenants,
     /// Moves a batch of the rows of a pending directory rename to the new path.

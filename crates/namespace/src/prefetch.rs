@@ -16,7 +16,7 @@ use crate::schema::keys::{self, Key};
 /// Returns the client command in a proposal, if there is one.
 pub fn client_command(proposal: &Proposal) -> Option<&ClientCommand> {
     match proposal.op.inner() {
-        Op::Client(command) | Op::ClientIn { command, .. } => Some(command),
+        Op::Client(command) | Op::ClientInTree { command, .. } => Some(command),
         _ => None,
     }
 }

@@ -172,7 +172,7 @@ impl Postgres {
     /// # Errors
     /// Returns `not_leader` for a background command if this filer does not hold the lease.
     pub async fn propose(self: &Arc<Self>, proposal: Proposal) -> Result<Reply, Failure> {
-        let is_client = matches!(proposal.op.inner(), Op::Client(_) | Op::ClientIn { .. });
+        let is_client = matches!(proposal.op.inner(), Op::Client(_) | Op::ClientInTree { .. });
         let needs_no_lease = matches!(
             proposal.op.inner(),
             Op::OpenSessions { .. }
@@ -191,7 +191,7 @@ impl Postgres {
         };
         let tenant = match proposal.op.inner() {
             Op::Client(command) => self.tenant_of(command.token).await?,
-            Op::ClientIn { tree, .. }
+            Op::ClientInTree { tree, .. }
             | Op::RecordRead(CrossTenantRead { tree, .. })
             | Op::RecordReads { tree, .. } => Some(*tree),
             // These affect only one tenant, so they need only that tenant's lock.

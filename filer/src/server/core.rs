@@ -197,7 +197,7 @@ impl Core {
         };
         let op = match tree {
             None => Op::Client(command),
-            Some(tree) => Op::ClientIn { tree, command },
+            Some(tree) => Op::ClientInTree { tree, command },
         };
         let op = match audited_token {
             Some(audited_token) => Box::pin(self.audited(audited_token, op)).await?,

@@ -20,7 +20,9 @@ impl Core {
     /// Returns true if cross-tenant deduplication is enabled and applies to `op`.
     pub fn may_reuse_other_tenants(&self, op: &Op) -> bool {
         let applies = match op {
-            Op::Client(command) | Op::ClientIn { command, .. } => references_existing_copy(&command.action),
+            Op::Client(command) | Op::ClientInTree { command, .. } => {
+                references_existing_copy(&command.action)
+            }
             _ => false,
         };
         applies && self.dedup_across_tenants

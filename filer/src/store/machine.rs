@@ -113,7 +113,7 @@ fn prefetch(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError> 
         prefetch::add_packed_keys(proposal, &mut predicted);
         let Some(command) = prefetch::client_command(proposal) else { continue };
         let tenant = match proposal.op.inner() {
-            Op::ClientIn { tree, .. } => Some(*tree),
+            Op::ClientInTree { tree, .. } => Some(*tree),
             _ => read::<TokenRow>(batch, &keys::token(&command.token))?.map(|token| token.tenant),
         };
         let Some(tenant) = tenant else { continue };

@@ -415,7 +415,7 @@ mod tests {
         let mut apply_action = |tree: TenantId, action| {
             sequence += 1;
             let command = ClientCommand { token: TOKEN, session, sequence, action };
-            apply(machine, vec![Op::ClientIn { tree, command }], WALL_MS).unwrap();
+            apply(machine, vec![Op::ClientInTree { tree, command }], WALL_MS).unwrap();
         };
         let administer = |change| Action::Administer(Administer { change, idempotency: None });
         for n in 0..dataset.tenants {

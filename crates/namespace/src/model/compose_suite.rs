@@ -1,8 +1,10 @@
 //! Engine conformance tests for server-side copies: what they share with their sources, and who may create
 //! them.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Copying a file adds no
+//! copies, only `references` from files to contents. Test content `n` has 100 + `n` bytes.
+//!
+//! Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
 //! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
 
 use hay_common::limits::COMPOSED_PARTS_MAX;
@@ -37,7 +39,7 @@ impl MultiTenant<'_> {
         view(self.engine, |rows| copy_of(rows, token(n), from, file.clone()))
     }
 
-    fn copy(&mut self, n: u8, from: &str, to: &str) -> Result<(), ErrorCode> {
+    fn copy_file(&mut self, n: u8, from: &str, to: &str) -> Result<(), ErrorCode> {
         let compose = self.copy_of(n, from, to);
         self.act(n, Action::Compose(compose)).map(drop)
     }
@@ -80,7 +82,7 @@ fn check_copies_share_manifest(driver: &mut MultiTenant<'_>) {
     driver.put(1, "small", with_copy(100, 100));
     driver.put(1, "empty", NewContent::Empty);
     let before = driver.counters();
-    driver.copy(1, "large", "copies/large").unwrap();
+    driver.copy_file(1, "large", "copies/large").unwrap();
     let after = driver.counters();
     assert_eq!(
         (after.references, after.copies),
@@ -88,18 +90,18 @@ fn check_copies_share_manifest(driver: &mut MultiTenant<'_>) {
         "both files share one manifest"
     );
     assert_eq!(after.manifests_published, before.manifests_published);
-    driver.copy(1, "small", "copies/small").unwrap();
-    driver.copy(1, "empty", "copies/empty").unwrap();
+    driver.copy_file(1, "small", "copies/small").unwrap();
+    driver.copy_file(1, "empty", "copies/empty").unwrap();
     // Copy a file onto itself, and onto a copy of itself.
-    driver.copy(1, "large", "large").unwrap();
-    driver.copy(1, "copies/large", "large").unwrap();
-    let large = driver.reads(1, "large").unwrap();
+    driver.copy_file(1, "large", "large").unwrap();
+    driver.copy_file(1, "copies/large", "large").unwrap();
+    let large = driver.chunk_copy_ids(1, "large").unwrap();
     driver.act(1, delete("large", false)).unwrap();
     driver.act(1, delete("small", false)).unwrap();
     driver.sweep();
     driver.engine.restart(true);
-    assert_eq!(driver.reads(1, "copies/large"), Ok(large));
-    assert_eq!(driver.reads(1, "copies/small"), Ok(vec![copy(100).id]));
+    assert_eq!(driver.chunk_copy_ids(1, "copies/large"), Ok(large));
+    assert_eq!(driver.chunk_copy_ids(1, "copies/small"), Ok(vec![copy(100).id]));
     let mut recreated = driver.copy_of(1, "copies/large", "copies/empty");
     recreated.file.condition.if_none_match_any = true;
     assert_eq!(driver.act(1, Action::Compose(recreated)), Err(ErrorCode::PreconditionFailed));
@@ -141,7 +143,7 @@ fn check_copy_requires_read_access(driver: &mut MultiTenant<'_>) {
     assert_eq!(try_copy(driver), Err(ErrorCode::NotFound));
     driver.act(1, grant("theirs", 2, Relation::VIEWER)).unwrap();
     assert_eq!(try_copy(driver), Ok(()));
-    assert_eq!(driver.reads(2, "mine"), Ok(vec![copy(2_003).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "mine"), Ok(vec![copy(2_003).id]));
     // A viewer cannot write there.
     let mut in_foreign_tree = driver.copy_of(1, "theirs/f", "theirs/g");
     in_foreign_tree.sources[0].tree = Some(tenant_id(1));
@@ -150,7 +152,7 @@ fn check_copy_requires_read_access(driver: &mut MultiTenant<'_>) {
     assert_eq!(try_copy(driver), Err(ErrorCode::NotFound), "revoked before the commit");
     driver.act(1, grant("theirs", 2, Relation::EDITOR)).unwrap();
     driver.act_in(2, 1, Action::Compose(in_foreign_tree)).unwrap();
-    assert_eq!(driver.reads(1, "theirs/g"), Ok(vec![copy(1_003).id]));
+    assert_eq!(driver.chunk_copy_ids(1, "theirs/g"), Ok(vec![copy(1_003).id]));
 }
 
 fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
@@ -162,11 +164,11 @@ fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
     driver.import(2, 1, "in").unwrap();
     driver.import(2, 2, "other").unwrap();
 
-    driver.copy(2, "in/large", "large").unwrap();
-    driver.copy(2, "in/small", "small").unwrap();
+    driver.copy_file(2, "in/large", "large").unwrap();
+    driver.copy_file(2, "in/small", "small").unwrap();
     let recreated = driver.copy_with_new_manifest(2, "in/large", "rebuilt");
     driver.act(2, Action::Compose(recreated)).unwrap();
-    assert_eq!(driver.reads(2, "rebuilt"), driver.reads(1, "shared/large"));
+    assert_eq!(driver.chunk_copy_ids(2, "rebuilt"), driver.chunk_copy_ids(1, "shared/large"));
     let mut both = driver.copy_of(2, "in/small", "both");
     both.sources.push(driver.copy_of(2, "other", "both").sources.remove(0));
     assert_eq!(
@@ -188,9 +190,9 @@ fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
     let late = driver.copy_of(2, "in/small", "late");
     driver.revoke(1, 1).unwrap();
     for path in ["large", "small", "rebuilt"] {
-        assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
+        assert_eq!(driver.chunk_copy_ids(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
     }
     assert_eq!(read_manifest_page(driver), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.act(2, Action::Compose(late)), Err(ErrorCode::ShareWithdrawn));
-    assert!(driver.reads(2, "other").is_ok(), "imported from another share");
+    assert!(driver.chunk_copy_ids(2, "other").is_ok(), "imported from another share");
 }

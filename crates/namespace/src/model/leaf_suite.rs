@@ -236,9 +236,9 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
         leaf_history.dedup_step();
         more = leaf_history.driver.resume(2, import, 300).unwrap().1;
     }
-    let read = leaf_history.driver.reads(2, "imported").unwrap();
+    let read = leaf_history.driver.chunk_copy_ids(2, "imported").unwrap();
     leaf_history.dedup_all();
-    assert_eq!(leaf_history.driver.reads(2, "imported").as_ref(), Ok(&read));
+    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "imported").as_ref(), Ok(&read));
     assert_eq!(
         leaf_history.driver.counters().references,
         leaf_history.references() + 70,
@@ -246,12 +246,12 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     );
 
     leaf_history.driver.revoke(1, 1).unwrap();
-    assert_eq!(leaf_history.driver.reads(2, "imported"), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(leaf_history.driver.reads(2, "own").as_ref(), Ok(&read));
+    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "imported"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "own").as_ref(), Ok(&read));
     leaf_history.remove(2, "own");
     leaf_history.drain();
     assert_eq!(
-        leaf_history.driver.reads(2, "imported"),
+        leaf_history.driver.chunk_copy_ids(2, "imported"),
         Err(ErrorCode::ShareWithdrawn),
         "the import stays revoked"
     );

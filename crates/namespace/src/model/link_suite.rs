@@ -75,13 +75,13 @@ pub fn check_links(engine: &mut dyn Engine) {
     assert_eq!(driver.act_in(1, 2, link(1, "dir/f", "in/f", 1)), Err(ErrorCode::NotFound));
     driver.act(2, grant("in", 1, Relation::EDITOR)).unwrap();
     driver.act_in(1, 2, link(1, "dir/f", "in/f", 2)).unwrap();
-    assert_eq!(driver.reads(2, "in/f"), Ok(vec![copy(100).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "in/f"), Ok(vec![copy(100).id]));
     // To link to another tenant's directory, the receiver must already have read access.
     assert_eq!(driver.act(2, link(1, "dir", "theirs", 3)), Err(ErrorCode::NotFound));
     driver.act(1, grant("dir/", 2, Relation::VIEWER)).unwrap();
     driver.act(2, link(1, "dir", "theirs/", 4)).unwrap();
     driver.engine.restart(true);
-    assert_eq!(driver.reads(2, "theirs/sub/large"), driver.reads(1, "dir/sub/large"));
+    assert_eq!(driver.chunk_copy_ids(2, "theirs/sub/large"), driver.chunk_copy_ids(1, "dir/sub/large"));
     let expected = [("theirs/f", None), ("theirs/sub/", None), ("theirs/sub/large", None)];
     let expected = expected.map(|(path, to): (_, Option<String>)| (path.to_owned(), to));
     assert_eq!(driver.list_with_targets(2, 2, "theirs/"), Ok(expected.to_vec()));
@@ -94,20 +94,20 @@ pub fn check_links(engine: &mut dyn Engine) {
 
     // The owner's changes are visible immediately.
     driver.put(1, "dir/f", with_copy(7, 700));
-    assert_eq!(driver.reads(2, "in/f"), Ok(vec![copy(700).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "in/f"), Ok(vec![copy(700).id]));
     driver.act(1, revoke("dir", 2)).unwrap();
-    assert_eq!(driver.reads(2, "theirs/sub/large"), Err(ErrorCode::LinkRevoked));
+    assert_eq!(driver.chunk_copy_ids(2, "theirs/sub/large"), Err(ErrorCode::LinkRevoked));
     assert!(
-        driver.reads(2, "in/f").is_ok() && driver.reads(2, "theirs/f").is_ok(),
+        driver.chunk_copy_ids(2, "in/f").is_ok() && driver.chunk_copy_ids(2, "theirs/f").is_ok(),
         "the file has its own grant"
     );
     driver.act(1, delete("dir/f", false)).unwrap();
-    assert_eq!(driver.reads(2, "in/f"), Err(ErrorCode::LinkDangling));
+    assert_eq!(driver.chunk_copy_ids(2, "in/f"), Err(ErrorCode::LinkDangling));
 
     // Deleting links does not delete their targets.
     driver.act(2, delete("in/", true)).unwrap();
     driver.act(2, delete("theirs", false)).unwrap();
-    assert_eq!(driver.reads(1, "dir/sub/large").unwrap().len(), 3);
+    assert_eq!(driver.chunk_copy_ids(1, "dir/sub/large").unwrap().len(), 3);
     assert_eq!(
         driver.share_events(2),
         [(AuditAction::CreateLink, "in/f".to_owned()), (AuditAction::CreateLink, "theirs".to_owned())]

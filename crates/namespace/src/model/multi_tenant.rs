@@ -108,7 +108,7 @@ impl<'e> MultiTenant<'e> {
         let command = ClientCommand { token, ..self.command(action) };
         let op = Box::new(match tree {
             None => Op::Client(command),
-            Some(tree) => Op::ClientIn { tree: tenant_id(tree), command },
+            Some(tree) => Op::ClientInTree { tree: tenant_id(tree), command },
         });
         let reply = self.op(Op::Audited(Audited { token, request: None, op }));
         check_invariants(self.engine);
@@ -213,7 +213,7 @@ impl<'e> MultiTenant<'e> {
     }
 
     /// Returns the copies of a file of tenant `n`, and asserts that all are live.
-    pub fn reads(&self, n: u8, path: &str) -> Result<Vec<CopyId>, ErrorCode> {
+    pub fn chunk_copy_ids(&self, n: u8, path: &str) -> Result<Vec<CopyId>, ErrorCode> {
         let request = ChunkRange { count: 64, ..ChunkRange::default() };
         let (_, chunks) = view(self.engine, |rows| code(query::resolve(rows, &token(n), path, request)))?;
         assert!(chunks.iter().all(|chunk| chunk.copy.state == CopyState::Live), "{path} is unreadable");
@@ -266,7 +266,7 @@ pub fn check_shares(engine: &mut dyn Engine) {
     driver.put_large(1, "d/sub/large", &[2, 3, 4]);
     // The importer already has its own copy of one of the contents.
     driver.put(2, "same", with_copy(1, 200));
-    let large = driver.reads(1, "d/sub/large").unwrap();
+    let large = driver.chunk_copy_ids(1, "d/sub/large").unwrap();
     assert_eq!(large.len(), 3);
     let before = driver.counters();
 
@@ -278,15 +278,19 @@ pub fn check_shares(engine: &mut dyn Engine) {
     let after = driver.counters();
     assert_eq!(after.copies, before.copies, "no bytes are copied");
     assert_eq!((after.references, after.contents_owned), (before.references + 4, before.contents_owned + 3));
-    assert_eq!(driver.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]), "the importer keeps its own copy");
-    assert_eq!(driver.reads(2, "in/theirs/sub/large"), Ok(large.clone()));
+    assert_eq!(
+        driver.chunk_copy_ids(2, "in/theirs/f"),
+        Ok(vec![copy(200).id]),
+        "the importer keeps its own copy"
+    );
+    assert_eq!(driver.chunk_copy_ids(2, "in/theirs/sub/large"), Ok(large.clone()));
 
     // Deleting the owner's files does not affect the importer.
     driver.act(1, delete("d/", true)).unwrap();
     driver.sweep();
     driver.engine.restart(true);
-    assert_eq!(driver.reads(1, "d/f"), Err(ErrorCode::NotFound));
-    assert_eq!(driver.reads(2, "in/theirs/sub/large"), Ok(large));
+    assert_eq!(driver.chunk_copy_ids(1, "d/f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.chunk_copy_ids(2, "in/theirs/sub/large"), Ok(large));
     assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound), "the share no longer exists");
 
     // Revoking the share makes the imported files unreadable, even if the importer has renamed them.
@@ -310,10 +314,10 @@ pub fn check_shares(engine: &mut dyn Engine) {
     assert_eq!(driver.revoke(2, 1), Err(ErrorCode::NotFound), "the share belongs to another tenant");
     driver.revoke(1, 1).unwrap();
     for path in ["in/theirs/e", "in/theirs/f", "mine/large"] {
-        assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
+        assert_eq!(driver.chunk_copy_ids(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
     }
     assert_eq!(read_manifest_page(&driver), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(driver.reads(2, "same"), Ok(vec![copy(200).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "same"), Ok(vec![copy(200).id]));
     assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound));
     assert_eq!(driver.revoke(1, 1), Err(ErrorCode::NotFound));
     let entries = driver.lists(2);
@@ -321,7 +325,7 @@ pub fn check_shares(engine: &mut dyn Engine) {
     assert!(entries.contains(&("same".to_owned(), 101, true)), "{entries:?}");
     // Revoked files can be overwritten and deleted.
     driver.put(2, "in/theirs/f", without_copy(1));
-    assert_eq!(driver.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "in/theirs/f"), Ok(vec![copy(200).id]));
     for path in ["in/", "mine/"] {
         driver.act(2, delete(path, true)).unwrap();
     }

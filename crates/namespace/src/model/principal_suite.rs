@@ -110,7 +110,7 @@ impl MultiTenant<'_> {
     /// Applies an action in the tree that `caller` names.
     pub fn in_tree(&mut self, caller: Caller, action: Action) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token: caller.token, ..self.command(action) };
-        match self.op(Op::ClientIn { tree: caller.tree.unwrap(), command }) {
+        match self.op(Op::ClientInTree { tree: caller.tree.unwrap(), command }) {
             Reply::Client(result) => result.map_err(|failure| failure.code),
             other => panic!("{other:?}"),
         }

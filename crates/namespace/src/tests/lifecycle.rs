@@ -60,7 +60,7 @@ fn suspended_tenant_admits_only_administrators() {
     assert_eq!(driver.visible_size(tenant_token(2), 1, "d/f"), Err(ErrorCode::NotFound));
     assert_eq!(driver.import(2, 1, "third"), Err(ErrorCode::NotFound));
     assert_eq!(driver.resume(2, pending, 100), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(driver.reads(2, "first/f").map(|copies| copies.len()), Ok(1));
+    assert_eq!(driver.chunk_copy_ids(2, "first/f").map(|copies| copies.len()), Ok(1));
     assert_eq!(driver.visible_size(TOKEN, 1, "d/f"), Ok(101));
 
     driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();

@@ -33,16 +33,16 @@ fn tenant_b() -> Grantee {
     Grantee::Tenant { name: "b".into() }
 }
 
-fn permit(path: &str, to: Grantee, change: PermissionChange) -> Action {
+fn set_permission(path: &str, to: Grantee, change: PermissionChange) -> Action {
     Action::SetPermission(SetPermission { path: path.to_owned(), to, change, idempotency: None })
 }
 
 fn grant(path: &str, to: Grantee, relation: Relation) -> Action {
-    permit(path, to, PermissionChange::Grant { relation, expires_ms: None })
+    set_permission(path, to, PermissionChange::Grant { relation, expires_ms: None })
 }
 
 fn revoke(path: &str, to: Grantee) -> Action {
-    permit(path, to, PermissionChange::Revoke { relation: None })
+    set_permission(path, to, PermissionChange::Revoke { relation: None })
 }
 
 /// A put with ids that no other put uses.
@@ -397,10 +397,11 @@ fn only_tree_owner_creates_shares() {
     assert_eq!((listing(token(OWNER_TENANT), None), listing(TOKEN, Some(tenant_id(1)))), (Ok(1), Ok(1)));
     // An administrator can, and the audit log records the administrator's tenant.
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
-    let op = Box::new(Op::ClientIn { tree: tenant_id(1), command });
+    let op = Box::new(Op::ClientInTree { tree: tenant_id(1), command });
     world.op(Op::Audited(Audited { token: TOKEN, request: None, op }));
     let log = verified(&world.rows, 0);
     let last = log[&Chain { tenant: tenant_id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
+    // `other` is the tenant that acted in this tree.
     assert_eq!((last.event.action, last.event.other), (AuditAction::RevokeShare, Some(tenant())));
 }
 
@@ -468,9 +469,12 @@ fn grant_expires_while_log_time_lags() {
         expires_ms: Some(world.wall_ms + ms),
     };
     let change = until(&world, 0);
-    assert_eq!(world.act_as_owner(permit("file", tenant_b(), change)), Err(ErrorCode::InvalidArgument));
+    assert_eq!(
+        world.act_as_owner(set_permission("file", tenant_b(), change)),
+        Err(ErrorCode::InvalidArgument)
+    );
     let change = until(&world, 50_000);
-    world.act_as_owner(permit("file", tenant_b(), change)).unwrap();
+    world.act_as_owner(set_permission("file", tenant_b(), change)).unwrap();
     assert_eq!(world.grantee_reads("file"), Ok(101));
     let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
     let at = |clock_ms| {
@@ -480,7 +484,7 @@ fn grant_expires_while_log_time_lags() {
     assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
     // An extended grant survives its original expiry.
     let change = until(&world, 90_000);
-    world.act_as_owner(permit("file", tenant_b(), change)).unwrap();
+    world.act_as_owner(set_permission("file", tenant_b(), change)).unwrap();
     assert_eq!(world.grant_row_counts(), [1, 1, 1]);
     world.advance(60_000);
     world.op(Op::Expire);
@@ -570,7 +574,7 @@ fn grant_to_revoked_key_is_revocable() {
     world.act(create_key(tenant_id(2), "second", 4, Access::Read)).unwrap();
     let key = || Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(4 << 8) };
     let long = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
-    world.act_as_owner(permit("file", key(), long)).unwrap();
+    world.act_as_owner(set_permission("file", key(), long)).unwrap();
     world.act(super::tenants::revoke(tenant_id(2), "second")).unwrap();
     assert_eq!(world.act_as_owner(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
     assert_eq!(world.act_as_owner(revoke("file", key())), Ok(Answer::Done));
@@ -584,7 +588,7 @@ fn grant_expired_during_downtime_allows_no_writes() {
     let mut world = World::with_grantee();
     let expires_ms = Some(world.wall_ms + 30 * DAY_MS);
     let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms };
-    world.act_as_owner(permit("dir", tenant_b(), change)).unwrap();
+    world.act_as_owner(set_permission("dir", tenant_b(), change)).unwrap();
     // Log time catches up only in steps.
     world.wall_ms += 30 * DAY_MS - 1;
     world.act_as_grantee(new_file("dir/before", 31)).unwrap();
@@ -597,7 +601,7 @@ fn temporary_owner_cannot_grant_beyond_expiry() {
     let mut world = World::with_grantee();
     let end = world.wall_ms + 50_000;
     let until = |relation, expires_ms| PermissionChange::Grant { relation, expires_ms };
-    world.act_as_owner(permit("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
+    world.act_as_owner(set_permission("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
     for (expires_ms, expected) in [
         (None, Err(ErrorCode::Forbidden)),
         (Some(end + 1), Err(ErrorCode::Forbidden)),
@@ -605,12 +609,12 @@ fn temporary_owner_cannot_grant_beyond_expiry() {
     ] {
         let change = until(Relation::VIEWER, expires_ms);
         assert_eq!(
-            world.act_as_grantee(permit("dir/sub", Grantee::Everybody, change)),
+            world.act_as_grantee(set_permission("dir/sub", Grantee::Everybody, change)),
             expected,
             "{expires_ms:?}"
         );
         assert_eq!(
-            world.act_as_grantee(permit("dir", tenant_b(), until(Relation::OWNER, expires_ms))),
+            world.act_as_grantee(set_permission("dir", tenant_b(), until(Relation::OWNER, expires_ms))),
             expected
         );
     }
@@ -622,7 +626,7 @@ fn errors_are_redacted_for_grantees() {
     world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     let refusal = |world: &mut World, action: Action| {
         let command = ClientCommand { token: token(GRANTEE_TENANT), ..world.command(action) };
-        match world.op(Op::ClientIn { tree: tenant_id(1), command }) {
+        match world.op(Op::ClientInTree { tree: tenant_id(1), command }) {
             Reply::Client(Err(failure)) => (failure.code, failure.message),
             other => panic!("{other:?}"),
         }
@@ -661,12 +665,12 @@ fn grants_are_audited() {
     let temporary =
         PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(4_107_542_400_000) };
     for action in [
-        permit("dir/one", Grantee::Everybody, temporary),
+        set_permission("dir/one", Grantee::Everybody, temporary),
         grant("other", Grantee::Everybody, Relation::VIEWER),
         revoke("dir/one", Grantee::Everybody),
     ] {
         let command = ClientCommand { token: token(GRANTEE_TENANT), ..world.command(action) };
-        let op = Box::new(Op::ClientIn { tree: tenant_id(1), command });
+        let op = Box::new(Op::ClientInTree { tree: tenant_id(1), command });
         world.op(Op::Audited(Audited { token: token(GRANTEE_TENANT), request: None, op }));
     }
     let log = verified(&world.rows, 0);

@@ -238,7 +238,7 @@ fn namespace_is_not_a_tenant() {
     driver.act_in(2, NAMESPACE, file("f", 20)).unwrap();
     let sharing = Sharing { change: SharingChange::Create(share_of("f", 1)), idempotency: None };
     let command = ClientCommand { token: TOKEN, ..driver.command(Action::Sharing(sharing)) };
-    match driver.op(Op::ClientIn { tree: tenant_id(NAMESPACE), command }) {
+    match driver.op(Op::ClientInTree { tree: tenant_id(NAMESPACE), command }) {
         Reply::Client(done) => assert_eq!(done.unwrap_err().code, ErrorCode::Forbidden),
         other => panic!("{other:?}"),
     }
@@ -422,7 +422,7 @@ fn user_access_is_limited_by_mount_and_membership() {
     };
     let writes = |driver: &mut MultiTenant<'_>, n| {
         let command = ClientCommand { token: user_token(1), ..driver.command(file("f", n)) };
-        match driver.op(Op::ClientIn { tree: tenant_id(NAMESPACE), command }) {
+        match driver.op(Op::ClientInTree { tree: tenant_id(NAMESPACE), command }) {
             Reply::Client(done) => done.map(drop).map_err(|failure| failure.code),
             other => panic!("{other:?}"),
         }
@@ -530,7 +530,7 @@ fn random_namespaces_match_model() {
                         let (id, should_succeed) =
                             (namespace.id, own.is_some_and(|(r, joined)| joined && r != Relation::VIEWER));
                         let command = ClientCommand { token: token(n), ..driver.command(file("f", step)) };
-                        let put = driver.op(Op::ClientIn { tree: id, command });
+                        let put = driver.op(Op::ClientInTree { tree: id, command });
                         assert_eq!(
                             matches!(put, Reply::Client(Ok(_))),
                             should_succeed,

@@ -75,7 +75,7 @@ fn import_enforces_share_restrictions() {
     assert_eq!(driver.import(2, 2, "b"), Ok((one_file(101), false)));
     driver.wall_ms = soon;
     assert_eq!(driver.import(2, 2, "c"), Err(ErrorCode::ShareEnded));
-    assert!(driver.reads(2, "b").is_ok(), "files imported before the expiry remain");
+    assert!(driver.chunk_copy_ids(2, "b").is_ok(), "files imported before the expiry remain");
 
     assert_eq!(driver.import(2, 3, "c"), Err(ErrorCode::Forbidden));
     assert_eq!(driver.import(3, 3, "c"), Ok((one_file(101), false)));
@@ -204,7 +204,7 @@ fn large_import_resumes_in_batches() {
     };
     assert_eq!((import_result, steps > 6), (full_totals, true));
     assert_eq!(driver.lists(3), driver.lists(2));
-    assert_eq!(driver.reads(3, "all/large"), driver.reads(2, "all/large"));
+    assert_eq!(driver.chunk_copy_ids(3, "all/large"), driver.chunk_copy_ids(2, "all/large"));
     // A client that missed the last reply can ask again. Other tenants cannot see the import.
     assert_eq!(driver.resume(3, import, 1), Ok((full_totals, false)));
     assert_eq!(driver.resume(2, import, 1), Err(ErrorCode::NotFound));
@@ -225,14 +225,17 @@ fn large_import_resumes_in_batches() {
         (2, 1),
         "a file stored at the target during the import is kept"
     );
-    assert_eq!(driver.reads(3, "later/large"), driver.reads(1, "d/large"));
-    assert_eq!(driver.reads(3, "later/sub/two").unwrap(), driver.reads(3, "all/sub/one").unwrap());
+    assert_eq!(driver.chunk_copy_ids(3, "later/large"), driver.chunk_copy_ids(1, "d/large"));
+    assert_eq!(
+        driver.chunk_copy_ids(3, "later/sub/two").unwrap(),
+        driver.chunk_copy_ids(3, "all/sub/one").unwrap()
+    );
 
     // A revocation midway stops the import and revokes the files imported so far.
     let (import, _, _) = driver.import_by(3, 1, "never", (None, 2)).unwrap();
     driver.revoke(1, 1).unwrap();
     assert_eq!(driver.resume(3, import, 1), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(driver.reads(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.chunk_copy_ids(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
     driver.sweep();
 }
 
@@ -251,8 +254,8 @@ fn import_stops_when_shared_directory_is_replaced() {
     let secret = PutFile { entry_id, directory_seed, ..put("d/b", with_copy(3, 102)) };
     driver.act(1, Action::PutFile(secret)).unwrap();
     assert_eq!(driver.resume(2, import, FULL_BATCH), Err(ErrorCode::NotFound));
-    assert_eq!(driver.reads(2, "in/b"), Err(ErrorCode::NotFound));
-    assert!(driver.reads(2, "in/a").is_ok(), "files already imported remain");
+    assert_eq!(driver.chunk_copy_ids(2, "in/b"), Err(ErrorCode::NotFound));
+    assert!(driver.chunk_copy_ids(2, "in/a").is_ok(), "files already imported remain");
 }
 
 #[test]
@@ -270,7 +273,7 @@ fn import_replaces_damaged_copy_only_with_live_one() {
     let counters = driver.counters();
     assert_eq!((counters.references, counters.delete_queue), (4, 0), "a damaged copy may be the only one");
     driver.import(2, 3, "better").unwrap();
-    assert_eq!(driver.reads(2, "f"), Ok(vec![copy(300).id]));
+    assert_eq!(driver.chunk_copy_ids(2, "f"), Ok(vec![copy(300).id]));
     assert_eq!(driver.counters().delete_queue, 1);
 }
 
@@ -288,15 +291,15 @@ fn imports_survive_tenant_deletion() {
     // Files imported with `keep` belong to the importer permanently, and can be shared onward.
     driver.share(2, share_of("kept", 3)).unwrap();
     driver.revoke(1, 2).unwrap();
-    assert!(driver.reads(2, "kept").is_ok());
+    assert!(driver.chunk_copy_ids(2, "kept").is_ok());
     driver.share(1, share_of("d/sub/", 4)).unwrap();
-    let large = driver.reads(2, "in/large").unwrap();
+    let large = driver.chunk_copy_ids(2, "in/large").unwrap();
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
     assert_eq!(driver.import(2, 4, "late"), Err(ErrorCode::NotFound), "the share ends with its owner");
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
     driver.sweep();
-    assert_eq!(driver.reads(2, "in/large"), Ok(large));
-    assert!(driver.reads(2, "kept").is_ok() && driver.reads(2, "in/sub/one").is_ok());
+    assert_eq!(driver.chunk_copy_ids(2, "in/large"), Ok(large));
+    assert!(driver.chunk_copy_ids(2, "kept").is_ok() && driver.chunk_copy_ids(2, "in/sub/one").is_ok());
     // 150 chunks, two small files from the directory, and the kept file.
     assert_eq!(driver.counters().references, 153);
     // Nothing remains of the deleted tenants except audit records, usage records and the index of imports.

@@ -62,7 +62,7 @@ impl World {
         action: Action,
     ) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token, ..self.command(action) };
-        let reply = self.op(Op::ClientIn { tree, command });
+        let reply = self.op(Op::ClientInTree { tree, command });
         check_invariants(&self.rows);
         match reply {
             Reply::Client(result) => result.map_err(|f| f.code),
@@ -80,7 +80,7 @@ impl World {
         world
     }
 
-    fn reads(&self, token: TokenHash, path: &str) -> Result<u64, ErrorCode> {
+    fn readable_size(&self, token: TokenHash, path: &str) -> Result<u64, ErrorCode> {
         self.reads_in(Caller { token, tree: None }, path)
     }
 
@@ -133,14 +133,14 @@ fn tenant_trees_are_isolated() {
     let mut world = World::with_two_tenants();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
     world.act_as(token(2), Action::PutFile(put("f", with_copy(2, 200)))).unwrap();
-    assert_eq!(world.reads(token(1), "f"), Ok(101));
-    assert_eq!(world.reads(token(2), "f"), Ok(102));
-    assert_eq!(world.reads(TOKEN, "f"), Err(ErrorCode::NotFound));
+    assert_eq!(world.readable_size(token(1), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(2), "f"), Ok(102));
+    assert_eq!(world.readable_size(TOKEN, "f"), Err(ErrorCode::NotFound));
     // Knowing the hash of another tenant's content gives no access to it.
     let claim = put("g", without_copy(1));
     assert_eq!(world.act_as(token(2), Action::PutFile(claim)), Err(ErrorCode::CopyGone));
     world.act_as(token(2), delete("f", false)).unwrap();
-    assert_eq!(world.reads(token(1), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(1), "f"), Ok(101));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn tenant_management_requires_administrator() {
     world.act_in(token(1), tenant_id(1), file()).unwrap();
     world.act_in(TOKEN, tenant_id(2), file()).unwrap();
     assert_eq!(world.act_in(TOKEN, tenant_id(7), file()), Err(ErrorCode::NotFound));
-    assert_eq!(world.reads(token(2), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(2), "f"), Ok(101));
     assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(2)) }, "f"), Ok(101));
     assert_eq!(world.tenants(TenantSelector::Named("b".into()))[0].usage.files, 1);
 }
@@ -185,7 +185,7 @@ fn key_access_holds_until_revoked() {
     let mut world = World::with_two_tenants();
     world.act(create_key(tenant_id(1), "reader", 3, Access::Read)).unwrap();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
-    assert_eq!(world.reads(token(3), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(3), "f"), Ok(101));
     let file = || Action::PutFile(put("g", with_copy(1, 100)));
     assert_eq!(world.act_as(token(3), file()), Err(ErrorCode::Forbidden));
 
@@ -209,12 +209,12 @@ fn key_access_holds_until_revoked() {
     let first = world.command(revoke(tenant_id(1), "first"));
     assert_eq!(world.send(&first), Ok(Answer::Done));
     assert_eq!(world.act_as(token(1), file()), Err(ErrorCode::Unauthenticated));
-    assert_eq!(world.reads(token(1), "f"), Err(ErrorCode::Unauthenticated));
-    assert_eq!(world.reads(token(3), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(1), "f"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.readable_size(token(3), "f"), Ok(101));
     // The name is free again, and a retry of the revocation does not affect the new key.
     world.act(create_key(tenant_id(1), "first", 4, Access::Write)).unwrap();
     assert_eq!(world.send(&first), Ok(Answer::Done));
-    assert_eq!(world.reads(token(4), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(4), "f"), Ok(101));
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn administrator_cannot_lock_itself_out() {
     let second = Bootstrap { principal: PrincipalId::from_random(0x55), token: token(5), ..first };
     assert!(matches!(world.op(Op::Bootstrap(second)), Reply::Bootstrapped(Ok(_))));
     assert_eq!(world.act_as(token(5), revoke(tenant(), &keys[0].name)), Ok(Answer::Done));
-    assert_eq!(world.reads(TOKEN, ""), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.readable_size(TOKEN, ""), Err(ErrorCode::Unauthenticated));
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
 
     let command = world.command(delete_tenant(tenant_id(1)));
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: tenant_id(1) }));
-    assert_eq!(world.reads(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(world.readable_size(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
     assert_eq!(
         world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(1)) }, ""),
         Err(ErrorCode::NotFound)
@@ -292,7 +292,7 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
     world.act(create("a", 3)).unwrap();
     world.act(create_key(tenant_id(3), "first", 3, Access::Write)).unwrap();
-    assert_eq!(world.reads(token(3), "d1/f1"), Err(ErrorCode::NotFound));
+    assert_eq!(world.readable_size(token(3), "d1/f1"), Err(ErrorCode::NotFound));
     // A retry of the deletion does not affect the new tenant.
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: tenant_id(1) }));
     assert_eq!(world.act(delete_tenant(tenant_id(1))), Err(ErrorCode::NotFound));
@@ -302,8 +302,8 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     assert!(world.tenants(TenantSelector::Deleted).is_empty());
     let mentions_tenant = |key: &&Vec<u8>| key.windows(16).any(|part| part == tenant_id(1).as_bytes());
     assert_eq!(world.rows.keys().find(mentions_tenant), None, "rows of the deleted tenant remain");
-    assert_eq!(world.reads(token(2), "f"), Ok(101));
-    assert_eq!(world.reads(token(3), ""), Ok(0));
+    assert_eq!(world.readable_size(token(2), "f"), Ok(101));
+    assert_eq!(world.readable_size(token(3), ""), Ok(0));
     assert_eq!(world.counters().references, 1);
 }
 
@@ -391,5 +391,5 @@ fn retried_delete_returns_original_tenant() {
     for target in [tenant_id(1), tenant_id(7), tenant_id(2)] {
         assert_eq!(world.act(delete_idempotently(target)), Ok(Answer::Tenant { id: tenant_id(1) }));
     }
-    assert_eq!(world.reads(token(2), ""), Ok(0), "another tenant still exists");
+    assert_eq!(world.readable_size(token(2), ""), Ok(0), "another tenant still exists");
 }

@@ -188,7 +188,7 @@ fn revoked_directory_leaves_the_index_page_by_page() {
     driver.share(1, CreateShare { max_imports: Some(1), ..share_of("d/", 1) }).unwrap();
     driver.import(2, 1, "imported").unwrap();
     driver.revoke(1, 1).unwrap();
-    assert_eq!(driver.reads(2, "imported/1"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.chunk_copy_ids(2, "imported/1"), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(index.rows().len(), 10, "the revocation itself removes one page");
     // Each page is processed by a newly started filer.
     let restarted = || runtime().block_on(open_filer(&index.url, false));

@@ -143,7 +143,7 @@ fn golden_commands() {
         &format!("{head}060410{T}01ac0200000000"),
     );
     let Op::Client(command) = client(Action::AbandonManifest { manifest: manifest() }).op else { panic!() };
-    let in_other_tree = Proposal { wall_ms: 5, op: Op::ClientIn { tree: tenant(), command } };
+    let in_other_tree = Proposal { wall_ms: 5, op: Op::ClientInTree { tree: tenant(), command } };
     check(in_other_tree, &format!("010509 10{T}{h}10{M}070210{M}").replace(' ', ""));
     check(Proposal { wall_ms: 5, op: Op::ClearTenants }, "01050a");
     check(Proposal { wall_ms: 5, op: Op::ActivateVersion { version: 2 } }, "01051102");
