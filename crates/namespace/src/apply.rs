@@ -5,155 +5,24 @@
 //! *answer* is the reply to a client command, which is stored for retries. *Log time* is a clock that is
 //! replicated through the log and never decreases.
 
-use std::time::Duration;
-
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::TenantId;
 
-use super::command::{
-    Action, Audited, Bootstrap, Bootstrapped, Caller, ClientCommand, Op, Proposal, Reply, TokenHash,
-};
+use super::command::{Action, Audited, Bootstrap, Bootstrapped, Caller, ClientCommand, Op, Proposal, Reply};
 use super::rows::{Batch, Rows, RowsError, read};
 use super::session::Admission;
 use super::{
     audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, leaves, manifest,
-    merge, path, pending_renames, permissions, put, refused, rename, session, shared_namespaces, shares,
-    staging, stored_backup, sweep, tenants, uploads,
+    merge, pending_renames, permissions, put, refused, rename, session, shared_namespaces, shares, staging,
+    stored_backup, sweep, tenants, uploads,
 };
-use crate::limits::{LOG_TIME_JUMP_MAX, LOG_TIME_LEAD_MAX};
+use crate::authentication::require_write;
+use crate::context::Context;
+use crate::limits::LOG_TIME_JUMP_MAX;
+use crate::log_state::supported_log_row;
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::schema::keys;
-use crate::schema::values::{
-    Access, Answer, Counters, LogTimeRow, Row, SessionRow, TenantNameRow, TokenRow, UsageRow,
-};
-
-/// Why an operation failed.
-#[derive(Debug)]
-pub enum Refusal {
-    /// The request is invalid or the state forbids it. Returned to the caller.
-    Failure(Failure),
-    /// The rows could not be read, so the outcome is unknown.
-    Rows(RowsError),
-}
-
-impl From<RowsError> for Refusal {
-    fn from(error: RowsError) -> Self {
-        Self::Rows(error)
-    }
-}
-
-impl From<Failure> for Refusal {
-    fn from(failure: Failure) -> Self {
-        Self::Failure(failure)
-    }
-}
-
-impl From<path::PathError> for Refusal {
-    fn from(error: path::PathError) -> Self {
-        Self::Failure(error.into())
-    }
-}
-
-/// The result of an operation.
-pub type OpResult<T> = Result<T, Refusal>;
-
-/// Returns a refusal with the error `code`.
-pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> OpResult<T> {
-    Err(Refusal::Failure(Failure::new(code, message)))
-}
-
-/// The batch to which a command is applied, with the command's time and caller.
-pub(super) struct Context<'c, 'b> {
-    pub batch: &'c mut Batch<'b>,
-    /// The proposer's wall-clock time.
-    pub wall_ms: u64,
-    /// The log time: a replicated clock that never decreases, in ms since the Unix epoch.
-    pub log_ms: u64,
-    /// The active state-machine version. A change in behaviour applies only from the version that
-    /// introduced it.
-    pub version: u8,
-    /// The caller's token and request id, for commands that are audited.
-    pub audited_caller: Option<(TokenHash, Option<u64>)>,
-    /// Whether the command may reference other tenants' copies. See [`super::cross_tenant`].
-    pub across_tenants: bool,
-    /// The counters as updated so far. Cached because one command may update them several times.
-    counters: Option<Counters>,
-}
-
-impl Context<'_, '_> {
-    pub fn read<R: Row>(&self, key: &[u8]) -> Result<Option<R>, RowsError> {
-        read(self.batch, key)
-    }
-
-    pub fn exists(&self, key: &[u8]) -> Result<bool, RowsError> {
-        Ok(self.batch.get(key)?.is_some())
-    }
-
-    /// Returns the log time at which `lifetime` ends. Log time runs fast while it catches up with
-    /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
-    /// wrong clock cannot extend a lifetime by years.
-    pub fn expiry_after(&self, lifetime: Duration) -> u64 {
-        let latest_start = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
-        self.wall_ms.clamp(self.log_ms, latest_start).saturating_add(lifetime.as_millis() as u64)
-    }
-
-    /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
-    pub fn timestamp_ms(&self) -> u64 {
-        self.expiry_after(Duration::ZERO)
-    }
-
-    pub fn counters(&self) -> Result<Counters, RowsError> {
-        match self.counters {
-            Some(counters) => Ok(counters),
-            None => Ok(self.read(&keys::counters())?.unwrap_or_default()),
-        }
-    }
-
-    /// Updates the counters. They are written when the command finishes.
-    pub fn update_counters(&mut self, change: impl FnOnce(&mut Counters)) -> Result<(), RowsError> {
-        let mut counters = self.counters()?;
-        change(&mut counters);
-        self.counters = Some(counters);
-        Ok(())
-    }
-
-    /// Accrues the tenant's storage use up to now, then applies `change` to its usage row.
-    pub fn update_usage(
-        &mut self,
-        tenant: TenantId,
-        change: impl FnOnce(&mut UsageRow),
-    ) -> Result<(), RowsError> {
-        let key = keys::usage(tenant);
-        let mut usage: UsageRow = self.read(&key)?.unwrap_or_default();
-        charging::advance_meter(self, tenant, &mut usage)?;
-        change(&mut usage);
-        self.batch.put(key, &usage);
-        Ok(())
-    }
-}
-
-/// Returns the log time of `rows`, or 0 before the first command.
-pub fn log_time(rows: &dyn Rows) -> Result<u64, RowsError> {
-    Ok(log_row(rows)?.ms)
-}
-
-fn log_row(rows: &dyn Rows) -> Result<LogTimeRow, RowsError> {
-    Ok(read(rows, &keys::log_time())?.unwrap_or(LogTimeRow { ms: 0, version: 1 }))
-}
-
-/// Returns the active state-machine version.
-///
-/// # Errors
-/// Fails if that version is newer than `supported`, or cannot be read.
-pub fn active_version(rows: &dyn Rows, supported: u8) -> Result<u8, RowsError> {
-    Ok(supported_log_row(rows, supported)?.version)
-}
-
-fn supported_log_row(rows: &dyn Rows, supported: u8) -> Result<LogTimeRow, RowsError> {
-    match log_row(rows)? {
-        row if row.version > supported => Err(RowsError::Newer { active: row.version, supported }),
-        row => Ok(row),
-    }
-}
+use crate::schema::values::{Access, Answer, LogTimeRow, SessionRow, TenantNameRow, TokenRow};
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
 /// copies that it supplied: see [`collect_unused_copies`].
@@ -390,40 +259,6 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
         Action::Compose(request) => compose::compose(context, (command.token, auth), request),
         Action::Discard(request) => refused::discard(context, (&command.token, auth), request),
         Action::Administer(request) => tenants::administer(context, (&command.token, auth), request),
-    }
-}
-
-/// Returns the principal that a token identifies.
-///
-/// # Errors
-/// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended.
-pub fn authenticate(rows: &dyn Rows, token: &super::command::TokenHash) -> OpResult<TokenRow> {
-    let Some(auth) = read::<TokenRow>(rows, &keys::token(token))? else {
-        return refuse(
-            ErrorCode::Unauthenticated,
-            "the bearer token is invalid; it is unknown or was revoked",
-        );
-    };
-    if let Some(end) = auth.ends_ms
-        && end <= log_time(rows)?.max(rows.clock_ms())
-    {
-        let text = "the key has expired, or this secret was replaced by a rotation; ask for a new one";
-        return refuse(ErrorCode::Unauthenticated, text);
-    }
-    if auth.is_suspended {
-        let text = "the tenant is suspended; its keys are disabled until a cluster administrator resumes it";
-        return refuse(ErrorCode::Forbidden, text);
-    }
-    Ok(auth)
-}
-
-/// Fails with `forbidden` unless the principal has write access.
-pub(super) fn require_write(auth: &TokenRow) -> OpResult<()> {
-    match auth.access {
-        Access::Write => Ok(()),
-        Access::Read => {
-            refuse(ErrorCode::Forbidden, format!("principal {} has read-only access", auth.principal))
-        }
     }
 }
 

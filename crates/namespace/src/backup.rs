@@ -9,9 +9,9 @@
 use hay_common::audit::Action;
 use hay_common::ids::BackupId;
 
-use super::apply::Context;
 use super::audit;
 use super::command::Reply;
+use super::context::Context;
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::limits::BACKUPS_MAX;
 use crate::schema::keys::{self, Family, Key};

@@ -8,11 +8,12 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::CDC_CHUNK_BYTES_MIN;
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::Caller;
+use super::context::Context;
 use super::permissions::authorize_full;
 use super::policy;
 use super::principals::require_tenant_access;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Rows, RowsError, read};
 use crate::limits::CHUNKING_POLICIES_MAX;
 use crate::schema::chunking::{ChunkingRow, chunking};

@@ -14,11 +14,12 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ManifestId, ShareId, TenantId};
 use hay_common::limits::COMPOSED_PARTS_MAX;
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::{Caller, NewContent, TokenHash};
+use super::context::Context;
 use super::directory::entry_at;
 use super::pending_renames::TreeView;
 use super::permissions::{RequiredAccess, identify};
+use super::refusal::{OpResult, refuse};
 use super::rows::Rows;
 use super::shares::check_import_readable;
 use super::{encryption, put, quota};

@@ -13,9 +13,10 @@ use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
-use super::apply::{Context, OpResult, refuse};
 use super::charging::{SINCE as CHARGING_SINCE, shared};
 use super::command::ChunkRef;
+use super::context::Context;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, first, read};
 use super::{cross_tenant, encryption, staging};
 use crate::schema::charging::Source;

@@ -9,10 +9,10 @@
 use hay_common::ids::ContentHash;
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
-use super::apply::OpResult;
 use super::command::{Action, Caller};
 use super::content::live_reference;
 use super::permissions::identify;
+use super::refusal::OpResult;
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::limits::MERGE_COPIES_MAX;
 use crate::schema::keys::{self, Family};

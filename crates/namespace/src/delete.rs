@@ -5,14 +5,15 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::Delete;
+use super::context::Context;
 use super::directory::{check_condition, check_no_directory_conflict, check_no_file_conflict, entry_at};
 use super::feed::append_changes;
 use super::links::check_no_link;
 use super::path::EntryPath;
 use super::permissions::queue_grant_removal;
 use super::put::drop_content;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk};
 use super::{chunking, encryption, shared_namespaces};
 use crate::limits::DELETE_BATCH_MAX;

@@ -6,11 +6,12 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::{Condition, MakeDirectory};
+use super::context::Context;
 use super::feed::append_changes;
 use super::path::EntryPath;
 use super::pending_renames::check_name_available;
+use super::refusal::{OpResult, refuse};
 use super::rename::track_path_size;
 use super::rows::{Rows, RowsError, read};
 use super::{links, quota};

@@ -17,10 +17,11 @@ use hay_common::ids::{ContentHash, Cookie, CopyId, NeedleKey, VolumeId};
 use hay_common::model::{CopyState, Location};
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Context, log_time};
 use super::backup;
 use super::command::Reply;
 use super::content::remove_needle_index;
+use super::context::Context;
+use super::log_state::log_time;
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use super::staging;
 use crate::schema::keys::{self, Family, Key};

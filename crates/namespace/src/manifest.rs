@@ -11,9 +11,10 @@ use hay_common::ids::{ContentHash, ManifestId, ShareId, TenantId};
 use hay_common::limits::{FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::Chunk;
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::AddReferences;
+use super::context::Context;
 pub(super) use super::leaves::row_before;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, RowsError, first, read};
 use super::{content, encryption, leaves, quota};
 use crate::limits::MANIFEST_TTL;

@@ -12,9 +12,9 @@ use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 use serde::{Deserialize, Serialize};
 
-use super::apply::Context;
 use super::command::Reply;
 use super::content::release_copy;
+use super::context::Context;
 use super::gc::is_held;
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use crate::limits::MERGE_COPIES_MAX;

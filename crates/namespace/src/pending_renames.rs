@@ -11,8 +11,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::RENAME_BATCH_ENTRIES_MAX;
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::Reply;
+use super::context::Context;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Visit, Walk, first, read};
 use crate::limits::RENAME_BATCH_BYTES_MAX;
 use crate::schema::keys::{self, Family, Key};

@@ -8,10 +8,11 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
-use super::apply::{Context, OpResult, refuse};
+use super::context::Context;
 use super::directory::entry_at;
 use super::path::EntryPath;
 use super::pending_renames::TreeView;
+use super::refusal::{OpResult, refuse};
 use crate::schema::policy::DirectoryPolicy;
 use crate::schema::values::TokenRow;
 
@@ -76,7 +77,7 @@ pub(super) fn on_delete<T>(policies: &mut Vec<DirectoryPolicy<T>>, deleted: &[Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::Refusal;
+    use crate::refusal::Refusal;
 
     #[test]
     fn policy_count_is_limited() {

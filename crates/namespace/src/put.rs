@@ -10,14 +10,15 @@ use hay_common::limits::{
     CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX,
 };
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::{NewContent, PutFile};
+use super::context::Context;
 use super::directory::{
     check_condition, check_no_directory_conflict, entry_at, make_parents, missing_parents,
 };
 use super::feed::append_changes;
 use super::path::EntryPath;
 use super::pending_renames::check_name_available;
+use super::refusal::{OpResult, refuse};
 use super::rename::track_path_size;
 use super::rows::{Rows, RowsError};
 use super::{content, encryption, links, manifest, quota};

@@ -17,15 +17,17 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX, REFS_
 use hay_common::model::{Chunk, EntryInfo, LocatedChunk};
 use hay_permissions::Relation;
 
-use super::apply::{OpResult, Refusal, authenticate, log_time, refuse, require_write};
+use super::authentication::{authenticate, require_write};
 use super::command::{Caller, Idempotency, NewContent, PutFile, TokenHash};
 use super::directory::{check_no_directory_conflict, check_no_file_conflict, entry_at};
 use super::entry_cache::EntryCache;
 use super::gc::{Garbage, garbage};
+use super::log_state::log_time;
 use super::manifest::row_before;
 use super::path::EntryPath;
 use super::pending_renames::TreeView;
 use super::permissions::{Requester, RequiredAccess, identify};
+use super::refusal::{OpResult, Refusal, refuse};
 use super::refused::check_refused_limit;
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use super::session::{IdempotencyState, is_answered, lookup_idempotency, previous_put_answer};
@@ -349,7 +351,7 @@ pub fn read_manifest(
     // A shared leaf does not record which files use it, so access to it cannot be checked.
     let row = if is_leaf(id) { None } else { read::<ManifestRow>(rows, &keys::manifest(tenant, id))? };
     let exists = row.as_ref().is_some_and(|row| matches!(row.state, ManifestState::Published { .. }));
-    let access = requester.authorize_now(rows, RequiredAccess::Transfer(Relation::VIEWER));
+    let access = requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER));
     // A deleted file's grants are removed with it, which must not be reported as a revocation.
     if exists {
         access.map_err(as_forbidden)?

@@ -5,7 +5,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 
-use super::apply::{Context, OpResult, refuse};
+use super::context::Context;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Rows, RowsError, read};
 use crate::limits::TENANT_BYTES_MAX;
 use crate::schema::keys;

@@ -10,12 +10,15 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_permissions::Relation;
 
-use super::apply::{Context, OpResult, log_time, refuse, require_write};
+use super::authentication::require_write;
 use super::command::{Caller, TokenHash};
+use super::context::Context;
 use super::directory::entry_at;
+use super::log_state::log_time;
 use super::pending_renames::TreeView;
 use super::permissions::{Requester, RequiredAccess, identify};
 use super::quota::{bytes, check_hard_limits, usage};
+use super::refusal::{OpResult, refuse};
 use super::rows::{Rows, RowsError, read};
 use super::{content, manifest};
 use crate::limits::REFUSED_BYTES_MIN;
@@ -100,7 +103,7 @@ pub fn check_incoming(
     let requester = identify(rows, caller)?;
     requester.authorize_now(
         rows,
-        path.map_or(RequiredAccess::Transfer(Relation::EDITOR), RequiredAccess::Write),
+        path.map_or(RequiredAccess::AnywhereInTree(Relation::EDITOR), RequiredAccess::Write),
     )?;
     require_write(&requester.auth)?;
     let tenant = requester.auth.tenant;

@@ -4,8 +4,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, RENAME_BATCH_ENTRIES_MAX};
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::Rename;
+use super::context::Context;
 use super::delete::{last_entries, remove_all};
 use super::directory::{
     check_condition, check_no_directory_conflict, check_no_file_conflict, entry_at, make_parents,
@@ -15,6 +15,7 @@ use super::feed::append_changes;
 use super::links::check_no_link;
 use super::path::EntryPath;
 use super::pending_renames::{check_name_available, check_subtree_available, pending};
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk};
 use super::{chunking, encryption, quota, shared_namespaces};
 use crate::limits::{PENDING_RENAMES_MAX, RENAME_BATCH_BYTES_MAX, RENAME_CHECKED_MAX};

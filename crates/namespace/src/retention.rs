@@ -3,8 +3,9 @@
 //!
 //! *Log time* is a clock that is replicated through the log and never decreases.
 
-use super::apply::{Context, log_time};
 use super::command::Reply;
+use super::context::Context;
+use super::log_state::log_time;
 use super::rows::{Order, Rows, RowsError, first};
 use crate::limits::RETENTION_BATCH_MAX;
 use crate::schema::keys::{self, Family, Key};

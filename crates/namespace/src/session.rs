@@ -15,9 +15,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
 use hay_common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_TTL, SESSION_WINDOW};
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::is_valid_answer;
 use super::command::{Action, ClientCommand, Idempotency, SessionsOpened};
+use super::context::Context;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::limits::{SESSION_IDLE_MIN, SESSION_TTL, SESSIONS_MAX, SESSIONS_PER_GRANT_MAX};
 use crate::schema::keys::{self, Family};

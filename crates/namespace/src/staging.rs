@@ -16,11 +16,13 @@ use hay_common::staged::StagedData;
 use hay_permissions::Relation;
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Context, OpResult, refuse, require_write};
+use super::authentication::require_write;
 use super::command::{Caller, ChunkRef, NewContent, Reply};
 use super::content::{record_unused_copy, remove_needle_index};
+use super::context::Context;
 use super::permissions::{RequiredAccess, authorize_for};
 use super::put::put_file;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use super::{encryption, quota};
 use crate::schema::keys::{self, Family};
@@ -49,7 +51,7 @@ fn location(number: u64) -> Location {
 /// # Errors
 /// `unauthenticated`, `forbidden`; `not_found` if the caller has no write access to the named tree.
 pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
-    let auth = authorize_for(rows, caller, RequiredAccess::Transfer(Relation::EDITOR))?;
+    let auth = authorize_for(rows, caller, RequiredAccess::AnywhereInTree(Relation::EDITOR))?;
     require_write(&auth)?;
     Ok(auth.tenant)
 }

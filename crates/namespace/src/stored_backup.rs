@@ -15,9 +15,9 @@ use hay_common::backup::BackupPart;
 use hay_common::ids::{BackupId, ContentHash, CopyId};
 use hay_common::model::{Copy, CopyState, Location};
 
-use super::apply::Context;
 use super::backup::backups;
 use super::command::Reply;
+use super::context::Context;
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::limits::SESSION_TTL;
 use crate::schema::keys::{self, Family, Key};

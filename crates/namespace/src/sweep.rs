@@ -6,8 +6,8 @@
 
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 
-use super::apply::Context;
 use super::command::Reply;
+use super::context::Context;
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use super::{backup, content, manifest, permissions, stored_backup, uploads};
 use crate::limits::{DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};

@@ -7,10 +7,10 @@ use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::model::EntryKind;
 use hay_metadata::lookup::ResolveItem;
-use hay_namespace::apply::Refusal;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::audit::{AuditedRead, CROSS_TENANT_SINCE, SINCE, is_due};
 use hay_namespace::command::{Audited, Op, Reply, TokenHash};
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_proto::rpc::request_id;
 

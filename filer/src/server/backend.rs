@@ -7,8 +7,8 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_consensus::{Group, GroupCounters, GroupMember, GroupStatus};
-use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Proposal, Reply, decode, encode};
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{ClockedRows, Rows};
 use tokio::sync::watch;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::BackupId;
 use hay_common::model::Copy;
-use hay_namespace::apply::Refusal;
 use hay_namespace::backup::{RetainedBackup, backups};
 use hay_namespace::command::{Op, Reply, TokenHash};
 use hay_namespace::limits::BACKUPS_MAX;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::stored_backup::is_in_volumes;
 
 use super::backup_export::{BackupExport, ExportState, open_for_download, read_piece, unreadable};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
-use hay_namespace::apply::OpResult;
 use hay_namespace::command::{Bootstrap, Bootstrapped, Op, Reply, TokenHash};
+use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{TenantNameRow, TokenRow};

@@ -9,13 +9,14 @@ use hay_common::charging::Charging;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, TenantId};
 use hay_jobs::Progress;
-use hay_namespace::apply::{Refusal, log_time};
 use hay_namespace::charging::apportion::{Page, page};
 use hay_namespace::charging::contents::{ContentReport, content};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
 use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
 use hay_namespace::charging::{ChargeBatch, Metering, Next, SINCE, is_due, stale_meters, state};
 use hay_namespace::command::{Caller, Op, Reply, TokenHash};
+use hay_namespace::log_state::log_time;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 

@@ -16,7 +16,6 @@ use hay_common::random::SharedRandom;
 use hay_metadata::keys::KeyQuery;
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals};
-use hay_namespace::apply::{OpResult, Refusal};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
     Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
@@ -26,6 +25,7 @@ use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::limits::SESSION_TTL;
 use hay_namespace::permissions::query::resolve_tree;
 use hay_namespace::query::{self, ClusterTotals, ContentHint, ListQuery, PutCheck, TokenInfo};
+use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::schema::shares::SharingAnswer;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_POLL_INTERVAL;
-use hay_namespace::apply::Refusal;
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{Caller, Op, Reply};
 use hay_namespace::feed::is_due;
 use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, dependencies};
 use hay_namespace::limits::RETENTION_BATCH_MAX;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::core::{Core, unexpected_reply};

@@ -8,8 +8,9 @@ use hay_common::disk::SharedDisk;
 use hay_common::limits::MIB;
 use hay_common::random::Random;
 use hay_consensus::{ForcedRecovery, Survivor};
-use hay_namespace::apply::{Refusal, log_time};
 use hay_namespace::command::{Op, Proposal, encode};
+use hay_namespace::log_state::log_time;
+use hay_namespace::refusal::Refusal;
 
 use super::config::CACHE_SIZE_MB_DEFAULT;
 use super::filer::StartError;

@@ -18,10 +18,11 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
 use hay_common::model::{Copy, Location, VolumeState};
 use hay_metadata::status::{ContentsCheck, ReconcilerTotals, UnreadableCopy, VolumeCheck};
-use hay_namespace::apply::{Refusal, log_time};
 use hay_namespace::encryption::check::missing_metadata;
 use hay_namespace::gc::is_held;
+use hay_namespace::log_state::log_time;
 use hay_namespace::reconcile::{expected_copies, needles_referenced};
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::stored_backup::is_retained_part;
 

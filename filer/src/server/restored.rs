@@ -3,7 +3,7 @@
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::ids::{BackupId, ClusterId};
 use hay_common::random::{Random, SharedRandom};
-use hay_namespace::apply::log_time;
+use hay_namespace::log_state::log_time;
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::keys::{self, Key};
 use hay_namespace::schema::values::{BackupRow, RestoredRow, Row};

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_namespace::apply::{OpResult, Refusal, active_version};
 use hay_namespace::command::{Op, Reply};
+use hay_namespace::log_state::active_version;
+use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::rows::Rows;
 
 use super::core::{Core, unexpected_reply};

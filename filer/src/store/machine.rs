@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_consensus::{StateError, StateMachine};
-use hay_namespace::apply::{active_version, apply};
+use hay_namespace::apply::apply;
 use hay_namespace::command::{Op, Proposal, Reply};
 use hay_namespace::feed::query::DEPENDENCY_FAMILIES;
+use hay_namespace::log_state::active_version;
 use hay_namespace::prefetch;
 use hay_namespace::rows::{Batch, Rows, RowsError, read};
 use hay_namespace::schema::keys;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_namespace::apply::Refusal;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use tokio::sync::Semaphore;
 

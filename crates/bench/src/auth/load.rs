@@ -371,13 +371,13 @@ mod tests {
     use hay_common::random::SeededRandom;
     use hay_filer::PathIndexMode;
     use hay_filer::store::{self, Effort, Reader};
-    use hay_namespace::apply::Refusal;
     use hay_namespace::command::{Condition, NewContent, PutFile};
     use hay_namespace::permissions::{
         Grantee, PermissionChange, RequiredAccess, SetPermission, authorize_for,
     };
     use hay_namespace::principals::PrincipalRef;
     use hay_namespace::query::whoami;
+    use hay_namespace::refusal::Refusal;
     use hay_namespace::rows::{Order, Rows, Walk};
     use hay_namespace::schema::keys::Family;
     use hay_namespace::schema::values::EncryptedSecret;

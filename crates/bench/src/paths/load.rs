@@ -140,8 +140,8 @@ mod tests {
     use hay_common::random::SeededRandom;
     use hay_filer::PathIndexMode;
     use hay_filer::store::{self, Effort, Reader};
-    use hay_namespace::apply::Refusal;
     use hay_namespace::command::{Action, ChunkRef, ClientCommand, Condition, NewContent, Op, PutFile};
+    use hay_namespace::refusal::Refusal;
     use hay_namespace::rows::{Order, Rows, Walk};
     use hay_namespace::schema::keys::Family;
 

@@ -14,7 +14,7 @@ use hay_common::audit::{Action, Denied, Outcome};
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{OpResult, authenticate};
+use crate::authentication::authenticate;
 use crate::command::{Caller, TokenHash};
 use crate::limits::{
     AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
@@ -22,6 +22,7 @@ use crate::limits::{
 };
 use crate::links::destination_of;
 use crate::permissions::query::resolve_tree;
+use crate::refusal::OpResult;
 use crate::rows::Rows;
 use crate::schema::grants::NO_TENANT;
 

@@ -12,8 +12,8 @@ use super::denials::{Attempt, Denial, DenialLog, Target};
 use super::{
     AuditedRead, CROSS_TENANT_SINCE, CROSS_TENANT_WRITES_SINCE, CrossTenantRead, SINCE, record_bounded,
 };
-use crate::apply::Context;
 use crate::command::{Action as ClientAction, ClientCommand, Reply, TokenHash};
+use crate::context::Context;
 use crate::limits::AUDIT_CROSS_TENANT_KEPT_MAX;
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::rows::RowsError;

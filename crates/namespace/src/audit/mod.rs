@@ -11,8 +11,8 @@ use hay_common::audit::{Chain, ChainedRecord, Event, Stream};
 use hay_common::ids::{EntryId, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::apply::Context;
 use super::command::{Reply, TokenHash};
+use super::context::Context;
 use super::retention;
 use super::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family};

@@ -8,10 +8,11 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 
 use super::decode_record;
-use crate::apply::{OpResult, authenticate, refuse};
+use crate::authentication::authenticate;
 use crate::command::TokenHash;
 use crate::limits::{AUDIT_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
 use crate::principals::require_tenant_access;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{AuditChainRow, AuditRow, Row};

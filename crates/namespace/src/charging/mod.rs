@@ -13,8 +13,9 @@ use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Context, log_time};
 use super::command::Reply;
+use super::context::Context;
+use super::log_state::log_time;
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use crate::schema::charging::{ChargingRow, Meter, PartialCharge, RoundCursor, charging, usage_day};
 use crate::schema::keys::{self, Family};

@@ -9,10 +9,12 @@ use hay_common::ids::TenantId;
 
 use super::meter::{self, DAY_MS, day_of};
 use super::state;
-use crate::apply::{OpResult, authenticate, log_time, refuse};
+use crate::authentication::authenticate;
 use crate::command::TokenHash;
 use crate::limits::USAGE_REPORT_DAYS_MAX;
+use crate::log_state::log_time;
 use crate::principals::require_tenant_access;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::charging::{ChargingRow, DailyUsage, usage_day};
 use crate::schema::keys;

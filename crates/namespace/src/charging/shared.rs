@@ -16,10 +16,12 @@ use hay_common::model::Chunk;
 
 use super::SINCE;
 use super::revoked::{Revocations, is_unrevoked};
-use crate::apply::{Context, OpResult, require_write};
+use crate::authentication::require_write;
 use crate::command::Caller;
+use crate::context::Context;
 use crate::limits::{IMPORT_SOURCES_MAX, NAMESPACES_PER_TENANT_MAX};
 use crate::permissions::authorize_full;
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::charging::{
     ContentRefRow, ImportedRow, ShareType, SharedContentRow, Side, Source, shared_content, shared_contents,

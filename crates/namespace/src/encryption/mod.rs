@@ -16,8 +16,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, DomainKeyId, TenantId};
 use hay_common::model::Copy;
 
-use super::apply::{Context, OpResult, refuse};
+use super::context::Context;
 use super::policy;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, first, read};
 use crate::limits::ENCRYPTION_POLICIES_MAX;
 use crate::schema::encryption::{

@@ -10,12 +10,13 @@ use hay_common::ids::{ContentHash, TenantId};
 use hay_common::model::{Codec, CopyState};
 
 use super::{key_material_for, mode_for_new_copy, required_mode, secret_for, tree_row, upload_encryption};
-use crate::apply::{OpResult, authenticate};
+use crate::authentication::authenticate;
 use crate::command::{Caller, TokenHash};
 use crate::cross_tenant::find_shareable_copy;
 use crate::limits::{KEY_MAINTENANCE_BATCH_MAX, TENANTS_REPORTED_MAX};
 use crate::permissions::{authorize_full, identify};
 use crate::principals::require_tenant_access;
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::encryption::{
     DomainKeyRow, EncryptionPolicy, EncryptionRow, domain_key, domain_key_in, parse_secret_dependency,

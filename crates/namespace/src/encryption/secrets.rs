@@ -14,8 +14,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
 
 use super::to_stored;
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::Reply;
+use crate::context::Context;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, RowsError, first};
 use crate::schema::encryption::{
     DomainKeyRow, EncryptionRow, ImportedKeyRow, domain_key, encryption, imported_key, secret_dependencies,

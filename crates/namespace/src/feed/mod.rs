@@ -9,8 +9,8 @@
 
 use hay_common::ids::TenantId;
 
-use super::apply::Context;
 use super::command::Reply;
+use super::context::Context;
 use super::retention;
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family};

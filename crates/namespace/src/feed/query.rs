@@ -10,10 +10,10 @@ use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, LIST_PAGE_MA
 use sha2::{Digest, Sha256};
 
 use super::{read_feed, truncated};
-use crate::apply::{OpResult, refuse};
 use crate::command::Caller;
 use crate::limits::{CHANGES_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
 use crate::permissions::{RequiredAccess, authorize_for, authorize_full};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::shared_namespaces::member;

@@ -9,9 +9,9 @@ use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
 use hay_common::manifest::{Child, Node};
 use hay_common::model::Chunk;
 
-use crate::apply::Context;
 use crate::command::Reply;
 use crate::content;
+use crate::context::Context;
 use crate::manifest::refs_number;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{self, Key};

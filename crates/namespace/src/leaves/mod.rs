@@ -14,7 +14,7 @@ use hay_common::ids::{ManifestId, TenantId};
 use hay_common::limits::MANIFEST_FANOUT;
 use hay_common::model::Chunk;
 
-use super::apply::Context;
+use super::context::Context;
 use super::manifest::refs_number;
 use super::rows::{Order, Rows, RowsError, Walk, first};
 use crate::schema::keys::{self, Family};

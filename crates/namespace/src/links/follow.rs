@@ -9,13 +9,14 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::model::LinkTarget;
 
-use crate::apply::{OpResult, Refusal, authenticate, refuse};
+use crate::authentication::authenticate;
 use crate::command::Caller;
 use crate::directory::entry_at;
 use crate::path::EntryPath;
 use crate::pending_renames::TreeView;
 use crate::permissions::{Requester, RequiredAccess, identify, name_of};
 use crate::query::not_found;
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Rows, RowsError};
 use crate::schema::keys;
 use crate::schema::links::StoredTarget;

@@ -14,8 +14,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_permissions::Relation;
 
-use super::apply::{Context, OpResult, Refusal, authenticate, refuse};
+use super::authentication::authenticate;
 use super::command::{Action, Caller, Condition, NewContent, PutFile, TokenHash};
+use super::context::Context;
 use super::directory::check_unused_name;
 use super::path::EntryPath;
 use super::pending_renames::RenameOverlay;
@@ -23,6 +24,7 @@ use super::permissions::{
     Grantee, PermissionChange, RequiredAccess, SetPermission, apply_set_permission, identify, lookup_entry,
     tenant_has_access,
 };
+use super::refusal::{OpResult, Refusal, refuse};
 use super::shared_namespaces::is_shared_namespace;
 use super::{audit, put, quota};
 use crate::limits::AUDIT_SHARES_KEPT_MAX;

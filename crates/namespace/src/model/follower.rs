@@ -1,8 +1,8 @@
 //! A test client that mirrors a tree from its change feed alone. The mirror must always equal the tree.
 
 use super::*;
-use crate::apply::Refusal;
 use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
+use crate::refusal::Refusal;
 
 /// An entry's id and, for a file, its content.
 type MirroredEntry = (EntryId, Option<FileSummary>);

@@ -510,6 +510,7 @@ impl<'e> History<'e> {
                 let (directory, is_same_kind) = (self.rng.random(), self.rng.random_range(0..9) > 0);
                 Action::Rename(Rename {
                     from: self.path(directory),
+                    // The target is a directory if the source is one, or the opposite if the kinds differ.
                     to: self.path(directory == is_same_kind),
                     replace: self.rng.random(),
                     condition: self.condition(),
@@ -566,7 +567,7 @@ impl<'e> History<'e> {
             if let (Err(code), Action::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })) =
                 (&predicted, &command.action)
                 && let Some(new) = chunk.new_copy
-                // See [`History::known_copy`].
+                // A put is not retried with a copy that another put has reused; see `known_copy`.
                 && (code.remedy() == Remedy::FixRequest || !self.reused_copies.contains(&new.id))
             {
                 self.refused.push((command.clone(), *code));

@@ -13,8 +13,8 @@ use hay_common::limits::REFS_PER_ROW_MAX;
 
 use super::audit_suite::verified;
 use super::*;
-use crate::apply::{OpResult, Refusal};
 use crate::limits::IMPORT_BATCH_MAX;
+use crate::refusal::{OpResult, Refusal};
 use crate::schema::shares::{ImportTotals, SecretHash, SharingAnswer};
 use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 

@@ -13,14 +13,16 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
 use hay_permissions::{Relation, Subject};
 
-use crate::apply::{OpResult, Refusal, authenticate, log_time, refuse};
+use crate::authentication::authenticate;
 use crate::command::{Action, Caller};
+use crate::log_state::log_time;
 use crate::path::EntryPath;
 use crate::pending_renames::TreeView;
 use crate::permissions::path_tuples::PathTuples;
 use crate::permissions::subjects::{SubjectSet, members_of};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::principals::require_tenant_access;
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Rows, read};
 use crate::schema::keys;
 use crate::schema::uploads::{UploadKey, UploadRow};
@@ -49,12 +51,12 @@ pub enum RequiredAccess<'p> {
     /// Create or change the entry at a path.
     Write(&'p str),
     /// Remove or replace the entry at a path, which changes its parent directory.
-    Replace(&'p str),
+    RemoveOrReplace(&'p str),
     /// Grant access to others.
     Share(&'p str),
     /// Continue an upload or download that was authorised for some path. Holding this relation anywhere in
     /// the tree suffices, because only the gateway knows the transfer's unguessable ids.
-    Transfer(Relation),
+    AnywhereInTree(Relation),
     /// Manage the tree, as one of the tenant's own keys or managers. A shared namespace is managed by its
     /// owner tenants.
     Manage,
@@ -72,12 +74,16 @@ impl<'p> RequiredAccess<'p> {
             // The sources are checked separately.
             Action::Compose(compose) => single(Self::Write(&compose.file.path)),
             Action::MakeDirectory(make) => single(Self::Write(&make.path)),
-            Action::Delete(delete) | Action::ContinueDelete(_, delete) => single(Self::Replace(&delete.path)),
-            Action::Rename(rename) => [Some(Self::Replace(&rename.from)), Some(Self::Replace(&rename.to))],
-            Action::AddReferences(_) | Action::AbandonManifest { .. } | Action::Discard(_) => {
-                single(Self::Transfer(Relation::EDITOR))
+            Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
+                single(Self::RemoveOrReplace(&delete.path))
             }
-            Action::ReportDamaged { .. } => single(Self::Transfer(Relation::VIEWER)),
+            Action::Rename(rename) => {
+                [Some(Self::RemoveOrReplace(&rename.from)), Some(Self::RemoveOrReplace(&rename.to))]
+            }
+            Action::AddReferences(_) | Action::AbandonManifest { .. } | Action::Discard(_) => {
+                single(Self::AnywhereInTree(Relation::EDITOR))
+            }
+            Action::ReportDamaged { .. } => single(Self::AnywhereInTree(Relation::VIEWER)),
             Action::SetPermission(permit) => single(Self::Share(&permit.path)),
             Action::Upload(UploadOp::Begin(begin)) if !begin.file.path.is_empty() => {
                 single(Self::Write(&begin.file.path))
@@ -86,7 +92,7 @@ impl<'p> RequiredAccess<'p> {
             Action::Upload(UploadOp::CompleteRechunked(complete)) => single(Self::Write(&complete.path)),
             Action::Upload(UploadOp::Join(join)) => single(Self::Write(&join.file.path)),
             Action::Upload(UploadOp::Abort { started_by: Some(_), .. }) => single(Self::Manage),
-            Action::Upload(_) => single(Self::Transfer(Relation::EDITOR)),
+            Action::Upload(_) => single(Self::AnywhereInTree(Relation::EDITOR)),
             Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => {
                 single(Self::Write(&link.target))
             }
@@ -98,9 +104,9 @@ impl<'p> RequiredAccess<'p> {
     fn relation(self) -> Relation {
         match self {
             Self::Read(_) => Relation::VIEWER,
-            Self::Write(_) | Self::Replace(_) => Relation::EDITOR,
+            Self::Write(_) | Self::RemoveOrReplace(_) => Relation::EDITOR,
             Self::Share(_) | Self::Manage => Relation::OWNER,
-            Self::Transfer(relation) => relation,
+            Self::AnywhereInTree(relation) => relation,
         }
     }
 }
@@ -310,17 +316,18 @@ impl Requester {
         let tuples = PathTuples::new(rows, tenant, &subject_set);
         // Most callers have no grant in the tree at all. Refuse them before reading it, so that timing
         // reveals nothing.
-        let minimum = if let RequiredAccess::Transfer(relation) = need { relation } else { Relation::VIEWER };
+        let minimum =
+            if let RequiredAccess::AnywhereInTree(relation) = need { relation } else { Relation::VIEWER };
         let Some(known_grant) = tuples.any(minimum, now_ms)? else { return no_access() };
         if !is_active(rows, tenant)? {
             return no_access();
         }
         let (path, include_self) = match need {
-            RequiredAccess::Transfer(_) | RequiredAccess::Manage => return Ok(()),
+            RequiredAccess::AnywhereInTree(_) | RequiredAccess::Manage => return Ok(()),
             RequiredAccess::Read(path) | RequiredAccess::Write(path) | RequiredAccess::Share(path) => {
                 (path, true)
             }
-            RequiredAccess::Replace(path) => (path, false),
+            RequiredAccess::RemoveOrReplace(path) => (path, false),
         };
         let relation = need.relation();
         let path = EntryPath::parse(path)?;

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::remove;
 use super::subjects::ReadBudget;
-use crate::apply::Context;
+use crate::context::Context;
 use crate::limits::DELETE_BATCH_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::schema::grants;

@@ -13,9 +13,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 
-use super::apply::{Context, OpResult, refuse};
 use super::audit;
+use super::context::Context;
 use super::path::EntryPath;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, collect_keys, read};
 use super::shared_namespaces::check_grant_allowed;
 use super::tenants::keys_of_principal;

@@ -13,10 +13,11 @@ use hay_permissions::{
 };
 
 use super::subjects::{BOUNDED_SINCE, SubjectSet, members_of};
-use crate::apply::{OpResult, active_version};
 use crate::directory::entry_at;
 use crate::limits::{PERMISSION_BREADTH_MAX, PERMISSION_DEPTH_MAX, PERMISSION_READS_MAX};
+use crate::log_state::active_version;
 use crate::path::EntryPath;
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::grants;
 use crate::schema::keys::Family;

@@ -14,12 +14,14 @@ use super::subjects::SubjectSet;
 use super::{
     Grantee, RequiredAccess, authorize_for, find_tenant, identify, name_of, object_of, principal_in,
 };
-use crate::apply::{OpResult, Refusal, authenticate, log_time, refuse};
+use crate::authentication::authenticate;
 use crate::command::{Caller, TokenHash};
 use crate::limits::GRANTS_LISTED_MAX;
+use crate::log_state::log_time;
 use crate::path::EntryPath;
 use crate::pending_renames::TreeView;
 use crate::principals::principal_by_id;
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::{Family, Key};
 use crate::schema::values::{Access, GrantRow, Row};

@@ -9,8 +9,8 @@ use hay_common::ids::TenantId;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Userset};
 
 use super::groups::{groups_of, members_of_group, principal_in};
-use crate::apply::active_version;
 use crate::limits::PERMISSION_READS_MAX;
+use crate::log_state::active_version;
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::grants::NO_TENANT;
 use crate::schema::principals::principal;

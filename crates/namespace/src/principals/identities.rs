@@ -12,10 +12,11 @@ use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::IDENTITY_BYTES_MAX;
 
 use super::PrincipalRef;
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::TokenHash;
+use crate::context::Context;
 use crate::limits::{IDENTITIES_PER_TENANT_MAX, IDENTITIES_PER_USER_MAX};
 use crate::principals::{find_principal, principal_by_id};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::keys::{self, Key};
 use crate::schema::principals::{IdentityRow, identities, identity};

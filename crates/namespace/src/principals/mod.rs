@@ -11,9 +11,11 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::USERS_PER_TENANT_MAX;
 
-use super::apply::{Context, OpResult, refuse, require_write};
+use super::authentication::require_write;
 use super::command::Change;
+use super::context::Context;
 use super::permissions::{self, subject_of};
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, collect_keys, read};
 use super::tenants::{change_tokens, check_name, existing_tenant, keys_of_principal, remove_key};
 use crate::limits::GROUPS_PER_TENANT_MAX;

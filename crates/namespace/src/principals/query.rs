@@ -5,10 +5,11 @@ use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
 use super::{PrincipalRef, identities};
-use crate::apply::{OpResult, authenticate, refuse};
+use crate::authentication::authenticate;
 use crate::command::TokenHash;
 use crate::permissions::{members, principal_in};
 use crate::principals::find_principal;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, Walk, read};
 use crate::schema::grants::parse_grant;
 use crate::schema::keys::Key;

@@ -7,9 +7,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
 use super::{is_shared_namespace, member_of};
-use crate::apply::{OpResult, refuse};
 use crate::limits::DELETE_BATCH_MAX;
 use crate::permissions::{Grantee, grants_to_tenant};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, collect_keys};
 
 /// Checks that a permission may be granted or revoked at a path. In a shared namespace, only members can

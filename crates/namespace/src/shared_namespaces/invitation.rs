@@ -8,10 +8,11 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
 use super::member_of;
-use crate::apply::{OpResult, active_version, refuse};
 use crate::command::Action;
 use crate::directory::entry_at;
+use crate::log_state::active_version;
 use crate::permissions::Requester;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::shared_namespaces::{MOUNT_DIRECTORY, SharedNamespaceRow, mount_path, namespace_key};
 use crate::shares::{Sharing, SharingChange};

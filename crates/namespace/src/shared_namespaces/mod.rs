@@ -12,9 +12,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_permissions::Relation;
 
-use super::apply::{Context, OpResult, refuse};
+use super::context::Context;
 use super::encryption::SetEncryption;
 use super::permissions::{find_tenant, revoke_member, set_member_relation};
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use super::tenants::{check_name, insert_tree};
 use super::{chunking, encryption, quota};

@@ -11,8 +11,8 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 
 use super::{Namespace, member_of};
-use crate::apply::{Context, OpResult, Refusal, refuse};
 use crate::command::{Caller, Condition, NewContent, PutFile};
+use crate::context::Context;
 use crate::delete::remove_all;
 use crate::directory::{check_unused_name, entry_at};
 use crate::feed::append_changes;
@@ -20,6 +20,7 @@ use crate::limits::AUDIT_SHARES_KEPT_MAX;
 use crate::path::EntryPath;
 use crate::pending_renames::{RenameOverlay, TreeView};
 use crate::permissions::{RequiredAccess, identify, name_of};
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, first, read};
 use crate::schema::keys;
 use crate::schema::links::StoredTarget;

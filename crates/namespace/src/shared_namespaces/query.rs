@@ -4,10 +4,10 @@ use hay_common::ids::TenantId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
 use super::{MemberRow, SharedNamespaceRow, find, member_of, members_of};
-use crate::apply::OpResult;
 use crate::command::Caller;
 use crate::limits::NAMESPACES_PER_TENANT_MAX;
 use crate::permissions::{authorize_full, name_of};
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::keys::{self, Family};
 use crate::schema::shared_namespaces::{

@@ -16,8 +16,8 @@ use hay_common::ids::{EntryId, ImportId, ManifestId, ShareId, TenantId};
 use hay_common::limits::PATH_DEPTH_MAX;
 
 use super::ImportShared;
-use crate::apply::{Context, OpResult, Refusal, refuse};
 use crate::command::{AddReferences, ChunkRef, Condition, MakeDirectory, NewContent, PutFile};
+use crate::context::Context;
 use crate::directory::{check_unused_name, entry_at, make_directory};
 use crate::limits::{
     AUDIT_SHARES_KEPT_MAX, IMPORT_BATCH_MAX, IMPORTS_KEPT_MAX, RENAME_BATCH_BYTES_MAX,
@@ -25,6 +25,7 @@ use crate::limits::{
 };
 use crate::manifest::{self, ImportOrigin};
 use crate::pending_renames::TreeView;
+use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys::{self, Key};

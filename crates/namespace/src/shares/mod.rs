@@ -13,10 +13,11 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ShareId, TenantId};
 use hay_common::limits::SEGMENT_BYTES_MAX;
 
-use super::apply::{Context, OpResult, refuse};
 use super::command::TokenHash;
+use super::context::Context;
 use super::directory::{check_no_directory_conflict, check_no_file_conflict, entry_at};
 use super::path::EntryPath;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use super::shared_namespaces::is_shared_namespace;
 use super::{audit, links};

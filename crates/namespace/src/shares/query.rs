@@ -3,9 +3,10 @@
 use hay_common::ids::ShareId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
-use crate::apply::{OpResult, require_write};
+use crate::authentication::require_write;
 use crate::command::Caller;
 use crate::permissions::authorize_full;
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::Family;
 use crate::schema::shares::{self, ShareRow};

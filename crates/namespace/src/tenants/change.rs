@@ -13,11 +13,12 @@ use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Rol
 use hay_metadata::tenants::Quota;
 
 use super::{create, delete_tenant, lifecycle, secrets, tenant_not_found};
-use crate::apply::{Context, OpResult};
 use crate::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::TokenHash;
+use crate::context::Context;
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::principals::{self, is_user_key};
+use crate::refusal::OpResult;
 use crate::rows::RowsError;
 use crate::schema::keys;
 use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};

@@ -4,8 +4,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 
 use super::{check_name, non_admin_tenant, secrets::change_tokens};
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::TokenHash;
+use crate::context::Context;
+use crate::refusal::{OpResult, refuse};
 use crate::schema::keys;
 use crate::schema::values::{Answer, TenantNameRow, TenantRow, TokenRow};
 

@@ -10,8 +10,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::SEGMENT_BYTES_MAX;
 
-use super::apply::{Context, OpResult, authenticate, refuse};
+use super::authentication::authenticate;
 use super::command::{Reply, TokenHash};
+use super::context::Context;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use super::{
     audit, charging, chunking, delete, encryption, feed, manifest, permissions, principals,

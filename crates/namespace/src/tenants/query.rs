@@ -5,11 +5,12 @@ use hay_common::ids::TenantId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
 use super::require_administrator;
-use crate::apply::{OpResult, authenticate, refuse};
+use crate::authentication::authenticate;
 use crate::command::TokenHash;
 use crate::limits::TENANTS_REPORTED_MAX;
 use crate::principals::query::require_manager;
 use crate::principals::require_tenant_access;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::principals::principal;

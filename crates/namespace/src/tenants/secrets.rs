@@ -9,11 +9,12 @@ use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
 
 use super::{check_name, existing_tenant};
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::TokenHash;
+use crate::context::Context;
 use crate::limits::KEY_PREVIOUS_SECRETS_MAX;
 use crate::principals::find_principal;
 use crate::principals::{PrincipalRef, identities};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::schema::keys::{self, Key};
 use crate::schema::tenants::access_key;

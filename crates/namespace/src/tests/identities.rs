@@ -8,7 +8,7 @@ use hay_common::limits::IDENTITY_BYTES_MAX;
 
 use super::tenants::code;
 use super::*;
-use crate::apply::{Refusal, authenticate};
+use crate::authentication::authenticate;
 use crate::limits::IDENTITIES_PER_USER_MAX;
 use crate::model::audit_suite::verified;
 use crate::model::multi_tenant::{MultiTenant, tenant_id};
@@ -17,6 +17,7 @@ use crate::model::principal_suite::{
 };
 use crate::principals::PrincipalChange;
 use crate::principals::query::{PrincipalSelector, list_principals};
+use crate::refusal::Refusal;
 use crate::schema::keys::Family;
 
 fn remove_identity(user: &str, subject: &str) -> Change {

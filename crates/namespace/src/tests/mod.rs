@@ -9,10 +9,10 @@ use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, Ses
 use hay_common::limits::*;
 use hay_common::model::{Chunk, Copy, CopyState, EntryKind};
 
-use super::apply::Refusal;
 use super::command::*;
 use super::model::*;
 use super::query::{self, ChunkRange, ListQuery};
+use super::refusal::Refusal;
 use super::rows::MemoryRows;
 use crate::limits::*;
 use crate::schema::keys;

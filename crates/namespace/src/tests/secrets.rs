@@ -2,6 +2,9 @@
 //!
 //! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
 //! administrator's token. *Log time* is the clock that is replicated through the log.
+//!
+//! Test key `n` has the name `token n`, and `user_token(n)` presents secret `n`. A tenant's first key has the
+//! name `key`.
 
 use super::tenants::{code, revoke};
 use super::*;

@@ -7,7 +7,8 @@ use hay_common::audit::{Action as AuditAction, CLUSTER, Stream};
 use hay_permissions::Relation;
 
 use super::*;
-use crate::apply::{active_version, apply, log_time};
+use crate::apply::apply;
+use crate::log_state::{active_version, log_time};
 use crate::model::audit_suite::verified;
 use crate::model::link_suite::grant;
 use crate::model::multi_tenant::{MultiTenant, tenant_id, token};

@@ -14,8 +14,9 @@ use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_
 use hay_common::model::Chunk;
 
 use super::{AddChunks, ChunkSource, chunks_of_piece, load_open, received_totals, renew, store_totals};
-use crate::apply::{Context, OpResult, refuse};
+use crate::context::Context;
 use crate::manifest::row_before;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys;
 use crate::schema::uploads::{UploadKey, UploadMode, UploadRow};

@@ -13,9 +13,10 @@ use hay_common::limits::{
 };
 
 use super::{BeginUpload, chunks_of_piece, store_totals};
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::{NewContent, PutFile};
+use crate::context::Context;
 use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, collect_keys};
 use crate::schema::uploads::{self, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, EmptyValue};

@@ -12,9 +12,10 @@ use hay_common::model::Chunk;
 use super::{
     CompleteRechunked, CompleteUpload, EXPIRES_WITH_UPLOAD, UploadProgress, load_open, received_totals,
 };
-use crate::apply::{Context, OpResult, refuse};
 use crate::command::{ChunkRef, NewContent, PutFile};
+use crate::context::Context;
 use crate::limits::UPLOAD_RESULT_RETENTION;
+use crate::refusal::{OpResult, refuse};
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, EmptyValue, RefsRow, TokenRow};
 use crate::{content, encryption, manifest, put, quota};

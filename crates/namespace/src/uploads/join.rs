@@ -15,9 +15,10 @@ use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX};
 
 use super::complete::{content_of, publish_file, store_result};
 use super::{UploadProgress, load_open, received_totals, store_totals};
-use crate::apply::{Context, OpResult, refuse};
+use crate::context::Context;
 use crate::limits::{UPLOAD_JOINED_ROWS_MAX, UPLOAD_PARTS_MAX};
 use crate::manifest::{STRICTEST_ENCRYPTION, row_before};
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, Walk};
 use crate::schema::keys::{self, Key};
 use crate::schema::uploads::{UploadDoneRow, UploadKey};

@@ -18,8 +18,9 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
 
-use super::apply::{Context, OpResult, refuse};
+use super::context::Context;
 use super::manifest;
+use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, collect_keys, read};
 use crate::limits::UPLOAD_RENEWAL_MIN;
 use crate::schema::keys::{self, Family};

@@ -10,11 +10,11 @@ use hay_common::limits::LIST_PAGE_MAX;
 use hay_permissions::Relation;
 
 use super::{load_open, received_totals, upload_not_found};
-use crate::apply::OpResult;
 use crate::command::Caller;
 use crate::limits::{LIST_PAGE_BYTES_MAX, UPLOAD_PAGE_CHUNKS};
 use crate::manifest::refs_number;
 use crate::permissions::{RequiredAccess, authorize_for};
+use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::uploads::{self, UploadDoneRow, UploadKey, UploadRow};
@@ -45,7 +45,7 @@ pub enum UploadState {
 }
 
 fn authorize_uploader(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
-    authorize_for(rows, caller, RequiredAccess::Transfer(Relation::EDITOR))
+    authorize_for(rows, caller, RequiredAccess::AnywhereInTree(Relation::EDITOR))
 }
 
 /// Returns one of the caller's uploads.

@@ -5,7 +5,7 @@
 
 use deadpool_postgres::ClientWrapper;
 use hay_common::ids::TenantId;
-use hay_namespace::apply::log_time;
+use hay_namespace::log_state::log_time;
 use hay_namespace::rows::{Order, RowsError, Walk};
 use hay_namespace::schema::keys::{self, Family, ID_BYTES};
 use hay_namespace::schema::shares::{ShareRow, share_in};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{ContentHash, EntryId, ShareId, TenantId};
-use hay_namespace::apply::log_time;
+use hay_namespace::log_state::log_time;
 use hay_namespace::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use hay_namespace::schema::keys::{self, Family, ID_BYTES};
 use hay_namespace::schema::shares::{ShareRow, share_in};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hay_common::ids::BackupId;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::apply::Refusal;
+use hay_namespace::refusal::Refusal;
 
 use crate::limits::{BACKUP_DOWNLOAD_IDLE_TIMEOUT, BACKUP_SNAPSHOT_TIMEOUT};
 use crate::server::backend::Backend;

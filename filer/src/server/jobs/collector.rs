@@ -11,10 +11,10 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{GC_GRACE, RPC_BATCH_ITEMS_MAX};
 use hay_common::retry::RetryPolicy;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::apply::Refusal;
 use hay_namespace::backup::has_unpinnable;
 use hay_namespace::command::{MarkedCopy, Op, Reply};
 use hay_namespace::gc::{Cursor, is_due, marked_copies, needles};
+use hay_namespace::refusal::Refusal;
 
 use crate::limits::{
     GC_BACKOFF_MAX, GC_BATCH_MAX, GC_INTERVAL, GC_INTERVAL_MIN, GC_MARK_COMMANDS_MAX, GC_THROTTLE_FACTOR,

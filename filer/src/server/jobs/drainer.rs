@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Op, Reply};
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::Counters;

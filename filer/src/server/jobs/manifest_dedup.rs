@@ -7,9 +7,9 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_common::ids::{ManifestId, TenantId};
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Op, Reply};
 use hay_namespace::leaves::next_to_dedup;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::leadership::{Leadership, STANDBY, standby_if_deposed};

@@ -14,9 +14,9 @@ use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
 use hay_jobs::{Job, Next, Progress};
 use hay_metadata::status::MergerStatus;
-use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Merge, Op, Reply};
 use hay_namespace::merge::{Duplicates, duplicates};
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use sha2::{Digest, Sha256};
 

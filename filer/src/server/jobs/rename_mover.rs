@@ -6,9 +6,9 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Op, Reply};
 use hay_namespace::pending_renames::next_pending_tenant;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};

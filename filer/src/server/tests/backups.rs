@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_common::ids::BackupId;
 use hay_common::model::Location;
-use hay_namespace::apply::Refusal;
+use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{MemoryRows, Order, Rows, Walk};
 use hay_proto::rpc::to_failure;
 

@@ -1,0 +1,82 @@
+//! The state that an operation works on while a command is applied.
+
+use std::time::Duration;
+
+use hay_common::ids::TenantId;
+
+use crate::charging;
+use crate::command::TokenHash;
+use crate::limits::LOG_TIME_LEAD_MAX;
+use crate::rows::{Batch, Rows, RowsError, read};
+use crate::schema::keys;
+use crate::schema::values::{Counters, Row, UsageRow};
+
+/// The batch to which a command is applied, with the command's time and caller.
+pub(super) struct Context<'c, 'b> {
+    pub batch: &'c mut Batch<'b>,
+    /// The proposer's wall-clock time.
+    pub wall_ms: u64,
+    /// The log time: a replicated clock that never decreases, in ms since the Unix epoch.
+    pub log_ms: u64,
+    /// The active state-machine version. A change in behaviour applies only from the version that
+    /// introduced it.
+    pub version: u8,
+    /// The caller's token and request id, for commands that are audited.
+    pub audited_caller: Option<(TokenHash, Option<u64>)>,
+    /// Whether the command may reference other tenants' copies. See [`super::cross_tenant`].
+    pub across_tenants: bool,
+    /// The counters as updated so far. Cached because one command may update them several times.
+    pub counters: Option<Counters>,
+}
+
+impl Context<'_, '_> {
+    pub fn read<R: Row>(&self, key: &[u8]) -> Result<Option<R>, RowsError> {
+        read(self.batch, key)
+    }
+
+    pub fn exists(&self, key: &[u8]) -> Result<bool, RowsError> {
+        Ok(self.batch.get(key)?.is_some())
+    }
+
+    /// Returns the log time at which `lifetime` ends. Log time runs fast while it catches up with
+    /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
+    /// wrong clock cannot extend a lifetime by years.
+    pub fn expiry_after(&self, lifetime: Duration) -> u64 {
+        let latest_start = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
+        self.wall_ms.clamp(self.log_ms, latest_start).saturating_add(lifetime.as_millis() as u64)
+    }
+
+    /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
+    pub fn timestamp_ms(&self) -> u64 {
+        self.expiry_after(Duration::ZERO)
+    }
+
+    pub fn counters(&self) -> Result<Counters, RowsError> {
+        match self.counters {
+            Some(counters) => Ok(counters),
+            None => Ok(self.read(&keys::counters())?.unwrap_or_default()),
+        }
+    }
+
+    /// Updates the counters. They are written when the command finishes.
+    pub fn update_counters(&mut self, change: impl FnOnce(&mut Counters)) -> Result<(), RowsError> {
+        let mut counters = self.counters()?;
+        change(&mut counters);
+        self.counters = Some(counters);
+        Ok(())
+    }
+
+    /// Accrues the tenant's storage use up to now, then applies `change` to its usage row.
+    pub fn update_usage(
+        &mut self,
+        tenant: TenantId,
+        change: impl FnOnce(&mut UsageRow),
+    ) -> Result<(), RowsError> {
+        let key = keys::usage(tenant);
+        let mut usage: UsageRow = self.read(&key)?.unwrap_or_default();
+        charging::advance_meter(self, tenant, &mut usage)?;
+        change(&mut usage);
+        self.batch.put(key, &usage);
+        Ok(())
+    }
+}
