@@ -191,6 +191,7 @@ fn collect_unused_copies(
         // This is a duplicate of an earlier command.
         return Ok(0);
     }
+    // The copies can be collected from this log time on.
     let until_ms = match answer {
         Some(answer) => {
             session::store_answer(context, command, &mut session, &answer)?;

@@ -52,7 +52,7 @@ fn oldest_ms(rows: &dyn Rows) -> Result<Option<u64>, RowsError> {
 pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -> Result<Reply, RowsError> {
     let expires_ms = context.expiry_after(std::time::Duration::from_millis(keep_ms));
     if let Some(existing) = context.read::<BackupRow>(&keys::backup(id))? {
-        if existing.expires_ms.is_some_and(|before| before < expires_ms) {
+        if existing.expires_ms.is_some_and(|old_expires_ms| old_expires_ms < expires_ms) {
             context.batch.put(keys::backup(id), &BackupRow { expires_ms: Some(expires_ms), ..existing });
         }
         return Ok(Reply::Progress { done: 1, more: false });
@@ -120,9 +120,9 @@ pub(super) fn unpin(context: &mut Context<'_, '_>, max: u32) -> Result<Reply, Ro
     })?;
     let done = unpinned.len();
     for (key, value) in unpinned {
-        let marked = keys::unpinned(&key)
+        let marked_key = keys::unpinned(&key)
             .ok_or_else(|| RowsError::Contradiction("truncated key in the Pinned family".to_owned()))?;
-        context.batch.move_row(key, marked, value);
+        context.batch.move_row(key, marked_key, value);
     }
     Ok(Reply::Progress { done: done as u64, more: done == max })
 }

@@ -70,6 +70,7 @@ impl ChangedKeys {
         let end = key.last_chunk::<8>().map_or(0, |end| u64::from_le_bytes(*end));
         let family = key.first().copied().unwrap_or_default();
         let key_hash = (end ^ u64::from(family)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        // The top six bits select one of the 64 words, and the next six select a bit in it.
         ((key_hash >> 58) as usize, 1 << ((key_hash >> 52) & 63))
     }
 
@@ -133,6 +134,7 @@ impl<'b> Batch<'b> {
         match self.slot_for(&key) {
             // The pending-rename overlay never relocates hot rows.
             Some(slot) => {
+                // On the row's first change, leave an empty placeholder in `changes`, so that scans find it.
                 if !self.replace_slot(slot, Slot::Changed(hot)) {
                     self.set(key, Some(Vec::new()));
                 }
@@ -175,8 +177,8 @@ impl<'b> Batch<'b> {
 
     fn set(&mut self, key: Key, value: Option<Vec<u8>>) {
         self.changed_keys.add(&key);
-        let before = self.changes.insert(key.clone(), value);
-        self.undo.push(Undo::Change(key, before));
+        let previous_change = self.changes.insert(key.clone(), value);
+        self.undo.push(Undo::Change(key, previous_change));
     }
 
     /// Finds or allocates the key's slot in the hot-row cache. Returns `None` if the cache is full.
@@ -193,9 +195,9 @@ impl<'b> Batch<'b> {
     /// Replaces a cache slot. Returns whether the row had already been changed.
     fn replace_slot(&mut self, slot: usize, row: Slot) -> bool {
         let Some((_, existing)) = self.hot_rows.get_mut().get_mut(slot) else { return false };
-        let before = std::mem::replace(existing, row);
-        let was_changed = matches!(before, Slot::Changed(_));
-        self.undo.push(Undo::HotRow(slot, before));
+        let previous_slot = std::mem::replace(existing, row);
+        let was_changed = matches!(previous_slot, Slot::Changed(_));
+        self.undo.push(Undo::HotRow(slot, previous_slot));
         was_changed
     }
 
@@ -208,11 +210,11 @@ impl<'b> Batch<'b> {
     pub fn rollback(&mut self) {
         while let Some(undo) = self.undo.pop() {
             match undo {
-                Undo::Change(key, Some(before)) => drop(self.changes.insert(key, before)),
+                Undo::Change(key, Some(previous)) => drop(self.changes.insert(key, previous)),
                 Undo::Change(key, None) => drop(self.changes.remove(&key)),
-                Undo::HotRow(slot, before) => {
+                Undo::HotRow(slot, previous) => {
                     if let Some((_, row)) = self.hot_rows.get_mut().get_mut(slot) {
-                        *row = before;
+                        *row = previous;
                     }
                 }
             }
@@ -366,7 +368,8 @@ mod tests {
     fn hot_row_cache_matches_uncached_batch() {
         let random = SeededRandom::shared(5);
         let random_below = |max: u64| random.u64() % max;
-        let all = keys::all(keys::Family::Feed);
+        let feed_range = keys::all(keys::Family::Feed);
+        // 300 runs of 100 operations each, on 24 possible keys. The cache holds `HOT_ROWS_MAX` (16) rows.
         for _ in 0..300 {
             let key = || keys::feed(TenantId::from_random(u128::from(random_below(24))));
             let row = || FeedRow { last: random_below(1 << 40), expired: random_below(3) };
@@ -408,7 +411,7 @@ mod tests {
                     scanned.insert(key.to_vec(), value.to_vec());
                     Ok(Walk::Continue)
                 };
-                batch.walk(&all, Order::Forward, &mut collect_row).unwrap();
+                batch.walk(&feed_range, Order::Forward, &mut collect_row).unwrap();
                 assert_eq!(scanned, expected);
             }
             let mut written = base.clone();

@@ -95,8 +95,8 @@ pub(super) fn add_reference_with_mode(
                     check_encryption_mode(context, tenant, new, required)?;
                     add_copy(context, &hash, new)?;
                     context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
-                    let old = std::mem::replace(&mut reference_row.copy, new.id);
-                    release_copy(context, tenant, &hash, old)?;
+                    let old_copy_id = std::mem::replace(&mut reference_row.copy, new.id);
+                    release_copy(context, tenant, &hash, old_copy_id)?;
                     Some(new.codec.encryption())
                 }
                 None => (is_usable && current_mode >= min_mode).then_some(current_mode),
@@ -132,16 +132,16 @@ pub(super) fn add_reference_with_mode(
     }
 }
 
-/// Adds a reference from `tenant` to a chunk imported from `from`. The importer uses the owner's copy, so no
+/// Adds a reference from `tenant` to a chunk imported from `owner`. The importer uses the owner's copy, so no
 /// bytes move, or keeps its own if it already has one.
 pub(super) fn add_imported_reference(
     context: &mut Context<'_, '_>,
-    (from, tenant): (TenantId, TenantId),
+    (owner, tenant): (TenantId, TenantId),
     (chunk, source): (&Chunk, Source),
 ) -> OpResult<()> {
     let (hash, key) = (&chunk.hash, keys::content_ref(tenant, &chunk.hash));
-    let Some(source_ref) = context.read::<ContentRefRow>(&keys::content_ref(from, hash))? else {
-        tracing::error!(tenant = %from, %hash, "file references a content that its tenant does not own");
+    let Some(owner_ref) = context.read::<ContentRefRow>(&keys::content_ref(owner, hash))? else {
+        tracing::error!(tenant = %owner, %hash, "file references a content that its tenant does not own");
         return refuse(
             ErrorCode::Internal,
             format!("internal error: content {hash} is missing; see the filer's log"),
@@ -149,26 +149,26 @@ pub(super) fn add_imported_reference(
     };
     let mut reference_row = match context.read::<ContentRefRow>(&key)? {
         None => {
-            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &EmptyValue);
-            encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
+            context.batch.put(keys::copy_tenant(owner_ref.copy, tenant), &EmptyValue);
+            encryption::add_dependency(context, (owner, tenant), (hash, owner_ref.copy))?;
             context.update_counters(|c| c.contents_owned += 1)?;
-            ContentRefRow::new(source_ref.size, source_ref.copy, acquired_ms(context))
+            ContentRefRow::new(owner_ref.size, owner_ref.copy, acquired_ms(context))
         }
         // Replace a damaged copy only with a live one. If both are damaged, either may be the last that is
         // readable.
         Some(reference_row)
-            if reference_row.copy != source_ref.copy
+            if reference_row.copy != owner_ref.copy
                 && !is_live(context.batch, hash, reference_row.copy)?
-                && is_live(context.batch, hash, source_ref.copy)? =>
+                && is_live(context.batch, hash, owner_ref.copy)? =>
         {
-            context.batch.put(keys::copy_tenant(source_ref.copy, tenant), &EmptyValue);
+            context.batch.put(keys::copy_tenant(owner_ref.copy, tenant), &EmptyValue);
             release_copy(context, tenant, hash, reference_row.copy)?;
-            encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
-            ContentRefRow { references: reference_row.references + 1, copy: source_ref.copy, ..reference_row }
+            encryption::add_dependency(context, (owner, tenant), (hash, owner_ref.copy))?;
+            ContentRefRow { references: reference_row.references + 1, copy: owner_ref.copy, ..reference_row }
         }
         Some(reference_row) => ContentRefRow { references: reference_row.references + 1, ..reference_row },
     };
-    shared::record_import(context, (from, tenant), (chunk, source), &mut reference_row)?;
+    shared::record_import(context, (owner, tenant), (chunk, source), &mut reference_row)?;
     context.batch.put(key, &reference_row);
     Ok(context.update_counters(|c| c.references += 1)?)
 }
@@ -186,17 +186,19 @@ fn copy_gone<T>(hash: &ContentHash) -> OpResult<T> {
 fn check_encryption_mode(
     context: &Context<'_, '_>,
     tenant: TenantId,
-    new: &Copy,
+    new_copy: &Copy,
     required: Encryption,
 ) -> OpResult<()> {
-    if new.codec.encryption() < required || !encryption::uses_current_secret(context.batch, tenant, new)? {
+    if new_copy.codec.encryption() < required
+        || !encryption::uses_current_secret(context.batch, tenant, new_copy)?
+    {
         return encryption::policy_changed();
     }
     Ok(())
 }
 
-fn check_live(new: &Copy) -> OpResult<()> {
-    match new.state {
+fn check_live(new_copy: &Copy) -> OpResult<()> {
+    match new_copy.state {
         CopyState::Live => Ok(()),
         _ => {
             refuse(ErrorCode::InvalidArgument, "a new copy must be live, not damaged or marked for deletion")
@@ -205,33 +207,35 @@ fn check_live(new: &Copy) -> OpResult<()> {
 }
 
 /// Writes a copy's row, unless a previous attempt of the commit already did.
-fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> OpResult<()> {
-    check_live(new)?;
-    let key = keys::copy(hash, new.id);
+fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) -> OpResult<()> {
+    check_live(new_copy)?;
+    let key = keys::copy(hash, new_copy.id);
     match context.read::<CopyRow>(&key)? {
-        Some(known) if known.copy == *new => Ok(()),
+        Some(known) if known.copy == *new_copy => Ok(()),
         Some(known) if known.copy.state != CopyState::Live => copy_gone(hash),
         Some(_) => refuse(
             ErrorCode::InvalidArgument,
-            format!("copy {} of content {hash} is already recorded with a different location", new.id),
+            format!("copy {} of content {hash} is already recorded with a different location", new_copy.id),
         ),
-        None => Ok(record_copy(context, hash, new)?),
+        None => Ok(record_copy(context, hash, new_copy)?),
     }
 }
 
-fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
-    let mut row = CopyRow { copy: *new, key: None };
-    if let Some(encryption_params) = new.codec.encryption_params() {
+fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) -> Result<(), RowsError> {
+    let mut row = CopyRow { copy: *new_copy, key: None };
+    if let Some(encryption_params) = new_copy.codec.encryption_params() {
         // A copy encrypted with a tenant's own secret is private to that tenant.
-        row.key = (new.codec.encryption() == Encryption::Tenant).then(|| encryption_params.key.0.as_u128());
-        context
-            .batch
-            .put(encrypted_needle(encryption_params.needle, new.id), &EncryptedNeedleRow { hash: *hash });
+        row.key =
+            (new_copy.codec.encryption() == Encryption::Tenant).then(|| encryption_params.key.0.as_u128());
+        context.batch.put(
+            encrypted_needle(encryption_params.needle, new_copy.id),
+            &EncryptedNeedleRow { hash: *hash },
+        );
     }
-    context.batch.put(keys::copy(hash, new.id), &row);
+    context.batch.put(keys::copy(hash, new_copy.id), &row);
     context.update_counters(|c| {
         c.copies += 1;
-        c.copy_bytes += u64::from(new.stored_bytes);
+        c.copy_bytes += u64::from(new_copy.stored_bytes);
     })
 }
 
@@ -239,13 +243,13 @@ fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) ->
 pub(super) fn record_unused_copy(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
-    new: &Copy,
+    new_copy: &Copy,
 ) -> Result<(), RowsError> {
-    if context.exists(&keys::copy(hash, new.id))? {
+    if context.exists(&keys::copy(hash, new_copy.id))? {
         return Ok(());
     }
-    record_copy(context, hash, new)?;
-    queue(context, hash, new.id)
+    record_copy(context, hash, new_copy)?;
+    queue(context, hash, new_copy.id)
 }
 
 /// Like `record_unused_copy`, for a chunk's new copy that may still be referenced until `until_ms` of log

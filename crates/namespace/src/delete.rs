@@ -65,6 +65,7 @@ pub(super) fn delete(
         // Delete in reverse order, so that a directory goes after everything below it and every remaining
         // entry always has its parents.
         (true, true) => last_entries(context.batch, &range, DELETE_BATCH_MAX)?,
+        // Two entries are enough to tell whether the directory holds anything besides its own row.
         (true, false) => last_entries(context.batch, &range, 2)?,
     };
     if path.is_directory() && !request.recursive && to_remove.len() > 1 {

@@ -95,8 +95,8 @@ pub(super) fn make_parents(
     id_base: u128,
 ) -> Result<(), RowsError> {
     let mut created = Vec::with_capacity(missing_directories.len());
-    for (nth, parent) in missing_directories.iter().enumerate() {
-        let id = EntryId::from_random(id_base.wrapping_add(nth as u128));
+    for (index, parent) in missing_directories.iter().enumerate() {
+        let id = EntryId::from_random(id_base.wrapping_add(index as u128));
         let row = EntryRow::directory(id, context.wall_ms);
         context.batch.put(keys::entry(tenant, parent.as_bytes()), &row);
         created.push(TreeChange::DirectoryCreated { id, path: (*parent).to_owned() });

@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn entry_lookups_are_cached() {
-        let entry = |n| vec![Family::Entry as u8, n];
+        let entry = |entry_number| vec![Family::Entry as u8, entry_number];
         let rows: MemoryRows = [(entry(1), vec![7])].into_iter().collect();
         let counting_rows = CountingRows { rows, lookups: Cell::new(0) };
         let cache = EntryCache::new(&counting_rows);

@@ -60,11 +60,12 @@ pub(super) fn add(
             format!("a batch must have between 1 and {REFS_PER_ROW_MAX} references, got {count}"),
         );
     }
-    let end = request.first_number.checked_add(count as u32).filter(|end| *end <= FILE_CHUNKS_MAX);
-    let Some(end) = end else {
+    let end_chunk =
+        request.first_number.checked_add(count as u32).filter(|end_chunk| *end_chunk <= FILE_CHUNKS_MAX);
+    let Some(end_chunk) = end_chunk else {
         return refuse(ErrorCode::TooLarge, format!("a file can have at most {FILE_CHUNKS_MAX} chunks"));
     };
-    let before = quota::usage(context.batch, tenant)?;
+    let usage_before = quota::usage(context.batch, tenant)?;
     let (chunks_before, bytes_before, mut min_encryption) =
         match context.read::<ManifestRow>(&keys::manifest(tenant, id))? {
             None => {
@@ -91,7 +92,7 @@ pub(super) fn add(
         };
     let chunks: Vec<Chunk> = request.chunks.iter().map(|c| c.chunk).collect();
     let row = RefsRow { offset: request.first_offset, chunks };
-    let (chunks, bytes) = if is_new_batch(context, tenant, request, end, &row)? {
+    let (chunks, bytes) = if is_new_batch(context, tenant, request, end_chunk, &row)? {
         for chunk in &request.chunks {
             min_encryption = match origin {
                 None => min_encryption.min(content::add_reference(context, tenant, chunk)?),
@@ -106,7 +107,7 @@ pub(super) fn add(
         let added_bytes = row.end_offset() - row.offset;
         context.batch.put(keys::refs(tenant, id, request.first_number), &row);
         context.update_usage(tenant, |u| u.uploading_bytes += added_bytes)?;
-        quota::enforce(context, tenant, &before)?;
+        quota::enforce(context, tenant, &usage_before)?;
         (chunks_before + count as u32, bytes_before + added_bytes)
     } else {
         (chunks_before, bytes_before)
@@ -127,7 +128,7 @@ fn is_new_batch(
     context: &Context<'_, '_>,
     tenant: TenantId,
     request: &AddReferences,
-    end: u32,
+    end_chunk: u32,
     row: &RefsRow,
 ) -> OpResult<bool> {
     let conflict = |reason: &str| {
@@ -143,28 +144,30 @@ fn is_new_batch(
     if row.offset.checked_add(row.chunks.iter().map(|c| u64::from(c.size)).sum()).is_none() {
         return conflict("exceed the maximum file offset");
     }
-    if let Some((first_number, before)) = row_before(context.batch, tenant, id, request.first_number)? {
+    if let Some((first_number, previous_row)) = row_before(context.batch, tenant, id, request.first_number)? {
         if first_number == request.first_number {
-            return if before == *row { Ok(false) } else { conflict("differ from the stored batch") };
+            return if previous_row == *row { Ok(false) } else { conflict("differ from the stored batch") };
         }
-        let before_end = first_number.saturating_add(before.chunks.len() as u32);
-        if before_end > request.first_number {
+        let previous_end_chunk = first_number.saturating_add(previous_row.chunks.len() as u32);
+        if previous_end_chunk > request.first_number {
             return conflict("overlap the previous batch");
         }
-        if before_end == request.first_number && before.end_offset() != row.offset {
+        if previous_end_chunk == request.first_number && previous_row.end_offset() != row.offset {
             return conflict("do not start where the previous batch ends");
         }
     } else if request.first_number == 0 && row.offset != 0 {
         return conflict("do not start at offset 0");
     }
     let all = keys::all_refs(tenant, id);
-    let after = keys::refs(tenant, id, request.first_number)..all.end;
-    if let Some((key, value)) = first(context.batch, &after, Order::Forward)? {
-        let next = refs_number(&key)?;
-        if next < end {
+    let later_rows = keys::refs(tenant, id, request.first_number)..all.end;
+    if let Some((key, value)) = first(context.batch, &later_rows, Order::Forward)? {
+        let next_first_chunk = refs_number(&key)?;
+        if next_first_chunk < end_chunk {
             return conflict("overlap the next batch");
         }
-        if next == end && RefsRow::decode(&value).map_err(RowsError::from)?.offset != row.end_offset() {
+        if next_first_chunk == end_chunk
+            && RefsRow::decode(&value).map_err(RowsError::from)?.offset != row.end_offset()
+        {
             return conflict("do not end where the next batch starts");
         }
     }
@@ -199,6 +202,7 @@ pub(super) fn publish(
         }
         Some(ManifestState::Unpublished { expires_ms, chunks, bytes }) => {
             // Rows never overlap, so if the chunk count and the last chunk are right, no chunk is missing.
+            // The row before chunk `u32::MAX` is the last row.
             let last = row_before(context.batch, tenant, id, u32::MAX)?;
             let last_end = last.map_or(0, |(number, row)| number.saturating_add(row.chunks.len() as u32));
             if chunks != chunk_count || bytes != size || last_end != chunk_count {

@@ -153,6 +153,7 @@ mod tests {
         ] {
             assert_eq!(EntryPath::parse(text).is_ok(), is_valid, "{text:?}");
         }
+        // Without its first segment, the deep path is exactly at the limit.
         assert!(EntryPath::parse(&deep[2..]).is_ok());
         assert!(
             EntryPath::file("a/").is_err() && EntryPath::file("").is_err() && EntryPath::file("a").is_ok()

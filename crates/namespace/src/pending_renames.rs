@@ -314,18 +314,20 @@ pub(super) fn move_entries(
     let (mut unmoved, mut bytes): (Vec<(Key, Vec<u8>)>, _) = (Vec::new(), 0);
     let mut is_finished = true;
     if let Some(mapping) = row.moves.first_mut() {
-        let old = keys::entry(tenant, mapping.from.as_bytes());
-        let range = [old.as_slice(), &mapping.next].concat()..keys::under(old.clone()).end;
+        let old_prefix = keys::entry(tenant, mapping.from.as_bytes());
+        let range = [old_prefix.as_slice(), &mapping.next].concat()..keys::under(old_prefix.clone()).end;
         context.batch.walk(&range, Order::Forward, &mut |key, value| {
             unmoved.push((key.to_vec(), value.to_vec()));
             bytes += key.len() + value.len();
+            // A scan that stops at a limit may have left rows, so the rename is then not finished.
             is_finished = unmoved.len() < max && bytes < RENAME_BATCH_BYTES_MAX;
             Ok(if is_finished { Walk::Continue } else { Walk::Stop })
         })?;
         for (key, value) in &unmoved {
-            let suffix = key.get(old.len()..).ok_or_else(|| RowsError::truncated_key(Family::Entry))?;
-            let new = [keys::entry(tenant, mapping.to.as_bytes()).as_slice(), suffix].concat();
-            context.batch.move_row(key.clone(), new, value.clone());
+            let suffix =
+                key.get(old_prefix.len()..).ok_or_else(|| RowsError::truncated_key(Family::Entry))?;
+            let new_key = [keys::entry(tenant, mapping.to.as_bytes()).as_slice(), suffix].concat();
+            context.batch.move_row(key.clone(), new_key, value.clone());
             mapping.next = just_after(&suffix.to_vec());
         }
     }

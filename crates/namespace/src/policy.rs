@@ -58,8 +58,8 @@ pub(super) fn set<T>(
 pub(super) fn on_rename<T>(policies: &mut [DirectoryPolicy<T>], (from, to): (&str, &str)) -> bool {
     let mut is_changed = false;
     for policy in policies.iter_mut() {
-        if let Some(below) = policy.path.strip_prefix(from) {
-            policy.path = format!("{to}{below}");
+        if let Some(relative_path) = policy.path.strip_prefix(from) {
+            policy.path = format!("{to}{relative_path}");
             is_changed = true;
         }
     }
@@ -69,9 +69,9 @@ pub(super) fn on_rename<T>(policies: &mut [DirectoryPolicy<T>], (from, to): (&st
 
 /// Removes the policies of deleted directories. Returns whether there were any.
 pub(super) fn on_delete<T>(policies: &mut Vec<DirectoryPolicy<T>>, deleted: &[Vec<u8>]) -> bool {
-    let before = policies.len();
+    let count_before = policies.len();
     policies.retain(|policy| deleted.iter().all(|deleted| deleted != policy.path.as_bytes()));
-    policies.len() < before
+    policies.len() < count_before
 }
 
 #[cfg(test)]
@@ -82,6 +82,7 @@ mod tests {
     #[test]
     fn policy_count_is_limited() {
         let mut policies = Vec::new();
+        // The policies are set at time 5, with a limit of 2. The closure returns the number of policies.
         let mut set = |path: &str, value| set(&mut policies, (path, value), 5, 2).map(|()| policies.len());
         assert!(matches!(set("b/", Some(1)), Ok(1)) && matches!(set("a/", Some(2)), Ok(2)));
         assert!(matches!(set("b/", Some(3)), Ok(2)), "replacing a policy needs no free slot");

@@ -101,12 +101,12 @@ pub(super) fn put_file(
     content: &NewContent,
 ) -> OpResult<Answer> {
     let usage_before = quota::usage(context.batch, auth.tenant)?;
-    put_with_baseline(context, auth, (request, content), &usage_before)
+    put_with_usage_before(context, auth, (request, content), &usage_before)
 }
 
 /// Like `put_file`, for a command that has already reduced the tenant's usage. `usage_before` is the usage
 /// at the command's start.
-pub(super) fn put_with_baseline(
+pub(super) fn put_with_usage_before(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     request: (&PutFile, &NewContent),
@@ -115,7 +115,7 @@ pub(super) fn put_with_baseline(
     put_with_share(context, auth, request, (usage_before, None))
 }
 
-/// Like `put_with_baseline`, for a content that may come from the revocable share `source_share`.
+/// Like `put_with_usage_before`, for a content that may come from the revocable share `source_share`.
 pub(super) fn put_with_share(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
@@ -169,8 +169,8 @@ pub(super) fn write_entry(
     if existing.is_none() {
         track_path_size(context, tenant, &request.path)?;
     }
-    if let Some(old) = &existing {
-        drop_content(context, tenant, &old.content)?;
+    if let Some(replaced_entry) = &existing {
+        drop_content(context, tenant, &replaced_entry.content)?;
     }
     let created = existing.is_none();
     let path = request.path.clone();

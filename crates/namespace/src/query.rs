@@ -172,15 +172,16 @@ pub fn check_put<'k>(
     let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
     if !is_key_used {
-        let after = requester.redact(quota::admit(rows, tenant, target_state, (size, chunking)))?;
+        let usage_after = requester.redact(quota::admit(rows, tenant, target_state, (size, chunking)))?;
         if size != Some(0) {
-            check_refused_limit(rows, &requester, after)?;
+            check_refused_limit(rows, &requester, usage_after)?;
         }
     }
     let chunk = match known {
         Some(NewContent::Chunk(chunk_ref)) => Some((&chunk_ref.chunk.hash, chunk_ref.chunk.size)),
         _ => None,
     };
+    // `seal` is the encryption mode and secret for the bytes to upload.
     let (exists, seal) = encryption::query::prepare_write(rows, tenant, Some(&request.path), chunk)?;
     // Restricted callers must not learn which contents the tenant has.
     let is_known_stored = exists && requester.restricted_home.is_none();
@@ -298,17 +299,17 @@ fn chunk_at(
     let mut guess = u32::try_from(estimate).unwrap_or(u32::MAX);
     while low < high {
         let probe = guess.clamp(low, high - 1);
-        let (first, row) = row_before(rows, tenant, id, probe)?.ok_or_else(inconsistent)?;
+        let (first_chunk, row) = row_before(rows, tenant, id, probe)?.ok_or_else(inconsistent)?;
         if offset < row.offset {
-            high = first;
+            high = first_chunk;
         } else if offset >= row.end_offset() {
-            low = first.saturating_add(row.chunks.len() as u32);
+            low = first_chunk.saturating_add(row.chunks.len() as u32);
         } else {
             let mut end = row.offset;
-            for (nth, chunk) in row.chunks.iter().enumerate() {
+            for (index, chunk) in row.chunks.iter().enumerate() {
                 end += u64::from(chunk.size);
                 if offset < end {
-                    return Ok(first + nth as u32);
+                    return Ok(first_chunk + index as u32);
                 }
             }
             return Err(inconsistent());
@@ -476,6 +477,7 @@ fn page(
             more = true;
             return Ok(Walk::Stop);
         }
+        // The 128 bytes allow for the entry's other fields and framing in the reply.
         bytes += key.len() + value.len() + 128;
         let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
         let entry = EntryRow::decode(value)?;

@@ -41,11 +41,14 @@ pub(super) fn total_bytes_after(
     tenant: TenantId,
     (replaced, size): (u64, u64),
 ) -> OpResult<u64> {
-    let before = usage(context.batch, tenant)?.logical_bytes;
+    let bytes_before = usage(context.batch, tenant)?.logical_bytes;
     let max = if context.version < BYTES_BOUNDED_SINCE { u64::MAX } else { TENANT_BYTES_MAX };
     // A tenant that is already above the limit may still make changes that do not add to its total.
-    let after = before.saturating_sub(replaced).checked_add(size).filter(|after| *after <= max.max(before));
-    match after {
+    let bytes_after = bytes_before
+        .saturating_sub(replaced)
+        .checked_add(size)
+        .filter(|bytes_after| *bytes_after <= max.max(bytes_before));
+    match bytes_after {
         Some(bytes) => Ok(bytes),
         None => refuse(
             ErrorCode::QuotaExceeded,
@@ -54,41 +57,42 @@ pub(super) fn total_bytes_after(
     }
 }
 
-/// Checks a command's effect on a tenant's usage, compared with `before`. A tenant that is already above a
-/// limit may still make changes that do not add to it.
+/// Checks a command's effect on a tenant's usage, compared with `usage_before`. A tenant that is already
+/// above a limit may still make changes that do not add to it.
 ///
 /// # Errors
 /// `quota_exceeded` if the command exceeds a hard limit.
-pub(super) fn enforce(context: &Context<'_, '_>, tenant: TenantId, before: &UsageRow) -> OpResult<()> {
-    let after = usage(context.batch, tenant)?;
-    check_hard_limits(before, &after)?;
-    let Quota { soft_bytes, soft_objects, .. } = after.quota;
-    let crossed = |max: Option<u64>, before, after| max.is_some_and(|max| before <= max && after > max);
-    if crossed(soft_bytes, bytes(before), bytes(&after))
-        || crossed(soft_objects, objects(before), objects(&after))
+pub(super) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before: &UsageRow) -> OpResult<()> {
+    let usage_after = usage(context.batch, tenant)?;
+    check_hard_limits(usage_before, &usage_after)?;
+    let Quota { soft_bytes, soft_objects, .. } = usage_after.quota;
+    let crossed = |max: Option<u64>, old, new| max.is_some_and(|max| old <= max && new > max);
+    if crossed(soft_bytes, bytes(usage_before), bytes(&usage_after))
+        || crossed(soft_objects, objects(usage_before), objects(&usage_after))
     {
-        let (bytes, objects) = (bytes(&after), objects(&after));
+        let (bytes, objects) = (bytes(&usage_after), objects(&usage_after));
         tracing::warn!(%tenant, bytes, objects, "soft quota exceeded");
     }
     Ok(())
 }
 
-/// Fails with `quota_exceeded` if the step from `before` to `after` increases usage beyond a hard limit.
-pub(super) fn check_hard_limits(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
-    let exceeded = |max: Option<u64>, before, after| max.filter(|max| after > *max && after > before);
-    if let Some(max) = exceeded(after.quota.hard_bytes, bytes(before), bytes(after)) {
-        let uploads = match after.uploading_bytes {
+/// Fails with `quota_exceeded` if the step from `usage_before` to `usage_after` increases usage beyond a hard
+/// limit.
+pub(super) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow) -> OpResult<()> {
+    let exceeded = |max: Option<u64>, old, new| max.filter(|max| new > *max && new > old);
+    if let Some(max) = exceeded(usage_after.quota.hard_bytes, bytes(usage_before), bytes(usage_after)) {
+        let uploads = match usage_after.uploading_bytes {
             0 => String::new(),
             bytes => format!(" ({bytes} in uploads in progress)"),
         };
         let text = format!(
             "the tenant's quota is {max} bytes, and this write would bring its usage to {}{uploads}",
-            bytes(after)
+            bytes(usage_after)
         );
         return refuse(ErrorCode::QuotaExceeded, format!("{text}; delete files or ask for a higher quota"));
     }
-    if let Some(max) = exceeded(after.quota.hard_objects, objects(before), objects(after)) {
-        let total = objects(after);
+    if let Some(max) = exceeded(usage_after.quota.hard_objects, objects(usage_before), objects(usage_after)) {
+        let total = objects(usage_after);
         return refuse(
             ErrorCode::QuotaExceeded,
             format!(
@@ -112,31 +116,32 @@ pub(super) fn fits(
         && fits(usage.quota.hard_objects, objects(&usage), more_objects))
 }
 
-/// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file. `missing` is
-/// the number of parent directories to create, and `existing` is the file that would be replaced.
+/// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file.
+/// `missing_parents` is the number of parent directories to create, and `existing` is the file that would be
+/// replaced.
 ///
 /// # Errors
 /// `quota_exceeded`.
 pub(super) fn admit(
     rows: &dyn Rows,
     tenant: TenantId,
-    (existing, missing): (Option<&EntryRow>, usize),
+    (existing, missing_parents): (Option<&EntryRow>, usize),
     (size, chunking): (Option<u64>, Chunking),
 ) -> OpResult<UsageRow> {
-    let before = usage(rows, tenant)?;
+    let usage_before = usage(rows, tenant)?;
     let size = size.unwrap_or_default();
     let is_one_chunk = match chunking {
         Chunking::Fixed => size <= CHUNK_BYTES_MAX as u64,
         Chunking::Content => size <= CDC_CHUNK_BYTES_MIN as u64,
     };
     // For a multi-chunk upload, the old file counts until the new one is complete.
-    let freed = existing.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
-    let after = UsageRow {
-        logical_bytes: before.logical_bytes.saturating_sub(freed).saturating_add(size),
-        files: before.files + u64::from(existing.is_none()),
-        directories: before.directories + missing as u64,
-        ..before
+    let freed_bytes = existing.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
+    let usage_after = UsageRow {
+        logical_bytes: usage_before.logical_bytes.saturating_sub(freed_bytes).saturating_add(size),
+        files: usage_before.files + u64::from(existing.is_none()),
+        directories: usage_before.directories + missing_parents as u64,
+        ..usage_before
     };
-    check_hard_limits(&before, &after)?;
-    Ok(after)
+    check_hard_limits(&usage_before, &usage_after)?;
+    Ok(usage_after)
 }

@@ -70,18 +70,22 @@ pub(super) fn count_refused(
     Ok(())
 }
 
-/// Checks that the caller may upload data that would bring the tree's usage to `after`.
+/// Checks that the caller may upload data that would bring the tree's usage to `usage_after`.
 ///
 /// # Errors
 /// `quota_exceeded` while the caller's own tenant has too many refused bytes.
-pub(super) fn check_refused_limit(rows: &dyn Rows, requester: &Requester, after: UsageRow) -> OpResult<()> {
+pub(super) fn check_refused_limit(
+    rows: &dyn Rows,
+    requester: &Requester,
+    usage_after: UsageRow,
+) -> OpResult<()> {
     let tenant = requester.restricted_home.unwrap_or(requester.auth.tenant);
-    let after = if tenant == requester.auth.tenant { after } else { usage(rows, tenant)? };
-    let Some(max) = after.quota.hard_bytes else { return Ok(()) };
+    let usage_after = if tenant == requester.auth.tenant { usage_after } else { usage(rows, tenant)? };
+    let Some(quota_bytes) = usage_after.quota.hard_bytes else { return Ok(()) };
     let Some(row) = read::<RefusedRow>(rows, &refused(tenant))? else { return Ok(()) };
     let refused_bytes = row.at(log_time(rows)?).sum();
-    let limit = max.saturating_add(max.max(REFUSED_BYTES_MIN));
-    if refused_bytes == 0 || bytes(&after).saturating_add(refused_bytes) <= limit {
+    let limit = quota_bytes.saturating_add(quota_bytes.max(REFUSED_BYTES_MIN));
+    if refused_bytes == 0 || bytes(&usage_after).saturating_add(refused_bytes) <= limit {
         return Ok(());
     }
     // The message has no numbers, because not all of a tenant's users may know its usage.
@@ -107,15 +111,16 @@ pub fn check_incoming(
     )?;
     require_write(&requester.auth)?;
     let tenant = requester.auth.tenant;
-    let before = usage(rows, tenant)?;
-    let replaced_bytes = match path.filter(|_| incoming.replaces && before.quota.hard_bytes.is_some()) {
+    let usage_before = usage(rows, tenant)?;
+    let replaced_bytes = match path.filter(|_| incoming.replaces && usage_before.quota.hard_bytes.is_some()) {
         Some(path) => {
             entry_at(&TreeView::new(rows, tenant)?, tenant, path)?.map_or(0, |row| row.content.size())
         }
         None => 0,
     };
-    let logical_bytes = before.logical_bytes.saturating_sub(replaced_bytes).saturating_add(incoming.bytes);
-    let after = UsageRow { logical_bytes, ..before };
-    requester.redact(check_hard_limits(&before, &after))?;
-    check_refused_limit(rows, &requester, after)
+    let logical_bytes =
+        usage_before.logical_bytes.saturating_sub(replaced_bytes).saturating_add(incoming.bytes);
+    let usage_after = UsageRow { logical_bytes, ..usage_before };
+    requester.redact(check_hard_limits(&usage_before, &usage_after))?;
+    check_refused_limit(rows, &requester, usage_after)
 }

@@ -25,9 +25,9 @@ use crate::schema::values::{Answer, FileSummary, PendingRename, TenantRow, Token
 /// Renames a file or directory atomically, whatever its size: see [`super::pending_renames`].
 pub(super) fn rename(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename) -> OpResult<Answer> {
     // A rename can create parent directories, which count against the quota.
-    let before = quota::usage(context.batch, auth.tenant)?;
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
     let answer = rename_entry(context, auth, request)?;
-    quota::enforce(context, auth.tenant, &before)?;
+    quota::enforce(context, auth.tenant, &usage_before)?;
     Ok(answer)
 }
 
@@ -53,8 +53,8 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         false => check_name_available(context.batch, tenant, to.as_str())?,
     }
     let replaced = remove_target(context, tenant, to, request.replace)?;
-    let missing = missing_parents(context.batch, tenant, to)?;
-    make_parents(context, tenant, &missing, request.directory_seed)?;
+    let missing_directories = missing_parents(context.batch, tenant, to)?;
+    make_parents(context, tenant, &missing_directories, request.directory_seed)?;
     let renamed = TreeChange::Renamed {
         id: existing.id,
         from: request.from.clone(),
@@ -65,10 +65,10 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     encryption::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
     chunking::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
-    let old = keys::entry(tenant, from.as_str().as_bytes());
+    let old_key = keys::entry(tenant, from.as_str().as_bytes());
     let range = match from.is_directory() {
-        true => keys::under(old.clone()),
-        false => old.clone()..[old.as_slice(), &[0]].concat(),
+        true => keys::under(old_key.clone()),
+        false => old_key.clone()..[old_key.as_slice(), &[0]].concat(),
     };
     let (mut entries, mut bytes): (Vec<(Key, Vec<u8>)>, _) = (Vec::new(), 0);
     let mut is_large = false;
@@ -83,7 +83,8 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         return Ok(Answer::Renamed { id: existing.id, replaced });
     }
     for (key, value) in entries {
-        let relative_path = String::from_utf8_lossy(key.get(old.len()..).unwrap_or_default()).into_owned();
+        let relative_path =
+            String::from_utf8_lossy(key.get(old_key.len()..).unwrap_or_default()).into_owned();
         let path = format!("{}{relative_path}", to.as_str());
         EntryPath::parse(&path)?;
         context.batch.move_row(key, keys::entry(tenant, path.as_bytes()), value);
@@ -134,6 +135,7 @@ fn remove_target(
         true => keys::under(key),
         false => key.clone()..[key.as_slice(), &[0]].concat(),
     };
+    // Two entries are enough to tell whether a directory holds anything besides its own row.
     let to_remove = last_entries(context.batch, &range, 2)?;
     if to_remove.len() > 1 {
         return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", to.as_str()));
@@ -153,11 +155,11 @@ fn begin_pending_rename(
     to: EntryPath<'_>,
 ) -> OpResult<()> {
     let (from, to) = (from.as_str(), to.as_str());
-    let mut moves = pending(context.batch, tenant)?;
+    let mut pending_row = pending(context.batch, tenant)?;
     let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
     let overlaps =
         |m: &&PendingRename| [from, to].iter().any(|name| overlap(&m.from, name) || overlap(&m.to, name));
-    if let Some(other) = moves.moves.iter().find(overlaps) {
+    if let Some(other) = pending_row.moves.iter().find(overlaps) {
         return refuse(
             ErrorCode::Overloaded,
             format!(
@@ -166,7 +168,7 @@ fn begin_pending_rename(
             ),
         );
     }
-    if moves.moves.len() >= PENDING_RENAMES_MAX {
+    if pending_row.moves.len() >= PENDING_RENAMES_MAX {
         return refuse(
             ErrorCode::Overloaded,
             format!(
@@ -193,9 +195,9 @@ fn begin_pending_rename(
     row.path_bytes_max = row.path_bytes_max.max(bytes as u16);
     row.path_depth_max = row.path_depth_max.max(depth as u16);
     row.has_pending_renames = true;
-    moves.moves.push(PendingRename { from: from.to_owned(), to: to.to_owned(), next: Vec::new() });
+    pending_row.moves.push(PendingRename { from: from.to_owned(), to: to.to_owned(), next: Vec::new() });
     context.batch.put(keys::tenant(tenant), &row);
-    context.batch.put(keys::pending_renames(tenant), &moves);
+    context.batch.put(keys::pending_renames(tenant), &pending_row);
     Ok(())
 }
 

@@ -81,11 +81,13 @@ fn ensure_capacity(context: &mut Context<'_, '_>, new_sessions: &[SessionId]) ->
         );
     }
     let idle_since = context.log_ms.checked_sub(SESSION_IDLE_MIN.as_millis() as u64);
-    let (mut open, mut least_recent): (u64, Option<(u64, SessionId)>) = (0, None);
+    let (mut unexpired_sessions, mut least_recent): (u64, Option<(u64, SessionId)>) = (0, None);
     context.batch.walk(&keys::all(Family::Session), Order::Forward, &mut |key, value| {
         let row = SessionRow::decode(value)?;
         if row.expires_ms > context.log_ms {
-            open += 1;
+            unexpired_sessions += 1;
+            // `highest == 0` means that the session was never used. `idle_since` is `None`, which sorts below
+            // any `Some`, until log time reaches the minimum idle time.
             let is_evictable = row.highest == 0 || Some(row.used_ms) <= idle_since;
             let id = keys::session_in(key).filter(|id| is_evictable && !new_sessions.contains(id));
             let candidate = id.map(|id| (row.used_ms, id));
@@ -97,7 +99,7 @@ fn ensure_capacity(context: &mut Context<'_, '_>, new_sessions: &[SessionId]) ->
         }
         Ok(Walk::Continue)
     })?;
-    if open < SESSIONS_MAX {
+    if unexpired_sessions < SESSIONS_MAX {
         return Ok(());
     }
     match least_recent {
@@ -307,20 +309,23 @@ fn trim_answers(
     highest_before: u64,
     highest: u64,
 ) -> Result<(), RowsError> {
-    let Some(last) = highest.checked_sub(SESSION_WINDOW).filter(|last| *last > 0) else { return Ok(()) };
-    let first = (highest_before + 1).saturating_sub(SESSION_WINDOW).max(1);
-    if last < first {
+    let Some(last_sequence) = highest.checked_sub(SESSION_WINDOW).filter(|last_sequence| *last_sequence > 0)
+    else {
+        return Ok(());
+    };
+    let first_sequence = (highest_before + 1).saturating_sub(SESSION_WINDOW).max(1);
+    if last_sequence < first_sequence {
         return Ok(());
     }
     // `highest` usually rises by 1, and removing keys without checking that they exist is cheaper than a
     // scan.
-    if last - first < 64 {
-        for sequence in first..=last {
+    if last_sequence - first_sequence < 64 {
+        for sequence in first_sequence..=last_sequence {
             context.batch.remove(keys::answer(session, sequence));
         }
         return Ok(());
     }
-    let range = keys::answer(session, first)..keys::answer(session, last.saturating_add(1));
+    let range = keys::answer(session, first_sequence)..keys::answer(session, last_sequence.saturating_add(1));
     for key in collect_keys(context.batch, &range, Order::Forward, SESSION_WINDOW as usize)? {
         context.batch.remove(key);
     }

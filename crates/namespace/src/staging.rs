@@ -171,22 +171,22 @@ pub fn staged_data(rows: &dyn Rows, copy: &Copy) -> Result<Option<StagedData>, R
     }
 }
 
-/// Returns staged copies from number `from` onwards, oldest first. Stops at `contents` copies, or once they
-/// total `bytes`.
+/// Returns staged copies from number `first_number` onwards, oldest first. Stops at `max_copies` copies, or
+/// once they total `max_bytes`.
 pub fn oldest(
     rows: &dyn Rows,
-    from: u64,
-    contents: usize,
-    bytes: usize,
+    first_number: u64,
+    max_copies: usize,
+    max_bytes: usize,
 ) -> Result<Vec<(u64, StagedRow)>, RowsError> {
     let (mut found, mut total_bytes) = (Vec::new(), 0);
-    let range = keys::staged(from)..keys::all(Family::Staged).end;
+    let range = keys::staged(first_number)..keys::all(Family::Staged).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let number = keys::staged_number(key).ok_or_else(|| RowsError::truncated_key(Family::Staged))?;
         let row = StagedRow::decode(value)?;
         total_bytes += row.data.length() as usize;
         found.push((number, row));
-        Ok(if found.len() < contents && total_bytes < bytes { Walk::Continue } else { Walk::Stop })
+        Ok(if found.len() < max_copies && total_bytes < max_bytes { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(found)
 }

@@ -107,18 +107,18 @@ fn each_part(
 /// Finds the first part, up to `last`, that still has an unmarked copy. Parts are marked in order, so a
 /// binary search avoids rescanning the marked parts of a large backup.
 fn first_unmarked(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError> {
-    let (mut from, mut to) = (0, last.number);
-    while from < to {
-        let number = from + (to - from) / 2;
+    let (mut low, mut high) = (0, last.number);
+    while low < high {
+        let number = low + (high - low) / 2;
         let mut is_unmarked = false;
         let copies = keys::copies(&BackupPart { number, ..last }.hash());
         each_part(rows, &copies, Order::Forward, &mut |_, row| {
             is_unmarked = row.copy.state != CopyState::PendingDeletion;
             if is_unmarked { Walk::Stop } else { Walk::Continue }
         })?;
-        if is_unmarked { to = number } else { from = number + 1 }
+        if is_unmarked { high = number } else { low = number + 1 }
     }
-    Ok(BackupPart { number: from, ..last })
+    Ok(BackupPart { number: low, ..last })
 }
 
 /// Marks the parts of the backup that `part` belongs to for deletion, in order.

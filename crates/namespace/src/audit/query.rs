@@ -56,6 +56,7 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, query: &AuditQuery) -> OpResult
     if let Some((chain, number)) = query.after {
         let mut start = keys::audit_chain(chain);
         if number == END_OF_CHAIN {
+            // Appending a zero byte gives the next possible key, which skips this chain.
             start.push(0);
         }
         // The cursor cannot move the start outside the range that the caller may read.
@@ -130,14 +131,14 @@ struct Page<'q> {
 impl Page<'_> {
     /// Adds as many of a chain's records as fit on the page.
     fn add(&mut self, rows: &dyn Rows, chain: Chain, row: &AuditChainRow) -> Result<(), RowsError> {
-        let after = self
+        let after_number = self
             .query
             .after
             .filter(|(cursor_chain, _)| *cursor_chain == chain)
             .map_or(0, |(_, number)| number);
-        let from = keys::audit_record(chain, after.max(row.dropped.number).saturating_add(1));
+        let start_key = keys::audit_record(chain, after_number.max(row.dropped.number).saturating_add(1));
         // Include any records past the chain's head, which tampering could have put there.
-        let (range, mut last_scanned) = (from..keys::audit_record(chain, u64::MAX), after);
+        let (range, mut last_scanned) = (start_key..keys::audit_record(chain, u64::MAX), after_number);
         let (mut records, mut is_end) = (Vec::new(), true);
         let collected = self.parts.iter().map(|part| part.records.len()).sum::<usize>();
         if range.start < range.end {
@@ -152,6 +153,7 @@ impl Page<'_> {
                 self.scanned += 1;
                 let row = decode_record(value);
                 if matches_query(self.query, &row) {
+                    // The 16 bytes allow for the record's framing in the reply.
                     self.bytes += value.len() + 16;
                     records.push(row.chained);
                 }
@@ -161,6 +163,7 @@ impl Page<'_> {
         if !is_end {
             self.next = Some((chain, last_scanned));
         }
+        // An allowance for the chain's id, head and framing in the reply.
         self.bytes += 128;
         self.parts.push(ChainPage { chain, dropped: row.dropped, head: row.head, records, is_end });
         Ok(())

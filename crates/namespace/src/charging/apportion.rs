@@ -135,9 +135,11 @@ mod tests {
 
     #[test]
     fn charges_sum_to_content_size() {
-        let id = |n: u128| TenantId::from_random(n << 64);
+        let id = |tenant_number: u128| TenantId::from_random(tenant_number << 64);
         // Two tenants acquired the content at the same time.
-        let holders = [(7, 3), (5, 2), (5, 1)].map(|(since_ms, n)| Holder { since_ms, tenant: id(n) });
+        let holders = [(7, 3), (5, 2), (5, 1)]
+            .map(|(since_ms, tenant_number)| Holder { since_ms, tenant: id(tenant_number) });
+        // The expected charges are in bytes, for tenants 1, 2 and 3.
         for (mode, size, expected) in [
             (Charging::Full, 11, [11, 11, 11]),
             (Charging::FirstOwner, 11, [11, 0, 0]),

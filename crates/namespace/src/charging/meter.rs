@@ -51,6 +51,7 @@ pub fn current_day(usage: &UsageRow) -> Option<(u64, DailyUsage)> {
 mod tests {
     use super::*;
 
+    /// Noon on an arbitrary day, in ms since the Unix epoch.
     const NOON: u64 = 20_000 * DAY_MS + DAY_MS / 2;
 
     fn run_meter(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, DailyUsage)> {
@@ -64,23 +65,24 @@ mod tests {
         let mut usage = UsageRow { logical_bytes: 10, files: 2, ..UsageRow::default() };
         assert_eq!(run_meter(&mut usage, NOON), [], "usage before the meter started is not counted");
         assert_eq!(run_meter(&mut usage, NOON + 5), []);
+        // Usage is in byte-milliseconds: 10 bytes for 5 ms.
         assert_eq!(current_day(&usage).unwrap().1.stored, 50);
         usage.logical_bytes = 3;
         usage.meter.as_mut().unwrap().chargeable_bytes = Some(1);
         let days = run_meter(&mut usage, NOON + 2 * DAY_MS);
-        let half = u128::from(DAY_MS / 2);
-        let full_day = 2 * half;
+        let half_day = u128::from(DAY_MS / 2);
+        let full_day = 2 * half_day;
         let totals = |day: &DailyUsage| (day.stored, day.charged, day.bytes, day.files);
         assert_eq!(
             days.iter().map(|(ms, _)| *ms).collect::<Vec<_>>(),
-            [0, 1].map(|n| day_of(NOON) + n * DAY_MS)
+            [0, 1].map(|day_index| day_of(NOON) + day_index * DAY_MS)
         );
-        assert_eq!(totals(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
+        assert_eq!(totals(&days[0].1), (50 + 3 * (half_day - 5), 50 + half_day - 5, 3, 2));
         assert_eq!(totals(&days[1].1), (3 * full_day, full_day, 3, 2));
-        assert_eq!(totals(&current_day(&usage).unwrap().1), (3 * half, half, 3, 2));
+        assert_eq!(totals(&current_day(&usage).unwrap().1), (3 * half_day, half_day, 3, 2));
         // Like log time, a meter never runs backwards.
         assert_eq!(run_meter(&mut usage, NOON), []);
-        assert_eq!(current_day(&usage).unwrap().1.stored, 3 * half);
+        assert_eq!(current_day(&usage).unwrap().1.stored, 3 * half_day);
     }
 
     #[test]

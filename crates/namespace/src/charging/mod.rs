@@ -155,12 +155,12 @@ fn record_charges(context: &mut Context<'_, '_>, batch: &ChargeBatch) -> Result<
     context.batch.prefetch(charges.iter().map(|(tenant, _)| keys::usage(*tenant)).collect())?;
     for (tenant, bytes) in charges {
         update_meter(context, &state, *tenant, |meter| {
-            let before = meter
+            let bytes_so_far = meter
                 .pending
                 .filter(|charge| charge.round == round_cursor.round)
                 .map_or(0, |charge| charge.bytes);
             meter.pending =
-                Some(PartialCharge { round: round_cursor.round, bytes: before.saturating_add(*bytes) });
+                Some(PartialCharge { round: round_cursor.round, bytes: bytes_so_far.saturating_add(*bytes) });
         })?;
     }
     state.cursor = match next {
@@ -211,19 +211,19 @@ pub fn stale_meters(
     if let Some(after) = after {
         range.start = [keys::usage(after).as_slice(), &[0]].concat();
     }
-    let (mut found, mut next) = (Vec::new(), None);
+    let (mut stale_tenants, mut next) = (Vec::new(), None);
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let tenant = keys::tenant_in(key).ok_or_else(|| RowsError::truncated_key(Family::Usage))?;
         let is_up_to_date = UsageRow::decode(value)?.meter.is_some_and(|meter| {
             meter::day_of(meter.until_ms) == meter::day_of(now_ms) && meter.round == effective_round
         });
         if !is_up_to_date {
-            found.push(tenant);
+            stale_tenants.push(tenant);
         }
-        next = (found.len() == max).then_some(tenant);
+        next = (stale_tenants.len() == max).then_some(tenant);
         Ok(if next.is_some() { Walk::Stop } else { Walk::Continue })
     })?;
-    Ok((found, next))
+    Ok((stale_tenants, next))
 }
 
 /// Days that began up to the returned time have expired. `None` if log time is below the retention period.
@@ -246,9 +246,10 @@ fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let max = max as usize;
-    let old = collect_keys(context.batch, &keys::until(Family::UsageDay, until_ms), Order::Forward, max)?;
-    let done = old.len();
-    old.into_iter().for_each(|key| context.batch.remove(key));
+    let expired_keys =
+        collect_keys(context.batch, &keys::until(Family::UsageDay, until_ms), Order::Forward, max)?;
+    let done = expired_keys.len();
+    expired_keys.into_iter().for_each(|key| context.batch.remove(key));
     Ok(Reply::Progress { done: done as u64, more: done == max })
 }
 
@@ -264,10 +265,10 @@ pub(super) fn close_meter(context: &mut Context<'_, '_>, tenant: TenantId) -> Re
     Ok(())
 }
 
-/// Records, in the meters of both tenants, that `tenant` has imported `bytes` from `owner`.
+/// Records, in the meters of both tenants, that `importer` has imported `bytes` from `owner`.
 pub(super) fn record_import(
     context: &mut Context<'_, '_>,
-    (owner, tenant): (TenantId, TenantId),
+    (owner, importer): (TenantId, TenantId),
     bytes: u64,
 ) -> Result<(), RowsError> {
     if context.version < SINCE || bytes == 0 {
@@ -278,6 +279,6 @@ pub(super) fn record_import(
             count(meter, bytes);
         }
     };
-    context.update_usage(tenant, |usage| add_bytes(usage, |meter, bytes| meter.day.shared_in += bytes))?;
+    context.update_usage(importer, |usage| add_bytes(usage, |meter, bytes| meter.day.shared_in += bytes))?;
     context.update_usage(owner, |usage| add_bytes(usage, |meter, bytes| meter.day.shared_out += bytes))
 }

@@ -38,15 +38,16 @@ pub fn report(rows: &dyn Rows, token: &TokenHash, period: Period) -> OpResult<Us
     }
     let now_ms = log_time(rows)?;
     let (from_ms, to_ms) = (day_of(period.from_ms), day_of(period.to_ms));
-    let count = to_ms.checked_sub(from_ms).map(|span| span / DAY_MS + 1);
-    let Some(count) = count.filter(|count| *count <= USAGE_REPORT_DAYS_MAX) else {
+    let day_count = to_ms.checked_sub(from_ms).map(|span| span / DAY_MS + 1);
+    let Some(day_count) = day_count.filter(|day_count| *day_count <= USAGE_REPORT_DAYS_MAX) else {
         let text = format!(
             "invalid report period: it must not end before it starts, and may cover at most \
              {USAGE_REPORT_DAYS_MAX} days"
         );
         return refuse(ErrorCode::InvalidArgument, text);
     };
-    let day_keys = (0..count).map(|n| from_ms + n * DAY_MS).take_while(|day_ms| *day_ms <= now_ms);
+    let day_keys =
+        (0..day_count).map(|day_index| from_ms + day_index * DAY_MS).take_while(|day_ms| *day_ms <= now_ms);
     let day_keys: Vec<_> = day_keys.map(|day_ms| (day_ms, usage_day(day_ms, tenant))).collect();
     rows.prefetch(day_keys.iter().map(|(_, key)| key.clone()).collect())?;
     let mut days = BTreeMap::new();

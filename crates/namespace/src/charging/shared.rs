@@ -7,6 +7,9 @@
 //!
 //! A *content* is a chunk of file data, identified by its hash. A *source* is a share through which a content
 //! was imported.
+//!
+//! A row's direction is its *side*: `Side::From` rows list what a tenant imported from
+//! others, and `Side::To` rows list what it exported to others.
 
 use std::collections::BTreeSet;
 
@@ -37,11 +40,11 @@ pub use hay_metadata::usage::SharedQuery;
 /// First state-machine version whose rows name the shares that a content was imported through.
 pub const SOURCES_SINCE: u8 = 6;
 
-/// Records that `tenant` imported a content from `owner`, unless an unrevoked import from another owner is
+/// Records that `importer` imported a content from `owner`, unless an unrevoked import from another owner is
 /// already recorded.
 pub(crate) fn record_import(
     context: &mut Context<'_, '_>,
-    (owner, tenant): (TenantId, TenantId),
+    (owner, importer): (TenantId, TenantId),
     (chunk, source): (&Chunk, Source),
     reference_row: &mut ContentRefRow,
 ) -> Result<(), RowsError> {
@@ -57,18 +60,21 @@ pub(crate) fn record_import(
     let mut row = ImportedRow { first, sources: has_sources.then_some(source).into_iter().collect() };
     if let Some(earlier_owner) = reference_row.from {
         let existing =
-            context.read::<ImportedRow>(&shared_content(tenant, Side::From, &chunk.hash, earlier_owner))?;
+            context.read::<ImportedRow>(&shared_content(importer, Side::From, &chunk.hash, earlier_owner))?;
         let Some(existing) = existing.filter(|existing| !existing.sources.is_empty()) else { return Ok(()) };
         if earlier_owner == owner && existing.sources.contains(&source) {
             return Ok(());
         }
         let mut sources = Vec::new();
-        for existing in existing.sources {
-            sources.extend(is_unrevoked(context.batch, &existing)?.then_some(existing));
+        for earlier_source in existing.sources {
+            sources.extend(is_unrevoked(context.batch, &earlier_source)?.then_some(earlier_source));
         }
         match (sources.len(), earlier_owner == owner) {
-            (0, _) => remove_import(context, (earlier_owner, tenant), &chunk.hash),
+            // All earlier shares are revoked, so this import replaces the earlier one.
+            (0, _) => remove_import(context, (earlier_owner, importer), &chunk.hash),
+            // An unrevoked import from another owner stays recorded.
             (_, false) => return Ok(()),
+            // The same owner has too many shares to list. An empty list means that they are unknown.
             (IMPORT_SOURCES_MAX.., true) => row = ImportedRow { first: existing.first, sources: Vec::new() },
             (_, true) => {
                 row = ImportedRow { first: existing.first, sources: [sources, row.sources].concat() }
@@ -76,19 +82,21 @@ pub(crate) fn record_import(
         }
     }
     reference_row.from = Some(owner);
-    context.batch.put(shared_content(tenant, Side::From, &chunk.hash, owner), &row);
-    context.batch.put(shared_content(owner, Side::To, &chunk.hash, tenant), &row);
+    // The importer has the content *from* the owner, and the owner gave it *to* the importer.
+    context.batch.put(shared_content(importer, Side::From, &chunk.hash, owner), &row);
+    context.batch.put(shared_content(owner, Side::To, &chunk.hash, importer), &row);
     Ok(())
 }
 
 /// Removes both index rows when the importer drops the content.
 pub(crate) fn remove_import(
     context: &mut Context<'_, '_>,
-    (owner, tenant): (TenantId, TenantId),
+    (owner, importer): (TenantId, TenantId),
     hash: &ContentHash,
 ) {
-    context.batch.remove(shared_content(tenant, Side::From, hash, owner));
-    context.batch.remove(shared_content(owner, Side::To, hash, tenant));
+    // The importer had the content *from* the owner, and the owner gave it *to* the importer.
+    context.batch.remove(shared_content(importer, Side::From, hash, owner));
+    context.batch.remove(shared_content(owner, Side::To, hash, importer));
 }
 
 /// Removes up to `max` rows of a deleted tenant's exports. The importers keep the contents.
@@ -117,6 +125,7 @@ fn in_namespaces(
     hash: &ContentHash,
 ) -> Result<Vec<SharedContent>, RowsError> {
     let mut found = Vec::new();
+    // `true` selects the namespaces that the tenant has joined, as opposed to its invitations.
     for key in collect_keys(rows, &memberships(tenant, true), Order::Forward, NAMESPACES_PER_TENANT_MAX)? {
         let namespace = last_id(&key).ok_or_else(|| RowsError::truncated_key(Family::Membership))?;
         if let Some(reference_row) = read::<ContentRefRow>(rows, &content_ref(namespace, hash))? {
@@ -146,10 +155,10 @@ pub fn contents(
     let limit = if query.limit == 0 { LIST_PAGE_DEFAULT } else { query.limit.min(LIST_PAGE_MAX) };
     let mut range = shared_contents(auth.tenant, query.side, query.hash.as_ref());
     if !query.after.is_empty() {
-        let all = shared_contents(auth.tenant, query.side, None).start;
-        range.start = range.start.max([all.as_slice(), &query.after, &[0]].concat());
+        let side_start = shared_contents(auth.tenant, query.side, None).start;
+        range.start = range.start.max([side_start.as_slice(), &query.after, &[0]].concat());
     }
-    let (mut found, mut last, mut more) = (Vec::new(), Vec::new(), false);
+    let (mut found, mut last_cursor, mut more) = (Vec::new(), Vec::new(), false);
     if let (Some(hash), Side::From, true) = (query.hash, query.side, query.after.is_empty()) {
         found = in_namespaces(rows, auth.tenant, &hash)?;
     }
@@ -164,20 +173,23 @@ pub fn contents(
         let (hash, other) =
             shared_with(key).ok_or_else(|| RowsError::truncated_key(Family::SharedContent))?;
         page.push((hash, other, ImportedRow::decode(value)?));
-        last = shared_cursor(key).to_vec();
+        last_cursor = shared_cursor(key).to_vec();
         Ok(Walk::Continue)
     })?;
     let sources = page.iter().flat_map(|(.., row)| &row.sources).filter_map(|source| source.revocable_share);
     rows.prefetch(sources.collect::<BTreeSet<_>>().into_iter().map(revoked_share).collect())?;
     let mut revocations = Revocations::new(rows);
     for (hash, other, row) in page {
-        let tenants = if query.side == Side::From { (other, auth.tenant) } else { (auth.tenant, other) };
-        let share_type = revocations.active_share_type(tenants, &hash, &row)?;
+        // With `Side::From`, the caller imported from `other`. With `Side::To`, `other` imported from the
+        // caller.
+        let owner_and_importer =
+            if query.side == Side::From { (other, auth.tenant) } else { (auth.tenant, other) };
+        let share_type = revocations.active_share_type(owner_and_importer, &hash, &row)?;
         found.extend(share_type.map(|share_type| SharedContent {
             hash,
             other,
             row: SharedContentRow { share_type, ..row.first },
         }));
     }
-    Ok((found, more.then_some(last)))
+    Ok((found, more.then_some(last_cursor)))
 }

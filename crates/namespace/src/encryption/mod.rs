@@ -89,6 +89,7 @@ pub(super) fn mode_for_new_copy(
 fn secret_owner(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> {
     match encryption {
         Encryption::None => None,
+        // The cluster's secret, which belongs to no tenant.
         Encryption::Content => Some(None),
         Encryption::Tenant => Some(Some(tenant)),
     }
@@ -153,10 +154,14 @@ pub(super) fn key_material_for(
 }
 
 /// Whether a new copy is plaintext or uses the current secret for its mode.
-pub(super) fn uses_current_secret(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
-    let Some(encryption_params) = new.codec.encryption_params() else { return Ok(true) };
-    let required = secret_for(rows, tenant, new.codec.encryption())?;
-    Ok(required.is_some_and(|key| key.id == encryption_params.key))
+pub(super) fn uses_current_secret(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    new_copy: &Copy,
+) -> Result<bool, RowsError> {
+    let Some(encryption_params) = new_copy.codec.encryption_params() else { return Ok(true) };
+    let current_secret = secret_for(rows, tenant, new_copy.codec.encryption())?;
+    Ok(current_secret.is_some_and(|key| key.id == encryption_params.key))
 }
 
 /// Refuses a content that was prepared under an outdated policy.

@@ -72,15 +72,15 @@ pub fn filter_by_encryption(
     rows: &dyn Rows,
     caller: Caller,
     path: Option<&str>,
-    mut found: Vec<(ContentHash, bool)>,
+    mut contents: Vec<(ContentHash, bool)>,
 ) -> OpResult<(Vec<bool>, Option<RequiredEncryption>)> {
     let tenant = identify(rows, caller)?.auth.tenant;
     if tree_row(rows, tenant)?.is_none() {
-        return Ok((found.into_iter().map(|(_, exists)| exists).collect(), None));
+        return Ok((contents.into_iter().map(|(_, exists)| exists).collect(), None));
     }
     let required = required_mode(rows, tenant, path)?;
     let mut upload_mode = required;
-    for (hash, exists) in &mut found {
+    for (hash, exists) in &mut contents {
         match content_status(rows, tenant, hash)? {
             Some((.., current_mode)) => {
                 *exists &= current_mode >= required;
@@ -90,7 +90,10 @@ pub fn filter_by_encryption(
             None => *exists &= required == Encryption::None,
         }
     }
-    Ok((found.into_iter().map(|(_, exists)| exists).collect(), upload_encryption(rows, tenant, upload_mode)?))
+    Ok((
+        contents.into_iter().map(|(_, exists)| exists).collect(),
+        upload_encryption(rows, tenant, upload_mode)?,
+    ))
 }
 
 /// Returns the secrets on which the caller's tenant would depend if it deduplicated these contents. Plaintext
@@ -152,11 +155,11 @@ pub fn at_path(
 /// `unauthenticated`; `forbidden` unless the caller is an administrator.
 pub fn cluster_encryption(rows: &dyn Rows, token: &TokenHash) -> OpResult<ClusterEncryption> {
     require_administrator(&authenticate(rows, token)?)?;
-    let mut found = ClusterEncryption::default();
+    let mut report = ClusterEncryption::default();
     rows.walk(&keys::all(Family::DomainKey), Order::Forward, &mut |_, value| {
         let row = DomainKeyRow::decode(value)?;
-        found.retired_secrets += u64::from(row.is_retired);
-        *found.secrets_by_master_key.entry(row.master).or_default() += 1;
+        report.retired_secrets += u64::from(row.is_retired);
+        *report.secrets_by_master_key.entry(row.master).or_default() += 1;
         Ok(Walk::Continue)
     })?;
     rows.walk(&keys::all(Family::Encryption), Order::Forward, &mut |key, value| {
@@ -165,18 +168,18 @@ pub fn cluster_encryption(rows: &dyn Rows, token: &TokenHash) -> OpResult<Cluste
         if directories.is_empty() {
             return Ok(Walk::Continue);
         }
-        found.more = found.trees.len() == TENANTS_REPORTED_MAX;
-        if found.more {
+        report.more = report.trees.len() == TENANTS_REPORTED_MAX;
+        if report.more {
             return Ok(Walk::Stop);
         }
-        found.trees.push(TreeEncryption { tenant, name: String::new(), directories });
+        report.trees.push(TreeEncryption { tenant, name: String::new(), directories });
         Ok(Walk::Continue)
     })?;
-    for tree in &mut found.trees {
+    for tree in &mut report.trees {
         let row = read::<TenantRow>(rows, &keys::tenant(tree.tenant))?;
         tree.name = row.map(|row| row.name).unwrap_or_default();
     }
-    Ok(found)
+    Ok(report)
 }
 
 /// Returns a page of all secrets, and the cursor for the next page.

@@ -65,14 +65,14 @@ fn store_secret(
     context.batch.put(encryption(owner), &EncryptionRow { key: Some(key.id), ..row });
 }
 
-/// Records that `tenant` now uses a copy of `from`. If the copy is encrypted with a tenant's secret, `tenant`
-/// gets the same keys as `from`.
+/// Records that `importer` now uses a copy that `exporter` holds. If the copy is encrypted with a tenant's
+/// secret, `importer` gets the same keys as `exporter`.
 pub(crate) fn add_dependency(
     context: &mut Context<'_, '_>,
-    (from, tenant): (TenantId, TenantId),
+    (exporter, importer): (TenantId, TenantId),
     (hash, copy): (&ContentHash, CopyId),
 ) -> Result<(), RowsError> {
-    if context.read::<TenantRow>(&keys::tenant(from))?.is_none_or(|row| !row.is_encrypted) {
+    if context.read::<TenantRow>(&keys::tenant(exporter))?.is_none_or(|row| !row.is_encrypted) {
         return Ok(());
     }
     let codec = context.read::<CopyRow>(&keys::copy(hash, copy))?.map(|row| row.copy.codec);
@@ -83,17 +83,17 @@ pub(crate) fn add_dependency(
     if codec.encryption() != Encryption::Tenant {
         return Ok(());
     }
-    let source_keys = context.read::<ImportedKeyRow>(&imported_key(from, hash))?;
-    let source_keys = source_keys
+    let exporter_keys = context.read::<ImportedKeyRow>(&imported_key(exporter, hash))?;
+    let exporter_keys = exporter_keys
         .unwrap_or_else(|| ImportedKeyRow { secret: encryption_params.key, content_key: to_stored(&[]) });
-    if !is_owned_by(context, source_keys.secret, tenant)? {
-        context.batch.put(secret_dependency(source_keys.secret, tenant, hash), &EmptyValue);
-    } else if source_keys.secret == encryption_params.key {
+    if !is_owned_by(context, exporter_keys.secret, importer)? {
+        context.batch.put(secret_dependency(exporter_keys.secret, importer, hash), &EmptyValue);
+    } else if exporter_keys.secret == encryption_params.key {
         // The tenant is importing a copy encrypted with its own secret.
         return Ok(());
     }
-    context.batch.put(imported_key(tenant, hash), &source_keys);
-    mark_encrypted(context, tenant)
+    context.batch.put(imported_key(importer, hash), &exporter_keys);
+    mark_encrypted(context, importer)
 }
 
 fn is_owned_by(context: &Context<'_, '_>, id: DomainKeyId, tenant: TenantId) -> Result<bool, RowsError> {

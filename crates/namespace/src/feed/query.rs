@@ -151,6 +151,7 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         (position, scanned) = (number, scanned + 1);
         let row = ChangeRow::decode(value)?;
         if row.change.affects(&query.prefix) {
+            // The 128 bytes allow for the record's cursor and framing in the reply.
             bytes += value.len() + 128;
             changes.push(FeedRecord { cursor: signer.cursor(number), row });
         }

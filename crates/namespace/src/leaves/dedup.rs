@@ -69,18 +69,18 @@ pub(crate) fn dedup_leaf(
     Ok(Reply::Progress { done: count.into(), more: end < chunk_count })
 }
 
-/// Reads `count` chunks starting at chunk `next`, which must begin a row. Returns `None` if the rows are not
-/// laid out that way.
+/// Reads `count` chunks starting at chunk `first_chunk`, which must begin a row. Returns `None` if the rows
+/// are not laid out that way.
 fn read_run(
     rows: &dyn Rows,
     (tenant, id): (TenantId, ManifestId),
-    next: u32,
+    first_chunk: u32,
     count: usize,
 ) -> Result<Option<ChunkRun>, RowsError> {
     let mut run =
         ChunkRun { rows: Vec::new(), offset: 0, chunks: Vec::with_capacity(count), overflow: Vec::new() };
     let (mut is_contiguous, mut end) = (count > 0, None);
-    let range = keys::refs(tenant, id, next)..keys::all_refs(tenant, id).end;
+    let range = keys::refs(tenant, id, first_chunk)..keys::all_refs(tenant, id).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let Part::Chunks(row) = Part::decode(value)? else {
             is_contiguous = false;
@@ -89,7 +89,7 @@ fn read_run(
         if end.is_none() {
             run.offset = row.offset;
         }
-        let number = next.saturating_add(run.chunks.len() as u32);
+        let number = first_chunk.saturating_add(run.chunks.len() as u32);
         is_contiguous &= refs_number(key)? == number && end.is_none_or(|end| end == row.offset);
         end = Some(row.end_offset());
         run.rows.push(key.to_vec());
@@ -108,7 +108,7 @@ fn read_run(
 fn share_leaf(
     context: &mut Context<'_, '_>,
     (tenant, id): (TenantId, ManifestId),
-    next: u32,
+    first_chunk: u32,
     run: ChunkRun,
 ) -> Result<bool, RowsError> {
     let ChunkRun { rows, offset, chunks, overflow } = run;
@@ -141,8 +141,10 @@ fn share_leaf(
     }
     let state = ManifestState::Published { entries: referencing_files + 1, root, chunk_count, size: bytes };
     context.batch.put(key, &ManifestRow::new(state));
-    context.batch.put(keys::refs(tenant, id, next), &LeafRow { offset, leaf, chunks: chunk_count, bytes });
-    write_rows(context, (tenant, id), (next + chunk_count, offset + bytes), &overflow);
+    context
+        .batch
+        .put(keys::refs(tenant, id, first_chunk), &LeafRow { offset, leaf, chunks: chunk_count, bytes });
+    write_rows(context, (tenant, id), (first_chunk + chunk_count, offset + bytes), &overflow);
     Ok(true)
 }
 

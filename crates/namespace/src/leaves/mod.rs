@@ -76,39 +76,39 @@ fn part_before(
     Ok(Some((refs_number(&key)?, Part::decode(&value)?)))
 }
 
-/// Returns the last row of chunks that starts at or before chunk `number`, with its first chunk's number.
-/// Numbers and offsets within a shared leaf are translated to those of the file.
+/// Returns the last row of chunks that starts at or before chunk `chunk_number`, with its first chunk's
+/// number. Numbers and offsets within a shared leaf are translated to those of the file.
 pub(super) fn row_before(
     rows: &dyn Rows,
     tenant: TenantId,
     id: ManifestId,
-    number: u32,
+    chunk_number: u32,
 ) -> Result<Option<(u32, RefsRow)>, RowsError> {
-    let (start, leaf) = match part_before(rows, tenant, id, number)? {
+    let (start, leaf) = match part_before(rows, tenant, id, chunk_number)? {
         None => return Ok(None),
         Some((start, Part::Chunks(row))) => return Ok(Some((start, row))),
         Some((start, Part::Leaf(leaf))) => (start, leaf),
     };
-    let number_in_leaf = number.saturating_sub(start).min(leaf.chunks.saturating_sub(1));
+    let number_in_leaf = chunk_number.saturating_sub(start).min(leaf.chunks.saturating_sub(1));
     match part_before(rows, tenant, leaf.leaf, number_in_leaf)? {
-        Some((nth, Part::Chunks(row))) => {
+        Some((start_in_leaf, Part::Chunks(row))) => {
             let offset = leaf.offset.saturating_add(row.offset);
-            Ok(Some((start.saturating_add(nth), RefsRow { offset, ..row })))
+            Ok(Some((start.saturating_add(start_in_leaf), RefsRow { offset, ..row })))
         }
         _ => Err(RowsError::Contradiction(format!("manifest {id} references missing leaf {}", leaf.leaf))),
     }
 }
 
-/// Returns a file's chunks from chunk `number` to the end of the row that contains it.
+/// Returns a file's chunks from chunk `chunk_number` to the end of the row that contains it.
 pub(super) fn row_from(
     rows: &dyn Rows,
     tenant: TenantId,
     id: ManifestId,
-    number: u32,
+    chunk_number: u32,
 ) -> Result<Option<RefsRow>, RowsError> {
-    let Some((start, mut row)) = row_before(rows, tenant, id, number)? else { return Ok(None) };
-    let before = (number.saturating_sub(start) as usize).min(row.chunks.len());
-    row.offset += row.chunks.drain(..before).map(|chunk| u64::from(chunk.size)).sum::<u64>();
+    let Some((start, mut row)) = row_before(rows, tenant, id, chunk_number)? else { return Ok(None) };
+    let chunks_to_skip = (chunk_number.saturating_sub(start) as usize).min(row.chunks.len());
+    row.offset += row.chunks.drain(..chunks_to_skip).map(|chunk| u64::from(chunk.size)).sum::<u64>();
     Ok(Some(row).filter(|row| !row.chunks.is_empty()))
 }
 
@@ -165,8 +165,8 @@ fn collect_chunks(
             return Ok(Walk::Stop);
         };
         let mut offset = row.offset;
-        for (nth, chunk) in row.chunks.iter().enumerate() {
-            let chunk_number = start.saturating_add(nth as u32);
+        for (index, chunk) in row.chunks.iter().enumerate() {
+            let chunk_number = start.saturating_add(index as u32);
             if chunk_number >= number && found.len() < max {
                 found.push((chunk_number, offset, *chunk));
             }

@@ -147,11 +147,12 @@ fn inaccessible_target<T>(
     if requester.restricted_home.is_some() || !is_denied {
         return Err(refused.into());
     }
-    let exists = rows.get(&keys::tenant(link_target.tenant))?.is_some();
-    let existing =
+    let tenant_exists = rows.get(&keys::tenant(link_target.tenant))?.is_some();
+    let target_entry =
         entry_at(&TreeView::new(rows, link_target.tenant)?, link_target.tenant, &link_target.path)?;
     let is_namespace = is_shared_namespace(rows, link_target.tenant)?;
-    let is_revoked = exists && existing.is_some_and(|existing| existing.id == link_target.entry);
+    let is_revoked =
+        tenant_exists && target_entry.is_some_and(|target_entry| target_entry.id == link_target.entry);
     if let Some(name) =
         invited_at(rows, requester.auth.tenant, link_path)?.filter(|name| link_path == mount_path(name))
     {

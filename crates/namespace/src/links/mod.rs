@@ -83,14 +83,14 @@ pub(super) fn create(
         content: NewContent::Empty,
         idempotency: None,
     };
-    let before = quota::usage(context.batch, tenant)?;
+    let usage_before = quota::usage(context.batch, tenant)?;
     let link_path_state = put::check_target(context.batch, tenant, &file)?;
     let detail = format!("leads to {:?} of tenant {target_tree}", link_target.path);
     let mut attributes = vec![Attribute::StoredTarget(link_target)];
     if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
         attributes.push(Attribute::ReadOnly);
     }
-    put::write_entry(context, tenant, (&file, link_path_state), (Content::Link, attributes), &before)?;
+    put::write_entry(context, tenant, (&file, link_path_state), (Content::Link, attributes), &usage_before)?;
     let subject = (file.path.clone(), Some(request.entry_id), detail);
     let event =
         audit::share_event(context, auth, (tenant, Some(target_tree)), (AuditAction::CreateLink, subject));
@@ -133,12 +133,12 @@ fn resolve_target(
         match requester.authorize_action(context.batch, &Action::SetPermission(permission.clone()), now_ms) {
             Ok(()) => drop(apply_set_permission(context, &requester.auth, &permission)?),
             Err(Refusal::Failure(_)) => {
-                let need = match relation {
+                let required_access = match relation {
                     Relation::VIEWER => RequiredAccess::Read(target_path),
                     Relation::EDITOR => RequiredAccess::Write(target_path),
                     _ => RequiredAccess::Share(target_path),
                 };
-                requester.authorize(context.batch, need, now_ms)?;
+                requester.authorize(context.batch, required_access, now_ms)?;
             }
             Err(error) => return Err(error),
         }

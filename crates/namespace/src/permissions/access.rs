@@ -293,6 +293,7 @@ impl Requester {
         self.authorize(&tree, need, log_time(rows)?.max(rows.clock_ms()))?;
         // Do not cache during a pending rename, when rows are stored under other keys. Denials are never
         // cached.
+        // The pattern matches a read with no cached decision and no pending rename.
         if let (Some((path, decision_key)), None, false) =
             (cacheable_read, cached_decision, tree.has_pending_renames())
         {

@@ -94,15 +94,16 @@ pub(crate) fn leave(
 pub(crate) fn remove_principal_grants(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    deleted: (PrincipalId, bool),
+    deleted_principal: (PrincipalId, bool),
 ) -> Result<(), RowsError> {
-    let index_range = grants::subject_range(tenant, tenant, &subject_of(deleted));
+    let index_range = grants::subject_range(tenant, tenant, &subject_of(deleted_principal));
     for key in collect_keys(context.batch, &index_range, Order::Forward, DELETE_BATCH_MAX)? {
         let (_, tuple) =
             grants::parse_subject_index(&key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
         remove(context, grants::grant(tenant, &tuple))?;
     }
-    if let (id, true) = deleted {
+    // The flag in `deleted_principal` is `is_group`.
+    if let (id, true) = deleted_principal {
         // A group may have many members, so their tuples are removed in the background.
         context.batch.put(grants::grant_expiry(context.log_ms, &members(tenant, id).start), &EmptyValue);
     }

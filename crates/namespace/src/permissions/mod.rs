@@ -81,6 +81,7 @@ fn grantee_subjects(
             (tenant, vec![Subject::Set(subjects::members_of(tenant))])
         }
         Grantee::Key { tenant, principal } => {
+            // The flag is `is_group`: the id may be that of a user or key (`false`), or of a group (`true`).
             (require_tenant(tenant)?, vec![subject_of((*principal, false)), subject_of((*principal, true))])
         }
         Grantee::Named(reference) => {

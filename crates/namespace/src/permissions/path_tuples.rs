@@ -80,6 +80,7 @@ impl<'r> PathTuples<'r> {
         relation: Relation,
         now_ms: u64,
     ) -> Result<bool, RowsError> {
+        // A stronger relation compares as smaller.
         let is_implied = known_grant.relation <= relation && self.has_grants(&known_grant.object);
         Ok(is_implied || self.has(relation, now_ms)?)
     }
@@ -129,8 +130,8 @@ pub(crate) fn tenant_has_access(
     home: TenantId,
     relation: Relation,
 ) -> OpResult<bool> {
-    let all = SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?;
-    let tuples = PathTuples::new(rows, tenant, &all);
+    let subject_set = SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?;
+    let tuples = PathTuples::new(rows, tenant, &subject_set);
     Ok(tuples.at(EntryPath::parse(path)?, true)?.has(relation, u64::MAX)?)
 }
 

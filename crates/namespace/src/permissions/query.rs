@@ -58,41 +58,41 @@ pub fn resolve_tree(rows: &dyn Rows, token: &TokenHash, name: &str) -> OpResult<
     }
 }
 
-/// Whether the caller, or the grantee `other`, has `relation` to the entry at a path.
+/// Whether the caller, or `grantee` if given, has `relation` to the entry at a path.
 ///
 /// # Errors
-/// `not_found` if the caller may not see the path; `forbidden` if it asks about `other` but may not grant
+/// `not_found` if the caller may not see the path; `forbidden` if it asks about `grantee` but may not grant
 /// there.
 pub fn check(
     rows: &dyn Rows,
     caller: Caller,
     path: &str,
     relation: Relation,
-    other: Option<&Grantee>,
+    grantee: Option<&Grantee>,
 ) -> OpResult<bool> {
     let requester = identify(rows, caller)?;
     let auth = requester.auth;
     requester.authorize_now(
         rows,
-        if other.is_some() { RequiredAccess::Share(path) } else { RequiredAccess::Read(path) },
+        if grantee.is_some() { RequiredAccess::Share(path) } else { RequiredAccess::Read(path) },
     )?;
     let now_ms = log_time(rows)?.max(rows.clock_ms());
     let key_allows = |access| relation == Relation::VIEWER || access == Access::Write;
-    let (subject_set, access) = match (other, requester.restricted_home) {
+    let (subject_set, access) = match (grantee, requester.restricted_home) {
         (None, None) => return Ok(key_allows(auth.access)),
         (None, Some(home)) => match requester.subject_set(rows, home, (relation, now_ms)) {
             Err(Refusal::Failure(_)) => return Ok(false),
             subject_set => (subject_set?, auth.access),
         },
-        (Some(other), _) => {
-            requester.check_grantee_form(other)?;
-            if !matches!(other, Grantee::Tenant { .. }) && is_shared_namespace(rows, auth.tenant)? {
+        (Some(grantee), _) => {
+            requester.check_grantee_form(grantee)?;
+            if !matches!(grantee, Grantee::Tenant { .. }) && is_shared_namespace(rows, auth.tenant)? {
                 let text = "in a shared namespace, only a tenant's access can be checked; its \
                      users have at most that access";
                 return refuse(ErrorCode::InvalidArgument, text);
             }
-            let (home, subject) = super::resolve_grantee(other, rows, auth.tenant)?;
-            (SubjectSet::for_subject(rows, home, subject)?, access_of(rows, home, other)?)
+            let (home, subject) = super::resolve_grantee(grantee, rows, auth.tenant)?;
+            (SubjectSet::for_subject(rows, home, subject)?, access_of(rows, home, grantee)?)
         }
     };
     // A read-only key cannot write anywhere.

@@ -80,7 +80,7 @@ pub(super) fn add(
         );
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let (user, found) = find_principal(&PrincipalRef::User(user.to_owned()), context.batch, tenant)?;
+    let (user, user_row) = find_principal(&PrincipalRef::User(user.to_owned()), context.batch, tenant)?;
     if !auth.administrator && !has_issuer(context.batch, tenant, &new_identity.issuer)? {
         let text = format!(
             "the tenant has no identity from issuer {:?} yet; a cluster administrator must add \
@@ -101,7 +101,7 @@ pub(super) fn add(
             return refuse(ErrorCode::TooLarge, format!("{holder} can have at most {max} identities"));
         }
     }
-    let role = if let PrincipalKind::User(role) = found.kind { role } else { Role::Member };
+    let role = if let PrincipalKind::User(role) = user_row.kind { role } else { Role::Member };
     let is_suspended = existing_tenant(context.batch, tenant)?.suspended_ms.is_some();
     let token = TokenRow { user: Some(role), is_suspended, ..TokenRow::new(user, tenant, Access::Write) };
     context.batch.put(keys::token(&hash), &token);

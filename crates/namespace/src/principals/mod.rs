@@ -224,7 +224,8 @@ fn set_role(context: &mut Context<'_, '_>, tenant: TenantId, user: &str, role: R
 /// Removes up to `max` rows of a deleted tenant's users and groups. Returns the number removed.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
     let mut removed = Vec::new();
-    for range in [principal_names(tenant, false), principal_names(tenant, true), principals(tenant)] {
+    let (user_names, group_names) = (principal_names(tenant, false), principal_names(tenant, true));
+    for range in [user_names, group_names, principals(tenant)] {
         removed.extend(collect_keys(context.batch, &range, Order::Forward, max - removed.len())?);
     }
     let done = removed.len();

@@ -37,7 +37,8 @@ pub fn owned_content(key: &[u8]) -> Option<ContentHash> {
     ContentHash::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
-/// The index key of a content imported between `tenant` and `other`.
+/// The index key of a content imported between `tenant` and `other`. With `Side::From`, `tenant` imported it
+/// from `other`. With `Side::To`, `tenant` exported it to `other`.
 pub fn shared_content(tenant: TenantId, side: Side, hash: &ContentHash, other: TenantId) -> Key {
     key(Family::SharedContent, &[tenant.as_bytes(), &[side as u8], &hash.0, other.as_bytes()])
 }
@@ -263,6 +264,7 @@ mod tests {
     /// The second sample tenant id, also used as a copy and share id, in hex.
     const M: &str = "2222222222224222a222222222222222";
 
+    /// The sample ids. `u128::MAX / 15 * digit` repeats one hex digit.
     fn ids() -> [TenantId; 2] {
         [1, 2].map(|digit| TenantId::from_random(u128::MAX / 15 * digit))
     }

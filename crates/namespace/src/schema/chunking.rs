@@ -31,6 +31,7 @@ mod tests {
     #[test]
     fn golden_chunking() {
         let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
+        // `u128::MAX / 15 * 2` is the hex digit 2, repeated.
         let tenant = TenantId::from_random(u128::MAX / 15 * 2);
         assert_eq!(hex(chunking(tenant)), "852222222222224222a222222222222222");
         let policy = |path: &str, value| DirectoryPolicy { path: path.to_owned(), value, set_ms: 7 };

@@ -145,6 +145,7 @@ mod tests {
         bytes.as_ref().iter().map(|b| format!("{b:02x}")).collect()
     }
 
+    /// The sample ids. `u128::MAX / 15 * digit` repeats one hex digit.
     fn ids() -> (DomainKeyId, TenantId, CopyId, ContentHash) {
         let same = |digit: u128| u128::MAX / 15 * digit;
         (

@@ -213,6 +213,7 @@ mod tests {
     /// The sample id of an entry, principal or session, in hex.
     const M: &str = "2222222222224222a222222222222222";
 
+    /// The sample ids. `u128::MAX / 15 * digit` repeats one hex digit.
     fn ids() -> (TenantId, EntryId) {
         let repeated = |digit: u128| u128::MAX / 15 * digit;
         (TenantId::from_random(repeated(1)), EntryId::from_random(repeated(2)))

@@ -4,9 +4,9 @@
 pub use hay_metadata::policies::DirectoryPolicy;
 
 /// Returns the policy that applies to a path: that of its nearest ancestor with one.
-pub fn nearest<'s, T>(all: &'s [DirectoryPolicy<T>], path: &str) -> Option<&'s DirectoryPolicy<T>> {
-    let above = all.iter().filter(|policy| path.starts_with(&policy.path));
-    above.max_by_key(|policy| policy.path.len())
+pub fn nearest<'s, T>(policies: &'s [DirectoryPolicy<T>], path: &str) -> Option<&'s DirectoryPolicy<T>> {
+    let ancestor_policies = policies.iter().filter(|policy| path.starts_with(&policy.path));
+    ancestor_policies.max_by_key(|policy| policy.path.len())
 }
 
 #[cfg(test)]

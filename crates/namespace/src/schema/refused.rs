@@ -54,6 +54,7 @@ mod tests {
     #[test]
     fn golden_refused_bytes() {
         let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
+        // `u128::MAX / 15 * 2` is the hex digit 2, repeated.
         let tenant = TenantId::from_random(u128::MAX / 15 * 2);
         assert_eq!(hex(refused(tenant)), "842222222222224222a222222222222222");
         let row = RefusedRow { since_ms: 300, bytes: 5, previous_bytes: 301 };

@@ -108,6 +108,7 @@ mod tests {
     /// The sample tenant id, in hex.
     const T: &str = "2222222222224222a222222222222222";
 
+    /// The sample ids. `u128::MAX / 15 * digit` repeats one hex digit.
     fn ids() -> [TenantId; 2] {
         [1, 2].map(|digit| TenantId::from_random(u128::MAX / 15 * digit))
     }

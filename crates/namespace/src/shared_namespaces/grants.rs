@@ -21,8 +21,8 @@ use crate::rows::{Order, Rows, collect_keys};
 pub(crate) fn check_grant_allowed(
     rows: &dyn Rows,
     (tree, path): (TenantId, &str),
-    to: &Grantee,
-    grants_to: Option<TenantId>,
+    grantee: &Grantee,
+    grantee_tenant: Option<TenantId>,
 ) -> OpResult<()> {
     if !is_shared_namespace(rows, tree)? {
         return Ok(());
@@ -32,9 +32,10 @@ pub(crate) fn check_grant_allowed(
              add-member` or `remove-member`";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let Some(holder) = grants_to else { return Ok(()) };
+    // `grantee_tenant` is `None` for a revocation, which needs no further check.
+    let Some(holder) = grantee_tenant else { return Ok(()) };
     let is_member = member_of(rows, tree, holder)?.is_some_and(|row| row.has_joined);
-    if !matches!(to, Grantee::Tenant { .. }) || !is_member {
+    if !matches!(grantee, Grantee::Tenant { .. }) || !is_member {
         let text = "in a shared namespace, access can be granted only to member tenants; grant access to \
              a member's users on the mount path in that tenant's own tree";
         return refuse(ErrorCode::InvalidArgument, text);

@@ -128,7 +128,8 @@ pub(super) fn change(
                     format!("your tenant is not invited to shared namespace {name:?}"),
                 );
             };
-            add_member(context, auth, &namespace, (auth.tenant, invited.relation, true), *seed)?;
+            let joins_now = true;
+            add_member(context, auth, &namespace, (auth.tenant, invited.relation, joins_now), *seed)?;
         }
         NamespaceOp::RemoveMember { member } => {
             let tenant = find_tenant(context.batch, member)?;
@@ -158,30 +159,34 @@ fn create(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     name: &str,
-    new: &NewNamespace,
+    request: &NewNamespace,
 ) -> OpResult<Answer> {
     check_name("shared namespace", name)?;
-    if new.default != Relation::VIEWER && new.default != Relation::EDITOR {
+    if request.default != Relation::VIEWER && request.default != Relation::EDITOR {
         let text = "the default relation for members must be `viewer` or `editor`";
         return refuse(ErrorCode::InvalidArgument, text);
     }
     // Check this before looking up each member: commands are applied serially, so a long list would block all
     // others.
-    if new.members.len() > NAMESPACE_MEMBERS_MAX {
+    if request.members.len() > NAMESPACE_MEMBERS_MAX {
         let text = format!("a shared namespace can have at most {NAMESPACE_MEMBERS_MAX} members");
         return refuse(ErrorCode::TooLarge, text);
     }
     if context.exists(&namespace_key(name))? {
         return refuse(ErrorCode::AlreadyExists, format!("shared namespace {name:?} already exists"));
     }
-    if context.exists(&keys::tenant(new.id))? || context.exists(&keys::deleted_tenant(new.id))? {
-        return refuse(ErrorCode::InvalidArgument, format!("id {} has already been used", new.id));
+    if context.exists(&keys::tenant(request.id))? || context.exists(&keys::deleted_tenant(request.id))? {
+        return refuse(ErrorCode::InvalidArgument, format!("id {} has already been used", request.id));
     }
-    let owner = match &new.owner {
+    let owner = match &request.owner {
         None => auth.tenant,
         Some(tenant) => {
-            resolve_member(context.batch, &NewMember { tenant: tenant.clone(), relation: None }, new.default)?
-                .0
+            resolve_member(
+                context.batch,
+                &NewMember { tenant: tenant.clone(), relation: None },
+                request.default,
+            )?
+            .0
         }
     };
     if owner != auth.tenant && !auth.administrator {
@@ -196,21 +201,22 @@ fn create(
              quota; ask a cluster administrator to create it and set its quota";
         return refuse(ErrorCode::Forbidden, text);
     }
-    let row = SharedNamespaceRow { id: new.id, default: new.default };
-    insert_tree(context, &mount_path(name), new.id, new.root);
-    inherit_encryption(context, auth, owner, new)?;
+    let row = SharedNamespaceRow { id: request.id, default: request.default };
+    insert_tree(context, &mount_path(name), request.id, request.root);
+    inherit_encryption(context, auth, owner, request)?;
     context.batch.put(namespace_key(name), &row);
     let namespace = Namespace { name, row };
-    add_member(context, auth, &namespace, (owner, Relation::OWNER, true), new.seed)?;
-    for (nth, member) in new.members.iter().enumerate() {
-        let (tenant, relation) = resolve_member(context.batch, member, new.default)?;
+    // The owner joins at once (`true`). Other members do so only if an administrator adds them.
+    add_member(context, auth, &namespace, (owner, Relation::OWNER, true), request.seed)?;
+    for (member_index, member) in request.members.iter().enumerate() {
+        let (tenant, relation) = resolve_member(context.batch, member, request.default)?;
         if tenant != owner {
             // Each member's mount uses two ids.
-            let mount_id_base = new.seed.wrapping_add(2 * (nth as u128 + 1));
+            let mount_id_base = request.seed.wrapping_add(2 * (member_index as u128 + 1));
             add_member(context, auth, &namespace, (tenant, relation, auth.administrator), mount_id_base)?;
         }
     }
-    Ok(Answer::Tenant { id: new.id })
+    Ok(Answer::Tenant { id: request.id })
 }
 
 /// Gives a new namespace the encryption policy of its owner's root directory.
@@ -218,14 +224,14 @@ fn inherit_encryption(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     owner: TenantId,
-    new: &NewNamespace,
+    new_namespace: &NewNamespace,
 ) -> OpResult<()> {
     let mode = encryption::required_mode(context.batch, owner, Some(""))?;
     if mode == Encryption::None {
         return Ok(());
     }
-    let (path, key) = (String::new(), new.key.clone());
-    let request = SetEncryption { tenant: new.id, path, encryption: Some(mode), key };
+    let (path, key) = (String::new(), new_namespace.key.clone());
+    let request = SetEncryption { tenant: new_namespace.id, path, encryption: Some(mode), key };
     encryption::set(context, auth, &request).map(drop)
 }
 
@@ -238,19 +244,19 @@ fn add_member(
     mount_id_base: u128,
 ) -> OpResult<()> {
     let id = namespace.row.id;
-    let before = member_of(context.batch, id, tenant)?;
-    let was_member = before.is_some_and(|row| row.has_joined);
+    let existing_member = member_of(context.batch, id, tenant)?;
+    let was_member = existing_member.is_some_and(|row| row.has_joined);
     let has_joined = joins_now || was_member;
     if relation != Relation::OWNER && is_last_owner(context.batch, id, tenant)? && !auth.administrator {
         return last_owner_error();
     }
-    if before.is_none() && is_full(context.batch, &members(id), NAMESPACE_MEMBERS_MAX)? {
+    if existing_member.is_none() && is_full(context.batch, &members(id), NAMESPACE_MEMBERS_MAX)? {
         let text = format!(
             "a shared namespace can have at most {NAMESPACE_MEMBERS_MAX} members, including invitees"
         );
         return refuse(ErrorCode::TooLarge, text);
     }
-    if before.is_none_or(|row| row.has_joined != has_joined)
+    if existing_member.is_none_or(|row| row.has_joined != has_joined)
         && is_full(context.batch, &memberships(tenant, has_joined), NAMESPACES_PER_TENANT_MAX)?
     {
         let kind = if has_joined { "memberships in" } else { "invitations to" };
@@ -259,15 +265,18 @@ fn add_member(
         );
         return refuse(ErrorCode::TooLarge, text);
     }
-    if before.is_none() && !has_joined && is_at_invitation_limit(context.batch, auth.tenant, tenant)? {
+    if existing_member.is_none() && !has_joined && is_at_invitation_limit(context.batch, auth.tenant, tenant)?
+    {
         let text = format!(
             "your tenant already has {INVITATIONS_PER_INVITER_MAX} open invitations to that \
              tenant; wait for a response or withdraw some"
         );
         return refuse(ErrorCode::TooLarge, text);
     }
-    let since_ms =
-        before.filter(|_| was_member == has_joined).map_or(context.timestamp_ms(), |row| row.since_ms);
+    let since_ms = existing_member
+        .filter(|_| was_member == has_joined)
+        .map_or(context.timestamp_ms(), |row| row.since_ms);
+    // The index key includes `has_joined`, so joining replaces the invitation's key.
     context.batch.remove(membership(tenant, !has_joined, id));
     context.batch.put(membership(tenant, has_joined, id), &EmptyValue);
     context.batch.put(member(id, tenant), &MemberRow { relation, since_ms, has_joined });
@@ -298,6 +307,7 @@ fn is_at_invitation_limit(rows: &dyn Rows, inviter: TenantId, tenant: TenantId) 
             .map(|key| last_id(key).ok_or_else(|| RowsError::truncated_key(Family::Membership)))
             .collect()
     };
+    // `false` selects invitations, and `true` selects joined namespaces.
     let invited = ids(tenant, false)?;
     if invited.len() < INVITATIONS_PER_INVITER_MAX {
         return Ok(false);

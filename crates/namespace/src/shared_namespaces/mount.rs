@@ -83,14 +83,14 @@ fn write_mount(
         content: NewContent::Empty,
         idempotency: None,
     };
-    let before = quota::usage(context.batch, tenant)?;
+    let usage_before = quota::usage(context.batch, tenant)?;
     let target_state = put::check_target(context.batch, tenant, &file)?;
     let Some(root) = entry_at(context.batch, namespace.row.id, "")? else {
         return refuse(ErrorCode::Internal, "internal error: the shared namespace has no root directory");
     };
     let link_target = StoredTarget { tenant: namespace.row.id, path: String::new(), entry: root.id };
     let attributes = vec![Attribute::StoredTarget(link_target)];
-    put::write_entry(context, tenant, (&file, target_state), (Content::Mount, attributes), &before)?;
+    put::write_entry(context, tenant, (&file, target_state), (Content::Mount, attributes), &usage_before)?;
     audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), file.entry_id)
 }
 
@@ -147,11 +147,11 @@ fn is_active(
     (tenant, path): (TenantId, &str),
     existing: &EntryRow,
 ) -> Result<bool, RowsError> {
-    let Some(to) = existing.link_target().filter(|_| existing.is_mount()) else { return Ok(false) };
+    let Some(link_target) = existing.link_target().filter(|_| existing.is_mount()) else { return Ok(false) };
     // An inactive mount may have been renamed before the tenant joined again.
     let is_at_mount_path =
-        read::<TenantRow>(rows, &keys::tenant(to.tenant))?.is_some_and(|row| row.name == path);
-    Ok(is_at_mount_path && member_of(rows, to.tenant, tenant)?.is_some_and(|row| row.has_joined))
+        read::<TenantRow>(rows, &keys::tenant(link_target.tenant))?.is_some_and(|row| row.name == path);
+    Ok(is_at_mount_path && member_of(rows, link_target.tenant, tenant)?.is_some_and(|row| row.has_joined))
 }
 
 /// Records the change in the audit log of the tenant that has the mount.
@@ -183,6 +183,7 @@ pub(crate) fn check_removable(
              leave` to remove it";
         return refuse(ErrorCode::InvalidPath, text);
     }
+    // `true` selects the namespaces that the tenant has joined, as opposed to its invitations.
     if path.as_str() == MOUNT_DIRECTORY && first(rows, &memberships(tenant, true), Order::Forward)?.is_some()
     {
         let text = "this directory contains mounts of shared namespaces and cannot be deleted or \
@@ -210,11 +211,11 @@ pub fn mounted(rows: &dyn Rows, caller: Caller, path: &str) -> OpResult<Option<(
     }
     let path = mount_path(name);
     let Some(row) = mount_at(&TreeView::new(rows, tenant)?, tenant, &path)? else { return Ok(None) };
-    let Some(to) = row.link_target() else { return Ok(None) };
+    let Some(link_target) = row.link_target() else { return Ok(None) };
     if !is_active(rows, (tenant, &path), &row)? {
         return Ok(None);
     }
-    identify(rows, Caller { tree: Some(to.tenant), ..caller })?
+    identify(rows, Caller { tree: Some(link_target.tenant), ..caller })?
         .authorize_now(rows, RequiredAccess::Read(rest))?;
-    Ok(Some((to.tenant, rest.to_owned())))
+    Ok(Some((link_target.tenant, rest.to_owned())))
 }

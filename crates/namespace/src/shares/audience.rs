@@ -110,7 +110,7 @@ pub fn shared_files(
             audience.tenants.insert(tenant);
         } else {
             let paths = directories(path).chain([path.as_str()]);
-            paths.filter_map(|path| audiences.get(path)).for_each(|audiences| audience.add(audiences));
+            paths.filter_map(|path| audiences.get(path)).for_each(|granted| audience.add(granted));
         }
         let share_type = match (audience.is_public, audience.tenants.is_empty()) {
             (true, _) => ShareType::Public,

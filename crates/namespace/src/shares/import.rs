@@ -173,6 +173,7 @@ fn new_import(
         share: id,
         from: share.path.clone(),
         to: if share.path.ends_with('/') { format!("{file}/") } else { file.to_owned() },
+        // `keep` means that importers keep their files after the share is revoked.
         is_revocable: !share.keep,
         started_ms: context.wall_ms,
         next: Some(Vec::new()),
@@ -190,12 +191,17 @@ fn audit_import(
     import: &ImportRow,
 ) -> Result<(), RowsError> {
     let detail = || format!("share {id}");
-    let to = (import.to.clone(), None, detail());
-    let event =
-        audit::share_event(context, auth, (auth.tenant, Some(import.owner)), (AuditAction::ImportShare, to));
+    let importer_subject = (import.to.clone(), None, detail());
+    let event = audit::share_event(
+        context,
+        auth,
+        (auth.tenant, Some(import.owner)),
+        (AuditAction::ImportShare, importer_subject),
+    );
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?;
-    let from = (share.path.clone(), Some(share.entry), detail());
-    let event = audit::share_event(context, auth, (import.owner, None), (AuditAction::ImportShare, from));
+    let owner_subject = (share.path.clone(), Some(share.entry), detail());
+    let event =
+        audit::share_event(context, auth, (import.owner, None), (AuditAction::ImportShare, owner_subject));
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)
 }
 
@@ -205,6 +211,7 @@ fn store_progress(
     tenant: TenantId,
     (id, import): (ImportId, &ImportRow),
 ) -> Result<(), RowsError> {
+    // Each element is (is unfinished, start time, key), so the minimum is the import to evict.
     let mut others: Vec<(bool, u64, Key)> = Vec::new();
     context.batch.walk(&shares::imports(tenant), Order::Forward, &mut |key, value| {
         let row = ImportRow::decode(value)?;
@@ -228,9 +235,9 @@ fn import_and_meter(
     batch_size: u32,
 ) -> OpResult<()> {
     let share_type = if share.allowed.is_empty() { ShareType::Public } else { ShareType::Explicit };
-    let before = import.totals.bytes;
+    let bytes_before = import.totals.bytes;
     step(context, auth, (id, &mut *import, share_type), batch_size)?;
-    let bytes = import.totals.bytes.saturating_sub(before);
+    let bytes = import.totals.bytes.saturating_sub(bytes_before);
     Ok(charging::record_import(context, (import.owner, auth.tenant), bytes)?)
 }
 
@@ -349,7 +356,7 @@ fn import_file(
         content: NewContent::Empty,
         idempotency: None,
     };
-    let before = quota::usage(context.batch, auth.tenant)?;
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
     let target = match put::check_target(context.batch, auth.tenant, &request) {
         // Keep whatever was stored at the target since the import began, including a link.
         Err(Refusal::Failure(Failure { code: ErrorCode::IsLink, .. })) => None,
@@ -391,7 +398,7 @@ fn import_file(
     let mut attributes = entry.attributes;
     attributes.retain(describes_content);
     attributes.extend(source_share.map(Attribute::Imported));
-    put::write_entry(context, auth.tenant, (&request, target), (content, attributes), &before)?;
+    put::write_entry(context, auth.tenant, (&request, target), (content, attributes), &usage_before)?;
     import.totals.files += 1;
     import.totals.bytes += content.size();
     Ok(true)

@@ -156,6 +156,7 @@ fn revoke(context: &mut Context<'_, '_>, auth: &TokenRow, share: ShareId) -> OpR
     };
     context.batch.remove(key);
     context.batch.remove(shares::reference(&row.reference));
+    // With `keep`, importers keep their files after the revocation, so the share is not marked as revoked.
     if !row.keep && row.imports > 0 {
         // The marker is kept forever, because the imported entries are not counted.
         context.batch.put(shares::revoked_share(share), &EmptyValue);

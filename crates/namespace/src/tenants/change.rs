@@ -79,8 +79,8 @@ fn apply(
         Change::Namespace(request) => shared_namespaces::change(context, auth, request),
         Change::CreateTenant { name, tenant, root } => create(context, name, *tenant, *root),
         Change::DeleteTenant { tenant } => delete_tenant(context, token, *tenant),
-        Change::SuspendTenant { tenant } => lifecycle::suspend(context, token, *tenant, true),
-        Change::ResumeTenant { tenant } => lifecycle::suspend(context, token, *tenant, false),
+        Change::SuspendTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, true),
+        Change::ResumeTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, false),
         Change::RenameTenant { tenant, name } => lifecycle::rename(context, token, *tenant, name),
         Change::CreateKey { tenant, name, principal, token, access } => {
             let (principal, tenant, access) = (*principal, *tenant, *access);
@@ -88,6 +88,7 @@ fn apply(
             secrets::create(context, name, (*token, None), &row)?;
             Ok(Answer::Key { id: principal })
         }
+        // `MakeKey` is the newer form of `CreateKey`: its secret has an access key id and an encrypted copy.
         Change::MakeKey(request) => secrets::create_rotatable(context, request),
         Change::RotateKey { tenant, name, secret, overlap_ms } => {
             secrets::rotate(context, (*tenant, name), secret, *overlap_ms)

@@ -12,7 +12,7 @@ use crate::schema::values::{Answer, TenantNameRow, TenantRow, TokenRow};
 
 /// Suspends or resumes a tenant. The state is copied into each token row, which saves a lookup on every
 /// request.
-pub(super) fn suspend(
+pub(super) fn set_suspended(
     context: &mut Context<'_, '_>,
     caller_token: &TokenHash,
     tenant: TenantId,

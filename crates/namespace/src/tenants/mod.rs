@@ -145,13 +145,13 @@ fn non_admin_tenant(
     verb: &str,
 ) -> OpResult<(TenantRow, Vec<(Key, KeyRow)>)> {
     let tenant_row = existing_tenant(context.batch, tenant)?;
-    let mut all = Vec::new();
+    let mut key_rows = Vec::new();
     // The caller is an administrator, so its tenant has such a token even if no key row names it.
     let mut has_admin_key = authenticate(context.batch, caller_token)?.tenant == tenant;
     context.batch.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         let row = KeyRow::decode(value)?;
         has_admin_key |= row.administrator;
-        all.push((key.to_vec(), row));
+        key_rows.push((key.to_vec(), row));
         Ok(Walk::Continue)
     })?;
     if has_admin_key {
@@ -160,8 +160,8 @@ fn non_admin_tenant(
             format!("tenant {:?} has an administrator key and cannot be {verb}", tenant_row.name),
         );
     }
-    all.extend(principals::identities::as_keys(context.batch, tenant, None)?);
-    Ok((tenant_row, all))
+    key_rows.extend(principals::identities::as_keys(context.batch, tenant, None)?);
+    Ok((tenant_row, key_rows))
 }
 
 fn delete_tenant(
@@ -169,11 +169,11 @@ fn delete_tenant(
     caller_token: &TokenHash,
     tenant: TenantId,
 ) -> OpResult<Answer> {
-    let (existing, all) = non_admin_tenant(context, caller_token, tenant, "deleted")?;
+    let (existing, key_rows) = non_admin_tenant(context, caller_token, tenant, "deleted")?;
     encryption::on_tenant_deleted(context, tenant, &existing)?;
     chunking::on_tenant_deleted(context, tenant);
     let TenantRow { name, created_ms, .. } = existing;
-    all.into_iter().for_each(|(key, row)| remove_key(context, key, &row));
+    key_rows.into_iter().for_each(|(key, row)| remove_key(context, key, &row));
     context.batch.remove(keys::tenant_name(&name));
     context.batch.remove(keys::tenant(tenant));
     // Pending renames are abandoned. The entries are removed under their stored keys.

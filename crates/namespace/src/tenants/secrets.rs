@@ -62,8 +62,10 @@ pub(super) fn create(
         );
     }
     check_token_unused(context, &secret.0)?;
-    let all = keys::tenant_keys(row.tenant);
-    if collect_keys(context.batch, &all, Order::Forward, KEYS_PER_TENANT_MAX)?.len() >= KEYS_PER_TENANT_MAX {
+    let tenant_key_range = keys::tenant_keys(row.tenant);
+    if collect_keys(context.batch, &tenant_key_range, Order::Forward, KEYS_PER_TENANT_MAX)?.len()
+        >= KEYS_PER_TENANT_MAX
+    {
         return refuse(
             ErrorCode::TooLarge,
             format!("a tenant can have at most {KEYS_PER_TENANT_MAX} keys; revoke unused keys"),

@@ -13,7 +13,9 @@ use hay_common::ids::ManifestId;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::Chunk;
 
-use super::{AddChunks, ChunkSource, chunks_of_piece, load_open, received_totals, renew, store_totals};
+use super::{
+    AddChunks, ChunkSource, chunks_of_piece, load_in_progress, received_totals, renew, store_totals,
+};
 use crate::context::Context;
 use crate::manifest::row_before;
 use crate::refusal::{OpResult, refuse};
@@ -31,8 +33,8 @@ pub(super) fn add(
     upload_key: &UploadKey,
     request: &AddChunks,
 ) -> OpResult<Answer> {
-    let mut row = load_open(context.batch, upload_key)?;
-    let before = quota::usage(context.batch, upload_key.tenant)?;
+    let mut row = load_in_progress(context.batch, upload_key)?;
+    let usage_before = quota::usage(context.batch, upload_key.tenant)?;
     let (chunks_before, bytes_before, mut min_encryption) = received_totals(context.batch, upload_key)?;
     let chunks = match &request.chunks {
         ChunkSource::Inline(refs) => {
@@ -53,7 +55,7 @@ pub(super) fn add(
             format!("between 1 and {REFS_PER_ROW_MAX} chunks can be added per command, got {}", chunks.len());
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let added = total_bytes(&chunks);
+    let added_bytes = total_bytes(&chunks);
     let added_count = chunks.len() as u32;
     let replaced_chunks = match row.mode {
         UploadMode::Pieces { bytes } => {
@@ -74,14 +76,14 @@ pub(super) fn add(
         content::release(context, upload_key.tenant, &chunk.hash)?;
     }
     context.update_usage(upload_key.tenant, |u| {
-        u.uploading_bytes = (u.uploading_bytes + added).saturating_sub(replaced_bytes);
+        u.uploading_bytes = (u.uploading_bytes + added_bytes).saturating_sub(replaced_bytes);
     })?;
-    quota::enforce(context, upload_key.tenant, &before)?;
+    quota::enforce(context, upload_key.tenant, &usage_before)?;
     let chunks = (chunks_before + added_count).saturating_sub(replaced_chunks.chunks.len() as u32);
     store_totals(
         context,
         upload_key,
-        (chunks, (bytes_before + added).saturating_sub(replaced_bytes), min_encryption),
+        (chunks, (bytes_before + added_bytes).saturating_sub(replaced_bytes), min_encryption),
     );
     row.replaced += u64::from(replaced_chunks.is_different);
     renew(context, upload_key, &mut row, replaced_chunks.is_different);
@@ -145,18 +147,20 @@ fn store_piece(
     (offset, chunks): (u64, Vec<Chunk>),
 ) -> OpResult<Replaced> {
     let (piece, bytes) = (u64::from(piece_bytes), total_bytes(&chunks));
-    let number = offset / piece;
-    let fits = match upload.size {
+    let piece_number = offset / piece;
+    let has_valid_size = match upload.size {
         Some(size) => offset < size && bytes == piece.min(size - offset),
         None => offset < FILE_BYTES_MAX && bytes <= piece,
     };
-    let first = number * chunks_of_piece(piece_bytes);
-    if offset % piece != 0 || !fits || !is_regularly_chunked(&chunks) {
+    let first_chunk = piece_number * chunks_of_piece(piece_bytes);
+    if offset % piece != 0 || !has_valid_size || !is_regularly_chunked(&chunks) {
         let text = format!("{bytes} bytes at offset {offset} are not a valid chunk of this upload");
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let end = first + chunks.len() as u64;
-    let Some(first) = u32::try_from(first).ok().filter(|_| end <= u64::from(FILE_CHUNKS_MAX)) else {
+    let end_chunk = first_chunk + chunks.len() as u64;
+    let Some(first_chunk) =
+        u32::try_from(first_chunk).ok().filter(|_| end_chunk <= u64::from(FILE_CHUNKS_MAX))
+    else {
         let text = format!(
             "a file can have at most {FILE_CHUNKS_MAX} chunks; restart the upload with a larger \
              chunk size"
@@ -164,14 +168,14 @@ fn store_piece(
         return refuse(ErrorCode::TooLarge, text);
     };
     if upload.size.is_none() {
-        check_only_last_short(context, upload_key, (first, bytes), piece)?;
+        check_only_last_short(context, upload_key, (first_chunk, bytes), piece)?;
     }
-    let key = keys::refs(upload_key.tenant, upload_key.manifest(), first);
-    let old = context.read::<RefsRow>(&key)?;
-    let new = RefsRow { offset, chunks };
-    let is_different = old.as_ref().is_some_and(|old| *old != new);
-    context.batch.put(key, &new);
-    Ok(Replaced { chunks: old.map(|old| old.chunks).unwrap_or_default(), is_different })
+    let key = keys::refs(upload_key.tenant, upload_key.manifest(), first_chunk);
+    let old_row = context.read::<RefsRow>(&key)?;
+    let new_row = RefsRow { offset, chunks };
+    let is_different = old_row.as_ref().is_some_and(|old_row| *old_row != new_row);
+    context.batch.put(key, &new_row);
+    Ok(Replaced { chunks: old_row.map(|old_row| old_row.chunks).unwrap_or_default(), is_different })
 }
 
 /// Refuses a piece if any but the last would then be short. Many small pieces would take many rows while
@@ -179,19 +183,20 @@ fn store_piece(
 fn check_only_last_short(
     context: &Context<'_, '_>,
     upload_key: &UploadKey,
-    (first, bytes): (u32, u64),
+    (first_chunk, bytes): (u32, u64),
     piece: u64,
 ) -> OpResult<()> {
-    let Some((last, row)) = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?
+    let Some((last_piece_first_chunk, row)) =
+        row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?
     else {
         return Ok(());
     };
-    let is_short = match last.cmp(&first) {
+    let has_short_inner_piece = match last_piece_first_chunk.cmp(&first_chunk) {
         Ordering::Less => row.end_offset() - row.offset < piece,
         Ordering::Equal => false,
         Ordering::Greater => bytes < piece,
     };
-    if is_short {
+    if has_short_inner_piece {
         let text = format!("every chunk except the last must have {piece} bytes");
         return refuse(ErrorCode::InvalidArgument, text);
     }
@@ -214,46 +219,46 @@ fn append_sequential(
         );
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let last = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
+    let last_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
     if offset == received && received > full_chunks_end {
-        return extend_partial_chunk(context, upload_key, (last, full_chunks_end), (end, &chunks));
+        return extend_partial_chunk(context, upload_key, (last_row, full_chunks_end), (end, &chunks));
     }
     if offset != full_chunks_end || end < received || !is_regularly_chunked(&chunks) {
         let text =
             format!("chunks at offset {offset} do not continue the upload, which has {received} bytes");
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let (replaced_chunks, mut open_row) = match last {
-        Some((number, row)) if received > full_chunks_end => {
-            context.batch.remove(keys::refs(upload_key.tenant, upload_key.manifest(), number));
-            let before = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
-            (Replaced { chunks: row.chunks, is_different: true }, before)
+    let (replaced_chunks, mut current_row) = match last_row {
+        Some((chunk_number, row)) if received > full_chunks_end => {
+            context.batch.remove(keys::refs(upload_key.tenant, upload_key.manifest(), chunk_number));
+            let previous_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
+            (Replaced { chunks: row.chunks, is_different: true }, previous_row)
         }
-        last => (Replaced::default(), last),
+        last_row => (Replaced::default(), last_row),
     };
-    let mut at = offset;
+    let mut chunk_offset = offset;
     for chunk in chunks {
-        let number = (at / CHUNK_BYTES) as u32;
+        let chunk_number = (chunk_offset / CHUNK_BYTES) as u32;
         let is_full = u64::from(chunk.size) == CHUNK_BYTES;
-        open_row = match open_row {
-            Some((first, mut row)) if is_full && row.chunks.len() < REFS_PER_ROW_MAX => {
+        current_row = match current_row {
+            Some((first_chunk, mut row)) if is_full && row.chunks.len() < REFS_PER_ROW_MAX => {
                 row.chunks.push(chunk);
-                Some((first, row))
+                Some((first_chunk, row))
             }
-            before => {
-                write_row(context, upload_key, before);
-                Some((number, RefsRow { offset: at, chunks: vec![chunk] }))
+            finished_row => {
+                write_row(context, upload_key, finished_row);
+                Some((chunk_number, RefsRow { offset: chunk_offset, chunks: vec![chunk] }))
             }
         };
-        at += u64::from(chunk.size);
+        chunk_offset += u64::from(chunk.size);
     }
-    write_row(context, upload_key, open_row);
+    write_row(context, upload_key, current_row);
     Ok(replaced_chunks)
 }
 
 fn write_row(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<(u32, RefsRow)>) {
-    if let Some((first, row)) = row {
-        context.batch.put(keys::refs(upload_key.tenant, upload_key.manifest(), first), &row);
+    if let Some((first_chunk, row)) = row {
+        context.batch.put(keys::refs(upload_key.tenant, upload_key.manifest(), first_chunk), &row);
     }
 }
 
@@ -261,20 +266,20 @@ fn write_row(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<
 fn extend_partial_chunk(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (last, full_chunks_end): (Option<(u32, RefsRow)>, u64),
-    (end, chunks): (u64, &[Chunk]),
+    (last_row, full_chunks_end): (Option<(u32, RefsRow)>, u64),
+    (end_offset, chunks): (u64, &[Chunk]),
 ) -> OpResult<Replaced> {
-    let Some((first, mut row)) = last else {
+    let Some((first_chunk, mut row)) = last_row else {
         return Err(
             RowsError::Contradiction(format!("upload {} has bytes but no chunks", upload_key.id)).into()
         );
     };
-    if end >= full_chunks_end + CHUNK_BYTES || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
+    if end_offset >= full_chunks_end + CHUNK_BYTES || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
         let text = "the last chunk would become full or have too many parts; send a single chunk that \
              replaces it";
         return refuse(ErrorCode::InvalidArgument, text);
     }
     row.chunks.extend(chunks);
-    write_row(context, upload_key, Some((first, row)));
+    write_row(context, upload_key, Some((first_chunk, row)));
     Ok(Replaced::default())
 }

@@ -33,14 +33,15 @@ pub(super) fn begin(
     check(request)?;
     // A part for later concatenation has no path.
     if request.file.path.is_empty() {
+        // It replaces no file and creates no directory.
         quota::admit(context.batch, upload_key.tenant, (None, 0), (request.size, Chunking::Fixed))?;
     } else {
         let target = put::check_target(context.batch, upload_key.tenant, &request.file)?;
         let target_state = (target.existing.as_ref(), target.missing.len());
         quota::admit(context.batch, upload_key.tenant, target_state, (request.size, Chunking::Fixed))?;
     }
-    let others = uploads::uploads(upload_key.tenant, Some(upload_key.principal));
-    if collect_keys(context.batch, &others, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
+    let principal_uploads = uploads::uploads(upload_key.tenant, Some(upload_key.principal));
+    if collect_keys(context.batch, &principal_uploads, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
         == UPLOADS_PER_PRINCIPAL_MAX
     {
         let text = format!(

@@ -10,7 +10,7 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::Chunk;
 
 use super::{
-    CompleteRechunked, CompleteUpload, EXPIRES_WITH_UPLOAD, UploadProgress, load_open, received_totals,
+    CompleteRechunked, CompleteUpload, EXPIRES_WITH_UPLOAD, UploadProgress, load_in_progress, received_totals,
 };
 use crate::command::{ChunkRef, NewContent, PutFile};
 use crate::context::Context;
@@ -20,19 +20,20 @@ use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, EmptyValue, RefsRow, TokenRow};
 use crate::{content, encryption, manifest, put, quota};
 
+/// Turns an upload into a file. A retry gets the stored result.
 pub(super) fn complete(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     request: &CompleteUpload,
 ) -> OpResult<Answer> {
     let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id: request.upload };
-    if let Some(done) = context.read::<UploadDoneRow>(&upload_key.done())? {
-        return Ok(done.answer);
+    if let Some(stored_result) = context.read::<UploadDoneRow>(&upload_key.done())? {
+        return Ok(stored_result.answer);
     }
-    let CompletedUpload { row, last, min_encryption } =
+    let ReceivedUpload { row, last_refs, min_encryption } =
         check_complete(context, &upload_key, (&request.path, request.progress))?;
     let only_chunk =
-        last.and_then(|row| row.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
+        last_refs.and_then(|refs| refs.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
     let answer = publish_file(context, auth, (upload_key.manifest(), &row.file), (&content, min_encryption))?;
     replace_with_result(context, &upload_key, row, answer);
@@ -47,16 +48,15 @@ pub(super) fn complete_rechunked(
     request: &CompleteRechunked,
 ) -> OpResult<Answer> {
     let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id: request.upload };
-    if let Some(done) = context.read::<UploadDoneRow>(&upload_key.done())? {
+    if let Some(stored_result) = context.read::<UploadDoneRow>(&upload_key.done())? {
         // Two gateways both stored the content, so this copy is not needed.
         if let NewContent::Chunk(chunk) = &request.content {
-            let now = context.log_ms;
-            content::queue_unused(context, chunk, now)?;
+            let now_ms = context.log_ms;
+            content::queue_unused(context, chunk, now_ms)?;
         }
-        return Ok(done.answer);
+        return Ok(stored_result.answer);
     }
-    let CompletedUpload { row, .. } =
-        check_complete(context, &upload_key, (&request.path, request.progress))?;
+    let ReceivedUpload { row, .. } = check_complete(context, &upload_key, (&request.path, request.progress))?;
     let bytes = match &request.content {
         NewContent::Empty => 0,
         NewContent::Chunk(reference) => u64::from(reference.chunk.size),
@@ -68,9 +68,11 @@ pub(super) fn complete_rechunked(
             "the file's size differs from the number of bytes uploaded",
         );
     }
-    let before = quota::usage(context.batch, auth.tenant)?;
+    // Discarding the uploaded chunks lowers the quota usage. The file is checked against the usage before
+    // that, so that the same bytes do not count as growth.
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
     manifest::discard_unpublished(context, auth.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)?;
-    let answer = put::put_with_baseline(context, auth, (&row.file, &request.content), &before)?;
+    let answer = put::put_with_usage_before(context, auth, (&row.file, &request.content), &usage_before)?;
     replace_with_result(
         context,
         &upload_key,
@@ -81,21 +83,21 @@ pub(super) fn complete_rechunked(
 }
 
 /// An upload that has received all its data.
-struct CompletedUpload {
+struct ReceivedUpload {
     row: UploadRow,
-    /// The last row of chunks.
-    last: Option<RefsRow>,
+    /// The last row of chunk references in the upload's manifest.
+    last_refs: Option<RefsRow>,
     /// The weakest encryption mode, from [`received_totals`].
     min_encryption: Encryption,
 }
 
-/// Checks that all data has arrived, and that it still matches `progress`.
+/// Checks that all data has arrived, and that it still matches `progress`, the totals that the gateway saw.
 fn check_complete(
     context: &Context<'_, '_>,
     upload_key: &UploadKey,
     (path, progress): (&str, UploadProgress),
-) -> OpResult<CompletedUpload> {
-    let row = load_open(context.batch, upload_key)?;
+) -> OpResult<ReceivedUpload> {
+    let row = load_in_progress(context.batch, upload_key)?;
     if row.file.path != path || path.is_empty() {
         return refuse(ErrorCode::InvalidArgument, "the path does not match the upload's path");
     }
@@ -106,9 +108,10 @@ fn check_complete(
             "the upload received more data while it was being completed; try again",
         );
     }
-    let last = manifest::row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
-    let last = last.map(|(_, row)| row);
-    let last_end = last.as_ref().map_or(0, RefsRow::end_offset);
+    // The row before chunk `u32::MAX` is the last row of the manifest.
+    let last_refs = manifest::row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
+    let last_refs = last_refs.map(|(_, row)| row);
+    let last_end = last_refs.as_ref().map_or(0, RefsRow::end_offset);
     let is_regularly_chunked = row.mode != UploadMode::Sequential || u64::from(chunks) == chunks_in(bytes);
     if row.size.is_some_and(|size| size != bytes) || last_end != bytes || !is_regularly_chunked {
         return refuse(
@@ -116,7 +119,7 @@ fn check_complete(
             format!("the upload is incomplete: it has only {bytes} bytes, or there is a gap"),
         );
     }
-    Ok(CompletedUpload { row, last, min_encryption })
+    Ok(ReceivedUpload { row, last_refs, min_encryption })
 }
 
 /// Replaces the upload's row with its result, once the file exists.
@@ -136,6 +139,8 @@ fn chunks_in(bytes: u64) -> u64 {
     bytes.div_ceil(CHUNK_BYTES_MAX as u64)
 }
 
+/// Describes the content of the finished file: empty, a single chunk, or the upload's manifest with the root
+/// hash `root`. `only_chunk` is set if the upload has exactly one chunk.
 pub(super) fn content_of(
     upload_key: &UploadKey,
     only_chunk: Option<Chunk>,
@@ -163,7 +168,8 @@ pub(super) fn publish_file(
     (manifest, file): (ManifestId, &PutFile),
     (content, min_encryption): (&NewContent, Encryption),
 ) -> OpResult<Answer> {
-    let before = quota::usage(context.batch, auth.tenant)?;
+    // The quota check compares with the usage before the manifest is discarded.
+    let usage_before = quota::usage(context.batch, auth.tenant)?;
     if !matches!(content, NewContent::Manifest { .. }) {
         manifest::discard_unpublished(context, auth.tenant, manifest, EXPIRES_WITH_UPLOAD)?;
     } else if min_encryption < encryption::required_mode(context.batch, auth.tenant, Some(&file.path))? {
@@ -172,7 +178,7 @@ pub(super) fn publish_file(
              applied; abort the upload and send the file again";
         return refuse(ErrorCode::UploadIncomplete, text);
     }
-    put::put_with_baseline(context, auth, (file, content), &before)
+    put::put_with_usage_before(context, auth, (file, content), &usage_before)
 }
 
 /// Stores an upload's result for a client that missed the reply.

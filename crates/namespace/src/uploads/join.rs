@@ -14,7 +14,7 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX};
 
 use super::complete::{content_of, publish_file, store_result};
-use super::{UploadProgress, load_open, received_totals, store_totals};
+use super::{UploadProgress, load_in_progress, received_totals, store_totals};
 use crate::context::Context;
 use crate::limits::{UPLOAD_JOINED_ROWS_MAX, UPLOAD_PARTS_MAX};
 use crate::manifest::{STRICTEST_ENCRYPTION, row_before};
@@ -34,26 +34,27 @@ pub(super) fn join(
 ) -> OpResult<Answer> {
     let key_of = |id| UploadKey { tenant: auth.tenant, principal: auth.principal, id };
     let upload_key = key_of(request.upload);
-    if let Some(done) = context.read::<UploadDoneRow>(&upload_key.done())? {
-        return Ok(done.answer);
+    if let Some(stored_result) = context.read::<UploadDoneRow>(&upload_key.done())? {
+        return Ok(stored_result.answer);
     }
-    let distinct: BTreeSet<_> = request.parts.iter().map(|part| *part.upload.as_bytes()).collect();
-    if distinct.len() != request.parts.len() || !(1..=UPLOAD_PARTS_MAX).contains(&request.parts.len()) {
+    let distinct_uploads: BTreeSet<_> = request.parts.iter().map(|part| *part.upload.as_bytes()).collect();
+    if distinct_uploads.len() != request.parts.len() || !(1..=UPLOAD_PARTS_MAX).contains(&request.parts.len())
+    {
         let text = format!("a concatenation needs 1 to {UPLOAD_PARTS_MAX} distinct uploads");
         return refuse(ErrorCode::InvalidArgument, text);
     }
     store_totals(context, &upload_key, (0, 0, Encryption::None));
     context.update_counters(|c| c.manifests_unpublished += 1)?;
-    let (mut total, mut remaining) =
+    let (mut total, mut rows_left) =
         (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, UPLOAD_JOINED_ROWS_MAX);
     let mut min_encryption = STRICTEST_ENCRYPTION;
     for part in &request.parts {
         let part_encryption;
-        (remaining, part_encryption) = append_part(
+        (rows_left, part_encryption) = append_part(
             context,
             (&upload_key, &key_of(part.upload)),
             (&part.progress, &mut total),
-            remaining,
+            rows_left,
         )?;
         min_encryption = min_encryption.min(part_encryption);
     }
@@ -62,8 +63,8 @@ pub(super) fn join(
         return refuse(ErrorCode::TooLarge, text);
     }
     store_totals(context, &upload_key, (total.chunks, total.bytes, min_encryption));
-    let last = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
-    let only_chunk = last.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
+    let last_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
+    let only_chunk = last_row.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &total, request.root);
     let answer =
         publish_file(context, auth, (upload_key.manifest(), &request.file), (&content, min_encryption))?;
@@ -77,9 +78,9 @@ fn append_part(
     context: &mut Context<'_, '_>,
     (upload_key, part): (&UploadKey, &UploadKey),
     (progress, total): (&UploadProgress, &mut UploadProgress),
-    remaining: usize,
+    rows_left: usize,
 ) -> OpResult<(usize, Encryption)> {
-    let row = load_open(context.batch, part)?;
+    let row = load_in_progress(context.batch, part)?;
     let (chunks, bytes, min_encryption) = received_totals(context.batch, part)?;
     if !row.file.path.is_empty() {
         let text = "an upload with its own path cannot be a part of a concatenation";
@@ -97,20 +98,20 @@ fn append_part(
             "a part received more data during the concatenation; try again",
         );
     }
-    let mut found: Vec<(Key, RefsRow)> = Vec::new();
+    let mut part_rows: Vec<(Key, RefsRow)> = Vec::new();
     context.batch.walk(
         &keys::all_refs(part.tenant, part.manifest()),
         Order::Forward,
         &mut |key, value| {
-            found.push((key.to_vec(), RefsRow::decode(value)?));
-            Ok(if found.len() <= remaining { Walk::Continue } else { Walk::Stop })
+            part_rows.push((key.to_vec(), RefsRow::decode(value)?));
+            Ok(if part_rows.len() <= rows_left { Walk::Continue } else { Walk::Stop })
         },
     )?;
-    let Some(remaining) = remaining.checked_sub(found.len()) else {
+    let Some(rows_left) = rows_left.checked_sub(part_rows.len()) else {
         let text = "the parts have too many chunks to concatenate; send the file as one upload";
         return refuse(ErrorCode::TooLarge, text);
     };
-    for (key, mut refs) in found {
+    for (key, mut refs) in part_rows {
         context.batch.remove(key);
         (refs.offset, total.bytes) = (total.bytes, total.bytes + refs.end_offset() - refs.offset);
         context.batch.put(keys::refs(upload_key.tenant, upload_key.manifest(), total.chunks), &refs);
@@ -122,5 +123,5 @@ fn append_part(
     context.batch.remove(part.expiry(row.expires_ms));
     // A client that retries after a lost reply finds the result through the part.
     store_result(context, part, (&row.file, row.client_metadata), Answer::Upload { id: upload_key.id });
-    Ok((remaining, min_encryption))
+    Ok((rows_left, min_encryption))
 }

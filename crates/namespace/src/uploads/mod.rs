@@ -54,8 +54,8 @@ pub(super) fn change(context: &mut Context<'_, '_>, auth: &TokenRow, request: &U
         UploadOp::SetSize { upload, size } => set_size(context, &upload_key(*upload), *size),
         UploadOp::Complete(request) => complete::complete(context, auth, request),
         UploadOp::Abort { upload, started_by } => {
-            let own = upload_key(*upload);
-            abort(context, &UploadKey { principal: started_by.unwrap_or(own.principal), ..own })
+            let own_key = upload_key(*upload);
+            abort(context, &UploadKey { principal: started_by.unwrap_or(own_key.principal), ..own_key })
         }
         UploadOp::Join(request) => join::join(context, auth, request),
         UploadOp::CompleteRechunked(request) => complete::complete_rechunked(context, auth, request),
@@ -72,7 +72,7 @@ fn chunks_of_piece(bytes: u32) -> u64 {
 /// # Errors
 /// `upload_conflict` if it is complete; `not_found` if it belongs to another principal, was aborted or never
 /// existed.
-fn load_open(rows: &dyn Rows, upload_key: &UploadKey) -> OpResult<UploadRow> {
+fn load_in_progress(rows: &dyn Rows, upload_key: &UploadKey) -> OpResult<UploadRow> {
     if let Some(row) = read(rows, &upload_key.upload())? {
         return Ok(row);
     }
@@ -114,6 +114,7 @@ fn store_totals(
 /// is significant.
 fn renew(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: &mut UploadRow, is_changed: bool) {
     let expires_ms = context.expiry_after(Duration::from_millis(row.ttl_ms));
+    // A short-lived upload is renewed sooner: after an eighth of its lifetime.
     let threshold_ms = (UPLOAD_RENEWAL_MIN.as_millis() as u64).min(row.ttl_ms / 8);
     let is_renewed = expires_ms > row.expires_ms.saturating_add(threshold_ms);
     if is_renewed {
@@ -127,7 +128,7 @@ fn renew(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: &mut Upload
 }
 
 fn set_size(context: &mut Context<'_, '_>, upload_key: &UploadKey, size: u64) -> OpResult<Answer> {
-    let mut row = load_open(context.batch, upload_key)?;
+    let mut row = load_in_progress(context.batch, upload_key)?;
     match row.size {
         Some(known) if known == size => return Ok(Answer::Upload { id: upload_key.id }),
         Some(known) => {
@@ -146,12 +147,13 @@ fn set_size(context: &mut Context<'_, '_>, upload_key: &UploadKey, size: u64) ->
         return refuse(ErrorCode::InvalidArgument, text);
     }
     row.size = Some(size);
-    renew(context, upload_key, &mut row, true);
+    let is_changed = true;
+    renew(context, upload_key, &mut row, is_changed);
     Ok(Answer::Upload { id: upload_key.id })
 }
 
 fn abort(context: &mut Context<'_, '_>, upload_key: &UploadKey) -> OpResult<Answer> {
-    let row = load_open(context.batch, upload_key)?;
+    let row = load_in_progress(context.batch, upload_key)?;
     discard_unpublished(context, upload_key, &row)?;
     Ok(Answer::Abandoned)
 }

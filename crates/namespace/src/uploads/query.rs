@@ -9,7 +9,7 @@ use hay_common::ids::{ManifestId, PrincipalId, UploadId};
 use hay_common::limits::LIST_PAGE_MAX;
 use hay_permissions::Relation;
 
-use super::{load_open, received_totals, upload_not_found};
+use super::{load_in_progress, received_totals, upload_not_found};
 use crate::command::Caller;
 use crate::limits::{LIST_PAGE_BYTES_MAX, UPLOAD_PAGE_CHUNKS};
 use crate::manifest::refs_number;
@@ -123,22 +123,22 @@ fn with_totals(rows: &dyn Rows, upload_key: &UploadKey, row: UploadRow) -> Resul
     Ok(Upload { id: upload_key.id, started_by: upload_key.principal, row, chunks, bytes })
 }
 
-/// Returns a page of an upload's received chunks, starting at chunk `from`.
+/// Returns a page of an upload's received chunks, starting at chunk `first_chunk`.
 ///
 /// # Errors
 /// As [`find`]; `upload_conflict` if the upload is complete.
 pub fn chunks(
     rows: &dyn Rows,
     caller: Caller,
-    (id, from): (UploadId, u32),
+    (id, first_chunk): (UploadId, u32),
     with_chunks: bool,
 ) -> OpResult<ChunksPage> {
     let auth = authorize_uploader(rows, caller)?;
     let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
-    load_open(rows, &upload_key)?;
+    load_in_progress(rows, &upload_key)?;
     let mut page = ChunksPage::default();
     let mut scanned = 0;
-    let range = keys::refs(upload_key.tenant, upload_key.manifest(), from)
+    let range = keys::refs(upload_key.tenant, upload_key.manifest(), first_chunk)
         ..keys::all_refs(upload_key.tenant, upload_key.manifest()).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let first = refs_number(key)?;
@@ -157,6 +157,8 @@ pub fn chunks(
     Ok(page)
 }
 
+/// Adds a row, whose first chunk has the number `first`, to the runs of consecutive chunks. Extends the last
+/// run if the row continues it.
 fn add_run(runs: &mut Vec<Run>, first: u32, row: &RefsRow) {
     let (chunks, bytes) = (row.chunks.len() as u32, row.end_offset() - row.offset);
     match runs.last_mut() {

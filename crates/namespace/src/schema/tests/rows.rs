@@ -78,8 +78,8 @@ fn golden_values() {
     };
     check(row.clone(), &format!("01{h}10{M}000005"));
     let id = Some(sample_id(KeyId::from_random));
-    let before = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
-    let row = KeyRow { id, ends_ms: Some(7), previous: before, ..row };
+    let old_secrets = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
+    let row = KeyRow { id, ends_ms: Some(7), previous: old_secrets, ..row };
     check(row, &format!("02{h}10{M}0000050110{M}010701{h}0110{M}ac02"));
     let encrypted = EncryptedSecret(vec![1, 2]);
     check(AccessKeyRow { token: TokenHash([0xab; 32]), encrypted }, &format!("01{h}020102"));
