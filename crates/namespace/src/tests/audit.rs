@@ -7,7 +7,9 @@ use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 
 use super::*;
 use crate::audit::query::{AuditQuery, audit as read_audit_log};
-use crate::model::audit_suite::{AdminDriver, check_audit_log, other, verified};
+use crate::model::audit_suite::{
+    AdminDriver, check_audit_log, other as other_tenant, verified as verified_audit_log,
+};
 use crate::schema::keys::Family;
 
 #[test]
@@ -16,27 +18,28 @@ fn audit_log_conformance() {
 }
 
 /// Rows with some records, and the chain that holds most of them.
-fn rows() -> (MemoryRows, Chain) {
+fn sample_log() -> (MemoryRows, Chain) {
     let mut rows = MemoryRows::new();
     let mut admin = AdminDriver::open(&mut rows);
-    for n in 1..=6 {
-        let quota = Quota { hard_bytes: Some(n), ..Quota::default() };
-        admin.change(Change::SetQuota { tenant: other(7), quota }).unwrap();
+    for limit_bytes in 1..=6 {
+        let quota = Quota { hard_bytes: Some(limit_bytes), ..Quota::default() };
+        admin.change(Change::SetQuota { tenant: other_tenant(7), quota }).unwrap();
     }
+    // Five requests without a token are denied. The chain may retain 100 records.
     admin.refuse(None, 5, 100);
-    (rows, Chain { tenant: other(7), stream: Stream::Admin })
+    (rows, Chain { tenant: other_tenant(7), stream: Stream::Admin })
 }
 
 #[test]
 fn tampering_is_detected() {
-    let (intact, chain) = rows();
-    let fault = |rows: &MemoryRows| {
-        let mut log = verified(rows, 2);
+    let (intact, chain) = sample_log();
+    let detected_fault = |rows: &MemoryRows| {
+        let mut log = verified_audit_log(rows, 2);
         let found = log.remove(&chain).unwrap().err();
         assert!(log.values().all(Result::is_ok), "the other chains are intact");
         found
     };
-    assert_eq!(fault(&intact), None);
+    assert_eq!(detected_fault(&intact), None);
     let key = |number| keys::audit_record(chain, number);
     for number in 1..=6 {
         for byte in 0..intact[&key(number)].len() {
@@ -44,32 +47,33 @@ fn tampering_is_detected() {
             rows.get_mut(&key(number)).unwrap()[byte] ^= 1;
             // The row's timestamp duplicates the one in the record. It is not verified, so a change to it can
             // go undetected.
-            let is_time = (1..7).contains(&byte);
-            let found = fault(&rows);
+            let is_timestamp_byte = (1..7).contains(&byte);
+            let found = detected_fault(&rows);
             assert!(
-                found == Some(Fault::Changed(number)) || (is_time && found.is_none()),
+                found == Some(Fault::Changed(number)) || (is_timestamp_byte && found.is_none()),
                 "{number}, {byte}: {found:?}"
             );
         }
         let mut rows = intact.clone();
         let removed = rows.remove(&key(number)).unwrap();
         let expected = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
-        assert_eq!(fault(&rows), Some(expected));
+        assert_eq!(detected_fault(&rows), Some(expected));
         if number > 1 {
-            let before = rows.insert(key(number - 1), removed).unwrap();
-            rows.insert(key(number), before);
-            assert_eq!(fault(&rows), Some(Fault::Reordered(number - 1)));
+            // Swap this record with the previous one.
+            let previous_record = rows.insert(key(number - 1), removed).unwrap();
+            rows.insert(key(number), previous_record);
+            assert_eq!(detected_fault(&rows), Some(Fault::Reordered(number - 1)));
         }
     }
     let mut rows = intact.clone();
-    let all = key(0)..key(u64::MAX);
-    rows.retain(|key, _| !all.contains(key));
-    assert_eq!(fault(&rows), Some(Fault::CutOff(1)));
+    let chain_keys = key(0)..key(u64::MAX);
+    rows.retain(|key, _| !chain_keys.contains(key));
+    assert_eq!(detected_fault(&rows), Some(Fault::CutOff(1)));
 }
 
 #[test]
 fn tenants_read_only_their_own_log() {
-    let (rows, chain) = rows();
+    let (rows, chain) = sample_log();
     let read_log = |token: &TokenHash, request: AuditQuery| match read_audit_log(&rows, token, &request) {
         Ok(page) => {
             let part = |part: hay_common::audit::ChainPage| (part.chain.tenant, part.records.len());
@@ -79,21 +83,21 @@ fn tenants_read_only_their_own_log() {
         Err(Refusal::Rows(error)) => panic!("{error}"),
     };
     let query_for = |tenant| AuditQuery { tenant: Some(tenant), ..AuditQuery::default() };
-    let all = AuditQuery::default;
-    assert_eq!(read_log(&TOKEN, all()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
+    let unfiltered = AuditQuery::default;
+    assert_eq!(read_log(&TOKEN, unfiltered()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
     assert_eq!(read_log(&TOKEN, query_for(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
     let mut tenant_rows = rows.clone();
     let reader = TokenRow::new(PrincipalId::from_random(77), chain.tenant, Access::Read);
     tenant_rows.insert(keys::token(&READER), reader.encode());
     let rows = tenant_rows;
     let read_log = |request: AuditQuery| read_audit_log(&rows, &READER, &request);
-    for request in [all(), query_for(chain.tenant)] {
+    for request in [unfiltered(), query_for(chain.tenant)] {
         let parts = read_log(request).unwrap().parts;
         assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant) && parts.len() == 1);
     }
     // A cursor into another tenant's chain gives no access either.
     let after = Some((Chain { tenant: CLUSTER, stream: Stream::Admin }, 0));
-    let parts = read_log(AuditQuery { after, ..all() }).unwrap().parts;
+    let parts = read_log(AuditQuery { after, ..unfiltered() }).unwrap().parts;
     assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant));
     for tenant in [CLUSTER, tenant()] {
         let refused = read_log(query_for(tenant));
@@ -103,25 +107,25 @@ fn tenants_read_only_their_own_log() {
 
 #[test]
 fn records_filter_by_principal_object_and_time() {
-    let (rows, chain) = rows();
+    let (rows, chain) = sample_log();
     let count = |request: AuditQuery| {
         let page = read_audit_log(&rows, &TOKEN, &request).unwrap();
         page.parts.iter().map(|part| part.records.len()).sum::<usize>()
     };
-    let all = || AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
-    assert_eq!(count(all()), 6);
-    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(3)), ..all() }), 6);
-    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(4)), ..all() }), 0);
-    assert_eq!(count(AuditQuery { prefix: "t7".into(), ..all() }), 6);
-    assert_eq!(count(AuditQuery { prefix: "x".into(), ..all() }), 0);
-    assert_eq!(count(AuditQuery { since_ms: START_MS, ..all() }), 6);
-    assert_eq!(count(AuditQuery { since_ms: START_MS + 1, ..all() }), 0);
-    assert_eq!(count(AuditQuery { until_ms: Some(START_MS - 1), ..all() }), 0);
+    let unfiltered = || AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
+    assert_eq!(count(unfiltered()), 6);
+    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(3)), ..unfiltered() }), 6);
+    assert_eq!(count(AuditQuery { principal: Some(PrincipalId::from_random(4)), ..unfiltered() }), 0);
+    assert_eq!(count(AuditQuery { prefix: "t7".into(), ..unfiltered() }), 6);
+    assert_eq!(count(AuditQuery { prefix: "x".into(), ..unfiltered() }), 0);
+    assert_eq!(count(AuditQuery { since_ms: START_MS, ..unfiltered() }), 6);
+    assert_eq!(count(AuditQuery { since_ms: START_MS + 1, ..unfiltered() }), 0);
+    assert_eq!(count(AuditQuery { until_ms: Some(START_MS - 1), ..unfiltered() }), 0);
 }
 
 #[test]
 fn records_contain_no_token_hashes() {
-    let (rows, _) = rows();
+    let (rows, _) = sample_log();
     let contains_token = |value: &[u8]| value.windows(16).any(|bytes| bytes == &TOKEN.0[..16]);
     let records = rows.range(keys::all(Family::AuditRecord)).filter(|(_, value)| contains_token(value));
     assert_eq!(records.count(), 0);
@@ -132,7 +136,7 @@ fn records_contain_no_token_hashes() {
 fn deleted_tenant_leaves_no_chains() {
     let mut rows = MemoryRows::new();
     let mut admin = AdminDriver::open(&mut rows);
-    let (tenant, token) = (other(7), TokenHash([70; 32]));
+    let (tenant, token) = (other_tenant(7), TokenHash([70; 32]));
     let principal = PrincipalId::from_random(70);
     let key = Change::CreateKey { tenant, name: "k".into(), principal, token, access: Access::Read };
     admin.change(key).unwrap();

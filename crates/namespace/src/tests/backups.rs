@@ -11,30 +11,30 @@ const HOUR_MS: u64 = 3_600_000;
 fn repeated_begin_extends_retention() {
     let mut world = World::new();
     let id = BackupId::from_random(1);
-    let begin = |world: &mut World, keep_ms| {
+    let begin_backup = |world: &mut World, keep_ms| {
         assert_eq!(world.op(Op::BeginBackup { id, keep_ms }), Reply::Progress { done: 1, more: false });
     };
     let retained = |world: &mut World| {
         world.op(Op::Expire);
         backups(&world.rows).unwrap().first().map(|retained| retained.row)
     };
-    begin(&mut world, 2 * HOUR_MS);
-    let first = retained(&mut world).unwrap();
+    begin_backup(&mut world, 2 * HOUR_MS);
+    let original_row = retained(&mut world).unwrap();
     world.advance(HOUR_MS);
     // The expiry is never shortened.
-    begin(&mut world, HOUR_MS / 2);
-    assert_eq!(retained(&mut world), Some(first));
-    begin(&mut world, 2 * HOUR_MS);
-    let expires_ms = first.expires_ms.map(|ms| ms + HOUR_MS);
-    assert_eq!(retained(&mut world), Some(BackupRow { expires_ms, ..first }));
+    begin_backup(&mut world, HOUR_MS / 2);
+    assert_eq!(retained(&mut world), Some(original_row));
+    begin_backup(&mut world, 2 * HOUR_MS);
+    let expires_ms = original_row.expires_ms.map(|ms| ms + HOUR_MS);
+    assert_eq!(retained(&mut world), Some(BackupRow { expires_ms, ..original_row }));
     world.advance(HOUR_MS + 1);
     assert!(retained(&mut world).is_some(), "the original expiry has passed");
     world.advance(HOUR_MS);
     assert_eq!(retained(&mut world), None);
 
     // The backup from which the metadata was restored stays until it is released.
-    let row = BackupRow { expires_ms: None, ..first };
+    let row = BackupRow { expires_ms: None, ..original_row };
     world.rows.insert(keys::backup(id), row.encode());
-    begin(&mut world, HOUR_MS);
+    begin_backup(&mut world, HOUR_MS);
     assert_eq!(retained(&mut world), Some(row));
 }

@@ -2,11 +2,16 @@
 //! their files and apportions each content byte by byte.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
 //! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
 //! *reference* is the secret that they present. A *merge* moves references from one copy (the *loser*) to
 //! another (the *winner*). A metering *round* apportions each content's bytes among its *holders*, the
-//! tenants that reference it.
+//! tenants that reference it. A *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. `share_of(path, share_number)` describes a share, and `driver.import(tenant,
+//! share_number, target)` imports it. The last argument of the namespace helpers, such as `create` and
+//! `join`, only seeds unique ids; that of `file` is a content number. The flag of `delete` means recursive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +24,7 @@ use crate::charging::shared::{SharedQuery, contents};
 use crate::model::charging_suite::{
     DAY_MS, chargeable_by_tenant, check_charging, clear, run_metering, set_charging_mode, tick, usage_report,
 };
-use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of, tenant_id, token};
 use crate::model::namespace_suite::{NAMESPACE, create, file, join};
 use crate::schema::charging::{ShareType, Side};
 use crate::schema::keys::Family;
@@ -33,16 +38,16 @@ fn charging_conformance() {
 }
 
 /// The contents that each tenant's files reference, and each tenant's total bytes.
-fn files(all: &MemoryRows) -> (BTreeSet<(ContentHash, TenantId)>, BTreeMap<TenantId, u64>) {
+fn file_usage(all_rows: &MemoryRows) -> (BTreeSet<(ContentHash, TenantId)>, BTreeMap<TenantId, u64>) {
     let tenant = |key: &[u8]| TenantId::from_slice(&key[1..17]).unwrap();
     let (mut references, mut bytes) = (BTreeSet::new(), BTreeMap::new());
-    for (key, entry) in rows_of::<EntryRow>(all, Family::Entry) {
+    for (key, entry) in rows_of::<EntryRow>(all_rows, Family::Entry) {
         *bytes.entry(tenant(&key)).or_default() += entry.content.size();
         if let Content::Chunk(chunk) = entry.content {
             references.insert((chunk.hash, tenant(&key)));
         }
     }
-    for (key, row) in rows_of::<RefsRow>(all, Family::Refs) {
+    for (key, row) in rows_of::<RefsRow>(all_rows, Family::Refs) {
         references.extend(row.chunks.iter().map(|chunk| (chunk.hash, tenant(&key))));
     }
     (references, bytes)
@@ -63,10 +68,10 @@ struct ChargeModel {
 impl ChargeModel {
     /// Updates the model from the rows after a command.
     fn inspect(&mut self, driver: &MultiTenant<'_>) {
-        let (references, bytes) = files(&dump(driver.engine));
+        let (references, bytes) = file_usage(&dump(driver.engine));
         self.since.retain(|holding, _| references.contains(holding));
-        for one in references {
-            self.since.entry(one).or_insert(driver.wall_ms);
+        for reference in references {
+            self.since.entry(reference).or_insert(driver.wall_ms);
         }
         self.bytes = bytes;
     }
@@ -75,13 +80,14 @@ impl ChargeModel {
         let mut chargeable_by_tenant = BTreeMap::new();
         let hashes: BTreeSet<_> = self.since.keys().map(|(hash, _)| *hash).collect();
         for hash in hashes {
-            let holders = self.since.iter().filter(|((of, _), _)| *of == hash);
-            let mut order: Vec<_> = holders.map(|((_, tenant), since)| (*since, *tenant)).collect();
-            order.sort_unstable();
+            let holders = self.since.iter().filter(|((held_hash, _), _)| *held_hash == hash);
+            let mut holders_by_age: Vec<_> = holders.map(|((_, tenant), since)| (*since, *tenant)).collect();
+            holders_by_age.sort_unstable();
             let size = (0..CONTENTS).map(chunk).find(|chunk| chunk.hash == hash).unwrap().size;
             for byte in 0..size as usize {
-                let payer = if mode == Charging::Split { byte % order.len() } else { 0 };
-                *chargeable_by_tenant.entry(order[payer].1).or_default() += 1;
+                // `Split` deals the bytes out in turn. Otherwise the earliest holder pays for all of them.
+                let payer = if mode == Charging::Split { byte % holders_by_age.len() } else { 0 };
+                *chargeable_by_tenant.entry(holders_by_age[payer].1).or_default() += 1;
             }
         }
         chargeable_by_tenant
@@ -105,30 +111,35 @@ impl ChargeModel {
     }
 }
 
-fn random_actions(driver: &mut MultiTenant<'_>, random: &mut StdRng, shares: &mut u8, ids: &mut u128) {
-    let (n, content) = (random.random_range(1..=TENANTS), random.random_range(0..CONTENTS));
+fn random_actions(
+    driver: &mut MultiTenant<'_>,
+    random: &mut StdRng,
+    share_count: &mut u8,
+    last_id: &mut u128,
+) {
+    let (tenant_number, content) = (random.random_range(1..=TENANTS), random.random_range(0..CONTENTS));
     let path = format!("f{}", random.random_range(0..4));
-    *ids += 1;
-    let entry_id = EntryId::from_random(*ids << 64);
+    *last_id += 1;
+    let entry_id = EntryId::from_random(*last_id << 64);
     // A refused command changes nothing.
     match random.random_range(0..16) {
         0..6 => {
-            let content = if random.random() { with_copy(content, *ids) } else { without_copy(content) };
-            let _ = driver.act(n, Action::PutFile(PutFile { entry_id, ..put(&path, content) }));
+            let content = if random.random() { with_copy(content, *last_id) } else { without_copy(content) };
+            let _ = driver.act(tenant_number, Action::PutFile(PutFile { entry_id, ..put(&path, content) }));
         }
-        6..9 => drop(driver.act(n, delete(&path, false))),
-        9 if *shares < 200 => {
-            *shares += 1;
-            let _ = driver.share(n, share_of(&path, *shares));
+        6..9 => drop(driver.act(tenant_number, delete(&path, false))),
+        9 if *share_count < 200 => {
+            *share_count += 1;
+            let _ = driver.share(tenant_number, share_of(&path, *share_count));
         }
-        10 | 11 if *shares > 0 => {
+        10 | 11 if *share_count > 0 => {
             let _ = driver.import(
-                n,
-                random.random_range(1..=*shares),
+                tenant_number,
+                random.random_range(1..=*share_count),
                 &format!("in{}", random.random_range(0..4)),
             );
         }
-        12 if *shares > 0 => drop(driver.revoke(n, random.random_range(1..=*shares))),
+        12 if *share_count > 0 => drop(driver.revoke(tenant_number, random.random_range(1..=*share_count))),
         13 | 14 => {
             let hash = chunk(content).hash;
             let copies: Vec<CopyId> = dump(driver.engine)
@@ -141,7 +152,7 @@ fn random_actions(driver: &mut MultiTenant<'_>, random: &mut StdRng, shares: &mu
             }
         }
         15 if random.random_range(0..8) == 0 => {
-            let _ = driver.administer(Change::DeleteTenant { tenant: tenant_id(n) });
+            let _ = driver.administer(Change::DeleteTenant { tenant: tenant_id(tenant_number) });
         }
         _ => {}
     }
@@ -153,10 +164,10 @@ fn run_history(seed: u64) {
     let mut driver = MultiTenant::open(&mut rows, TENANTS);
     let started_ms = driver.wall_ms;
     let mut model = ChargeModel { log_ms: started_ms, ..ChargeModel::default() };
-    let (mut shares, mut ids, mut mode) = (0, 1_000, Charging::Full);
+    let (mut share_count, mut last_id, mut mode) = (0, 1_000, Charging::Full);
     run_metering(&mut driver, 9);
     for _ in 0..90 {
-        random_actions(&mut driver, &mut random, &mut shares, &mut ids);
+        random_actions(&mut driver, &mut random, &mut share_count, &mut last_id);
         if random.random() {
             clear(&mut driver);
         }
@@ -176,31 +187,37 @@ fn run_history(seed: u64) {
             set_charging_mode(&mut driver, mode);
         }
         run_metering(&mut driver, random.random_range(1..12));
-        let found = chargeable_by_tenant(&driver);
+        let metered_bytes = chargeable_by_tenant(&driver);
         if mode == Charging::Full {
-            assert!(found.values().all(Option::is_none), "seed {seed}: each tenant pays for its own files");
+            assert!(
+                metered_bytes.values().all(Option::is_none),
+                "seed {seed}: each tenant pays for its own files"
+            );
             model.chargeable.clear();
             continue;
         }
         let expected = model.apportion_charge(mode);
-        let found: BTreeMap<_, _> =
-            found.into_iter().map(|(tenant, bytes)| (tenant, bytes.unwrap())).collect();
+        let metered_bytes: BTreeMap<_, _> =
+            metered_bytes.into_iter().map(|(tenant, bytes)| (tenant, bytes.unwrap())).collect();
         let distinct: BTreeSet<_> = model.since.keys().map(|(hash, _)| *hash).collect();
         let distinct = (0..CONTENTS).map(chunk).filter(|chunk| distinct.contains(&chunk.hash));
         assert_eq!(
-            found.values().sum::<u64>(),
+            metered_bytes.values().sum::<u64>(),
             distinct.map(|chunk| u64::from(chunk.size)).sum::<u64>(),
             "seed {seed}: together they pay for each content once"
         );
-        let paying: BTreeMap<_, _> =
-            found.iter().filter(|(_, bytes)| **bytes > 0).map(|(tenant, bytes)| (*tenant, *bytes)).collect();
+        let paying: BTreeMap<_, _> = metered_bytes
+            .iter()
+            .filter(|(_, bytes)| **bytes > 0)
+            .map(|(tenant, bytes)| (*tenant, *bytes))
+            .collect();
         assert_eq!(paying, expected, "seed {seed}, {mode}");
-        model.chargeable = found;
+        model.chargeable = metered_bytes;
     }
-    for n in 1..=TENANTS {
-        for (day_ms, day) in usage_report(&driver, n, started_ms).days {
-            let expected = model.used.remove(&(tenant_id(n), day_ms)).unwrap_or_default();
-            assert_eq!((day.stored, day.charged), expected, "seed {seed}, tenant {n}");
+    for tenant_number in 1..=TENANTS {
+        for (day_ms, day) in usage_report(&driver, tenant_number, started_ms).days {
+            let expected = model.used.remove(&(tenant_id(tenant_number), day_ms)).unwrap_or_default();
+            assert_eq!((day.stored, day.charged), expected, "seed {seed}, tenant {tenant_number}");
         }
     }
     model.used.retain(|(tenant, _), totals| *tenant != super::tenant() && *totals != (0, 0));
@@ -215,14 +232,14 @@ fn new_tenant_is_charged_from_next_round() {
     set_charging_mode(&mut driver, Charging::Split);
     run_metering(&mut driver, 9);
     // For an existing and a new tenant alike, new contents are charged from the next round on.
-    let late = super::tenants::tenant_id(77);
+    let new_tenant = super::tenants::tenant_id(77);
     driver.act_as(TOKEN, super::tenants::create("late", 77)).unwrap();
-    driver.act_as(TOKEN, super::tenants::create_key(late, "key", 77, Access::Write)).unwrap();
+    driver.act_as(TOKEN, super::tenants::create_key(new_tenant, "key", 77, Access::Write)).unwrap();
     driver.put(2, "b", with_copy(2, 200));
     driver.act_as(super::tenants::token(77), Action::PutFile(put("c", with_copy(3, 300)))).unwrap();
-    let sizes = [1, 2, 3].map(|n| u64::from(chunk(n).size));
+    let sizes = [1, 2, 3].map(|content| u64::from(chunk(content).size));
     let current_charges = |driver: &MultiTenant<'_>| {
-        [tenant_id(1), tenant_id(2), late].map(|tenant| chargeable_by_tenant(driver)[&tenant])
+        [tenant_id(1), tenant_id(2), new_tenant].map(|tenant| chargeable_by_tenant(driver)[&tenant])
     };
     assert_eq!(current_charges(&driver), [Some(sizes[0]), Some(0), Some(0)]);
     set_charging_mode(&mut driver, Charging::Split);
@@ -240,10 +257,12 @@ fn namespace_matches_do_not_displace_imports() {
     driver.act(1, create("c", tenant_id(NAMESPACE), &[(2, None)], 1)).unwrap();
     driver.act(2, join("c", 2)).unwrap();
     driver.act_in(1, NAMESPACE, file("f", 8)).unwrap();
+    // `Side::From` lists what tenant 2 has received from others; `other` names the provider.
     let request = SharedQuery { side: Side::From, hash: Some(chunk(8).hash), after: Vec::new(), limit: 1 };
     let caller = Caller { token: token(2), tree: None };
-    let (found, next) = view(driver.engine, |rows| code(contents(rows, caller, &request))).unwrap();
-    let found: Vec<_> = found.iter().map(|one| (one.other, one.row.share_type)).collect();
+    let (found, next) =
+        view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
+    let found: Vec<_> = found.iter().map(|listed| (listed.other, listed.row.share_type)).collect();
     let expected = [(tenant_id(NAMESPACE), ShareType::Consortium), (tenant_id(3), ShareType::Public)];
     assert_eq!((found.as_slice(), next), (expected.as_slice(), None));
 }

@@ -1,8 +1,10 @@
 //! Tests of server-side copies.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *secret* is
-//! the key from which content keys are derived. `sealed` builds an encrypted content.
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. A *secret* is the key
+//! from which content keys are derived. `sealed` builds an encrypted content.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 
 use hay_common::encryption::Encryption;
 
@@ -26,15 +28,15 @@ fn plaintext_is_not_copied_into_encrypted_directory() {
     driver.put(1, "plain/small", with_copy(3, 3_003));
     driver.put(1, "secret/x", NewContent::Empty);
     driver.set_encryption(1, "secret/", Some(Encryption::Content), Some(key(1))).unwrap();
-    let copy = |driver: &mut MultiTenant<'_>, from: &str| {
+    let copy_file = |driver: &mut MultiTenant<'_>, from: &str| {
         let file = PutFile { entry_id: EntryId::from_random(0x5000), ..put("secret/y", NewContent::Empty) };
         let compose = view(driver.engine, |rows| copy_of(rows, token(1), from, file.clone()));
         driver.act(1, Action::Compose(compose)).map(drop)
     };
     for from in ["plain/large", "plain/small"] {
-        assert_eq!(copy(&mut driver, from), Err(ErrorCode::CopyGone), "{from}");
+        assert_eq!(copy_file(&mut driver, from), Err(ErrorCode::CopyGone), "{from}");
     }
     // From now on the tenant's copy of the content is encrypted.
     driver.try_put(1, "secret/z", sealed(3, (300, Encryption::Content, 1))).unwrap();
-    assert_eq!(copy(&mut driver, "plain/small"), Ok(()));
+    assert_eq!(copy_file(&mut driver, "plain/small"), Ok(()));
 }

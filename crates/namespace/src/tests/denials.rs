@@ -29,21 +29,21 @@ fn is_for_caller(denial: &Denial) -> bool {
 #[test]
 fn flooding_caller_hides_no_denials() {
     let mut pending = PendingDenials::default();
-    for n in 0..1_000 {
-        pending.add(group(named_tenant(format!("guess-{n}")), 1, Attempt::READ), 1, "f");
+    for guess in 0..1_000 {
+        pending.add(group(named_tenant(format!("guess-{guess}")), 1, Attempt::READ), 1, "f");
     }
-    let (seen_by_owner, other) = (
+    let (seen_by_owner, other_caller) = (
         group(DenialLog::Owner(tenant_id(3)), 1, Attempt::READ),
         group(named_tenant("t3"), 2, Attempt::READ),
     );
     pending.add(seen_by_owner.clone(), 1, "f");
-    pending.add(other.clone(), 1, "f");
+    pending.add(other_caller.clone(), 1, "f");
     let denials = pending.take();
     let count =
         |group: &DenialGroup| denials.iter().find(|denial| denial.group == *group).map(|denial| denial.count);
-    assert_eq!((count(&seen_by_owner), count(&other)), (Some(1), Some(1)));
-    let rest = group(DenialLog::Caller(Target::Various), 1, Attempt::READ);
-    assert_eq!(count(&rest), Some(1_000 - AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX as u64));
+    assert_eq!((count(&seen_by_owner), count(&other_caller)), (Some(1), Some(1)));
+    let overflow_group = group(DenialLog::Caller(Target::Various), 1, Attempt::READ);
+    assert_eq!(count(&overflow_group), Some(1_000 - AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX as u64));
 }
 
 #[test]
@@ -63,19 +63,29 @@ fn random_flood_is_bounded_and_hides_tenant_existence() {
     for seed in 0..8 {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
-        let (mut existing, mut invented) = (PendingDenials::default(), PendingDenials::default());
-        let (callers, long) = (rng.random_range(1..100), "ü".repeat(200));
+        let (mut with_real_tenants, mut with_invented_tenants) =
+            (PendingDenials::default(), PendingDenials::default());
+        let (callers, long_path) = (rng.random_range(1..100), "ü".repeat(200));
         for _ in 0..2_000 {
             let (caller, attempt) = (rng.random_range(1..=callers), ATTEMPTS[rng.random_range(0..3)]);
-            let tree = rng.random_range(1..=250);
-            existing.add(group(DenialLog::Owner(tenant_id(tree)), caller, attempt), 1, &long);
-            for pending in [&mut existing, &mut invented] {
-                pending.add(group(named_tenant(format!("{tree:03}{long}")), caller, attempt), 1, &long);
+            let target_tenant = rng.random_range(1..=250);
+            with_real_tenants.add(
+                group(DenialLog::Owner(tenant_id(target_tenant)), caller, attempt),
+                1,
+                &long_path,
+            );
+            for pending in [&mut with_real_tenants, &mut with_invented_tenants] {
+                pending.add(
+                    group(named_tenant(format!("{target_tenant:03}{long_path}")), caller, attempt),
+                    1,
+                    &long_path,
+                );
             }
         }
-        let (callers, owners): (Vec<_>, Vec<_>) = existing.take().into_iter().partition(is_for_caller);
-        assert!(existing.is_empty());
-        assert_eq!(callers, invented.take());
+        let (callers, owners): (Vec<_>, Vec<_>) =
+            with_real_tenants.take().into_iter().partition(is_for_caller);
+        assert!(with_real_tenants.is_empty());
+        assert_eq!(callers, with_invented_tenants.take());
         assert_eq!(callers.iter().map(|denial| denial.count).sum::<u64>(), 2_000);
         assert!(callers.len() <= AUDIT_DENIAL_GROUPS_MAX + ATTEMPTS.len());
         assert!(owners.len() <= AUDIT_DENIAL_OWNER_GROUPS_MAX);

@@ -1,9 +1,12 @@
 //! Tests of encryption metadata.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *share* lets
-//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
-//! A *secret* is the key from which content keys are derived. `sealed` builds an encrypted content.
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. A *share* lets other
+//! tenants *import* files without copying their bytes; its *reference* is the secret that they present. A
+//! *secret* is the key from which content keys are derived. `sealed` builds an encrypted content.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
+//! describes a share, and `driver.import(tenant, share_number, target)` imports it.
 
 use std::collections::BTreeSet;
 
@@ -48,32 +51,32 @@ fn check_reports_missing_secrets() {
     driver.import(3, 1, "got").unwrap();
     assert_eq!(problems(&rows), []);
 
-    let without = |removed: Vec<u8>| {
+    let unreadable_without = |removed: Vec<u8>| {
         let mut remaining_rows = rows.clone();
         assert!(remaining_rows.remove(&removed).is_some());
         problems(&remaining_rows).into_iter().map(|(hash, _)| hash).collect::<BTreeSet<_>>()
     };
-    let [theirs, own, all] = [1, 2, 3].map(|n| chunk(n).hash);
-    assert_eq!(without(domain_key(key(1).id)), [theirs, own].into());
-    assert_eq!(without(domain_key(key(2).id)), [all].into());
+    let [shared_hash, private_hash, content_encrypted_hash] = [1, 2, 3].map(|content| chunk(content).hash);
+    assert_eq!(unreadable_without(domain_key(key(1).id)), [shared_hash, private_hash].into());
+    assert_eq!(unreadable_without(domain_key(key(2).id)), [content_encrypted_hash].into());
     assert_eq!(
-        without(imported_key(tenant_id(3), &theirs)),
-        [theirs].into(),
+        unreadable_without(imported_key(tenant_id(3), &shared_hash)),
+        [shared_hash].into(),
         "the importer cannot decrypt it"
     );
     let dependency_rows = collect_keys(&rows, &secret_dependencies(key(1).id), Order::Forward, 9).unwrap();
     assert_eq!(
-        without(dependency_rows[0].clone()),
-        [theirs].into(),
+        unreadable_without(dependency_rows[0].clone()),
+        [shared_hash].into(),
         "the secret would be destroyed with its tenant"
     );
-    let params = CopyRow::decode(&rows[&keys::copy(&own, copy(200).id)])
+    let params = CopyRow::decode(&rows[&keys::copy(&private_hash, copy(200).id)])
         .unwrap()
         .copy
         .codec
         .encryption_params()
         .unwrap();
-    assert_eq!(without(encrypted_needle(params.needle, copy(200).id)), [own].into());
+    assert_eq!(unreadable_without(encrypted_needle(params.needle, copy(200).id)), [private_hash].into());
 }
 
 /// A gateway must verify that it can decrypt a copy before deduplicating against it, even with another
@@ -89,15 +92,15 @@ fn required_secrets_cover_deduplicated_copies() {
     driver.put(3, "plain", with_copy(3, 300));
     driver.share(1, share_of("gift", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
-    let secrets_for = |n: u8| {
-        let hashes = [1, 2, 3].map(|n| chunk(n).hash);
-        required_secrets(&rows, Caller::from(&token(n)), hashes).unwrap()
+    let secrets_for = |tenant: u8| {
+        let hashes = [1, 2, 3].map(|content| chunk(content).hash);
+        required_secrets(&rows, Caller::from(&token(tenant)), hashes).unwrap()
     };
     // Cross-tenant deduplication may use other tenants' copies, except those encrypted with a tenant's own
     // secret.
     assert_eq!(secrets_for(1), [key(1), key(2)]);
     assert_eq!(secrets_for(2), [key(2)]);
-    assert_eq!(secrets_for(3), [key(1), key(2)], "it has imported the first");
+    assert_eq!(secrets_for(3), [key(1), key(2)], "tenant 3 has imported content 1");
 }
 
 /// An imported content is encrypted with another tenant's secret. If it must be uploaded again, it is not

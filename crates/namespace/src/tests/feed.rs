@@ -2,6 +2,9 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
+//! recursive.
 
 use super::*;
 use crate::feed::query::{ChangeCursor, Since};
@@ -40,12 +43,12 @@ impl World {
 #[test]
 fn changes_appear_once_in_commit_order() {
     let mut world = World::new();
-    let (nothing, start) = world.changes_since(Since::Oldest, "");
-    assert_eq!(nothing, [""; 0]);
+    let (no_changes, start) = world.changes_since(Since::Oldest, "");
+    assert_eq!(no_changes, [""; 0]);
     world.put("a/b/f", with_copy(1, 100)).unwrap();
-    let again = world.command(Action::PutFile(put("a/b/f", with_copy(2, 101))));
-    world.send(&again).unwrap();
-    world.send(&again).unwrap();
+    let repeated_put = world.command(Action::PutFile(put("a/b/f", with_copy(2, 101))));
+    world.send(&repeated_put).unwrap();
+    world.send(&repeated_put).unwrap();
     world.mkdir("m/", true).unwrap();
     world.mkdir("m/", true).unwrap();
     assert_eq!(world.put("a/b", NewContent::Empty), Err(ErrorCode::IsDirectory));
@@ -57,7 +60,7 @@ fn changes_appear_once_in_commit_order() {
     world.op(Op::MoveEntries { tenant: tenant(), entries: 1 });
     world.act(delete("n/x/h", false)).unwrap();
     world.act(delete("n/", true)).unwrap();
-    let all = [
+    let all_changes = [
         "mkdir a/",
         "mkdir a/b/",
         "new a/b/f 101",
@@ -71,14 +74,14 @@ fn changes_appear_once_in_commit_order() {
         "removed n/",
     ];
     for since in [Since::Oldest, Since::Cursor(start)] {
-        assert_eq!(world.changes_since(since, "").0, all);
+        assert_eq!(world.changes_since(since, "").0, all_changes);
     }
     assert_eq!(world.changes_since(Since::Now, "").0, [""; 0]);
     // A prefix filter also matches renames and removals of ancestor directories.
     assert_eq!(world.changes_since(Since::Oldest, "m").0, ["mkdir m/"]);
-    let below =
+    let subtree_changes =
         ["mkdir a/b/", "new a/b/f 101", "put a/b/f 102", "renamed a/b/f to a/g", "renamed a/ to n/x/"];
-    assert_eq!(world.changes_since(Since::Oldest, "a/b/").0, below);
+    assert_eq!(world.changes_since(Since::Oldest, "a/b/").0, subtree_changes);
     assert_eq!(
         world.changes_since(Since::Oldest, "n/x/").0,
         ["renamed a/ to n/x/", "removed n/x/h", "removed n/"]
@@ -89,8 +92,11 @@ fn changes_appear_once_in_commit_order() {
 fn partial_delete_records_each_removed_entry() {
     let mut world = World::new();
     let mut follower = Follower::begin(&world.rows, TOKEN);
-    for n in 0..DELETE_BATCH_MAX + 20 {
-        let command = world.command(Action::PutFile(put(&format!("d/{}/{n}", n % 5), NewContent::Empty)));
+    for file_number in 0..DELETE_BATCH_MAX + 20 {
+        let command = world.command(Action::PutFile(put(
+            &format!("d/{}/{file_number}", file_number % 5),
+            NewContent::Empty,
+        )));
         world.send(&command).unwrap();
     }
     for more in [true, false] {
@@ -107,11 +113,11 @@ fn expired_cursor_is_refused() {
     let mut world = World::new();
     let expire = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: RETENTION_MS, max });
     world.put("a", NewContent::Empty).unwrap();
-    let (_, early) = world.changes_since(Since::Oldest, "");
-    for n in 0..5 {
-        world.put(&format!("b{n}"), NewContent::Empty).unwrap();
+    let (_, early_cursor) = world.changes_since(Since::Oldest, "");
+    for file_number in 0..5 {
+        world.put(&format!("b{file_number}"), NewContent::Empty).unwrap();
     }
-    let (_, late) = world.changes_since(Since::Oldest, "");
+    let (_, late_cursor) = world.changes_since(Since::Oldest, "");
     assert_eq!(expire(&mut world, 10), Reply::Progress { done: 0, more: false });
     world.advance(RETENTION_MS / 2);
     world.put("c", NewContent::Empty).unwrap();
@@ -119,43 +125,48 @@ fn expired_cursor_is_refused() {
     // Expiring a few records at a time loses none of the rest.
     assert_eq!(expire(&mut world, 1), Reply::Progress { done: 1, more: true });
     check_invariants(&world.rows);
-    assert_eq!(world.changes_since(Since::Cursor(early), "").0.len(), 6, "all later changes are retained");
+    assert_eq!(
+        world.changes_since(Since::Cursor(early_cursor), "").0.len(),
+        6,
+        "all later changes are retained"
+    );
     assert_eq!(expire(&mut world, 2), Reply::Progress { done: 2, more: true });
-    let expired = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
+    let expired = page(&world.rows, &TOKEN, Since::Cursor(early_cursor), "", 9);
     assert_eq!(expired, Err(ErrorCode::ChangesGone));
     assert_eq!(expire(&mut world, 100), Reply::Progress { done: 3, more: false });
     check_invariants(&world.rows);
     assert_eq!(world.changes_since(Since::Oldest, "").0, ["new c 0"]);
-    assert_eq!(world.changes_since(Since::Cursor(late), "").0, ["new c 0"]);
+    assert_eq!(world.changes_since(Since::Cursor(late_cursor), "").0, ["new c 0"]);
     // An up-to-date cursor never expires.
-    let (_, last) = world.changes_since(Since::Oldest, "");
+    let (_, newest_cursor) = world.changes_since(Since::Oldest, "");
     world.advance(2 * RETENTION_MS);
     assert_eq!(expire(&mut world, 100), Reply::Progress { done: 1, more: false });
-    assert_eq!(world.changes_since(Since::Cursor(last), "").0, [""; 0]);
+    assert_eq!(world.changes_since(Since::Cursor(newest_cursor), "").0, [""; 0]);
     world.put("d", NewContent::Empty).unwrap();
-    assert_eq!(world.changes_since(Since::Cursor(last), "").0, ["new d 0"]);
+    assert_eq!(world.changes_since(Since::Cursor(newest_cursor), "").0, ["new d 0"]);
 }
 
 #[test]
 fn cursor_is_bound_to_its_tree() {
     let mut world = World::new();
-    let other = TokenHash([9; 32]);
+    let other_token = TokenHash([9; 32]);
     world.op(Op::Bootstrap(Bootstrap {
         tenant_name: "other".into(),
         tenant: TenantId::from_random(11),
         root: EntryId::from_random(12),
         principal: PrincipalId::from_random(13),
-        token: other,
+        token: other_token,
     }));
     world.put("a", NewContent::Empty).unwrap();
     let (_, cursor) = world.changes_since(Since::Oldest, "");
-    let refused = |token: &TokenHash, cursor| page(&world.rows, token, Since::Cursor(cursor), "", 9).is_err();
-    assert!(!refused(&TOKEN, cursor) && !refused(&READER, cursor));
-    assert!(refused(&other, cursor), "cursor of another tenant");
+    let is_refused =
+        |token: &TokenHash, cursor| page(&world.rows, token, Since::Cursor(cursor), "", 9).is_err();
+    assert!(!is_refused(&TOKEN, cursor) && !is_refused(&READER, cursor));
+    assert!(is_refused(&other_token, cursor), "cursor of another tenant");
     for bit in 0..128 {
         let mut changed = cursor;
         changed.0[bit / 8] ^= 1 << (bit % 8);
-        assert!(refused(&TOKEN, changed), "bit {bit}");
+        assert!(is_refused(&TOKEN, changed), "bit {bit}");
     }
     assert_eq!(page(&world.rows, &TokenHash([99; 32]), Since::Now, "", 9), Err(ErrorCode::Unauthenticated));
 }
@@ -166,16 +177,17 @@ fn feed_overhead_per_put() {
     let mut world = World::new();
     let path = "photos/2026/january/img_0001.jpg";
     world.put("photos/2026/january/img_0000.jpg", with_copy(1, 100)).unwrap();
-    let before = dump(&world.rows);
+    let rows_before = dump(&world.rows);
     world.put(path, with_copy(2, 101)).unwrap();
-    let (mut all, mut feed_bytes) = (0, 0);
-    for (key, value) in dump(&world.rows).iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
+    let (mut total_bytes, mut feed_bytes) = (0, 0);
+    for (key, value) in dump(&world.rows).iter().filter(|(key, value)| rows_before.get(*key) != Some(*value))
+    {
         let bytes = key.len() + value.len();
-        all += bytes;
+        total_bytes += bytes;
         let is_feed_row =
             [keys::Family::Feed, keys::Family::Change].iter().any(|family| key[0] == *family as u8);
         feed_bytes += if is_feed_row { bytes } else { 0 };
     }
-    println!("a put writes {all} bytes of rows, {feed_bytes} of them for the change feed");
-    assert!(feed_bytes > 0 && feed_bytes < all / 3, "{feed_bytes} of {all}");
+    println!("a put writes {total_bytes} bytes of rows, {feed_bytes} of them for the change feed");
+    assert!(feed_bytes > 0 && feed_bytes < total_bytes / 3, "{feed_bytes} of {total_bytes}");
 }

@@ -3,6 +3,9 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. *Log time* is the clock that is replicated through the log. A *marked* copy has been chosen for
 //! deletion by the garbage collector.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -19,6 +22,7 @@ use crate::schema::keys::Key;
 const GRACE_MS: u64 = GC_GRACE.as_millis() as u64;
 
 impl World {
+    /// Marks up to two copies for deletion. Returns how many it marked, and whether more are due.
     fn mark(&mut self) -> (u64, bool) {
         match self.op(Op::MarkGarbage { grace_ms: GRACE_MS, max: 2 }) {
             Reply::Progress { done, more } => (done, more),
@@ -38,6 +42,7 @@ impl World {
         }
     }
 
+    /// Whether any queued copy has outlived the grace period.
     fn is_due(&self) -> bool {
         is_due(&self.rows, GRACE_MS).unwrap()
     }
@@ -46,15 +51,15 @@ impl World {
 #[test]
 fn unreferenced_copy_is_collected_after_grace() {
     let mut world = World::new();
-    for n in 1..=3 {
-        world.put(&format!("f{n}"), with_copy(n, 100 + u128::from(n))).unwrap();
+    for content in 1..=3 {
+        world.put(&format!("f{content}"), with_copy(content, 100 + u128::from(content))).unwrap();
     }
     world.act(delete("f1", false)).unwrap();
     world.advance(GRACE_MS - 1);
     assert!(!world.is_due());
     assert_eq!(world.mark(), (0, false));
-    for n in 2..=3 {
-        world.act(delete(&format!("f{n}"), false)).unwrap();
+    for content in 2..=3 {
+        world.act(delete(&format!("f{content}"), false)).unwrap();
     }
     world.advance(1);
     assert!(world.is_due());
@@ -149,10 +154,10 @@ fn remove_copies_skips_unmarked_and_moved_copies() {
     world.mark();
     let marked_copy = world.marked()[0];
     let live = MarkedCopy { hash: chunk(1).hash, copy: copy(100).id, ..marked_copy };
-    let elsewhere = MarkedCopy { volume: VolumeId(4), ..marked_copy };
-    let other = MarkedCopy { cookie: Cookie(1), ..marked_copy };
+    let wrong_volume = MarkedCopy { volume: VolumeId(4), ..marked_copy };
+    let wrong_cookie = MarkedCopy { cookie: Cookie(1), ..marked_copy };
     let live = MarkedCopy { cookie: Cookie(100), ..live };
-    assert_eq!(world.remove_copies(vec![live, elsewhere, other]), 0);
+    assert_eq!(world.remove_copies(vec![live, wrong_volume, wrong_cookie]), 0);
     assert_eq!(world.counters().copies, 2);
     assert_eq!(world.remove_copies(vec![marked_copy, marked_copy]), 1);
     assert_eq!(world.counters().copies, 1);
@@ -174,20 +179,23 @@ fn unreferenced_damaged_copy_is_collected() {
 #[test]
 fn marking_is_batched_and_scans_by_volume() {
     let mut world = World::new();
-    for n in 0..5 {
-        let location = Location::Volume { volume: VolumeId(1 + n as u32 % 2), cookie: Cookie(n as u32) };
-        let new_copy = Some(Copy { location, ..copy(100 + u128::from(n)) });
-        let content = NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy });
-        world.put(&format!("d/{n}"), content).unwrap();
+    for content_number in 0..5 {
+        let location = Location::Volume {
+            volume: VolumeId(1 + content_number as u32 % 2),
+            cookie: Cookie(content_number as u32),
+        };
+        let new_copy = Some(Copy { location, ..copy(100 + u128::from(content_number)) });
+        let content = NewContent::Chunk(ChunkRef { chunk: chunk(content_number), new_copy });
+        world.put(&format!("d/{content_number}"), content).unwrap();
     }
     world.act(delete("d/", true)).unwrap();
     world.advance(GRACE_MS);
     assert_eq!([world.mark(), world.mark(), world.mark()], [(2, true), (2, true), (1, false)]);
-    let mut from = Cursor::start();
+    let mut cursor = Cursor::start();
     let mut pages = Vec::new();
-    while let Some((copies, next)) = marked_copies(&world.rows, &from, 2).unwrap() {
+    while let Some((copies, next)) = marked_copies(&world.rows, &cursor, 2).unwrap() {
         pages.push(copies.iter().map(|copy| copy.volume.0).collect::<Vec<_>>());
-        from = next;
+        cursor = next;
     }
     assert_eq!(pages, [vec![1, 1], vec![1], vec![2, 2]]);
     assert_eq!(marked_copies(&world.rows, &Cursor::after(VolumeId(1)), 9).unwrap().unwrap().0.len(), 2);
@@ -210,14 +218,14 @@ impl Rows for ScanRecorder<'_> {
 #[test]
 fn scans_skip_consumed_delete_queue() {
     let mut world = World::new();
-    let put_and_delete = |world: &mut World, names: Range<u64>| {
-        for n in names {
-            world.put(&format!("f{n}"), with_copy(n, 100 + u128::from(n))).unwrap();
-            world.act(delete(&format!("f{n}"), false)).unwrap();
+    let put_and_delete = |world: &mut World, content_numbers: Range<u64>| {
+        for content in content_numbers {
+            world.put(&format!("f{content}"), with_copy(content, 100 + u128::from(content))).unwrap();
+            world.act(delete(&format!("f{content}"), false)).unwrap();
         }
     };
     put_and_delete(&mut world, 1..6);
-    let all: Vec<Key> =
+    let queue_keys: Vec<Key> =
         world.rows.range(keys::all(keys::Family::DeleteQueue)).map(|(key, _)| key.clone()).collect();
     world.advance(GRACE_MS);
     let scan_starts = |world: &World| {
@@ -229,14 +237,14 @@ fn scans_skip_consumed_delete_queue() {
         (due, scan_starts.into_iter().min().unwrap())
     };
     assert_eq!(world.mark(), (2, true));
-    assert_eq!(scan_starts(&world), (true, all[2].clone()));
+    assert_eq!(scan_starts(&world), (true, queue_keys[2].clone()));
     assert_eq!([world.mark(), world.mark()], [(2, true), (1, false)]);
-    let (due, begin) = scan_starts(&world);
-    assert!(!due && begin > all[4]);
+    let (due, scan_start) = scan_starts(&world);
+    assert!(!due && scan_start > queue_keys[4]);
     // Without a grace period, copies are marked at the same log time at which others still enter the queue.
     let mark_now = |world: &mut World| world.op(Op::MarkGarbage { grace_ms: 0, max: 100 });
-    for n in [10, 20, 30, 40] {
-        put_and_delete(&mut world, n..n + 3);
+    for first_content in [10, 20, 30, 40] {
+        put_and_delete(&mut world, first_content..first_content + 3);
         assert_eq!(mark_now(&mut world), Reply::Progress { done: 3, more: false });
     }
     assert_eq!(world.counters().delete_queue, 0);

@@ -2,11 +2,14 @@
 //! what clients send, so such a call would require deceiving a gateway.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes.
+//! `n` bytes. A *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only.
 
 use hay_common::ids::TenantId;
 
-use super::tenants::{code, tenant_id, token};
+use super::tenants::{tenant_id, token, with_error_code};
 use super::*;
 
 const OWNER: u8 = 1;
@@ -16,7 +19,8 @@ const OTHER: u8 = 2;
 fn world() -> World {
     let mut world = World::with_two_tenants();
     world.act_as(token(OWNER), Action::PutFile(put("secret", with_copy(1, 100)))).unwrap();
-    let chunks = [2, 3].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(u128::from(n) + 100)) });
+    let chunks = [2, 3]
+        .map(|content| ChunkRef { chunk: chunk(content), new_copy: Some(copy(u128::from(content) + 100)) });
     let add =
         AddReferences { manifest: manifest(), first_number: 0, first_offset: 0, chunks: chunks.to_vec() };
     world.act_as(token(OWNER), Action::AddReferences(add)).unwrap();
@@ -29,6 +33,7 @@ fn manifest() -> ManifestId {
     ManifestId::from_random(55)
 }
 
+/// The content of a file that consists of the chunks of [`manifest`].
 fn published() -> NewContent {
     NewContent::Manifest { id: manifest(), root: ContentHash([9; 32]), chunk_count: 2, size: 102 + 103 }
 }
@@ -37,14 +42,14 @@ fn published() -> NewContent {
 fn hash_gives_no_access_to_foreign_content() {
     let mut world = world();
     let refused_with = |world: &mut World, action: Action, expected| {
-        let before = world.rows.clone();
+        let rows_before = world.rows.clone();
         assert_eq!(world.act_as(token(OTHER), action.clone()), Err(expected), "{action:?}");
-        assert_eq!(world.rows, before);
+        assert_eq!(world.rows, rows_before);
     };
-    for n in 1..=3 {
-        let put = Action::PutFile(put("mine", without_copy(n)));
+    for content in 1..=3 {
+        let put = Action::PutFile(put("mine", without_copy(content)));
         refused_with(&mut world, put, ErrorCode::CopyGone);
-        let chunks = vec![ChunkRef { chunk: chunk(n), new_copy: None }];
+        let chunks = vec![ChunkRef { chunk: chunk(content), new_copy: None }];
         let manifest = ManifestId::from_random(77);
         let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
         refused_with(&mut world, Action::AddReferences(add), ErrorCode::CopyGone);
@@ -53,23 +58,25 @@ fn hash_gives_no_access_to_foreign_content() {
 
     // Queries reveal nothing either.
     let caller = |tree: Option<TenantId>| Caller { token: token(OTHER), tree };
-    let hashes = [1, 2, 3].map(|n| chunk(n).hash);
+    let hashes = [1, 2, 3].map(|content| chunk(content).hash);
     for (tree, refused) in
         [(None, ErrorCode::NotFound), (Some(tenant_id(u128::from(OWNER))), ErrorCode::Forbidden)]
     {
         assert_eq!(query::contents_owned(&world.rows, caller(tree), &hashes).unwrap(), [false; 3]);
-        let read = code(query::read_manifest(&world.rows, caller(tree), manifest(), 0, 9));
+        let read = with_error_code(query::read_manifest(&world.rows, caller(tree), manifest(), 0, 9));
         assert_eq!(read, Err(refused));
     }
-    for n in 1..=3 {
-        let known = without_copy(n);
+    for content in 1..=3 {
+        let hash_only = without_copy(content);
         let checked =
-            query::check_put(&world.rows, caller(None), &put("mine", known), Some(&known), None).unwrap();
+            query::check_put(&world.rows, caller(None), &put("mine", hash_only), Some(&hash_only), None)
+                .unwrap();
         assert!(!checked.needs_no_upload);
         // Nor can a damage report by hash affect the owner's copy.
-        let report = report_damaged(n, 100 + u128::from(n) - u128::from(n == 1));
-        let before = rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy);
+        // The owner's copies of contents 1, 2 and 3 have the ids 100, 102 and 103.
+        let report = report_damaged(content, 100 + u128::from(content) - u128::from(content == 1));
+        let rows_before = rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy);
         assert_eq!(world.act_as(token(OTHER), report), Ok(Answer::Reported));
-        assert_eq!(rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy), before);
+        assert_eq!(rows_of::<CopyRow>(&dump(&world.rows), keys::Family::Copy), rows_before);
     }
 }

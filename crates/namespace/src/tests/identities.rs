@@ -1,16 +1,18 @@
 //! Tests of OpenID Connect identities: which user one maps to, and who may set that.
 //!
 //! `TOKEN` is the administrator's token.
+//!
+//! `visible_size(token, tenant, path)` reads a path of that tenant with the token.
 
 use hay_common::audit::{Action as AuditAction, Chain, Record, Stream};
 use hay_common::identity::Identity;
 use hay_common::limits::IDENTITY_BYTES_MAX;
 
-use super::tenants::code;
+use super::tenants::with_error_code;
 use super::*;
 use crate::authentication::authenticate;
 use crate::limits::IDENTITIES_PER_USER_MAX;
-use crate::model::audit_suite::verified;
+use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{MultiTenant, tenant_id};
 use crate::model::principal_suite::{
     add_identity, create, create_user_key, identity, identity_token, set_role, user_token,
@@ -60,7 +62,7 @@ fn managers_map_each_identity_to_one_user() {
         let change = PrincipalChange::AddIdentity { user: "ann".to_owned(), identity };
         Change::Principals { tenant: tenant_id(1), change }
     };
-    let long = "x".repeat(IDENTITY_BYTES_MAX + 1);
+    let overlong_subject = "x".repeat(IDENTITY_BYTES_MAX + 1);
     for (request, refused) in [
         (add_identity("ann", "a-1"), ErrorCode::AlreadyExists),
         (add_identity("eve", "a-1"), ErrorCode::AlreadyExists),
@@ -69,13 +71,13 @@ fn managers_map_each_identity_to_one_user() {
         (remove_identity("ann", "a-2"), ErrorCode::NotFound),
         (add_raw_identity("", "a"), ErrorCode::InvalidArgument),
         (add_raw_identity("i", ""), ErrorCode::InvalidArgument),
-        (add_raw_identity("i", &long), ErrorCode::InvalidArgument),
+        (add_raw_identity("i", &overlong_subject), ErrorCode::InvalidArgument),
         // With a NUL byte, it could have the same hash as another identity.
         (add_raw_identity("https://id.example\0a", "1"), ErrorCode::InvalidArgument),
     ] {
-        let before = dump(driver.engine);
+        let rows_before = dump(driver.engine);
         assert_eq!(driver.change_principals(user_token(2), request.clone()), Err(refused), "{request:?}");
-        assert_eq!(dump(driver.engine), before);
+        assert_eq!(dump(driver.engine), rows_before);
     }
     // An identity gets its user's role, and follows when that changes.
     assert_eq!(
@@ -84,8 +86,10 @@ fn managers_map_each_identity_to_one_user() {
     );
     driver.change_principals(user_token(2), set_role("ann", Role::Manager)).unwrap();
     driver.change_principals(identity_token("a-1"), add_identity("ann", "a-2")).unwrap();
-    for n in 3..=IDENTITIES_PER_USER_MAX {
-        driver.change_principals(user_token(2), add_identity("ann", &format!("a-{n}"))).unwrap();
+    for identity_number in 3..=IDENTITIES_PER_USER_MAX {
+        driver
+            .change_principals(user_token(2), add_identity("ann", &format!("a-{identity_number}")))
+            .unwrap();
     }
     assert_eq!(
         driver.change_principals(user_token(2), add_identity("ann", "more")),
@@ -98,7 +102,8 @@ fn managers_map_each_identity_to_one_user() {
     view(driver.engine, |rows| {
         let selector = PrincipalSelector::User("ann".to_owned());
         let (found, next) =
-            code(list_principals(rows, &user_token(2), tenant_id(1), &selector, (&[], 0))).unwrap();
+            with_error_code(list_principals(rows, &user_token(2), tenant_id(1), &selector, (&[], 0)))
+                .unwrap();
         let [(_, row, identities)] = &found[..] else { panic!("expected one user, got {found:?}") };
         assert_eq!((row.name.as_str(), next), ("ann", None));
         assert_eq!(identities.len(), IDENTITIES_PER_USER_MAX - 1);
@@ -106,7 +111,7 @@ fn managers_map_each_identity_to_one_user() {
     });
     driver.change_principals(user_token(2), add_identity("eve", "a-1")).unwrap();
 
-    let log = verified(&rows, 0);
+    let log = verified_audit_log(&rows, 0);
     let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
     let event_of = |action| {
         let is_expected = |record: &&Record| record.event.action == action && record.event.object == "ann";
@@ -122,16 +127,16 @@ fn only_administrators_learn_identity_owner() {
     let mut rows = MemoryRows::new();
     let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), add_identity("ann", "a-1")).unwrap();
-    for (by, names_user) in [(TOKEN, true), (user_token(2), false)] {
+    for (caller_token, message_names_user) in [(TOKEN, true), (user_token(2), false)] {
         let change = add_identity("eve", "a-1");
         let command = ClientCommand {
-            token: by,
+            token: caller_token,
             ..driver.command(Action::Administer(Administer { change, idempotency: None }))
         };
         let Reply::Client(Err(refused)) = driver.op(Op::Client(command)) else {
             panic!("the identity is mapped twice")
         };
-        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), names_user, "{refused}");
+        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), message_names_user, "{refused}");
     }
 }
 

@@ -1,9 +1,14 @@
 //! Tests of the mount path that an invitation reserves.
 //!
-//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
-//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present. A *mount* is the entry `shared/NAME` through which a member
-//! reaches a shared namespace.
+//! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
+//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
+//! secret that they present. A *mount* is the entry `shared/NAME` through which a member reaches a shared
+//! namespace. A *tree* is the files and directories of one tenant.
+//!
+//! `share_of(path, share_number)` describes a share, and `driver.import(tenant, share_number, target)`
+//! imports it. The last argument of the namespace helpers, such as `create` and `join`, only seeds unique
+//! ids; that of `file` is a content number. `link(owner, owner_path, link_path, id_seed)` creates a link to a
+//! path of the tenant `owner`. `resolved_size(tenant, tree, path)` reads a path as that tenant.
 
 use hay_permissions::Relation;
 
@@ -30,10 +35,10 @@ fn rename(from: &str, to: &str) -> Action {
     })
 }
 
-/// The message with which the check before a put refuses tenant `n` in the tree of tenant 2.
-fn refusal(driver: &MultiTenant<'_>, n: u8, path: &str) -> String {
+/// The message with which the check before a put refuses `tenant` in the tree of tenant 2.
+fn refusal_message(driver: &MultiTenant<'_>, tenant: u8, path: &str) -> String {
     let (caller, request) =
-        (Caller { token: token(n), tree: Some(tenant_id(2)) }, put(path, NewContent::Empty));
+        (Caller { token: token(tenant), tree: Some(tenant_id(2)) }, put(path, NewContent::Empty));
     match view(driver.engine, |rows| query::check_put(rows, caller, &request, None, None)) {
         Err(Refusal::Failure(failure)) => failure.message,
         other => panic!("{other:?}"),
@@ -59,12 +64,12 @@ fn invitation_reserves_free_mount_path() {
         assert_eq!(driver.act(2, action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
     }
     assert_eq!(driver.import(2, 1, "shared/c/imported"), Err(ErrorCode::Forbidden));
-    assert!(refusal(&driver, 2, "shared/c/f").contains("`hay namespace join c`"));
+    assert!(refusal_message(&driver, 2, "shared/c/f").contains("`hay namespace join c`"));
 
     // A grantee cannot take the name either, and is not told about the invitation.
     driver.act(2, grant("", 3, Relation::EDITOR)).unwrap();
     assert_eq!(driver.act_in(3, 2, file("shared/c/f", 23)), Err(ErrorCode::Forbidden));
-    assert!(!refusal(&driver, 3, "shared/c/f").contains("namespace"));
+    assert!(!refusal_message(&driver, 3, "shared/c/f").contains("namespace"));
 
     // Other names and other tenants are unaffected, and declining frees the name.
     driver.act(2, file("shared/cc/f", 24)).unwrap();

@@ -37,29 +37,29 @@ fn store(world: &mut World, id: u128, chunk_count: u32) {
     world.put("large", NewContent::Manifest { id, root, chunk_count, size }).unwrap();
 }
 
-fn rows(world: &World, family: Family) -> usize {
+fn row_count(world: &World, family: Family) -> usize {
     world.rows.range(keys::all(family)).count()
 }
 
 #[test]
 fn leaf_dedup_waits_for_version() {
     let mut world = World::new();
-    let full = MANIFEST_FANOUT as u32;
-    store(&mut world, 1, full);
+    let chunks_per_leaf = MANIFEST_FANOUT as u32;
+    store(&mut world, 1, chunks_per_leaf);
     assert_eq!(next_to_dedup(&world.rows, None).unwrap(), None);
     world.op(Op::ActivateVersion { version: STATE_VERSION });
     // One chunk short of a full leaf.
-    store(&mut world, 2, full - 1);
+    store(&mut world, 2, chunks_per_leaf - 1);
     assert_eq!(next_to_dedup(&world.rows, None).unwrap(), None);
-    store(&mut world, 3, full + 65);
+    store(&mut world, 3, chunks_per_leaf + 65);
     let (tenant, manifest) = next_to_dedup(&world.rows, None).unwrap().unwrap();
     while matches!(world.op(Op::Drain), Reply::Progress { more: true, .. }) {}
-    assert_eq!(rows(&world, Family::Refs), MANIFEST_FANOUT + 65);
+    assert_eq!(row_count(&world, Family::Refs), MANIFEST_FANOUT + 65);
     for (done, more) in [(1024, true), (65, false), (0, false)] {
         assert_eq!(world.op(Op::DedupLeaf { tenant, manifest }), Reply::Progress { done, more });
         check_invariants(&world.rows);
     }
     // One row points to the leaf, 16 hold its chunks, and two hold the tail.
-    assert_eq!(rows(&world, Family::Refs), 1 + 16 + 2);
-    assert_eq!((rows(&world, Family::Manifest), rows(&world, Family::LeafDedup)), (2, 0));
+    assert_eq!(row_count(&world, Family::Refs), 1 + 16 + 2);
+    assert_eq!((row_count(&world, Family::Manifest), row_count(&world, Family::LeafDedup)), (2, 0));
 }

@@ -1,8 +1,11 @@
 //! Tests of suspending and renaming tenants.
 //!
-//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
-//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present.
+//! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
+//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
+//! secret that they present.
+//!
+//! `share_of(path, share_number)` describes a share, and `driver.import(tenant, share_number, target)`
+//! imports it. `visible_size(token, tenant, path)` reads a path of that tenant with the token.
 
 use hay_permissions::Relation;
 
@@ -15,8 +18,8 @@ fn tenant_grantee(name: &str) -> Grantee {
     Grantee::Tenant { name: name.to_owned() }
 }
 
-fn rename(n: u8, name: &str) -> Change {
-    Change::RenameTenant { tenant: tenant_id(n), name: name.to_owned() }
+fn rename_tenant(tenant_number: u8, name: &str) -> Change {
+    Change::RenameTenant { tenant: tenant_id(tenant_number), name: name.to_owned() }
 }
 
 #[test]
@@ -32,15 +35,15 @@ fn suspended_tenant_admits_only_administrators() {
     driver.act(2, permit("theirs", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     driver.share(1, share_of("d/", 1)).unwrap();
     driver.import(2, 1, "first").unwrap();
-    let (pending, _, more) = driver.import_by(2, 1, "second", (None, 1)).unwrap();
+    let (pending_import, _, more) = driver.import_by(2, 1, "second", (None, 1)).unwrap();
     assert!(more);
 
     let suspend = Change::SuspendTenant { tenant: tenant_id(1) };
     assert_eq!(driver.change_principals(user_token(1), suspend.clone()), Err(ErrorCode::Forbidden));
-    let done = Ok(Answer::Tenant { id: tenant_id(1) });
-    assert_eq!(driver.administer(suspend.clone()), done);
+    let success = Ok(Answer::Tenant { id: tenant_id(1) });
+    assert_eq!(driver.administer(suspend.clone()), success);
     // Repeating the command changes nothing.
-    assert_eq!(driver.administer(suspend), done);
+    assert_eq!(driver.administer(suspend), success);
     let refused = Err(ErrorCode::Forbidden);
     for token in [tenant_token(1), user_token(1)] {
         assert_eq!(
@@ -54,12 +57,12 @@ fn suspended_tenant_admits_only_administrators() {
     let name = "token 1".to_owned();
     let rotate = Change::RotateKey { tenant: tenant_id(1), name, secret: secret(3), overlap_ms: 1_000 };
     driver.administer(rotate).unwrap();
-    for n in 1..=3 {
-        assert_eq!(driver.visible_size(user_token(n), 1, "d/f"), refused);
+    for token_number in 1..=3 {
+        assert_eq!(driver.visible_size(user_token(token_number), 1, "d/f"), refused);
     }
     assert_eq!(driver.visible_size(tenant_token(2), 1, "d/f"), Err(ErrorCode::NotFound));
     assert_eq!(driver.import(2, 1, "third"), Err(ErrorCode::NotFound));
-    assert_eq!(driver.resume(2, pending, 100), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.resume(2, pending_import, 100), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.chunk_copy_ids(2, "first/f").map(|copies| copies.len()), Ok(1));
     assert_eq!(driver.visible_size(TOKEN, 1, "d/f"), Ok(101));
 
@@ -68,7 +71,7 @@ fn suspended_tenant_admits_only_administrators() {
         assert_eq!(driver.visible_size(token, 1, "d/f"), Ok(101));
     }
     assert_eq!(driver.visible_size(tenant_token(1), 2, "theirs"), Ok(103));
-    driver.resume(2, pending, 100).unwrap();
+    driver.resume(2, pending_import, 100).unwrap();
     driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }).unwrap();
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
     driver.sweep();
@@ -81,17 +84,18 @@ fn reused_tenant_name_inherits_nothing() {
     driver.store_file(tenant_token(1), "f", 1).unwrap();
     driver.store_file(tenant_token(2), "g", 2).unwrap();
     driver.act(2, permit("g", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
-    let for_first = crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
-    driver.share(2, for_first).unwrap();
+    let share_for_tenant_1 =
+        crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
+    driver.share(2, share_for_tenant_1).unwrap();
 
     for (name, refused) in [("t2", ErrorCode::AlreadyExists), ("a/b", ErrorCode::InvalidArgument)] {
-        assert_eq!(driver.administer(rename(1, name)), Err(refused));
+        assert_eq!(driver.administer(rename_tenant(1, name)), Err(refused));
     }
-    assert_eq!(driver.change_principals(tenant_token(1), rename(1, "new")), Err(ErrorCode::Forbidden));
-    assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
-    assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
+    assert_eq!(driver.change_principals(tenant_token(1), rename_tenant(1, "new")), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.administer(rename_tenant(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
+    assert_eq!(driver.administer(rename_tenant(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
     // Another tenant takes the old name.
-    driver.administer(rename(3, "t1")).unwrap();
+    driver.administer(rename_tenant(3, "t1")).unwrap();
     assert_eq!(
         (driver.visible_size(tenant_token(1), 1, "f"), driver.visible_size(tenant_token(1), 2, "g")),
         (Ok(101), Ok(102))

@@ -1,9 +1,15 @@
 //! Tests of links between tenants: who may create them, and what access they give.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
 //! administrator's token. A *restricted caller* has only the access that was granted to it. A *share* lets
 //! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
+//! A *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
+//! describes a share, and `driver.import(tenant, share_number, target)` imports it. `link(owner, owner_path,
+//! link_path, id_seed)` creates a link to a path of the tenant `owner`. `resolved_size(tenant, tree, path)`
+//! reads a path as that tenant. The flag of `delete` means recursive.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +21,7 @@ use super::*;
 use crate::links::resolve_write_target;
 use crate::model::follower::Follower;
 use crate::model::link_suite::{check_links, grant, link, revoke};
-use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of, tenant_id, token};
 use crate::model::principal_suite::{create, create_user_key, permit, principal_id, user, user_token};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::shares::{Sharing, SharingChange};
@@ -35,10 +41,10 @@ fn rename(from: &str, to: &str, batch_size: u32) -> Action {
     })
 }
 
-fn new_file(path: &str, n: u64) -> Action {
-    let ids = u128::from(n) << 110;
-    let (entry_id, directory_seed) = (EntryId::from_random(ids), ids + 1);
-    Action::PutFile(PutFile { entry_id, directory_seed, ..put(path, with_copy(n, n.into())) })
+fn new_file(path: &str, content: u64) -> Action {
+    let id_seed = u128::from(content) << 110;
+    let (entry_id, directory_seed) = (EntryId::from_random(id_seed), id_seed + 1);
+    Action::PutFile(PutFile { entry_id, directory_seed, ..put(path, with_copy(content, content.into())) })
 }
 
 /// Tenant 1 has files. Tenant 2 has one link to a file and one to their directory.
@@ -84,7 +90,8 @@ fn resolve_follows_link_and_reports_target() {
         (tenant_id(1), "t1", "dir/sub/g")
     );
     let caller = Caller { token: token(2), tree: None };
-    let write_target = |path| code(resolve_write_target(&rows, caller, path)).map(|(_, path)| path);
+    let write_target =
+        |path| with_error_code(resolve_write_target(&rows, caller, path)).map(|(_, path)| path);
     assert_eq!(write_target("own/f"), Ok("dir/f".to_owned()));
     assert_eq!(
         (write_target("own/dir"), write_target("own/dir/")),
@@ -158,8 +165,9 @@ fn only_link_owner_learns_why_it_is_broken() {
     let (revoked, dangling) = (Err(ErrorCode::LinkRevoked), Err(ErrorCode::LinkDangling));
     driver.act(2, grant("own", 1, Relation::EDITOR)).unwrap();
     let foreign_caller = Caller { token: token(1), tree: Some(tenant_id(2)) };
-    let write_target =
-        view(driver.engine, |rows| code(resolve_write_target(rows, foreign_caller, "own/dir/new")));
+    let write_target = view(driver.engine, |rows| {
+        with_error_code(resolve_write_target(rows, foreign_caller, "own/dir/new"))
+    });
     assert_eq!(
         write_target,
         Err(ErrorCode::NotFound),
@@ -168,7 +176,8 @@ fn only_link_owner_learns_why_it_is_broken() {
     driver.act(1, revoke("dir", 2)).unwrap();
     assert_eq!(link_results(&driver), [revoked, revoked]);
     let caller = Caller { token: token(2), tree: None };
-    let write_target = view(driver.engine, |rows| code(resolve_write_target(rows, caller, "own/f")));
+    let write_target =
+        view(driver.engine, |rows| with_error_code(resolve_write_target(rows, caller, "own/f")));
     assert_eq!(write_target, Err(ErrorCode::LinkRevoked));
     // A replacement of the link's original file is not revealed.
     driver.act(1, delete("dir/f", false)).unwrap();
@@ -206,7 +215,8 @@ fn link_by_ordinary_user_is_read_only() {
     driver.act_as(user_token(1), link(2, "trap", "in/reports", 8)).unwrap();
     let write_target = |driver: &MultiTenant<'_>, path: &str| {
         let caller = Caller { token: token(1), tree: None };
-        view(driver.engine, |rows| code(resolve_write_target(rows, caller, path))).map(|(_, path)| path)
+        view(driver.engine, |rows| with_error_code(resolve_write_target(rows, caller, path)))
+            .map(|(_, path)| path)
     };
     assert_eq!(
         driver.resolved_size(1, 1, "in/reports/x"),
@@ -236,12 +246,15 @@ fn administrator_write_through_link_needs_tenant_access() {
     let inbox = Caller { token: token(1), tree: Some(tenant()) };
     driver.in_tree(inbox, link(2, "pub", "inbox/out", 4)).unwrap();
     let write_target = |driver: &MultiTenant<'_>| {
-        view(driver.engine, |rows| code(resolve_write_target(rows, Caller::from(&TOKEN), "inbox/out/x")))
-            .map(|(_, path)| path)
+        view(driver.engine, |rows| {
+            with_error_code(resolve_write_target(rows, Caller::from(&TOKEN), "inbox/out/x"))
+        })
+        .map(|(_, path)| path)
     };
     assert_eq!(write_target(&driver), Err(ErrorCode::IsLink));
-    let read =
-        view(driver.engine, |rows| code(query::resolve(rows, &TOKEN, "inbox/out/x", ChunkRange::default())));
+    let read = view(driver.engine, |rows| {
+        with_error_code(query::resolve(rows, &TOKEN, "inbox/out/x", ChunkRange::default()))
+    });
     assert_eq!(read.map(|(entry, _)| entry.size), Ok(101), "reads through the link still work");
     let own_tenant = Grantee::Tenant { name: tenant().to_string() };
     driver.act(2, permit("pub", own_tenant, EDITOR)).unwrap();
@@ -290,9 +303,9 @@ fn link_creation_requires_access_on_both_sides() {
     );
 
     // The requested relation is granted only if the caller may grant it.
-    let editor_link = |from, source: &str, target: &str, n| {
+    let editor_link = |owner, source: &str, target: &str, id_seed| {
         let Action::Sharing(Sharing { change: SharingChange::Link(mut link), .. }) =
-            link(from, source, target, n)
+            link(owner, source, target, id_seed)
         else {
             panic!("expected a link")
         };
@@ -322,8 +335,8 @@ fn commands_do_not_follow_links() {
     let mut rows = MemoryRows::new();
     let mut driver = with_links(&mut rows);
     driver.act(1, grant("dir", 2, Relation::OWNER)).unwrap();
-    let before = driver.list_with_targets(1, 1, "");
-    let make = |path: &str| {
+    let listing_before = driver.list_with_targets(1, 1, "");
+    let make_directory = |path: &str| {
         let (entry_id, directory_seed) = (EntryId::from_random(0x7000), 0x8000);
         let path = path.to_owned();
         Action::MakeDirectory(MakeDirectory {
@@ -339,8 +352,8 @@ fn commands_do_not_follow_links() {
         new_file("own/dir/new", 31),
         new_file("own/dir/f", 31),
         new_file("own/dir/sub/deep/new", 31),
-        make("own/dir/"),
-        make("own/dir/new/"),
+        make_directory("own/dir/"),
+        make_directory("own/dir/new/"),
         delete("own/dir/", true),
         delete("own/dir/f", false),
         delete("own/dir/sub/", true),
@@ -357,11 +370,11 @@ fn commands_do_not_follow_links() {
         (driver.resolved_size(2, 2, "mine/named"), driver.resolved_size(2, 2, "mine/dir/f")),
         (Ok(101), Ok(101))
     );
-    let Action::Rename(over) = rename("mine/x", "mine/named", 10) else { panic!("expected a rename") };
-    driver.act(2, Action::Rename(Rename { replace: true, ..over })).unwrap();
+    let Action::Rename(overwrite) = rename("mine/x", "mine/named", 10) else { panic!("expected a rename") };
+    driver.act(2, Action::Rename(Rename { replace: true, ..overwrite })).unwrap();
     assert_eq!(driver.resolved_size(2, 2, "mine/named"), Ok(0));
     driver.act(2, delete("mine/", true)).unwrap();
-    assert_eq!(driver.list_with_targets(1, 1, ""), before);
+    assert_eq!(driver.list_with_targets(1, 1, ""), listing_before);
 }
 
 #[test]
@@ -390,30 +403,31 @@ enum EntryModel {
 }
 
 #[derive(Default)]
-struct Reference {
+struct LinkModel {
+    /// Maps (tenant, path) to the id and model of the entry.
     entries: BTreeMap<(u8, String), (u64, EntryModel)>,
     /// Grants as (file id, grantee). `directory_grants` holds those on `d/` as (owner, grantee).
     file_grants: Vec<(u64, u8)>,
     directory_grants: Vec<(u8, u8)>,
 }
 
-impl Reference {
-    fn can_read(&self, n: u8, (from, path): (u8, &str)) -> bool {
-        let existing = self.entries.get(&(from, path.to_owned()));
-        n == from
-            || (path.starts_with("d/") && self.directory_grants.contains(&(from, n)))
-            || existing.is_some_and(|(id, _)| self.file_grants.contains(&(*id, n)))
+impl LinkModel {
+    fn can_read(&self, reader: u8, (owner, path): (u8, &str)) -> bool {
+        let existing = self.entries.get(&(owner, path.to_owned()));
+        reader == owner
+            || (path.starts_with("d/") && self.directory_grants.contains(&(owner, reader)))
+            || existing.is_some_and(|(id, _)| self.file_grants.contains(&(*id, reader)))
     }
 
-    fn read(&self, n: u8, path: &str) -> Result<u64, ErrorCode> {
-        match self.entries.get(&(n, path.to_owned())) {
+    fn read(&self, reader: u8, path: &str) -> Result<u64, ErrorCode> {
+        match self.entries.get(&(reader, path.to_owned())) {
             None => Err(ErrorCode::NotFound),
             Some((_, EntryModel::File(bytes))) => Ok(*bytes),
             Some((_, EntryModel::Link { from, path, id })) => {
                 let existing = self.entries.get(&(*from, path.clone()));
                 match existing {
-                    _ if !self.can_read(n, (*from, path)) => match existing {
-                        Some((now, _)) if now == id => Err(ErrorCode::LinkRevoked),
+                    _ if !self.can_read(reader, (*from, path)) => match existing {
+                        Some((current_id, _)) if current_id == id => Err(ErrorCode::LinkRevoked),
                         _ => Err(ErrorCode::LinkDangling),
                     },
                     Some((_, EntryModel::File(bytes))) => Ok(*bytes),
@@ -437,76 +451,86 @@ fn random_links_match_model() {
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
         let mut model = Reference::default();
-        for n in 1..=3 {
-            driver.put(n, "d/stays", NewContent::Empty);
+        for tenant in 1..=3 {
+            driver.put(tenant, "d/stays", NewContent::Empty);
         }
         let mut follower = Follower::begin(driver.engine, token(1));
         for step in 1..300u64 {
-            let (n, other) = (rng.random_range(1..=3), rng.random_range(1..=3));
+            let (tenant, other_tenant) = (rng.random_range(1..=3), rng.random_range(1..=3));
             let path = PATHS[rng.random_range(0..4)];
-            let to = PATHS[rng.random_range(0..4)];
-            let (at, existing) = ((n, path.to_owned()), (other, to.to_owned()));
+            let second_path = PATHS[rng.random_range(0..4)];
+            let (entry_key, other_entry_key) =
+                ((tenant, path.to_owned()), (other_tenant, second_path.to_owned()));
             match rng.random_range(0..12) {
                 0..=2 => {
-                    let put = driver.act(n, new_file(path, step)).map(drop);
-                    let is_link = matches!(model.entries.get(&at), Some((_, EntryModel::Link { .. })));
+                    let put = driver.act(tenant, new_file(path, step)).map(drop);
+                    let is_link = matches!(model.entries.get(&entry_key), Some((_, EntryModel::Link { .. })));
                     assert_eq!(put, if is_link { Err(ErrorCode::IsLink) } else { Ok(()) });
                     if !is_link {
                         // A replaced file keeps its id.
-                        let id = model.entries.get(&at).map_or(step, |(id, _)| *id);
-                        model.entries.insert(at, (id, EntryModel::File(100 + step)));
+                        let id = model.entries.get(&entry_key).map_or(step, |(id, _)| *id);
+                        model.entries.insert(entry_key, (id, EntryModel::File(100 + step)));
                     }
                 }
                 3 => assert_eq!(
-                    driver.act(n, delete(path, false)).is_ok(),
-                    model.entries.remove(&at).is_some()
+                    driver.act(tenant, delete(path, false)).is_ok(),
+                    model.entries.remove(&entry_key).is_some()
                 ),
                 4 => {
-                    let destination = (n, to.to_owned());
+                    let destination = (tenant, second_path.to_owned());
                     let should_succeed =
-                        model.entries.contains_key(&at) && !model.entries.contains_key(&destination);
-                    assert_eq!(driver.act(n, rename(path, to, 10)).is_ok(), should_succeed);
+                        model.entries.contains_key(&entry_key) && !model.entries.contains_key(&destination);
+                    assert_eq!(driver.act(tenant, rename(path, second_path, 10)).is_ok(), should_succeed);
                     if should_succeed {
-                        let entry = model.entries.remove(&at).unwrap();
+                        let entry = model.entries.remove(&entry_key).unwrap();
                         model.entries.insert(destination, entry);
                     }
                 }
-                5 if n != other => {
-                    let is_file = matches!(model.entries.get(&at), Some((_, EntryModel::File(_))));
-                    assert_eq!(driver.act(n, grant(path, other, VIEWER)).is_ok(), is_file);
-                    model
-                        .file_grants
-                        .extend(model.entries.get(&at).filter(|_| is_file).map(|(id, _)| (*id, other)));
-                }
-                6 if n != other => {
-                    let id = model.entries.get(&at).map(|(id, _)| *id);
-                    let before = model.file_grants.len();
-                    model.file_grants.retain(|(file, to)| Some(*file) != id || *to != other);
-                    assert_eq!(driver.act(n, revoke(path, other)).is_ok(), model.file_grants.len() < before);
-                }
-                7 if n != other => {
-                    driver.act(n, grant("d", other, VIEWER)).unwrap();
-                    model.directory_grants.push((n, other));
-                }
-                8 if n != other => {
-                    let before = model.directory_grants.len();
-                    model.directory_grants.retain(|one| *one != (n, other));
-                    assert_eq!(
-                        driver.act(n, revoke("d", other)).is_ok(),
-                        model.directory_grants.len() < before
+                5 if tenant != other_tenant => {
+                    let is_file = matches!(model.entries.get(&entry_key), Some((_, EntryModel::File(_))));
+                    assert_eq!(driver.act(tenant, grant(path, other_tenant, VIEWER)).is_ok(), is_file);
+                    model.file_grants.extend(
+                        model.entries.get(&entry_key).filter(|_| is_file).map(|(id, _)| (*id, other_tenant)),
                     );
                 }
-                _ if n != other => {
-                    let is_created = driver.act(n, link(other, to, path, step)).is_ok();
-                    let source = model.entries.get(&existing).filter(|_| model.can_read(n, (other, to)));
-                    let should_succeed =
-                        matches!(source, Some((_, EntryModel::File(_)))) && !model.entries.contains_key(&at);
-                    assert_eq!(is_created, should_succeed, "{n} {path} to {existing:?}");
+                6 if tenant != other_tenant => {
+                    let id = model.entries.get(&entry_key).map(|(id, _)| *id);
+                    let grants_before = model.file_grants.len();
+                    model.file_grants.retain(|(file, grantee)| Some(*file) != id || *grantee != other_tenant);
+                    assert_eq!(
+                        driver.act(tenant, revoke(path, other_tenant)).is_ok(),
+                        model.file_grants.len() < grants_before
+                    );
+                }
+                7 if tenant != other_tenant => {
+                    driver.act(tenant, grant("d", other_tenant, VIEWER)).unwrap();
+                    model.directory_grants.push((tenant, other_tenant));
+                }
+                8 if tenant != other_tenant => {
+                    let grants_before = model.directory_grants.len();
+                    model
+                        .directory_grants
+                        .retain(|owner_and_grantee| *owner_and_grantee != (tenant, other_tenant));
+                    assert_eq!(
+                        driver.act(tenant, revoke("d", other_tenant)).is_ok(),
+                        model.directory_grants.len() < grants_before
+                    );
+                }
+                _ if tenant != other_tenant => {
+                    let is_created = driver.act(tenant, link(other_tenant, second_path, path, step)).is_ok();
+                    let source = model
+                        .entries
+                        .get(&other_entry_key)
+                        .filter(|_| model.can_read(tenant, (other_tenant, second_path)));
+                    let should_succeed = matches!(source, Some((_, EntryModel::File(_))))
+                        && !model.entries.contains_key(&entry_key);
+                    assert_eq!(is_created, should_succeed, "{tenant} {path} to {other_entry_key:?}");
                     if should_succeed {
                         let id = source.unwrap().0;
-                        model
-                            .entries
-                            .insert(at, (step, EntryModel::Link { from: other, path: to.to_owned(), id }));
+                        model.entries.insert(
+                            entry_key,
+                            (step, EntryModel::Link { from: other_tenant, path: second_path.to_owned(), id }),
+                        );
                     }
                 }
                 _ => {
@@ -514,9 +538,13 @@ fn random_links_match_model() {
                     driver.op(Op::Expire);
                 }
             }
-            for (n, path) in (1..=3).flat_map(|n| PATHS.map(|path| (n, path))) {
-                let expected = model.read(n, path);
-                assert_eq!(driver.resolved_size(n, n, path), expected, "step {step}: {n} {path}");
+            for (tenant, path) in (1..=3).flat_map(|tenant| PATHS.map(|path| (tenant, path))) {
+                let expected = model.read(tenant, path);
+                assert_eq!(
+                    driver.resolved_size(tenant, tenant, path),
+                    expected,
+                    "step {step}: {tenant} {path}"
+                );
                 *outcome_counts.entry(expected.map(drop).map_err(|code| code.as_str())).or_insert(0) += 1;
             }
             follower.catch_up(driver.engine, 7).unwrap();

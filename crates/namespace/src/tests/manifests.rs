@@ -3,14 +3,17 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
 //! to release its chunk references.
+//!
+//! `without_copy(content)` names a content by its hash only. The flag of `delete` means recursive.
 
 use super::*;
 
-fn add_references(manifest: u128, first: u32, offset: u64, chunks: &[u64]) -> Action {
-    let to_chunk_ref = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 500)) };
+fn add_references(manifest: u128, first_chunk_number: u32, offset: u64, chunks: &[u64]) -> Action {
+    let to_chunk_ref =
+        |content: &u64| ChunkRef { chunk: chunk(*content), new_copy: Some(copy(u128::from(*content) + 500)) };
     Action::AddReferences(AddReferences {
         manifest: ManifestId::from_random(manifest),
-        first_number: first,
+        first_number: first_chunk_number,
         first_offset: offset,
         chunks: chunks.iter().map(to_chunk_ref).collect(),
     })
@@ -57,42 +60,44 @@ fn manifest_accepts_only_consistent_batches() {
 fn resolve_finds_chunks_by_range() {
     let mut world = World::new();
     // Rows of unequal lengths, chunks of unequal sizes.
-    let (mut number, mut offset, mut starts) = (0u32, 0u64, Vec::new());
+    let (mut chunk_count, mut offset, mut starts) = (0u32, 0u64, Vec::new());
     for len in [1usize, 64, 2, 33, 64, 64, 5, 64, 1] {
-        let chunks: Vec<u64> = (0..len as u64).map(|n| (u64::from(number) + n) * 37 % 5000).collect();
-        world.act(add_references(1, number, offset, &chunks)).unwrap();
-        for n in &chunks {
+        let chunks: Vec<u64> =
+            (0..len as u64).map(|index| (u64::from(chunk_count) + index) * 37 % 5000).collect();
+        world.act(add_references(1, chunk_count, offset, &chunks)).unwrap();
+        for content in &chunks {
             starts.push(offset);
-            offset += u64::from(chunk(*n).size);
+            offset += u64::from(chunk(*content).size);
         }
-        number += len as u32;
+        chunk_count += len as u32;
     }
-    world.put("big", manifest(1, number, offset)).unwrap();
-    for (nth, start) in starts.iter().enumerate() {
-        let end = starts.get(nth + 1).copied().unwrap_or(offset);
-        for at in [*start, end - 1] {
-            let request = ChunkRange { offset: at, suffix: None, count: 2 };
+    world.put("big", manifest(1, chunk_count, offset)).unwrap();
+    for (chunk_number, start) in starts.iter().enumerate() {
+        let end = starts.get(chunk_number + 1).copied().unwrap_or(offset);
+        for byte_offset in [*start, end - 1] {
+            let request = ChunkRange { offset: byte_offset, suffix: None, count: 2 };
             let (_, size, numbers) = world.resolve("big", request).unwrap();
-            let expected: Vec<u32> = (nth as u32..number.min(nth as u32 + 2)).collect();
-            assert_eq!((size, numbers), (offset, expected), "byte {at}");
+            let expected: Vec<u32> =
+                (chunk_number as u32..chunk_count.min(chunk_number as u32 + 2)).collect();
+            assert_eq!((size, numbers), (offset, expected), "byte {byte_offset}");
         }
     }
     let suffix = |bytes| ChunkRange { offset: 3, suffix: Some(bytes), count: 99 };
-    assert_eq!(world.resolve("big", suffix(1)).unwrap().2, [number - 1]);
+    assert_eq!(world.resolve("big", suffix(1)).unwrap().2, [chunk_count - 1]);
     assert_eq!(world.resolve("big", suffix(0)).unwrap().2, [0u32; 0]);
     assert_eq!(world.resolve("big", suffix(u64::MAX)).unwrap().2.len(), REFS_PER_ROW_MAX);
-    let beyond = ChunkRange { offset, suffix: None, count: 1 };
-    assert!(world.resolve("big", beyond).unwrap().2.is_empty());
+    let past_end = ChunkRange { offset, suffix: None, count: 1 };
+    assert!(world.resolve("big", past_end).unwrap().2.is_empty());
     // Page through the manifest, starting at arbitrary chunk numbers.
     let id = ManifestId::from_random(1);
     let mut seen = Vec::new();
-    while (seen.len() as u32) < number {
+    while (seen.len() as u32) < chunk_count {
         let page = query::read_manifest(&world.rows, &TOKEN, id, seen.len() as u32, 50).unwrap();
         assert!(!page.is_empty() && page.len() <= 50);
         seen.extend(page);
     }
-    assert_eq!(seen.iter().map(|c| c.offset).collect::<Vec<_>>(), starts);
-    assert!(query::read_manifest(&world.rows, &TOKEN, id, number, 50).unwrap().is_empty());
+    assert_eq!(seen.iter().map(|listed| listed.offset).collect::<Vec<_>>(), starts);
+    assert!(query::read_manifest(&world.rows, &TOKEN, id, chunk_count, 50).unwrap().is_empty());
     assert!(query::read_manifest(&world.rows, &TOKEN, ManifestId::from_random(8), 0, 1).is_err());
 }
 

@@ -1,9 +1,15 @@
 //! Tests of merging several tenants' copies of a content into one.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. A *staged* copy is kept in the metadata until the *packer* moves it to a volume. A *marked*
-//! copy has been chosen for deletion by the garbage collector. A *merge* moves references from one copy (the
-//! *loser*) to another (the *winner*).
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content
+//! `tenant_number` has 100 + `tenant_number` bytes. A *staged* copy is kept in the metadata until the
+//! *packer* moves it to a volume. A *marked* copy has been chosen for deletion by the garbage collector. A
+//! *merge* moves references from one copy (the *loser*) to another (the *winner*).
+//!
+//! `world.merge(content, winner, loser, max)` moves up to `max` tenants, and returns how many it moved and
+//! whether more remain.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +23,24 @@ use crate::gc::{Cursor, marked_copies};
 use crate::limits::MERGE_COPIES_MAX;
 use crate::merge::{Duplicates, duplicates};
 
-fn token(n: u8) -> TokenHash {
-    TokenHash([0x40 + n; 32])
+fn token(tenant_number: u8) -> TokenHash {
+    TokenHash([0x40 + tenant_number; 32])
 }
 
-fn tenant_id(n: u8) -> TenantId {
-    TenantId::from_random(1_000 + u128::from(n))
+fn tenant_id(tenant_number: u8) -> TenantId {
+    TenantId::from_random(1_000 + u128::from(tenant_number))
 }
 
 /// A world with tenants 0, 1 and 2.
 fn world() -> World {
     let mut world = World::new();
-    for n in 0..3 {
+    for tenant_number in 0..3 {
         let reply = world.op(Op::Bootstrap(Bootstrap {
-            tenant_name: format!("t{n}"),
-            tenant: tenant_id(n),
-            root: EntryId::from_random(2_000 + u128::from(n)),
-            principal: PrincipalId::from_random(3_000 + u128::from(n)),
-            token: token(n),
+            tenant_name: format!("t{tenant_number}"),
+            tenant: tenant_id(tenant_number),
+            root: EntryId::from_random(2_000 + u128::from(tenant_number)),
+            principal: PrincipalId::from_random(3_000 + u128::from(tenant_number)),
+            token: token(tenant_number),
         }));
         assert!(matches!(reply, Reply::Bootstrapped(Ok(_))));
     }
@@ -42,13 +48,13 @@ fn world() -> World {
 }
 
 impl World {
-    fn act_as_tenant(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
-        let command = ClientCommand { token: token(n), ..self.command(action) };
+    fn act_as_tenant(&mut self, tenant_number: u8, action: Action) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token: token(tenant_number), ..self.command(action) };
         self.send(&command)
     }
 
-    fn merge(&mut self, n: u64, winner: u128, loser: u128, max: u32) -> (u64, bool) {
-        let merge = Merge { hash: chunk(n).hash, winner: copy(winner).id, loser: copy(loser).id, max };
+    fn merge(&mut self, content: u64, winner: u128, loser: u128, max: u32) -> (u64, bool) {
+        let merge = Merge { hash: chunk(content).hash, winner: copy(winner).id, loser: copy(loser).id, max };
         let reply = self.op(Op::Merge(merge));
         check_invariants(&self.rows);
         match reply {
@@ -57,20 +63,20 @@ impl World {
         }
     }
 
-    fn copy_used_by(&self, n: u8, content: u64) -> CopyId {
-        ContentRefRow::decode(&self.rows[&keys::content_ref(tenant_id(n), &chunk(content).hash)])
+    fn copy_used_by(&self, tenant_number: u8, content: u64) -> CopyId {
+        ContentRefRow::decode(&self.rows[&keys::content_ref(tenant_id(tenant_number), &chunk(content).hash)])
             .unwrap()
             .copy
     }
 
     fn duplicates(&self) -> Vec<Duplicates> {
-        let (mut from, mut all) = (None, Vec::new());
+        let (mut cursor, mut all_pages) = (None, Vec::new());
         loop {
-            let scan = duplicates(&self.rows, from, 1).unwrap();
-            all.extend(scan.found);
-            from = scan.next;
-            if from.is_none() {
-                return all;
+            let scan = duplicates(&self.rows, cursor, 1).unwrap();
+            all_pages.extend(scan.found);
+            cursor = scan.next;
+            if cursor.is_none() {
+                return all_pages;
             }
         }
     }
@@ -79,8 +85,10 @@ impl World {
 #[test]
 fn staged_copy_is_merged_after_packing() {
     let mut world = world();
-    for n in 0..2 {
-        world.act_as_tenant(n, Action::PutStaged(staged("a", 7, 100 + u128::from(n)))).unwrap();
+    for tenant_number in 0..2 {
+        world
+            .act_as_tenant(tenant_number, Action::PutStaged(staged("a", 7, 100 + u128::from(tenant_number))))
+            .unwrap();
     }
     assert_eq!(world.duplicates(), []);
     assert_eq!(world.merge(7, 100, 101, 10), (0, false));
@@ -93,10 +101,21 @@ fn staged_copy_is_merged_after_packing() {
 #[test]
 fn merge_moves_references_and_frees_loser() {
     let mut world = world();
-    for n in 0..3 {
-        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+    for tenant_number in 0..3 {
         world
-            .act_as_tenant(n, Action::PutFile(put("b", with_copy(u64::from(n), 200 + u128::from(n)))))
+            .act_as_tenant(
+                tenant_number,
+                Action::PutFile(put("a", with_copy(7, 100 + u128::from(tenant_number)))),
+            )
+            .unwrap();
+        world
+            .act_as_tenant(
+                tenant_number,
+                Action::PutFile(put(
+                    "b",
+                    with_copy(u64::from(tenant_number), 200 + u128::from(tenant_number)),
+                )),
+            )
             .unwrap();
     }
     // An unreferenced copy is not a duplicate, since it will be collected anyway.
@@ -105,23 +124,31 @@ fn merge_moves_references_and_frees_loser() {
     assert_eq!(found.iter().map(|found| found.chunk).collect::<Vec<_>>(), [chunk(7)]);
     assert_eq!(found[0].copies.len(), 3);
     assert_eq!(world.merge(7, 100, 101, 9), (1, false));
-    assert_eq!([0, 1, 2].map(|n| world.copy_used_by(n, 7)), [100, 100, 102].map(|id| copy(id).id));
+    assert_eq!(
+        [0, 1, 2].map(|tenant_number| world.copy_used_by(tenant_number, 7)),
+        [100, 100, 102].map(|id| copy(id).id)
+    );
     assert_eq!(world.merge(7, 100, 101, 9), (0, false), "the copy is unreferenced");
     assert_eq!(world.merge(7, 100, 102, 9), (1, false));
     assert!(world.duplicates().is_empty());
     assert_eq!(world.counters().delete_queue, 3);
     // Each tenant still has its own file, and the copy is queued with the last of them.
-    for n in 0..3 {
-        world.act_as_tenant(n, delete("a", false)).unwrap();
-        assert_eq!(world.counters().delete_queue, 3 + u64::from(n == 2));
+    for tenant_number in 0..3 {
+        world.act_as_tenant(tenant_number, delete("a", false)).unwrap();
+        assert_eq!(world.counters().delete_queue, if tenant_number == 2 { 4 } else { 3 });
     }
 }
 
 #[test]
 fn merge_rejects_unusable_winner() {
     let mut world = world();
-    for n in 0..2 {
-        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+    for tenant_number in 0..2 {
+        world
+            .act_as_tenant(
+                tenant_number,
+                Action::PutFile(put("a", with_copy(7, 100 + u128::from(tenant_number)))),
+            )
+            .unwrap();
     }
     let report = Action::ReportDamaged { hash: chunk(7).hash, copy: copy(100).id };
     world.act_as_tenant(0, report).unwrap();
@@ -143,8 +170,13 @@ fn merge_rejects_unusable_winner() {
 #[test]
 fn merge_tolerates_inconsistent_rows() {
     let mut world = world();
-    for n in 0..2 {
-        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+    for tenant_number in 0..2 {
+        world
+            .act_as_tenant(
+                tenant_number,
+                Action::PutFile(put("a", with_copy(7, 100 + u128::from(tenant_number)))),
+            )
+            .unwrap();
     }
     world.rows.insert(keys::copy_tenant(copy(101).id, tenant_id(2)), EmptyValue.encode());
     let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
@@ -156,9 +188,9 @@ fn merge_tolerates_inconsistent_rows() {
 fn merge_is_batched() {
     let mut world = world();
     world.act_as_tenant(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
-    for n in 1..3 {
+    for tenant_number in 1..3 {
         // Both use the same copy, as after an earlier merge.
-        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
+        world.act_as_tenant(tenant_number, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
     }
     assert_eq!(world.merge(7, 100, 101, 1), (1, true));
     assert_eq!(world.counters().delete_queue, 0, "another tenant still references it");
@@ -170,8 +202,11 @@ fn merge_is_batched() {
 fn cross_tenant_dedup_needs_no_own_copy() {
     let mut world = world();
     world.act_as_tenant(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
-    let put_with_cross_tenant_dedup = |world: &mut World, n: u8, path: &str, content| {
-        let command = ClientCommand { token: token(n), ..world.command(Action::PutFile(put(path, content))) };
+    let put_with_cross_tenant_dedup = |world: &mut World, tenant_number: u8, path: &str, content| {
+        let command = ClientCommand {
+            token: token(tenant_number),
+            ..world.command(Action::PutFile(put(path, content)))
+        };
         let reply = world.op(Op::AcrossTenants(Box::new(Op::Client(command))));
         check_invariants(&world.rows);
         match reply {
@@ -187,8 +222,8 @@ fn cross_tenant_dedup_needs_no_own_copy() {
     );
     assert_eq!(put_with_cross_tenant_dedup(&mut world, 1, "a", without_copy(7)), Ok(()));
     assert_eq!((world.copy_used_by(1, 7), world.counters().copies), (copy(100).id, 1));
-    let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
-    for content in [without_copy(8), NewContent::Chunk(other)] {
+    let wrong_size = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
+    for content in [without_copy(8), NewContent::Chunk(wrong_size)] {
         assert_eq!(
             put_with_cross_tenant_dedup(&mut world, 2, "a", content),
             Err(ErrorCode::CopyGone),
@@ -196,8 +231,8 @@ fn cross_tenant_dedup_needs_no_own_copy() {
         );
     }
     // Neither an unreferenced copy nor a damaged one is used for deduplication.
-    for n in 0..2 {
-        world.act_as_tenant(n, delete("a", false)).unwrap();
+    for tenant_number in 0..2 {
+        world.act_as_tenant(tenant_number, delete("a", false)).unwrap();
     }
     assert_eq!(put_with_cross_tenant_dedup(&mut world, 2, "a", without_copy(7)), Err(ErrorCode::CopyGone));
     world.act_as_tenant(0, Action::PutFile(put("b", with_copy(9, 200)))).unwrap();
@@ -212,8 +247,13 @@ fn unreferenced_copies_do_not_block_merge() {
         world.act_as_tenant(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
         world.act_as_tenant(2, delete("a", false)).unwrap();
     }
-    for n in 0..2 {
-        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 900 + u128::from(n))))).unwrap();
+    for tenant_number in 0..2 {
+        world
+            .act_as_tenant(
+                tenant_number,
+                Action::PutFile(put("a", with_copy(7, 900 + u128::from(tenant_number)))),
+            )
+            .unwrap();
     }
     assert_eq!(world.duplicates(), [Duplicates { chunk: chunk(7), copies: vec![copy(900), copy(901)] }]);
 }
@@ -227,25 +267,31 @@ struct Race {
     needles: BTreeSet<CopyId>,
     /// Merges that the job has verified but not yet proposed. The command must handle any change since then.
     verified_merges: Vec<Merge>,
-    copies: u128,
+    last_copy_id: u128,
+    /// The number of tenants that merges have moved to a winner.
     merged: u64,
 }
 
 impl Race {
     fn step(&mut self) {
-        let (n, content) = (self.random.random_range(0..3u8), self.random.random_range(0..2u64));
+        let (tenant_number, content) = (self.random.random_range(0..3u8), self.random.random_range(0..2u64));
         let path = format!("f{content}");
         match self.random.random_range(0..10) {
             0..3 => {
-                self.copies += 1;
-                self.needles.insert(copy(self.copies).id);
+                self.last_copy_id += 1;
+                self.needles.insert(copy(self.last_copy_id).id);
                 self.world
-                    .act_as_tenant(n, Action::PutFile(put(&path, with_copy(content, self.copies))))
+                    .act_as_tenant(
+                        tenant_number,
+                        Action::PutFile(put(&path, with_copy(content, self.last_copy_id))),
+                    )
                     .unwrap();
             }
             // Refused if the tenant has no live copy.
-            3 => drop(self.world.act_as_tenant(n, Action::PutFile(put(&path, without_copy(content))))),
-            4..6 => drop(self.world.act_as_tenant(n, delete(&path, false))),
+            3 => drop(
+                self.world.act_as_tenant(tenant_number, Action::PutFile(put(&path, without_copy(content)))),
+            ),
+            4..6 => drop(self.world.act_as_tenant(tenant_number, delete(&path, false))),
             6 => {
                 for Duplicates { chunk, mut copies } in self.world.duplicates() {
                     copies.shuffle(&mut self.random);
@@ -293,8 +339,14 @@ fn random_merges_neither_lose_nor_leak_needles() {
     let mut merged = 0;
     for seed in 0..seeds {
         let (random, needles) = (StdRng::seed_from_u64(seed), BTreeSet::new());
-        let mut race =
-            Race { world: world(), random, needles, verified_merges: Vec::new(), copies: 1_000, merged: 0 };
+        let mut race = Race {
+            world: world(),
+            random,
+            needles,
+            verified_merges: Vec::new(),
+            last_copy_id: 1_000,
+            merged: 0,
+        };
         for _ in 0..60 {
             race.step();
             check_invariants(&race.world.rows);
@@ -307,8 +359,10 @@ fn random_merges_neither_lose_nor_leak_needles() {
                 );
             }
         }
-        for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {
-            let _ = race.world.act_as_tenant(n, delete(path, false));
+        for (tenant_number, path) in
+            (0..3).flat_map(|tenant_number| [(tenant_number, "f0"), (tenant_number, "f1")])
+        {
+            let _ = race.world.act_as_tenant(tenant_number, delete(path, false));
         }
         while race.collect(true) {}
         assert_eq!(

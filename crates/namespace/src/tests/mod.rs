@@ -3,6 +3,9 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
 //! log.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
@@ -78,7 +81,7 @@ impl World {
 
     fn send(&mut self, command: &ClientCommand) -> Result<Answer, ErrorCode> {
         match self.op(Op::Client(command.clone())) {
-            Reply::Client(result) => result.map_err(|f| f.code),
+            Reply::Client(result) => result.map_err(|failure| failure.code),
             other => panic!("{other:?}"),
         }
     }
@@ -124,9 +127,12 @@ impl World {
         check_invariants(&self.rows)
     }
 
+    /// Returns the entry's kind, its size, and the numbers of the chunks in the requested range.
     fn resolve(&self, path: &str, request: ChunkRange) -> Result<(EntryKind, u64, Vec<u32>), ErrorCode> {
         match query::resolve(&self.rows, &TOKEN, path, request) {
-            Ok((entry, chunks)) => Ok((entry.kind, entry.size, chunks.iter().map(|c| c.number).collect())),
+            Ok((entry, chunks)) => {
+                Ok((entry.kind, entry.size, chunks.iter().map(|listed| listed.number).collect()))
+            }
             Err(Refusal::Failure(failure)) => Err(failure.code),
             Err(Refusal::Rows(error)) => panic!("{error}"),
         }
@@ -141,7 +147,7 @@ impl World {
             ..ListQuery::default()
         };
         let (entries, more) = query::list(&self.rows, &TOKEN, &query).unwrap();
-        (entries.into_iter().map(|e| e.path).collect(), more)
+        (entries.into_iter().map(|entry| entry.path).collect(), more)
     }
 }
 
@@ -188,7 +194,11 @@ fn path_conflicts_are_refused() {
         ("file/below", Err(ErrorCode::NotFound)),
         ("..", Err(ErrorCode::InvalidPath)),
     ] {
-        assert_eq!(world.resolve(path, ChunkRange::default()).map(|r| r.0), expected, "resolve {path:?}");
+        assert_eq!(
+            world.resolve(path, ChunkRange::default()).map(|resolved| resolved.0),
+            expected,
+            "resolve {path:?}"
+        );
     }
     for (path, recursive, expected) in [
         ("nothing", false, Err(ErrorCode::NotFound)),
@@ -208,12 +218,13 @@ fn path_conflicts_are_refused() {
 #[test]
 fn put_checks_preconditions() {
     let (existing, other) = (chunk(1).hash, chunk(2).hash);
-    let condition = |m: &[ContentHash], m_any, n: &[ContentHash], n_any| Condition {
-        if_match: m.to_vec(),
-        if_match_any: m_any,
-        if_none_match: n.to_vec(),
-        if_none_match_any: n_any,
-    };
+    let condition =
+        |matching: &[ContentHash], matches_any, excluded: &[ContentHash], excludes_any| Condition {
+            if_match: matching.to_vec(),
+            if_match_any: matches_any,
+            if_none_match: excluded.to_vec(),
+            if_none_match_any: excludes_any,
+        };
     for (path, condition, holds) in [
         ("f", condition(&[existing], false, &[], false), true),
         ("f", condition(&[other, existing], false, &[], false), true),
@@ -241,11 +252,11 @@ fn put_checks_preconditions() {
 fn replaced_file_keeps_id_and_releases_content() {
     let mut world = World::new();
     let Ok(Answer::Put { id, created: true, .. }) = world.put("f", with_copy(1, 100)) else { panic!() };
-    let second = PutFile { entry_id: EntryId::from_random(0xbeef), ..put("f", with_copy(2, 101)) };
-    let Ok(Answer::Put { id: same, created: false, .. }) = world.act(Action::PutFile(second)) else {
+    let replacement = PutFile { entry_id: EntryId::from_random(0xbeef), ..put("f", with_copy(2, 101)) };
+    let Ok(Answer::Put { id: id_after, created: false, .. }) = world.act(Action::PutFile(replacement)) else {
         panic!()
     };
-    assert_eq!(id, same);
+    assert_eq!(id, id_after);
     let counters = world.counters();
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (1, 2, 1));
     // The tenant no longer owns the replaced content.
@@ -306,14 +317,15 @@ fn marked_copy_gains_no_references() {
     assert_eq!((content_ref.references, content_ref.copy), (2, copy(102).id));
 }
 
-fn report_damaged(n: u64, copy_id: u128) -> Action {
-    Action::ReportDamaged { hash: chunk(n).hash, copy: copy(copy_id).id }
+fn report_damaged(content: u64, copy_id: u128) -> Action {
+    Action::ReportDamaged { hash: chunk(content).hash, copy: copy(copy_id).id }
 }
 
-fn copy_in_use(world: &World, n: u64) -> (CopyId, CopyState) {
+/// The copy of a content that the administrator's tenant references, and its state.
+fn copy_in_use(world: &World, content: u64) -> (CopyId, CopyState) {
     let content_ref =
-        ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(n).hash)]).unwrap();
-    let row = CopyRow::decode(&world.rows[&keys::copy(&chunk(n).hash, content_ref.copy)]).unwrap();
+        ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(content).hash)]).unwrap();
+    let row = CopyRow::decode(&world.rows[&keys::copy(&chunk(content).hash, content_ref.copy)]).unwrap();
     (content_ref.copy, row.copy.state)
 }
 
@@ -322,17 +334,18 @@ fn damaged_copy_is_readable_until_replaced() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     let request = ChunkRange { count: 1, ..ChunkRange::default() };
-    let before = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
+    let copy_before = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
     assert_eq!(world.act(report_damaged(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(100).id, CopyState::Damaged));
     assert_eq!(world.counters().delete_queue, 0, "a damaged copy may be the only one");
     // Reads still use the copy, because the fault may be transient.
-    let after = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
-    assert_eq!((after.id, after.location), (before.id, before.location));
+    let copy_after = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
+    assert_eq!((copy_after.id, copy_after.location), (copy_before.id, copy_before.location));
     // But it gains no new references, not even from a retry of its own commit.
     assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
-    let known = without_copy(1);
-    let checked = query::check_put(&world.rows, &TOKEN, &put("b", known), Some(&known), None).unwrap();
+    let hash_only = without_copy(1);
+    let checked =
+        query::check_put(&world.rows, &TOKEN, &put("b", hash_only), Some(&hash_only), None).unwrap();
     assert!(!checked.needs_no_upload);
     assert_eq!(world.put("b", without_copy(1)), Err(ErrorCode::CopyGone));
     assert_eq!(world.put("b", with_copy(1, 100)), Err(ErrorCode::CopyGone));
@@ -352,18 +365,19 @@ fn damaged_copy_is_readable_until_replaced() {
 fn damaged_copy_is_released_and_foreign_reports_ignored() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
-    let before = dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id));
-    for elsewhere in [report_damaged(1, 999), report_damaged(2, 100)] {
-        assert_eq!(world.act(elsewhere), Ok(Answer::Reported));
+    let row_before = dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id));
+    for mismatched_report in [report_damaged(1, 999), report_damaged(2, 100)] {
+        assert_eq!(world.act(mismatched_report), Ok(Answer::Reported));
     }
-    assert_eq!(dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id)), before);
+    assert_eq!(dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id)), row_before);
     // A read-only key can report damage too.
     let mut command = world.command(report_damaged(1, 100));
     command.token = READER;
     assert_eq!(world.send(&command), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1).1, CopyState::Damaged);
-    let new = ChunkRef { chunk: chunk(2), new_copy: Some(Copy { state: CopyState::Damaged, ..copy(7) }) };
-    assert_eq!(world.put("c", NewContent::Chunk(new)), Err(ErrorCode::InvalidArgument));
+    let damaged_upload =
+        ChunkRef { chunk: chunk(2), new_copy: Some(Copy { state: CopyState::Damaged, ..copy(7) }) };
+    assert_eq!(world.put("c", NewContent::Chunk(damaged_upload)), Err(ErrorCode::InvalidArgument));
     world.act(delete("a", false)).unwrap();
     let counters = world.counters();
     assert_eq!((counters.contents_owned, counters.copies, counters.delete_queue), (0, 1, 1));
@@ -374,16 +388,16 @@ fn damaged_copy_is_released_and_foreign_reports_ignored() {
 fn damaged_copy_outlives_all_references() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
-    let other = TokenHash([9; 32]);
+    let other_token = TokenHash([9; 32]);
     world.op(Op::Bootstrap(Bootstrap {
         tenant_name: "other".into(),
         tenant: TenantId::from_random(11),
         root: EntryId::from_random(12),
         principal: PrincipalId::from_random(13),
-        token: other,
+        token: other_token,
     }));
     let as_other = |world: &mut World, action| {
-        let command = ClientCommand { token: other, ..world.command(action) };
+        let command = ClientCommand { token: other_token, ..world.command(action) };
         world.send(&command).unwrap()
     };
     as_other(&mut world, Action::PutFile(put("a", with_copy(1, 100))));
@@ -403,8 +417,8 @@ fn invalid_chunk_sizes_are_refused() {
         assert_eq!(world.put("a", NewContent::Chunk(request)), Err(ErrorCode::InvalidArgument));
     }
     world.put("a", with_copy(1, 100)).unwrap();
-    let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(1) }, new_copy: None };
-    assert_eq!(world.put("b", NewContent::Chunk(other)), Err(ErrorCode::InvalidArgument));
+    let wrong_size = ChunkRef { chunk: Chunk { size: 5, ..chunk(1) }, new_copy: None };
+    assert_eq!(world.put("b", NewContent::Chunk(wrong_size)), Err(ErrorCode::InvalidArgument));
 }
 
 #[test]
@@ -416,26 +430,28 @@ fn token_access_is_enforced() {
     assert_eq!(world.send(&command), Err(ErrorCode::Forbidden));
     command.token = TokenHash([99; 32]);
     assert_eq!(world.send(&command), Err(ErrorCode::Unauthenticated));
-    let code = |result: Result<_, Refusal>| match result {
+    let error_code_of = |result: Result<_, Refusal>| match result {
         Ok(_) => None,
-        Err(Refusal::Failure(f)) => Some(f.code),
+        Err(Refusal::Failure(refused)) => Some(refused.code),
         Err(Refusal::Rows(error)) => panic!("{error}"),
     };
     let unknown_caller = TokenHash([99; 32]);
     let rows = &world.rows;
     let request = put("b", NewContent::Empty);
     assert_eq!(
-        code(query::check_put(rows, &READER, &request, None, None).map(|_| ())),
+        error_code_of(query::check_put(rows, &READER, &request, None, None).map(|_| ())),
         Some(ErrorCode::Forbidden)
     );
-    assert_eq!(code(query::resolve(rows, &READER, "a", ChunkRange::default()).map(|_| ())), None);
+    assert_eq!(error_code_of(query::resolve(rows, &READER, "a", ChunkRange::default()).map(|_| ())), None);
     let unauthenticated = [
-        code(query::check_put(rows, &unknown_caller, &request, None, None).map(|_| ())),
-        code(query::resolve(rows, &unknown_caller, "a", ChunkRange::default()).map(|_| ())),
-        code(query::list(rows, &unknown_caller, &ListQuery::default()).map(|_| ())),
-        code(query::contents_owned(rows, &unknown_caller, &[]).map(|_| ())),
-        code(query::read_manifest(rows, &unknown_caller, ManifestId::from_random(1), 0, 1).map(|_| ())),
-        code(query::whoami(rows, &unknown_caller).map(|_| ())),
+        error_code_of(query::check_put(rows, &unknown_caller, &request, None, None).map(|_| ())),
+        error_code_of(query::resolve(rows, &unknown_caller, "a", ChunkRange::default()).map(|_| ())),
+        error_code_of(query::list(rows, &unknown_caller, &ListQuery::default()).map(|_| ())),
+        error_code_of(query::contents_owned(rows, &unknown_caller, &[]).map(|_| ())),
+        error_code_of(
+            query::read_manifest(rows, &unknown_caller, ManifestId::from_random(1), 0, 1).map(|_| ()),
+        ),
+        error_code_of(query::whoami(rows, &unknown_caller).map(|_| ())),
     ];
     assert_eq!(unauthenticated, [Some(ErrorCode::Unauthenticated); 6]);
     assert_eq!(query::whoami(rows, &TOKEN).unwrap().tenant_name, "default");
@@ -444,10 +460,10 @@ fn token_access_is_enforced() {
 #[test]
 fn bootstrap_is_idempotent() {
     let mut world = World::new();
-    let before = dump(&world.rows);
+    let rows_before = dump(&world.rows);
     let reply = world.rows.apply(&[bootstrap()]).remove(0);
     assert!(matches!(reply, Reply::Bootstrapped(Ok(Bootstrapped { created: false, .. }))));
-    assert_eq!(dump(&world.rows), before);
+    assert_eq!(dump(&world.rows), rows_before);
     for name in ["", "a/b"] {
         let Op::Bootstrap(request) = bootstrap().op else { panic!() };
         let reply = world.op(Op::Bootstrap(Bootstrap { tenant_name: name.into(), ..request }));
@@ -459,8 +475,8 @@ fn bootstrap_is_idempotent() {
 fn recursive_delete_is_batched_and_keeps_parents() {
     let mut world = World::new();
     let count = DELETE_BATCH_MAX * 2 + 7;
-    for n in 0..count {
-        let path = format!("d/{}/{n}", n % 9);
+    for file_number in 0..count {
+        let path = format!("d/{}/{file_number}", file_number % 9);
         let command = world.command(Action::PutFile(put(&path, NewContent::Empty)));
         world.send(&command).unwrap();
     }
@@ -478,13 +494,14 @@ fn recursive_delete_is_batched_and_keeps_parents() {
                     fingerprint: [1; 32],
                 }),
             }));
-            let Ok(Answer::Deleted { removed: now, more }) = step else { panic!("{step:?}") };
-            removed.push(now as usize);
+            let Ok(Answer::Deleted { removed: removed_in_step, more }) = step else { panic!("{step:?}") };
+            removed.push(removed_in_step as usize);
             if !more {
                 return removed;
             }
         }
     };
+    // The last step removes the remaining 7 files and the 10 directories.
     let removed = [DELETE_BATCH_MAX, DELETE_BATCH_MAX, 7 + 10];
     assert_eq!(remove(&mut world), removed);
     assert_eq!(world.list("", true, 0, "").0, ["d-beside"]);
@@ -500,8 +517,8 @@ fn listings_paginate() {
     for path in ["a", "b/1", "b/2", "b/c/3", "b-", "b0", "z/y/x"] {
         world.put(path, NewContent::Empty).unwrap();
     }
-    let list = |d: &str, r, l, a: &str| {
-        let (names, more) = world.list(d, r, l, a);
+    let list = |directory: &str, recursive, limit, after: &str| {
+        let (names, more) = world.list(directory, recursive, limit, after);
         (names.join(" "), more)
     };
     for (directory, recursive, limit, after, expected, more) in [
@@ -535,8 +552,9 @@ fn listings_paginate() {
 #[test]
 fn attributes_have_limits() {
     let mut world = World::new();
-    let pairs = |names: &[&str]| names.iter().map(|n| ((*n).to_owned(), "v".to_owned())).collect::<Vec<_>>();
-    let many: Vec<(String, String)> = (0..65).map(|n| (format!("{n:03}"), String::new())).collect();
+    let pairs =
+        |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), "v".to_owned())).collect::<Vec<_>>();
+    let many: Vec<(String, String)> = (0..65).map(|index| (format!("{index:03}"), String::new())).collect();
     let large = vec![("k".to_owned(), "v".repeat(USER_METADATA_BYTES_MAX))];
     for (metadata, expected) in [
         (pairs(&["a", "b"]), Ok(())),

@@ -3,7 +3,12 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
 //! log. A *restricted caller* has only the access that was granted to it. A *share* lets other tenants
-//! *import* files without copying their bytes; its *reference* is the secret that they present.
+//! *import* files without copying their bytes; its *reference* is the secret that they present. A *tree* is
+//! the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. `share_of(path, share_number)` describes a share. The flag of `delete` means
+//! recursive.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -12,18 +17,18 @@ use hay_common::audit::{Action as AuditAction, Chain, Event, Stream};
 use hay_common::ids::ImportId;
 use hay_permissions::Relation;
 
-use super::tenants::{change, code, create, create_key, delete_tenant, tenant_id, token};
+use super::tenants::{change, create, create_key, delete_tenant, tenant_id, token, with_error_code};
 use super::*;
 use crate::audit::AuditedRead;
-use crate::model::audit_suite::verified;
+use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{share_id, share_of};
-use crate::permissions::query::{GrantInfo, GrantSelector, check, list, open};
+use crate::permissions::query::{GrantInfo, GrantSelector, check, list, open as open_tree};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::rows::{ClockedRows, Order, Rows, RowsError, Visit};
 use crate::schema::grants;
 use crate::schema::keys::Family;
 use crate::schema::shares::SecretHash;
-use crate::shares::query::list as shares;
+use crate::shares::query::list as list_shares;
 use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
 const OWNER_TENANT: u8 = 1;
@@ -46,12 +51,12 @@ fn revoke(path: &str, to: Grantee) -> Action {
 }
 
 /// A put with ids that no other put uses.
-fn new_file(path: &str, n: u64) -> Action {
-    let ids = u128::from(n) << 32;
+fn new_file(path: &str, content: u64) -> Action {
+    let id_seed = u128::from(content) << 32;
     let put = PutFile {
-        entry_id: EntryId::from_random(ids),
-        directory_seed: ids + 1,
-        ..put(path, with_copy(n, n.into()))
+        entry_id: EntryId::from_random(id_seed),
+        directory_seed: id_seed + 1,
+        ..put(path, with_copy(content, content.into()))
     };
     Action::PutFile(put)
 }
@@ -73,8 +78,8 @@ impl World {
     fn with_grantee() -> Self {
         let mut world = Self::with_two_tenants();
         world.op(Op::ActivateVersion { version: STATE_VERSION });
-        for (n, path) in (1..).zip(["file", "dir/one", "dir/sub/two", "other/three"]) {
-            world.act_as_owner(new_file(path, n)).unwrap();
+        for (content, path) in (1..).zip(["file", "dir/one", "dir/sub/two", "other/three"]) {
+            world.act_as_owner(new_file(path, content)).unwrap();
         }
         world
     }
@@ -88,29 +93,31 @@ impl World {
         self.act_in(token(GRANTEE_TENANT), tenant_id(1), action)
     }
 
+    /// The size of a file of tenant `a`, as read by tenant `b`.
     fn grantee_reads(&self, path: &str) -> Result<u64, ErrorCode> {
         self.reads_in(Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) }, path)
     }
 
+    /// The number of entries that tenant `b` sees below a directory of tenant `a`.
     fn grantee_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
         let query = ListQuery { directory: directory.into(), recursive: true, ..ListQuery::default() };
         let caller = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
-        code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
+        with_error_code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
     /// The numbers of `Grant`, `GrantIndex` and `GrantExpiry` rows.
     fn grant_row_counts(&self) -> [usize; 3] {
-        let all = dump(&self.rows);
-        let granted = rows_of::<GrantRow>(&all, Family::Grant);
+        let all_rows = dump(&self.rows);
+        let granted = rows_of::<GrantRow>(&all_rows, Family::Grant);
         for (key, row) in &granted {
             let (tenant, tuple) = grants::parse_grant(key).unwrap();
             let index_row =
-                GrantIndexRow::decode(&all[&grants::subject_index(row.holder, tenant, &tuple)]).unwrap();
+                GrantIndexRow::decode(&all_rows[&grants::subject_index(row.holder, tenant, &tuple)]).unwrap();
             assert_eq!(index_row.expires_ms, row.expires_ms);
         }
-        let index_count = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
+        let index_count = rows_of::<GrantIndexRow>(&all_rows, Family::GrantIndex).len();
         assert_eq!(index_count, granted.len());
-        [granted.len(), index_count, rows_of::<EmptyValue>(&all, Family::GrantExpiry).len()]
+        [granted.len(), index_count, rows_of::<EmptyValue>(&all_rows, Family::GrantExpiry).len()]
     }
 }
 
@@ -142,13 +149,13 @@ fn grant_covers_subtree_until_revoked() {
         (grant("dir/one", Grantee::Everybody, Relation::VIEWER), ErrorCode::Forbidden),
         (delete_tenant(tenant_id(1)), ErrorCode::NotFound),
     ] {
-        let before = dump_without_copies(&world.rows);
+        let rows_before = dump_without_copies(&world.rows);
         assert_eq!(world.act_as_grantee(action.clone()), Err(refused), "{action:?}");
-        assert_eq!(dump_without_copies(&world.rows), before);
+        assert_eq!(dump_without_copies(&world.rows), rows_before);
     }
     // The same holds for a tree that does not exist.
-    let elsewhere = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(9)) };
-    assert_eq!(world.reads_in(elsewhere, "dir/one"), not_found);
+    let missing_tree_caller = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(9)) };
+    assert_eq!(world.reads_in(missing_tree_caller, "dir/one"), not_found);
 
     assert_eq!(
         world.act_as_owner(revoke("dir/one", tenant_b())),
@@ -168,16 +175,19 @@ fn grant_covers_subtree_until_revoked() {
 fn revocation_during_download_is_forbidden() {
     let mut world = World::with_grantee();
     let manifest = ManifestId::from_random(55);
-    let chunks = [62, 63].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(n.into())) });
+    let chunks = [62, 63].map(|content_number| ChunkRef {
+        chunk: chunk(content_number),
+        new_copy: Some(copy(content_number.into())),
+    });
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: chunks.to_vec() };
     world.act_as_owner(Action::AddReferences(add)).unwrap();
     let root = ContentHash([9; 32]);
     let content = NewContent::Manifest { id: manifest, root, chunk_count: 2, size: 162 + 163 };
-    let long = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
-    world.act_as_owner(Action::PutFile(long)).unwrap();
+    let large_file = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
+    world.act_as_owner(Action::PutFile(large_file)).unwrap();
     let continue_download = |world: &World| {
         let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
-        code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
+        with_error_code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
     };
     world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
     assert_eq!(continue_download(&world), Ok(1));
@@ -221,11 +231,13 @@ fn grants_follow_entry_not_path() {
         world.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
     }
     // All grants are removed with the directory, however many there are.
-    for n in 0..20 {
-        world.act(create_key(tenant_id(2), &format!("k{n}"), 100 + n, Access::Read)).unwrap();
+    for key_number in 0..20 {
+        world
+            .act(create_key(tenant_id(2), &format!("k{key_number}"), 100 + key_number, Access::Read))
+            .unwrap();
         let key = Grantee::Key {
             tenant: "b".into(),
-            principal: PrincipalId::from_random(u128::from(100 + n) << 8),
+            principal: PrincipalId::from_random(u128::from(100 + key_number) << 8),
         };
         world.act_as_owner(grant("moved/one", key, Relation::VIEWER)).unwrap();
     }
@@ -240,10 +252,12 @@ fn editor_writes_count_against_owner() {
     let mut world = World::with_grantee();
     world.act_as_owner(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
     world.act_as_owner(grant("file", tenant_b(), Relation::EDITOR)).unwrap();
-    let usage = |world: &World, n| UsageRow::decode(&world.rows[&keys::usage(tenant_id(n))]).unwrap().files;
-    assert_eq!((usage(&world, 1), usage(&world, 2)), (4, 0));
+    let file_count = |world: &World, tenant_number| {
+        UsageRow::decode(&world.rows[&keys::usage(tenant_id(tenant_number))]).unwrap().files
+    };
+    assert_eq!((file_count(&world, 1), file_count(&world, 2)), (4, 0));
     world.act_as_grantee(new_file("dir/deep/new", 21)).unwrap();
-    assert_eq!((usage(&world, 1), usage(&world, 2)), (5, 0));
+    assert_eq!((file_count(&world, 1), file_count(&world, 2)), (5, 0));
     assert_eq!(world.reads_in(Caller { token: token(OWNER_TENANT), tree: None }, "dir/deep/new"), Ok(121));
     world.act_as_grantee(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
     world.act_as_grantee(delete("dir/one", false)).unwrap();
@@ -256,23 +270,23 @@ fn editor_writes_count_against_owner() {
         );
     }
     // A multi-chunk upload needs write access somewhere in the tree.
-    let upload = |n| {
+    let upload = |id_seed| {
         Action::AddReferences(AddReferences {
-            manifest: ManifestId::from_random(n),
+            manifest: ManifestId::from_random(id_seed),
             first_number: 0,
             first_offset: 0,
-            chunks: vec![ChunkRef { chunk: chunk(23), new_copy: Some(copy(n)) }],
+            chunks: vec![ChunkRef { chunk: chunk(23), new_copy: Some(copy(id_seed)) }],
         })
     };
     world.act_as_grantee(upload(501)).unwrap();
     assert_eq!(world.act_in(token(OWNER_TENANT), tenant_id(2), upload(502)), Err(ErrorCode::NotFound));
 
     // Restricted callers cannot learn which contents the tenant has.
-    let known = without_copy(3);
-    let request = put("dir/same", known);
+    let hash_only = without_copy(3);
+    let request = put("dir/same", hash_only);
     let needs_no_upload = |token: u8, tree| {
         let caller = Caller { token: super::tenants::token(token), tree };
-        query::check_put(&world.rows, caller, &request, Some(&known), None).unwrap().needs_no_upload
+        query::check_put(&world.rows, caller, &request, Some(&hash_only), None).unwrap().needs_no_upload
     };
     assert!(needs_no_upload(OWNER_TENANT, None) && !needs_no_upload(GRANTEE_TENANT, Some(tenant_id(1))));
     let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
@@ -288,20 +302,20 @@ fn editor_writes_count_against_owner() {
 fn owners_can_grant_to_single_key() {
     let mut world = World::with_grantee();
     world.act(create_key(tenant_id(2), "second", 4, Access::Write)).unwrap();
-    let first = PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8);
+    let first_principal = PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8);
     let key = |principal| Grantee::Key { tenant: "b".into(), principal };
-    world.act_as_owner(grant("dir", key(first), Relation::OWNER)).unwrap();
-    let second = Caller { token: token(4), tree: Some(tenant_id(1)) };
+    world.act_as_owner(grant("dir", key(first_principal), Relation::OWNER)).unwrap();
+    let second_key_caller = Caller { token: token(4), tree: Some(tenant_id(1)) };
     assert_eq!(
-        (world.grantee_reads("dir/one"), world.reads_in(second, "dir/one")),
+        (world.grantee_reads("dir/one"), world.reads_in(second_key_caller, "dir/one")),
         (Ok(102), Err(ErrorCode::NotFound))
     );
     assert_eq!(world.act_as_grantee(grant("dir/sub", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
-    assert_eq!(world.reads_in(second, "dir/sub/two"), Ok(103));
+    assert_eq!(world.reads_in(second_key_caller, "dir/sub/two"), Ok(103));
     assert_eq!(world.act_as_grantee(grant("other", tenant_b(), Relation::VIEWER)), Err(ErrorCode::NotFound));
     // An administrator grants to everybody.
     world.act_in(TOKEN, tenant_id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
-    assert_eq!(world.reads_in(second, "other/three"), Ok(104));
+    assert_eq!(world.reads_in(second_key_caller, "other/three"), Ok(104));
 
     let unknown_principal = PrincipalId::from_random(0xdead);
     for (action, refused) in [
@@ -318,41 +332,44 @@ fn owners_can_grant_to_single_key() {
 
     let caller = Caller { token: token(OWNER_TENANT), tree: None };
     let listed_grants = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
-        grants.into_iter().map(|one| (one.path, one.relation, one.to)).collect()
+        grants.into_iter().map(|info| (info.path, info.relation, info.to)).collect()
     };
-    let (at, next) = list(&world.rows, caller, &GrantSelector::At("dir/sub/two".into())).unwrap();
+    let (grants_at_path, next) = list(&world.rows, caller, &GrantSelector::At("dir/sub/two".into())).unwrap();
     let expected = [
         ("dir/sub/".to_owned(), Relation::VIEWER, tenant_b()),
-        ("dir/".to_owned(), Relation::OWNER, key(first)),
+        ("dir/".to_owned(), Relation::OWNER, key(first_principal)),
     ];
-    assert_eq!((listed_grants(at), next), (expected.to_vec(), None));
-    let (all, next) = list(&world.rows, caller, &GrantSelector::All(Vec::new())).unwrap();
-    assert_eq!((all.len(), next), (3, None));
+    assert_eq!((listed_grants(grants_at_path), next), (expected.to_vec(), None));
+    let (all_grants, next) = list(&world.rows, caller, &GrantSelector::All(Vec::new())).unwrap();
+    assert_eq!((all_grants.len(), next), (3, None));
     assert_eq!(
-        code(list(&world.rows, second, &GrantSelector::At("dir/sub/two".into()))),
+        with_error_code(list(&world.rows, second_key_caller, &GrantSelector::At("dir/sub/two".into()))),
         Err(ErrorCode::Forbidden)
     );
 
-    let has_access = |caller, path, relation, other: Option<Grantee>| {
-        code(check(&world.rows, caller, path, relation, other.as_ref()))
+    let has_access = |caller, path, relation, checked_grantee: Option<Grantee>| {
+        with_error_code(check(&world.rows, caller, path, relation, checked_grantee.as_ref()))
     };
-    assert_eq!(has_access(second, "dir/sub/two", Relation::VIEWER, None), Ok(true));
-    assert_eq!(has_access(second, "dir/sub/two", Relation::EDITOR, None), Ok(false));
-    assert_eq!(has_access(second, "dir/one", Relation::VIEWER, None), Err(ErrorCode::NotFound));
+    assert_eq!(has_access(second_key_caller, "dir/sub/two", Relation::VIEWER, None), Ok(true));
+    assert_eq!(has_access(second_key_caller, "dir/sub/two", Relation::EDITOR, None), Ok(false));
+    assert_eq!(has_access(second_key_caller, "dir/one", Relation::VIEWER, None), Err(ErrorCode::NotFound));
     assert_eq!(has_access(caller, "dir/one", Relation::OWNER, None), Ok(true));
     assert_eq!(has_access(caller, "dir/one", Relation::VIEWER, Some(tenant_b())), Ok(false));
-    assert_eq!(has_access(caller, "dir/one", Relation::EDITOR, Some(key(first))), Ok(true));
+    assert_eq!(has_access(caller, "dir/one", Relation::EDITOR, Some(key(first_principal))), Ok(true));
     assert_eq!(has_access(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
 
     // A read-only key of the tree's tenant, and one of an owner.
     world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
-    for (n, name) in [(1, "a"), (2, "b")] {
-        world.act(create_key(tenant_id(n), "reader", 60 + n as u8, Access::Read)).unwrap();
+    for (tenant_number, name) in [(1, "a"), (2, "b")] {
+        world
+            .act(create_key(tenant_id(tenant_number), "reader", 60 + tenant_number as u8, Access::Read))
+            .unwrap();
         let reader = || {
-            let principal = PrincipalId::from_random((60 + n) << 8);
+            let principal = PrincipalId::from_random((60 + tenant_number) << 8);
             Some(Grantee::Key { tenant: name.into(), principal })
         };
-        let has_access = |relation| code(check(&world.rows, caller, "dir/one", relation, reader().as_ref()));
+        let has_access =
+            |relation| with_error_code(check(&world.rows, caller, "dir/one", relation, reader().as_ref()));
         assert_eq!([Relation::VIEWER, Relation::EDITOR].map(has_access), [Ok(true), Ok(false)], "{name}");
     }
 }
@@ -361,14 +378,14 @@ fn sharing(change: SharingChange) -> Action {
     Action::Sharing(Sharing { change, idempotency: None })
 }
 
-fn share(path: &str, n: u8) -> Action {
-    sharing(SharingChange::Create(share_of(path, n)))
+fn share(path: &str, share_number: u8) -> Action {
+    sharing(SharingChange::Create(share_of(path, share_number)))
 }
 
-fn import(n: u8, target: &str) -> Action {
+fn import(share_number: u8, target: &str) -> Action {
     sharing(SharingChange::Import(ImportShared {
-        import: ImportId::from_random(u128::from(n) << 90),
-        reference: SecretHash([n; 32]),
+        import: ImportId::from_random(u128::from(share_number) << 90),
+        reference: SecretHash([share_number; 32]),
         password: None,
         target: target.to_owned(),
         batch_size: 100,
@@ -384,14 +401,15 @@ fn only_tree_owner_creates_shares() {
     // An owner by grant still cannot manage shares or import.
     world.act_as_owner(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     for action in [share("dir/one", 3), sharing(SharingChange::Revoke(share_id(2))), import(1, "dir/gift")] {
-        let before = world.rows.clone();
+        let rows_before = world.rows.clone();
         assert_eq!(world.act_as_grantee(action.clone()), Err(ErrorCode::NotFound), "{action:?}");
-        assert_eq!(world.rows, before);
+        assert_eq!(world.rows, rows_before);
     }
     world.act(create_key(tenant_id(1), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_as(token(3), share("dir/one", 3)), Err(ErrorCode::Forbidden));
-    let listing =
-        |token, tree| code(shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len());
+    let listing = |token, tree| {
+        with_error_code(list_shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len())
+    };
     assert_eq!(listing(token(GRANTEE_TENANT), Some(tenant_id(1))), Err(ErrorCode::NotFound));
     assert_eq!(listing(token(3), None), Err(ErrorCode::Forbidden));
     assert_eq!((listing(token(OWNER_TENANT), None), listing(TOKEN, Some(tenant_id(1)))), (Ok(1), Ok(1)));
@@ -399,10 +417,14 @@ fn only_tree_owner_creates_shares() {
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
     let op = Box::new(Op::ClientInTree { tree: tenant_id(1), command });
     world.op(Op::Audited(Audited { token: TOKEN, request: None, op }));
-    let log = verified(&world.rows, 0);
-    let last = log[&Chain { tenant: tenant_id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
+    let log = verified_audit_log(&world.rows, 0);
+    let last_record =
+        log[&Chain { tenant: tenant_id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
     // `other` is the tenant that acted in this tree.
-    assert_eq!((last.event.action, last.event.other), (AuditAction::RevokeShare, Some(tenant())));
+    assert_eq!(
+        (last_record.event.action, last_record.event.other),
+        (AuditAction::RevokeShare, Some(tenant()))
+    );
 }
 
 /// Otherwise an importer could grant access to anyone, which would defeat the owner's recipient list.
@@ -412,6 +434,7 @@ fn grantees_read_only_irrevocable_imports() {
     world.act(new_file("gift", 31)).unwrap();
     world.act(grant("gift", Grantee::Everybody, Relation::VIEWER)).unwrap();
     world.act(share("gift", 1)).unwrap();
+    // With `keep`, imports are irrevocable: importers keep the file after a revocation.
     world.act(sharing(SharingChange::Create(CreateShare { keep: true, ..share_of("gift", 2) }))).unwrap();
     world.act_as_owner(import(1, "dir/gift")).unwrap();
     world.act_as_owner(import(2, "dir/kept")).unwrap();
@@ -431,59 +454,68 @@ fn grantees_read_only_irrevocable_imports() {
         (entry.content_hash.is_some(), entry.size)
     };
     assert_eq!((hash_shown_and_size("dir/gift"), hash_shown_and_size("dir/kept")), ((false, 0), (true, 131)));
-    let own = Caller { token: token(OWNER_TENANT), tree: None };
-    assert_eq!(world.reads_in(own, "dir/gift"), Ok(131));
+    let owner = Caller { token: token(OWNER_TENANT), tree: None };
+    assert_eq!(world.reads_in(owner, "dir/gift"), Ok(131));
     world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
-    assert_eq!(world.reads_in(own, "dir/gift"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(world.reads_in(owner, "dir/gift"), Err(ErrorCode::ShareWithdrawn));
 }
 
 #[test]
 fn inaccessible_tree_looks_nonexistent() {
     let mut world = World::with_grantee();
-    let refusal =
-        |world: &World, name: &str, path: &str| match open(&world.rows, &token(GRANTEE_TENANT), name, path) {
-            Err(Refusal::Failure(failure)) => failure,
-            other => panic!("{other:?}"),
-        };
-    let unknown = refusal(&world, "nobody", "dir/one");
+    let refusal = |world: &World, name: &str, path: &str| match open_tree(
+        &world.rows,
+        &token(GRANTEE_TENANT),
+        name,
+        path,
+    ) {
+        Err(Refusal::Failure(failure)) => failure,
+        other => panic!("{other:?}"),
+    };
+    let unknown_tenant_refusal = refusal(&world, "nobody", "dir/one");
     for path in ["dir/one", "dir/nothing", "", "dir/"] {
-        assert_eq!(refusal(&world, "a", path), unknown);
+        assert_eq!(refusal(&world, "a", path), unknown_tenant_refusal);
     }
     world.act_as_owner(grant("dir/sub", tenant_b(), Relation::VIEWER)).unwrap();
     for path in ["dir/one", "dir/nothing", "", "dir/"] {
-        assert_eq!(refusal(&world, "a", path), unknown);
+        assert_eq!(refusal(&world, "a", path), unknown_tenant_refusal);
     }
     // A caller who may read a directory may also learn that a path in it does not exist.
     for path in ["dir/sub/two", "dir/sub/nothing", "dir/sub"] {
-        assert_eq!(open(&world.rows, &token(GRANTEE_TENANT), "a", path).unwrap(), tenant_id(1));
+        assert_eq!(open_tree(&world.rows, &token(GRANTEE_TENANT), "a", path).unwrap(), tenant_id(1));
     }
-    assert_eq!(open(&world.rows, &token(GRANTEE_TENANT), "b", "any").unwrap(), tenant_id(2));
-    assert_eq!(open(&world.rows, &TOKEN, "a", "any").unwrap(), tenant_id(1));
+    assert_eq!(open_tree(&world.rows, &token(GRANTEE_TENANT), "b", "any").unwrap(), tenant_id(2));
+    assert_eq!(open_tree(&world.rows, &TOKEN, "a", "any").unwrap(), tenant_id(1));
 }
 
 #[test]
 fn grant_expires_while_log_time_lags() {
     let mut world = World::with_grantee();
-    let until = |world: &World, ms| PermissionChange::Grant {
+    let grant_lasting = |world: &World, ms| PermissionChange::Grant {
         relation: Relation::VIEWER,
         expires_ms: Some(world.wall_ms + ms),
     };
-    let change = until(&world, 0);
+    let change = grant_lasting(&world, 0);
     assert_eq!(
         world.act_as_owner(set_permission("file", tenant_b(), change)),
         Err(ErrorCode::InvalidArgument)
     );
-    let change = until(&world, 50_000);
+    let change = grant_lasting(&world, 50_000);
     world.act_as_owner(set_permission("file", tenant_b(), change)).unwrap();
     assert_eq!(world.grantee_reads("file"), Ok(101));
     let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
-    let at = |clock_ms| {
+    let read_at = |clock_ms| {
         let rows: &dyn Rows = &ClockedRows { rows: &world.rows, clock_ms };
-        code(query::resolve(rows, grantee, "file", ChunkRange::default()).map(|(entry, _)| entry.size))
+        with_error_code(
+            query::resolve(rows, grantee, "file", ChunkRange::default()).map(|(entry, _)| entry.size),
+        )
     };
-    assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
+    assert_eq!(
+        (read_at(world.wall_ms + 49_999), read_at(world.wall_ms + 50_000)),
+        (Ok(101), Err(ErrorCode::NotFound))
+    );
     // An extended grant survives its original expiry.
-    let change = until(&world, 90_000);
+    let change = grant_lasting(&world, 90_000);
     world.act_as_owner(set_permission("file", tenant_b(), change)).unwrap();
     assert_eq!(world.grant_row_counts(), [1, 1, 1]);
     world.advance(60_000);
@@ -548,24 +580,24 @@ impl Rows for CountingRows<'_> {
 fn check_cost_is_independent_of_grantee_count() {
     let mut world = World::with_grantee();
     world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
-    let reads = |world: &World, caller: Caller, path| {
+    let rows_read = |world: &World, caller: Caller, path| {
         let rows = CountingRows(&world.rows, Cell::default());
         query::resolve(&rows, caller, path, ChunkRange::default()).unwrap();
         rows.1.get()
     };
-    let (grantee, own) = (
+    let (grantee, owner) = (
         Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) },
         Caller { token: token(OWNER_TENANT), tree: None },
     );
-    let before = [reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")];
-    for n in 10..30 {
-        let name = format!("t{n}");
-        world.act(create(&name, n)).unwrap();
+    let cost_before = [rows_read(&world, grantee, "dir/one"), rows_read(&world, owner, "dir/one")];
+    for tenant_number in 10..30 {
+        let name = format!("t{tenant_number}");
+        world.act(create(&name, tenant_number)).unwrap();
         world.act_as_owner(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
     }
-    assert_eq!([reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")], before);
+    assert_eq!([rows_read(&world, grantee, "dir/one"), rows_read(&world, owner, "dir/one")], cost_before);
     // A tenant's reads of its own files cost the same as without grants.
-    assert_eq!(reads(&world, own, "other/three"), before[1]);
+    assert_eq!(rows_read(&world, owner, "other/three"), cost_before[1]);
 }
 
 #[test]
@@ -573,8 +605,9 @@ fn grant_to_revoked_key_is_revocable() {
     let mut world = World::with_grantee();
     world.act(create_key(tenant_id(2), "second", 4, Access::Read)).unwrap();
     let key = || Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(4 << 8) };
-    let long = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
-    world.act_as_owner(set_permission("file", key(), long)).unwrap();
+    let distant_expiry_grant =
+        PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
+    world.act_as_owner(set_permission("file", key(), distant_expiry_grant)).unwrap();
     world.act(super::tenants::revoke(tenant_id(2), "second")).unwrap();
     assert_eq!(world.act_as_owner(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
     assert_eq!(world.act_as_owner(revoke("file", key())), Ok(Answer::Done));
@@ -599,22 +632,24 @@ fn grant_expired_during_downtime_allows_no_writes() {
 #[test]
 fn temporary_owner_cannot_grant_beyond_expiry() {
     let mut world = World::with_grantee();
-    let end = world.wall_ms + 50_000;
-    let until = |relation, expires_ms| PermissionChange::Grant { relation, expires_ms };
-    world.act_as_owner(set_permission("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
+    let end_ms = world.wall_ms + 50_000;
+    let grant_until = |relation, expires_ms| PermissionChange::Grant { relation, expires_ms };
+    world
+        .act_as_owner(set_permission("dir", tenant_b(), grant_until(Relation::OWNER, Some(end_ms))))
+        .unwrap();
     for (expires_ms, expected) in [
         (None, Err(ErrorCode::Forbidden)),
-        (Some(end + 1), Err(ErrorCode::Forbidden)),
-        (Some(end), Ok(Answer::Done)),
+        (Some(end_ms + 1), Err(ErrorCode::Forbidden)),
+        (Some(end_ms), Ok(Answer::Done)),
     ] {
-        let change = until(Relation::VIEWER, expires_ms);
+        let change = grant_until(Relation::VIEWER, expires_ms);
         assert_eq!(
             world.act_as_grantee(set_permission("dir/sub", Grantee::Everybody, change)),
             expected,
             "{expires_ms:?}"
         );
         assert_eq!(
-            world.act_as_grantee(set_permission("dir", tenant_b(), until(Relation::OWNER, expires_ms))),
+            world.act_as_grantee(set_permission("dir", tenant_b(), grant_until(Relation::OWNER, expires_ms))),
             expected
         );
     }
@@ -673,9 +708,10 @@ fn grants_are_audited() {
         let op = Box::new(Op::ClientInTree { tree: tenant_id(1), command });
         world.op(Op::Audited(Audited { token: token(GRANTEE_TENANT), request: None, op }));
     }
-    let log = verified(&world.rows, 0);
+    let log = verified_audit_log(&world.rows, 0);
     let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
     let grantee = Some(PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8));
+    // `event.other` is the acting tenant, if it is not the tree's owner.
     let records: Vec<_> = records
         .iter()
         .map(|record| &record.event)
@@ -718,7 +754,7 @@ fn grants_are_audited() {
         let _ = world.act_as_grantee(action);
     }
     world.act_as_owner(new_file("dir/own", 53)).unwrap();
-    let log = verified(&world.rows, 0);
+    let log = verified_audit_log(&world.rows, 0);
     let records_of = |stream| log[&Chain { tenant: tenant_id(1), stream }].as_ref().unwrap();
     let read: Vec<_> =
         records_of(Stream::CrossTenantReads).iter().map(|record| record.event.action).collect();

@@ -1,6 +1,6 @@
 //! Tests that views of the rows pass prefetch hints on to the engine.
 //!
-//! Driver methods take the number of the acting tenant (`n`), or its token, first.
+//! Driver methods take the number of the acting tenant, or its token, first.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -48,7 +48,10 @@ fn prefetch_hints_use_stored_keys() {
     let tenant = crate::model::multi_tenant::tenant_id(1);
     let key = |path: &str| keys::entry(tenant, path.as_bytes());
     let engine = HintRecorder(&rows, RefCell::default());
-    let at = ClockedRows { rows: &engine, clock_ms: 0 };
-    TreeView::new(&at, tenant).unwrap().prefetch(vec![key("new/c"), key("old/a"), key("other")]).unwrap();
+    let clocked_rows = ClockedRows { rows: &engine, clock_ms: 0 };
+    TreeView::new(&clocked_rows, tenant)
+        .unwrap()
+        .prefetch(vec![key("new/c"), key("old/a"), key("other")])
+        .unwrap();
     assert_eq!(engine.1.into_inner(), [key("old/c"), key("other")]);
 }

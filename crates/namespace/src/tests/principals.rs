@@ -1,9 +1,12 @@
 //! Tests of users and groups: management, access and deletion.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
 //! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present.
+//! *reference* is the secret that they present. A *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
+//! describes a share. `visible_size(token, tenant, path)` reads a path of that tenant with the token.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -14,12 +17,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::permissions::CountingRows;
-use super::tenants::{code, create_key, delete_tenant, revoke};
+use super::tenants::{create_key, delete_tenant, revoke, with_error_code};
 use super::*;
 use crate::apply::apply;
 use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::feed::query::{ChangesQuery, Since, changes};
-use crate::model::audit_suite::verified;
+use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{
     add, check_principals, create, create_user_key, delete_principal, group, permit, principal_id, remove,
@@ -32,7 +35,7 @@ use crate::rows::Batch;
 use crate::schema::grants;
 use crate::schema::keys::Family;
 use crate::schema::principals::principal;
-use crate::shares::query::list as shares;
+use crate::shares::query::list as list_shares;
 use crate::shares::{Sharing, SharingChange};
 use crate::tenants::query::{TenantSelector, tenant_keys, tenants};
 
@@ -70,9 +73,9 @@ fn managers_administer_only_users() {
         (delete_principal(group("ann")), ErrorCode::NotFound),
         (set_role("nobody", Role::Manager), ErrorCode::NotFound),
     ] {
-        let before = dump(driver.engine);
+        let rows_before = dump(driver.engine);
         assert_eq!(driver.change_principals(user_token(2), request.clone()), Err(refused), "{request:?}");
-        assert_eq!(dump(driver.engine), before);
+        assert_eq!(dump(driver.engine), rows_before);
     }
     // A group may have the same name as a user, but cannot contain itself.
     driver.change_principals(user_token(2), create(3, "ann", PrincipalKind::Group)).unwrap();
@@ -83,9 +86,9 @@ fn managers_administer_only_users() {
     assert_eq!(driver.change_principals(user_token(2), remove("ann", user("ann"))), Err(ErrorCode::NotFound));
 
     let Change::Principals { change, .. } = create(7, "x", MEMBER) else { panic!("expected a user") };
-    let elsewhere = super::tenants::change(Change::Principals { tenant: tenant_id(2), change });
+    let in_other_tenant = super::tenants::change(Change::Principals { tenant: tenant_id(2), change });
     for action in [
-        elsewhere,
+        in_other_tenant,
         super::tenants::create("more", 77),
         create_key(tenant_id(1), "more", 99, Access::Write),
         revoke(tenant_id(1), "key"),
@@ -114,27 +117,28 @@ fn ordinary_users_cannot_query_tenant() {
         if granted {
             driver.act(1, permit("", Grantee::Named(user("ann")), Relation::OWNER)).unwrap();
         }
-        let all = AuditQuery::default();
+        let audit_query = AuditQuery::default();
         let since = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
-        for (n, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
-            let caller = Caller { token: user_token(n), tree: None };
+        for (token_number, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
+            let caller = Caller { token: user_token(token_number), tree: None };
             view(driver.engine, |rows| {
                 let results = [
-                    code(tenants(rows, &user_token(n), &TenantSelector::Own)).map(drop),
-                    code(tenant_keys(rows, &user_token(n), tenant_id(1), "", 0)).map(drop),
-                    code(list_principals(
+                    with_error_code(tenants(rows, &user_token(token_number), &TenantSelector::Own)).map(drop),
+                    with_error_code(tenant_keys(rows, &user_token(token_number), tenant_id(1), "", 0))
+                        .map(drop),
+                    with_error_code(list_principals(
                         rows,
-                        &user_token(n),
+                        &user_token(token_number),
                         tenant_id(1),
                         &PrincipalSelector::Users,
                         (&[], 0),
                     ))
                     .map(drop),
-                    code(read_audit_log(rows, &user_token(n), &all)).map(drop),
-                    code(changes(rows, caller, &since)).map(drop),
-                    code(shares(rows, caller, None, 0)).map(drop),
+                    with_error_code(read_audit_log(rows, &user_token(token_number), &audit_query)).map(drop),
+                    with_error_code(changes(rows, caller, &since)).map(drop),
+                    with_error_code(list_shares(rows, caller, None, 0)).map(drop),
                 ];
-                assert_eq!(results, [expected; 6], "{granted}, token {n}");
+                assert_eq!(results, [expected; 6], "{granted}, token {token_number}");
             });
         }
     }
@@ -160,7 +164,8 @@ fn other_tenants_must_use_principal_ids() {
     // Another tenant must not learn whether a user name exists.
     let grant_by_name = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
     assert_eq!(grant_by_name, Err(ErrorCode::Forbidden));
-    let by_id = |n| Grantee::Key { tenant: "t1".into(), principal: principal_id(n) };
+    let by_id =
+        |principal_number| Grantee::Key { tenant: "t1".into(), principal: principal_id(principal_number) };
     driver.in_tree(caller, permit("d/a", by_id(3), Relation::VIEWER)).unwrap();
 
     let listed_grants = |driver: &MultiTenant<'_>, caller| {
@@ -169,20 +174,20 @@ fn other_tenants_must_use_principal_ids() {
             grants.into_iter().map(|grant| grant.to).collect::<Vec<_>>()
         })
     };
-    let second = Grantee::Tenant { name: "t2".into() };
+    let tenant_2 = Grantee::Tenant { name: "t2".into() };
     assert_eq!(
         listed_grants(&driver, Caller { token: tenant_token(1), tree: None }),
-        [second.clone(), staff, ann.clone()]
+        [tenant_2.clone(), staff, ann.clone()]
     );
-    assert_eq!(listed_grants(&driver, caller), [second, by_id(3), by_id(1)]);
+    assert_eq!(listed_grants(&driver, caller), [tenant_2, by_id(3), by_id(1)]);
     view(driver.engine, |rows| {
-        let query_result = code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
+        let query_result = with_error_code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
         assert_eq!(query_result, Err(ErrorCode::Forbidden));
-        assert_eq!(code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
-        let own = Caller { token: tenant_token(1), tree: None };
-        assert_eq!(code(check(rows, own, "", Relation::VIEWER, Some(&ann))), Ok(false));
+        assert_eq!(with_error_code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
+        let owner = Caller { token: tenant_token(1), tree: None };
+        assert_eq!(with_error_code(check(rows, owner, "", Relation::VIEWER, Some(&ann))), Ok(false));
         let eve = Grantee::Named(user("eve"));
-        assert_eq!(code(check(rows, own, "", Relation::OWNER, Some(&eve))), Ok(true));
+        assert_eq!(with_error_code(check(rows, owner, "", Relation::OWNER, Some(&eve))), Ok(true));
     });
     // A deleted group's grants in its own tree were removed with it. Those in other trees can be revoked by
     // its id.
@@ -214,7 +219,7 @@ fn principal_changes_are_audited() {
     }
     driver.act_as(user_token(2), revoke(tenant_id(1), "token 1")).unwrap();
     driver.change_principals(user_token(2), delete_principal(user("ann"))).unwrap();
-    let log = verified(&rows, 0);
+    let log = verified_audit_log(&rows, 0);
     let records = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
     let results: Vec<_> =
         records.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
@@ -237,74 +242,85 @@ fn principal_changes_are_audited() {
 fn random_groups_match_transitive_closure() {
     const USERS: u8 = 4;
     const GROUPS: u8 = 5;
-    let mut allowed = 0;
+    let mut allowed_reads = 0;
     for seed in 0..12 {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = with_manager(&mut rows);
-        for n in 10..10 + USERS {
-            driver.change_principals(TOKEN, create(n, &format!("u{n}"), MEMBER)).unwrap();
-            driver.change_principals(TOKEN, create_user_key(n, &format!("u{n}"), Access::Write)).unwrap();
+        for number in 10..10 + USERS {
+            driver.change_principals(TOKEN, create(number, &format!("u{number}"), MEMBER)).unwrap();
+            driver
+                .change_principals(TOKEN, create_user_key(number, &format!("u{number}"), Access::Write))
+                .unwrap();
         }
-        for n in 0..GROUPS {
-            driver.change_principals(TOKEN, create(n + 50, &format!("g{n}"), PrincipalKind::Group)).unwrap();
-            driver.store_file(tenant_token(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
-            let to = Grantee::Named(group(&format!("g{n}")));
-            driver.act(1, permit(&format!("f{n}"), to, Relation::VIEWER)).unwrap();
+        for number in 0..GROUPS {
+            driver
+                .change_principals(TOKEN, create(number + 50, &format!("g{number}"), PrincipalKind::Group))
+                .unwrap();
+            driver.store_file(tenant_token(1), &format!("f{number}"), u64::from(number) + 1).unwrap();
+            let to = Grantee::Named(group(&format!("g{number}")));
+            driver.act(1, permit(&format!("f{number}"), to, Relation::VIEWER)).unwrap();
         }
         // (group, whether the member is a group, member)
         let mut memberships: BTreeSet<(u8, bool, u8)> = BTreeSet::new();
         for _ in 0..60 {
-            let (into, is_group) = (rng.random_range(0..GROUPS), rng.random());
+            let (parent_group, is_group) = (rng.random_range(0..GROUPS), rng.random());
             let member =
                 if is_group { rng.random_range(0..GROUPS) } else { rng.random_range(10..10 + USERS) };
-            if is_group && member == into {
+            if is_group && member == parent_group {
                 continue;
             }
             let principal_ref =
                 if is_group { group(&format!("g{member}")) } else { user(&format!("u{member}")) };
-            let (membership, into) = ((into, is_group, member), format!("g{into}"));
+            let (membership, parent_group) = ((parent_group, is_group, member), format!("g{parent_group}"));
             if rng.random() {
-                driver.change_principals(user_token(2), add(&into, principal_ref)).unwrap();
+                driver.change_principals(user_token(2), add(&parent_group, principal_ref)).unwrap();
                 memberships.insert(membership);
             } else {
                 assert_eq!(
-                    driver.change_principals(user_token(2), remove(&into, principal_ref)).is_ok(),
+                    driver.change_principals(user_token(2), remove(&parent_group, principal_ref)).is_ok(),
                     memberships.remove(&membership)
                 );
             }
-            for n in 10..10 + USERS {
+            for number in 10..10 + USERS {
                 let mut groups: BTreeSet<u8> = BTreeSet::new();
+                // Repeat until even the deepest nesting is covered.
                 for _ in 0..=GROUPS {
-                    let is_in = |(_, is_group, member): &&(u8, bool, u8)| {
-                        if *is_group { groups.contains(member) } else { *member == n }
+                    let contains_user = |(_, is_group, member): &&(u8, bool, u8)| {
+                        if *is_group { groups.contains(member) } else { *member == number }
                     };
-                    groups = memberships.iter().filter(is_in).map(|(group, ..)| *group).collect();
+                    groups = memberships.iter().filter(contains_user).map(|(group, ..)| *group).collect();
                 }
-                for g in 0..GROUPS {
-                    let can_read = driver.visible_size(user_token(n), 1, &format!("f{g}")).is_ok();
-                    assert_eq!(can_read, groups.contains(&g), "u{n} and g{g} of {memberships:?}");
-                    allowed += u32::from(can_read);
+                for group_number in 0..GROUPS {
+                    let can_read =
+                        driver.visible_size(user_token(number), 1, &format!("f{group_number}")).is_ok();
+                    assert_eq!(
+                        can_read,
+                        groups.contains(&group_number),
+                        "u{number} and g{group_number} of {memberships:?}"
+                    );
+                    allowed_reads += u32::from(can_read);
                 }
             }
         }
         let tuples = rows_of::<GrantRow>(&dump(&rows), Family::Grant);
         assert_eq!(tuples.len(), memberships.len() + usize::from(GROUPS));
     }
-    assert!(allowed > 1_000, "{allowed}");
+    assert!(allowed_reads > 1_000, "{allowed_reads}");
 }
 
-/// Adds `ann` to `groups` groups. With `is_cyclic`, the groups and `staff` instead all contain each
+/// Adds `ann` to `group_count` groups. With `is_cyclic`, the groups and `staff` instead all contain each
 /// other. Writes rows directly, because commands would be slow.
-fn add_many_groups(rows: &mut MemoryRows, groups: u128, is_cyclic: bool) {
-    let all = (1..=groups).map(|n| PrincipalId::from_random(n << 32));
-    let all: Vec<_> = all.chain([principal_id(3)]).collect();
-    for id in &all {
+fn add_many_groups(rows: &mut MemoryRows, group_count: u128, is_cyclic: bool) {
+    let group_ids = (1..=group_count).map(|group_number| PrincipalId::from_random(group_number << 32));
+    let group_ids: Vec<_> = group_ids.chain([principal_id(3)]).collect();
+    for id in &group_ids {
         let row = PrincipalRow { name: id.to_string(), created_ms: 0, kind: PrincipalKind::Group };
         rows.insert(principal(tenant_id(1), *id), row.encode());
+        // Each member is (principal, whether it is a group).
         let members: Vec<_> = match is_cyclic {
-            true => all.iter().filter(|other| *other != id).map(|other| (*other, true)).collect(),
+            true => group_ids.iter().filter(|other| *other != id).map(|other| (*other, true)).collect(),
             false => vec![(principal_id(1), false)],
         };
         let Subject::Set(memberships) = subject_of((*id, true)) else { panic!("expected a group") };
@@ -328,20 +344,20 @@ fn use_version(rows: &mut MemoryRows, version: u8) {
 /// or to everybody, must still be found.
 #[test]
 fn group_lookup_is_bounded() {
-    let (directory, ids) = ("d/".repeat(20), 77u128 << 100);
+    let (directory, id_seed) = ("d/".repeat(20), 77u128 << 100);
     let file = put(&format!("{directory}new"), with_copy(2, 9_002));
-    let file = PutFile { entry_id: EntryId::from_random(ids), directory_seed: ids + 1, ..file };
-    let (everybody, others) = (Grantee::Everybody, Grantee::Tenant { name: "t2".to_owned() });
+    let file = PutFile { entry_id: EntryId::from_random(id_seed), directory_seed: id_seed + 1, ..file };
+    let (everybody, other_tenant) = (Grantee::Everybody, Grantee::Tenant { name: "t2".to_owned() });
     let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
     // The viewer of every directory, the editor of the outermost, and the expected result for `ann`.
     let cases = [
         (&everybody, &staff, Err(ErrorCode::Forbidden)),
         (&everybody, &ann, Ok(())),
         // This is the first of the user's grants to be found, so no search is needed.
-        (&others, &staff, Ok(())),
+        (&other_tenant, &staff, Ok(())),
     ];
     let sizes = [(400, false), (110, true)];
-    for ((groups, is_cyclic), (viewer, editor, bounded_result)) in
+    for ((group_count, is_cyclic), (viewer, editor, bounded_result)) in
         sizes.into_iter().flat_map(|size| cases.map(|case| (size, case)))
     {
         let mut rows = MemoryRows::new();
@@ -360,23 +376,24 @@ fn group_lookup_is_bounded() {
         }
         driver.act(1, permit("d/", editor.clone(), Relation::EDITOR)).unwrap();
         let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file.clone())) };
-        add_many_groups(&mut rows, groups, is_cyclic);
+        add_many_groups(&mut rows, group_count, is_cyclic);
         for (version, expected) in [(4, Ok(())), (5, bounded_result)] {
             use_version(&mut rows, version);
-            let counted = CountingRows(&rows, Cell::default());
+            let counting_rows = CountingRows(&rows, Cell::default());
             let caller = Caller { token: user_token(1), tree: None };
-            let query_result = code(query::check_put(&counted, caller, &file, None, None)).map(drop);
-            let lookups = counted.1.take();
+            let query_result =
+                with_error_code(query::check_put(&counting_rows, caller, &file, None, None)).map(drop);
+            let lookups = counting_rows.1.take();
             let proposal = Proposal { wall_ms: START_MS, op: Op::Client(command.clone()) };
-            let done = match apply(&mut Batch::over(&counted), &proposal).unwrap() {
-                Reply::Client(done) => done.map(drop).map_err(|failure| failure.code),
+            let command_result = match apply(&mut Batch::over(&counting_rows), &proposal).unwrap() {
+                Reply::Client(command_result) => command_result.map(drop).map_err(|failure| failure.code),
                 other => panic!("{other:?}"),
             };
-            let case = format!("{groups} groups, {viewer} and {editor}, version {version}");
-            assert_eq!((query_result, done), (expected, expected), "{case}");
-            let has_access = code(check(&rows, caller, &directory, Relation::EDITOR, None));
+            let case = format!("{group_count} groups, {viewer} and {editor}, version {version}");
+            assert_eq!((query_result, command_result), (expected, expected), "{case}");
+            let has_access = with_error_code(check(&rows, caller, &directory, Relation::EDITOR, None));
             assert_eq!(has_access, Ok(expected.is_ok()), "{case}");
-            for lookups in [lookups, counted.1.take()] {
+            for lookups in [lookups, counting_rows.1.take()] {
                 let is_bounded = lookups < PERMISSION_READS_MAX as usize + 1_500;
                 assert!(is_bounded || version < 5, "{lookups} rows: {case}");
             }
@@ -395,21 +412,22 @@ fn viewer_gets_forbidden_despite_expired_grants() {
     let directories: Vec<_> = (1..=20).map(|depth| "d/".repeat(depth)).collect();
     driver.store_file(tenant_token(1), &format!("{}old", directories[19]), 1).unwrap();
     for directory in &directories {
-        let others = Grantee::Tenant { name: "t2".to_owned() };
-        driver.act(1, permit(directory, others, Relation::VIEWER)).unwrap();
+        let other_tenant = Grantee::Tenant { name: "t2".to_owned() };
+        driver.act(1, permit(directory, other_tenant, Relation::VIEWER)).unwrap();
     }
     driver.act(1, permit("d/", Grantee::Named(user("ann")), Relation::VIEWER)).unwrap();
     let file = put(&format!("{}new", directories[19]), with_copy(2, 9_002));
     let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file)) };
     add_many_groups(&mut rows, GROUPS, false);
-    let (by, path) = (principal_id(2), String::new());
+    let (grantor, path) = (principal_id(2), String::new());
     let expired_grant =
-        GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: by, holder: tenant_id(1), path }.encode();
+        GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: grantor, holder: tenant_id(1), path }
+            .encode();
     for directory in &directories {
         let entry = EntryRow::decode(&rows[&keys::entry(tenant_id(1), directory.as_bytes())]).unwrap();
         let object = Object { kind: Kind::Entry, id: Id(*entry.id.as_bytes()) };
-        for n in 1..=GROUPS {
-            let subject = subject_of((PrincipalId::from_random(n << 32), true));
+        for group_number in 1..=GROUPS {
+            let subject = subject_of((PrincipalId::from_random(group_number << 32), true));
             let tuple = Tuple { userset: Userset { object, relation: Relation::VIEWER }, subject };
             rows.insert(grants::grant(tenant_id(1), &tuple), expired_grant.clone());
         }

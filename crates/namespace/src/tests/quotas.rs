@@ -2,6 +2,9 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use super::*;
 
@@ -14,11 +17,24 @@ pub(super) fn byte_quota(hard: u64) -> Quota {
 }
 
 impl World {
-    fn add_chunk(&mut self, id: u128, first: u32, n: u64) -> Result<Answer, ErrorCode> {
-        let chunks = vec![ChunkRef { chunk: chunk(n), new_copy: Some(copy(id + u128::from(first))) }];
-        let first_offset = u64::from(first) * u64::from(chunk(n).size);
-        let manifest = ManifestId::from_random(id);
-        self.act(Action::AddReferences(AddReferences { manifest, first_number: first, first_offset, chunks }))
+    fn add_chunk(
+        &mut self,
+        manifest_number: u128,
+        chunk_number: u32,
+        content: u64,
+    ) -> Result<Answer, ErrorCode> {
+        let chunks = vec![ChunkRef {
+            chunk: chunk(content),
+            new_copy: Some(copy(manifest_number + u128::from(chunk_number))),
+        }];
+        let first_offset = u64::from(chunk_number) * u64::from(chunk(content).size);
+        let manifest = ManifestId::from_random(manifest_number);
+        self.act(Action::AddReferences(AddReferences {
+            manifest,
+            first_number: chunk_number,
+            first_offset,
+            chunks,
+        }))
     }
 
     /// The result of the early check for a put of `size` bytes.
@@ -109,8 +125,8 @@ fn tenant_bytes_cannot_overflow() {
         world.op(Op::ActivateVersion { version });
         world.put("a", with_copy(1, 1)).unwrap();
         world.put("b", without_copy(1)).unwrap();
-        let copied = UsageRow { logical_bytes: existing_bytes, files: 2, ..UsageRow::default() };
-        world.rows.insert(keys::usage(tenant()), copied.encode());
+        let inflated_usage = UsageRow { logical_bytes: existing_bytes, files: 2, ..UsageRow::default() };
+        world.rows.insert(keys::usage(tenant()), inflated_usage.encode());
         for (action, expected) in [
             (Action::PutFile(put("c", without_copy(1))), expected),
             (Action::PutFile(put("d", without_copy(1))), refused),
@@ -121,8 +137,8 @@ fn tenant_bytes_cannot_overflow() {
         ] {
             // Skip the consistency check, because the counted files do not exist.
             let command = world.command(action);
-            let done = world.send(&command).map(drop);
-            assert_eq!(done, expected, "version {version}, {existing_bytes} bytes: {:?}", command.action);
+            let result = world.send(&command).map(drop);
+            assert_eq!(result, expected, "version {version}, {existing_bytes} bytes: {:?}", command.action);
         }
     }
 }

@@ -3,7 +3,10 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *restricted caller* has only the access that was granted to it.
+//! to release its chunk references. A *restricted caller* has only the access that was granted to it. A
+//! *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 
 use super::quotas::{byte_quota, set_quota};
 use super::tenants::{change, tenant_id, token};
@@ -47,6 +50,7 @@ fn refused_bytes_count_temporarily() {
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
     world.act(Action::AddReferences(add)).unwrap();
     world.discard(Some(manifest), 50, vec![ChunkRef { chunk: chunk(3), new_copy: Some(copy(300)) }]);
+    // The refused put, the manifest's chunk and the discarded chunk each store 50 bytes.
     assert_eq!(world.refused_bytes(), Some(3 * 50));
     world.op(Op::Drain);
     let counters = world.counters();
@@ -63,10 +67,10 @@ fn refused_bytes_count_temporarily() {
         (Ok(()), true),
         "empty files and directories use no space"
     );
-    let span_ms = REFUSED_BYTES_WINDOW.as_millis() as u64;
-    world.advance(span_ms);
+    let window_ms = REFUSED_BYTES_WINDOW.as_millis() as u64;
+    world.advance(window_ms);
     assert!(world.check_early("b", 851).is_err());
-    world.advance(span_ms);
+    world.advance(window_ms);
     assert!(world.check_early("b", 851).is_ok());
 }
 
@@ -96,17 +100,24 @@ fn early_check_predicts_refused_commit() {
 fn refused_bytes_count_against_sender() {
     let mut world = World::with_two_tenants();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
-    for n in [1, 2] {
-        world.act(change(Change::SetQuota { tenant: tenant_id(n), quota: byte_quota(1_000) })).unwrap();
+    for tenant_number in [1, 2] {
+        world
+            .act(change(Change::SetQuota { tenant: tenant_id(tenant_number), quota: byte_quota(1_000) }))
+            .unwrap();
     }
-    let counted = |world: &World| [1, 2].map(|n| world.rows.contains_key(&refused(tenant_id(n))));
+    let has_refused_bytes = |world: &World| {
+        [1, 2].map(|tenant_number| world.rows.contains_key(&refused(tenant_id(tenant_number))))
+    };
     let file = Action::PutFile(put("file", with_copy(1, 100)));
     assert_eq!(world.act_in(token(2), tenant_id(1), file), Err(ErrorCode::NotFound));
-    assert_eq!(counted(&world), [false, true]);
+    assert_eq!(has_refused_bytes(&world), [false, true]);
     let grantee = Caller { token: token(2), tree: Some(tenant_id(1)) };
     let incoming = IncomingBytes { bytes: 1, replaces: false };
     for path in [Some("file"), None] {
         let result = check_incoming(&world.rows, grantee, path, incoming);
-        assert!(matches!(&result, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound), "{result:?}");
+        assert!(
+            matches!(&result, Err(Refusal::Failure(failure)) if failure.code == ErrorCode::NotFound),
+            "{result:?}"
+        );
     }
 }

@@ -2,7 +2,11 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. A directory rename is *pending* while its rows are still
-//! being moved; an *overlay* shows them under the new path meanwhile.
+//! being moved; an *overlay* shows them under the new path meanwhile. A *tree* is the files and directories
+//! of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
+//! recursive.
 
 use super::*;
 use crate::pending_renames::{RenameOverlay, next_pending_tenant, pending};
@@ -26,21 +30,22 @@ fn large_rename(from: &str, to: &str) -> Rename {
 }
 
 impl World {
+    /// Applies a rename, and returns whether it replaced an existing entry.
     fn try_rename(&mut self, request: Rename) -> Result<bool, ErrorCode> {
-        let before = self.rows.clone();
+        let rows_before = self.rows.clone();
         match self.act(Action::Rename(request)) {
             Ok(Answer::Renamed { replaced, .. }) => Ok(replaced),
             Ok(other) => panic!("{other:?}"),
             Err(code) => {
-                assert_eq!(self.rows, before, "a refused rename changed rows");
+                assert_eq!(self.rows, rows_before, "a refused rename changed rows");
                 Err(code)
             }
         }
     }
 
     fn put_all(&mut self, paths: &[&str]) {
-        for (n, path) in paths.iter().enumerate() {
-            self.put(path, with_copy(n as u64, n as u128 + 1)).unwrap();
+        for (content, path) in paths.iter().enumerate() {
+            self.put(path, with_copy(content as u64, content as u128 + 1)).unwrap();
         }
     }
 
@@ -48,6 +53,7 @@ impl World {
         self.list("", true, 0, "").0
     }
 
+    /// Advances the pending renames. Returns the number of moved entries, and whether more remain.
     fn move_entries(&mut self, entries: u32) -> (u64, bool) {
         let reply = self.op(Op::MoveEntries { tenant: tenant(), entries });
         check_invariants(&self.rows);
@@ -102,7 +108,7 @@ fn rename_validates_source_and_target() {
         ids,
         "ids are unchanged"
     );
-    let all = [
+    let expected_paths = [
         "far/",
         "far/off/",
         "far/off/d/",
@@ -113,7 +119,7 @@ fn rename_validates_source_and_target() {
         "full/z",
         "g",
     ];
-    assert_eq!(world.all_paths(), all);
+    assert_eq!(world.all_paths(), expected_paths);
     // The replaced file's references were dropped.
     assert_eq!(world.counters().references, 4);
 }
@@ -122,30 +128,36 @@ fn rename_validates_source_and_target() {
 fn rename_checks_source_condition_and_applies_once() {
     let mut world = World::new();
     world.put_all(&["f"]);
-    let only = |hash| Condition { if_match: vec![hash], ..Condition::default() };
-    let wrong = Rename { condition: only(chunk(7).hash), ..rename("f", "g") };
+    let if_hash_matches = |hash| Condition { if_match: vec![hash], ..Condition::default() };
+    let wrong = Rename { condition: if_hash_matches(chunk(7).hash), ..rename("f", "g") };
     assert_eq!(world.try_rename(wrong), Err(ErrorCode::PreconditionFailed));
-    let right = Rename { condition: only(chunk(0).hash), ..rename("f", "g") };
+    let right = Rename { condition: if_hash_matches(chunk(0).hash), ..rename("f", "g") };
     let command = world.command(Action::Rename(right));
-    let first = world.send(&command);
-    assert!(first.is_ok());
+    let first_answer = world.send(&command);
+    assert!(first_answer.is_ok());
     world.put_all(&["f"]);
-    assert_eq!(world.send(&command), first);
+    assert_eq!(world.send(&command), first_answer);
     assert_eq!(world.all_paths(), ["f", "g"]);
 }
 
 #[test]
 fn large_rename_is_visible_before_rows_move() {
     let mut world = World::new();
-    world.put_all(&["a/1", "a/3/x", "a/5", "a/7", "a", "b0", "a-"].map(|p| if p == "a" { "aa" } else { p }));
+    world.put_all(
+        &["a/1", "a/3/x", "a/5", "a/7", "a", "b0", "a-"].map(|path| if path == "a" { "aa" } else { path }),
+    );
     let id = world.entry_id("a/3/x");
     assert_eq!(world.try_rename(large_rename("a/", "b/")), Ok(false));
-    let all = ["a-", "aa", "b/", "b/1", "b/3/", "b/3/x", "b/5", "b/7", "b0"];
+    let expected_paths = ["a-", "aa", "b/", "b/1", "b/3/", "b/3/x", "b/5", "b/7", "b0"];
     for step in 0.. {
-        assert_eq!(world.all_paths(), all, "after {step} steps");
+        assert_eq!(world.all_paths(), expected_paths, "after {step} steps");
         assert_eq!(world.entry_id("b/3/x"), id);
-        for old in ["a/", "a/1", "a/7"] {
-            assert_eq!(world.resolve(old, ChunkRange::default()), Err(ErrorCode::NotFound), "{old}");
+        for old_path in ["a/", "a/1", "a/7"] {
+            assert_eq!(
+                world.resolve(old_path, ChunkRange::default()),
+                Err(ErrorCode::NotFound),
+                "{old_path}"
+            );
         }
         assert_eq!(world.list("", false, 0, "").0, ["a-", "aa", "b/", "b0"]);
         assert_eq!(world.list("b/", false, 2, "1"), (vec!["b/3/".to_owned(), "b/5".to_owned()], true));
@@ -170,8 +182,8 @@ fn directory_is_usable_during_pending_rename() {
     world.act(delete("b/5", false)).unwrap();
     world.try_rename(rename("b/7", "b/2")).unwrap();
     world.try_rename(rename("b/new/", "b/1/")).unwrap();
-    let all = ["b/", "b/0", "b/1/", "b/1/x", "b/2", "b/3", "b/4"];
-    assert_eq!(world.all_paths(), all);
+    let expected_paths = ["b/", "b/0", "b/1/", "b/1/x", "b/2", "b/3", "b/4"];
+    assert_eq!(world.all_paths(), expected_paths);
 
     // Requests for the old name, and overlapping renames, must wait.
     assert_eq!(world.put("a/1", NewContent::Empty), Err(ErrorCode::Overloaded));
@@ -181,7 +193,7 @@ fn directory_is_usable_during_pending_rename() {
     world.put("a", NewContent::Empty).unwrap();
 
     while world.move_entries(2).1 {}
-    assert_eq!(world.all_paths(), [&["a"], &all[..]].concat());
+    assert_eq!(world.all_paths(), [&["a"], &expected_paths[..]].concat());
     world.act(delete("a", false)).unwrap();
     world.put("a/1", NewContent::Empty).unwrap();
     world.act(delete("b/", true)).unwrap();
@@ -191,11 +203,13 @@ fn directory_is_usable_during_pending_rename() {
 #[test]
 fn move_batches_are_bounded_by_bytes() {
     let mut world = World::new();
-    let text = |n: usize| vec![("k".to_owned(), "v".repeat(n))];
+    let metadata_of_size = |bytes: usize| vec![("k".to_owned(), "v".repeat(bytes))];
     let count = RENAME_BATCH_BYTES_MAX / 8_000 + 4;
-    for n in 0..count {
-        let with_metadata =
-            PutFile { user_metadata: text(8_000), ..put(&format!("a/{n:03}"), NewContent::Empty) };
+    for file_number in 0..count {
+        let with_metadata = PutFile {
+            user_metadata: metadata_of_size(8_000),
+            ..put(&format!("a/{file_number:03}"), NewContent::Empty)
+        };
         world.act(Action::PutFile(with_metadata)).unwrap();
     }
     world.try_rename(rename("a/", "b/")).unwrap();
@@ -247,17 +261,17 @@ fn pending_renames_rotate_between_tenants() {
 #[test]
 fn pending_renames_are_limited() {
     let mut world = World::new();
-    for n in 0..=PENDING_RENAMES_MAX {
-        world.put(&format!("{n}/f"), NewContent::Empty).unwrap();
-        world.put(&format!("{n}/g"), NewContent::Empty).unwrap();
+    for directory in 0..=PENDING_RENAMES_MAX {
+        world.put(&format!("{directory}/f"), NewContent::Empty).unwrap();
+        world.put(&format!("{directory}/g"), NewContent::Empty).unwrap();
     }
-    for n in 0..PENDING_RENAMES_MAX {
-        world.try_rename(large_rename(&format!("{n}/"), &format!("new-{n}/"))).unwrap();
+    for directory in 0..PENDING_RENAMES_MAX {
+        world.try_rename(large_rename(&format!("{directory}/"), &format!("new-{directory}/"))).unwrap();
     }
-    let last = || large_rename(&format!("{PENDING_RENAMES_MAX}/"), "last/");
-    assert_eq!(world.try_rename(last()), Err(ErrorCode::Overloaded));
+    let rename_over_limit = || large_rename(&format!("{PENDING_RENAMES_MAX}/"), "last/");
+    assert_eq!(world.try_rename(rename_over_limit()), Err(ErrorCode::Overloaded));
     while world.move_entries(1).1 {}
-    world.try_rename(last()).unwrap();
+    world.try_rename(rename_over_limit()).unwrap();
 }
 
 #[test]
@@ -279,13 +293,13 @@ fn rename_enforces_path_limits() {
     let deep = vec!["d"; PATH_DEPTH_MAX - 2].join("/");
     let long = ["s".repeat(250), "s".repeat(250), "s".repeat(250), "s".repeat(200)].join("/");
     world.put_all(&[&format!("deep/{deep}"), &format!("long/{long}"), "small/1", "small/2"]);
-    let longer = "n".repeat(80) + "/";
-    for make in [rename, large_rename] {
-        assert_eq!(world.try_rename(make("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
-        assert_eq!(world.try_rename(make("long/", &longer)), Err(ErrorCode::InvalidPath));
+    let long_name = "n".repeat(80) + "/";
+    for build_rename in [rename, large_rename] {
+        assert_eq!(world.try_rename(build_rename("deep/", "x/y/z/")), Err(ErrorCode::InvalidPath));
+        assert_eq!(world.try_rename(build_rename("long/", &long_name)), Err(ErrorCode::InvalidPath));
     }
     // Long paths elsewhere in the tenant's tree do not block a rename.
-    world.try_rename(large_rename("small/", &longer)).unwrap();
+    world.try_rename(large_rename("small/", &long_name)).unwrap();
     world.try_rename(large_rename("deep/", "x/deep/")).unwrap();
 }
 
@@ -294,7 +308,7 @@ fn rename_enforces_path_limits() {
 fn overlay_scans_match_moved_rows() {
     let mut world = World::new();
     let paths = ["a/", "a/1", "a/2/x", "a/4", "aa", "b", "c/1", "c/3", "c/5", "d/1", "e"];
-    world.put_all(&paths.into_iter().filter(|p| !p.ends_with('/')).collect::<Vec<_>>());
+    world.put_all(&paths.into_iter().filter(|entry_path| !entry_path.ends_with('/')).collect::<Vec<_>>());
     world.try_rename(large_rename("c/", "0/")).unwrap();
     world.try_rename(large_rename("a/", "bb/")).unwrap();
     loop {
@@ -304,15 +318,15 @@ fn overlay_scans_match_moved_rows() {
             .all_paths()
             .into_iter()
             .chain([String::new()])
-            .map(|p| keys::entry(tenant(), p.as_bytes()))
+            .map(|entry_path| keys::entry(tenant(), entry_path.as_bytes()))
             .collect();
         let rows: MemoryRows = names.iter().map(|name| (name.clone(), Vec::new())).collect();
         let bounds: Vec<&str> =
             ["", "0", "0/3", "a", "a/2", "b", "bb/", "bb/2", "bb/3", "c/", "c/4", "d/", "z"].into();
         for (from, to, seek) in bounds
             .iter()
-            .flat_map(|a| bounds.iter().map(move |b| (a, b)))
-            .flat_map(|(a, b)| bounds.iter().map(move |c| (*a, *b, *c)))
+            .flat_map(|start| bounds.iter().map(move |end| (start, end)))
+            .flat_map(|(start, end)| bounds.iter().map(move |seek_target| (*start, *end, *seek_target)))
         {
             let key = |path: &str| keys::entry(tenant(), path.as_bytes());
             for order in [Order::Forward, Order::Reverse] {
@@ -341,8 +355,8 @@ fn overlay_scans_match_moved_rows() {
 fn recursive_delete_stays_with_original_directory() {
     let mut world = World::new();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
-    for n in 0..DELETE_BATCH_MAX + 20 {
-        let command = world.command(Action::PutFile(put(&format!("d/{n}"), NewContent::Empty)));
+    for file_number in 0..DELETE_BATCH_MAX + 20 {
+        let command = world.command(Action::PutFile(put(&format!("d/{file_number}"), NewContent::Empty)));
         world.send(&command).unwrap();
     }
     let new = PutFile { directory_seed: 0x6000, ..put("new/file", NewContent::Empty) };
@@ -351,16 +365,16 @@ fn recursive_delete_stays_with_original_directory() {
     let first_step = world.act(Action::Delete(request.clone()));
     let Ok(Answer::PartlyDeleted(directory, removed)) = first_step else { panic!("{first_step:?}") };
     assert_eq!(removed as usize, DELETE_BATCH_MAX);
-    let rest = Action::ContinueDelete(directory, request);
+    let continuation = Action::ContinueDelete(directory, request);
     let nothing_deleted = Ok(Answer::Deleted { removed: 0, more: false });
     world.try_rename(rename("d/", "keep/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing_deleted, "the path no longer exists");
+    assert_eq!(world.act(continuation.clone()), nothing_deleted, "the path no longer exists");
     world.try_rename(rename("new/", "d/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing_deleted, "another directory has the path");
+    assert_eq!(world.act(continuation.clone()), nothing_deleted, "another directory has the path");
     assert_eq!(world.list("d/", true, 0, "").0, ["d/file"]);
     assert_eq!(world.list("keep/", true, 0, "").0.len(), 20);
     world.try_rename(rename("d/", "new/")).unwrap();
     world.try_rename(rename("keep/", "d/")).unwrap();
-    assert_eq!(world.act(rest), Ok(Answer::Deleted { removed: 21, more: false }));
+    assert_eq!(world.act(continuation), Ok(Answer::Deleted { removed: 21, more: false }));
     assert_eq!(world.list("", true, 0, "").0, ["new/", "new/file"]);
 }

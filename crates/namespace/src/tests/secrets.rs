@@ -1,12 +1,14 @@
 //! Tests of key secrets: expiry, rotation and cleanup.
 //!
-//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
-//! administrator's token. *Log time* is the clock that is replicated through the log.
+//! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
+//! token. *Log time* is the clock that is replicated through the log.
 //!
 //! Test key `n` has the name `token n`, and `user_token(n)` presents secret `n`. A tenant's first key has the
 //! name `key`.
+//!
+//! `visible_size(token, tenant, path)` reads a path of that tenant with the token.
 
-use super::tenants::{code, revoke};
+use super::tenants::{revoke, with_error_code};
 use super::*;
 use crate::model::multi_tenant::{MultiTenant, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{create, create_user_key, key, secret, set_role, user_token};
@@ -17,19 +19,24 @@ use crate::tenants::query::tenant_keys;
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn rotate(name: &str, n: u8, overlap_ms: u64) -> Change {
-    Change::RotateKey { tenant: tenant_id(1), name: name.to_owned(), secret: secret(n), overlap_ms }
+fn rotate(name: &str, secret_number: u8, overlap_ms: u64) -> Change {
+    Change::RotateKey {
+        tenant: tenant_id(1),
+        name: name.to_owned(),
+        secret: secret(secret_number),
+        overlap_ms,
+    }
 }
 
 /// Whether each of these tokens is currently valid.
 fn are_valid<const N: usize>(driver: &MultiTenant<'_>, user_tokens: [u8; N]) -> [bool; N] {
-    let authenticate = |n: u8| {
+    let authenticate = |token_number: u8| {
         view(driver.engine, |rows| {
             let rows = ClockedRows { rows, clock_ms: driver.wall_ms };
-            code(query::whoami(&rows, &user_token(n)).map(drop))
+            with_error_code(query::whoami(&rows, &user_token(token_number)).map(drop))
         })
     };
-    user_tokens.map(|n| match authenticate(n) {
+    user_tokens.map(|token_number| match authenticate(token_number) {
         Ok(()) => true,
         Err(refused) => {
             assert_eq!(refused, ErrorCode::Unauthenticated);
@@ -76,18 +83,22 @@ fn old_secret_is_valid_during_overlap() {
 fn key_expiry_covers_all_secrets() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 1);
-    let expiring_key = |n, ends_ms| Change::MakeKey(NewKey { ends_ms, ..key(n, None, Access::Read) });
-    let end = driver.wall_ms + HOUR_MS;
+    let expiring_key =
+        |key_number, ends_ms| Change::MakeKey(NewKey { ends_ms, ..key(key_number, None, Access::Read) });
+    let end_ms = driver.wall_ms + HOUR_MS;
     let now = Some(driver.wall_ms);
     assert_eq!(driver.change_principals(TOKEN, expiring_key(1, now)), Err(ErrorCode::InvalidArgument));
-    driver.change_principals(TOKEN, expiring_key(1, Some(end))).unwrap();
+    driver.change_principals(TOKEN, expiring_key(1, Some(end_ms))).unwrap();
     driver.change_principals(TOKEN, rotate("token 1", 2, 5 * HOUR_MS)).unwrap();
     let key_infos =
         view(driver.engine, |rows| tenant_keys(rows, &TOKEN, tenant_id(1), "token", 1).unwrap().0);
-    assert_eq!((key_infos[0].ends_ms, &key_infos[0].previous), (Some(end), &vec![(Some(secret(1).id), end)]));
-    driver.wall_ms = end - 1;
+    assert_eq!(
+        (key_infos[0].ends_ms, &key_infos[0].previous),
+        (Some(end_ms), &vec![(Some(secret(1).id), end_ms)])
+    );
+    driver.wall_ms = end_ms - 1;
     assert_eq!(are_valid(&driver, [1, 2]), [true; 2]);
-    driver.wall_ms = end;
+    driver.wall_ms = end_ms;
     assert_eq!(are_valid(&driver, [1, 2]), [false; 2]);
     assert_eq!(driver.change_principals(TOKEN, rotate("token 1", 3, 0)), Err(ErrorCode::PreconditionFailed));
 }
@@ -100,14 +111,14 @@ fn rotation_requires_key_management_rights() {
     driver.change_principals(TOKEN, create(3, "ann", PrincipalKind::User(Role::Member))).unwrap();
     driver.change_principals(TOKEN, create_user_key(2, "eve", Access::Write)).unwrap();
     driver.change_principals(TOKEN, create_user_key(3, "ann", Access::Write)).unwrap();
-    for (by, name, expected) in [
+    for (caller_token, name, expected) in [
         (user_token(2), "token 3", Ok(Answer::Secret { id: secret(4).id })),
         (user_token(2), "key", Err(ErrorCode::Forbidden)),
         (user_token(2), "nothing", Err(ErrorCode::NotFound)),
         (user_token(3), "token 3", Err(ErrorCode::Forbidden)),
         (tenant_token(1), "key", Err(ErrorCode::Forbidden)),
     ] {
-        assert_eq!(driver.change_principals(by, rotate(name, 4, HOUR_MS)), expected, "{name}");
+        assert_eq!(driver.change_principals(caller_token, rotate(name, 4, HOUR_MS)), expected, "{name}");
     }
     // The user's role is updated in the token rows of all secrets.
     assert!(
@@ -124,17 +135,22 @@ fn rotation_requires_key_management_rights() {
     assert_eq!(driver.change_principals(TOKEN, rotate("key", 5, HOUR_MS)), Err(ErrorCode::AlreadyExists));
     assert!(are_valid(&driver, [5])[0] && driver.visible_size(tenant_token(1), 1, "").is_ok());
     // Repeated rotation keeps only a limited number of previous secrets.
-    for n in 10..13 {
-        driver.change_principals(TOKEN, rotate("key", n, HOUR_MS)).unwrap();
+    for secret_number in 10..13 {
+        driver.change_principals(TOKEN, rotate("key", secret_number, HOUR_MS)).unwrap();
     }
     assert_eq!(driver.change_principals(TOKEN, rotate("key", 20, HOUR_MS)), Err(ErrorCode::TooLarge));
     driver.wall_ms += HOUR_MS;
     driver.change_principals(TOKEN, rotate("key", 20, HOUR_MS)).unwrap();
     assert_eq!(are_valid(&driver, [5, 10, 11, 12, 20]), [false, false, false, true, true]);
 
-    let first = view(driver.engine, |rows: &dyn Rows| {
+    let administrator_key_name = view(driver.engine, |rows: &dyn Rows| {
         tenant_keys(rows, &TOKEN, tenant(), "", 1).unwrap().0.remove(0).name
     });
-    let change = Change::RotateKey { tenant: tenant(), name: first, secret: secret(30), overlap_ms: 0 };
+    let change = Change::RotateKey {
+        tenant: tenant(),
+        name: administrator_key_name,
+        secret: secret(30),
+        overlap_ms: 0,
+    };
     assert_eq!(driver.change_principals(TOKEN, change), Err(ErrorCode::PreconditionFailed));
 }

@@ -3,6 +3,9 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
 //! log.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use super::*;
 
@@ -26,10 +29,10 @@ fn repeated_command_applies_once() {
 #[test]
 fn refused_command_frees_its_sequence() {
     let mut world = World::new();
-    let before = dump(&world.rows);
+    let rows_before = dump(&world.rows);
     let refused = world.command(Action::PutFile(put("x/y/a", without_copy(1))));
     assert_eq!(world.send(&refused), Err(ErrorCode::CopyGone));
-    assert_eq!(dump(&world.rows), before);
+    assert_eq!(dump(&world.rows), rows_before);
     let with_new_copy = ClientCommand { action: Action::PutFile(put("x/y/a", with_copy(1, 100))), ..refused };
     assert!(world.send(&with_new_copy).is_ok());
 }
@@ -60,8 +63,8 @@ fn commands_below_the_window_are_refused() {
 #[test]
 fn sessions_expire_by_log_time() {
     let mut world = World::new();
-    for n in 0..3000 {
-        let command = world.command(Action::PutFile(put(&format!("{n}"), NewContent::Empty)));
+    for file_number in 0..3000 {
+        let command = world.command(Action::PutFile(put(&format!("{file_number}"), NewContent::Empty)));
         world.send(&command).unwrap();
     }
     world.advance(SESSION_TTL.as_millis() as u64 - 1);
@@ -79,17 +82,17 @@ fn sessions_expire_by_log_time() {
     assert_eq!(world.put("unknown", NewContent::Empty), Err(ErrorCode::SessionExpired));
 }
 
-fn open_sessions(world: &mut World, from: u128, count: u128) -> Result<(), ErrorCode> {
-    let sessions = (from..from + count).map(SessionId::from_random).collect();
+fn open_sessions(world: &mut World, first_id: u128, count: u128) -> Result<(), ErrorCode> {
+    let sessions = (first_id..first_id + count).map(SessionId::from_random).collect();
     match world.op(Op::OpenSessions { sessions }) {
-        Reply::Sessions(result) => result.map(|_| ()).map_err(|f| f.code),
+        Reply::Sessions(result) => result.map(|_| ()).map_err(|failure| failure.code),
         other => panic!("{other:?}"),
     }
 }
 
-fn use_session(world: &mut World, n: u128) -> Result<Answer, ErrorCode> {
+fn use_session(world: &mut World, session_number: u128) -> Result<Answer, ErrorCode> {
     let mut command = world.command(Action::PutFile(put("a", NewContent::Empty)));
-    command.session = SessionId::from_random(n);
+    command.session = SessionId::from_random(session_number);
     world.send(&command)
 }
 
@@ -97,12 +100,12 @@ fn use_session(world: &mut World, n: u128) -> Result<Answer, ErrorCode> {
 /// second apart. The world's own session is used last.
 fn full_world() -> World {
     let mut world = World::new();
-    for n in 0..u128::from(SESSIONS_MAX) - 1 {
-        if n % 16 == 0 {
+    for index in 0..u128::from(SESSIONS_MAX) - 1 {
+        if index % 16 == 0 {
             world.wall_ms += 1000;
             world.op(Op::Tick);
         }
-        open_sessions(&mut world, 1000 + n, 1).unwrap();
+        open_sessions(&mut world, 1000 + index, 1).unwrap();
     }
     world.put("own", NewContent::Empty).unwrap();
     assert_eq!(world.counters().sessions, SESSIONS_MAX);
@@ -138,8 +141,8 @@ fn session_limit_evicts_least_recently_used() {
 #[test]
 fn active_session_is_never_evicted() {
     let mut world = full_world();
-    for n in 0..u128::from(SESSIONS_MAX) - 1 {
-        use_session(&mut world, 1000 + n).unwrap();
+    for index in 0..u128::from(SESSIONS_MAX) - 1 {
+        use_session(&mut world, 1000 + index).unwrap();
     }
     assert_eq!(open_sessions(&mut world, 10_000, 1), Err(ErrorCode::Overloaded));
     // All but one have been idle for long.
@@ -151,12 +154,12 @@ fn active_session_is_never_evicted() {
     assert!(use_session(&mut world, 1000).is_ok());
     // Sessions opened by the same command do not evict each other.
     let mut world = full_world();
-    for n in 8..u128::from(SESSIONS_MAX) - 1 {
-        use_session(&mut world, 1000 + n).unwrap();
+    for index in 8..u128::from(SESSIONS_MAX) - 1 {
+        use_session(&mut world, 1000 + index).unwrap();
     }
-    let before = dump(&world.rows);
+    let rows_before = dump(&world.rows);
     assert_eq!(open_sessions(&mut world, 10_000, 9), Err(ErrorCode::Overloaded));
-    assert_eq!(dump(&world.rows), before, "a request for sessions is refused atomically");
+    assert_eq!(dump(&world.rows), rows_before, "a request for sessions is refused atomically");
     open_sessions(&mut world, 10_000, 8).unwrap();
 }
 
@@ -165,11 +168,15 @@ fn idempotency_key_applies_once_until_expiry() {
     let mut world = World::new();
     let key = |fingerprint| Some(Idempotency { key: "k-1".into(), fingerprint: [fingerprint; 32] });
     let request = |fingerprint| PutFile { idempotency: key(fingerprint), ..put("a", with_copy(1, 100)) };
-    let first = world.act(Action::PutFile(request(1))).unwrap();
+    let first_answer = world.act(Action::PutFile(request(1))).unwrap();
     world.act(delete("a", false)).unwrap();
-    assert_eq!(world.act(Action::PutFile(request(1))), Ok(first), "another sequence, the same request");
+    assert_eq!(
+        world.act(Action::PutFile(request(1))),
+        Ok(first_answer),
+        "another sequence, the same request"
+    );
     let checked = query::check_put(&world.rows, &TOKEN, &request(1), None, None).unwrap();
-    assert_eq!(checked.stored_answer, Some(first));
+    assert_eq!(checked.stored_answer, Some(first_answer));
     assert_eq!(world.act(Action::PutFile(request(2))), Err(ErrorCode::IdempotencyConflict));
     let remove = Action::Delete(Delete {
         path: "a".into(),
@@ -209,7 +216,7 @@ fn clock_jump_expires_nothing() {
     let mut world = World::new();
     let key = Some(Idempotency { key: "k".into(), fingerprint: [1; 32] });
     let request = PutFile { idempotency: key, ..put("a", with_copy(1, 100)) };
-    let first = world.act(Action::PutFile(request.clone())).unwrap();
+    let first_answer = world.act(Action::PutFile(request.clone())).unwrap();
     let correct_ms = world.wall_ms;
     for wall_ms in [correct_ms + 2 * 3_600_000, correct_ms + 2 * 3_600_000 + 10_000, correct_ms + 20_000] {
         world.wall_ms = wall_ms;
@@ -222,7 +229,7 @@ fn clock_jump_expires_nothing() {
         world.op(Op::MarkGarbage { grace_ms: GC_GRACE.as_millis() as u64, max: 10 });
         assert_eq!(
             world.act(Action::PutFile(request.clone())),
-            Ok(first),
+            Ok(first_answer),
             "the idempotency key has not expired"
         );
         assert_eq!((world.counters().sessions, world.counters().copies), (1, 1));
@@ -237,7 +244,7 @@ fn lifetimes_hold_while_log_time_catches_up() {
     world.wall_ms += 10 * 3_600_000;
     let key = Some(Idempotency { key: "k".into(), fingerprint: [1; 32] });
     let request = PutFile { idempotency: key, ..put("a", with_copy(1, 100)) };
-    let first = world.act(Action::PutFile(request.clone())).unwrap();
+    let first_answer = world.act(Action::PutFile(request.clone())).unwrap();
     let manifest = ManifestId::from_random(5);
     let chunks = vec![ChunkRef { chunk: chunk(2), new_copy: Some(copy(101)) }];
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
@@ -251,7 +258,11 @@ fn lifetimes_hold_while_log_time_catches_up() {
         }
     };
     advance_seconds(&mut world, IDEMPOTENCY_KEY_TTL.as_secs() - 10);
-    assert_eq!(world.act(Action::PutFile(request.clone())), Ok(first), "the idempotency key has not expired");
+    assert_eq!(
+        world.act(Action::PutFile(request.clone())),
+        Ok(first_answer),
+        "the idempotency key has not expired"
+    );
     advance_seconds(&mut world, 23 * 3600);
     assert_eq!(world.counters().manifests_unpublished, 1);
     assert!(use_session(&mut world, 1000).is_ok());
@@ -276,38 +287,38 @@ fn retried_begin_gets_stored_answer() {
         condition: Condition { if_none_match_any: true, ..Condition::default() },
         ..put("b", without_copy(1))
     };
-    let known = Some(&request.content);
+    let known_content = Some(&request.content);
     let command = world.command(Action::PutFile(request.clone()));
     let command_id = Some((command.session, command.sequence));
-    let before = query::check_put(&world.rows, &TOKEN, &request, known, command_id).unwrap();
-    assert_eq!((before.stored_answer, before.needs_no_upload), (None, true));
+    let first_check = query::check_put(&world.rows, &TOKEN, &request, known_content, command_id).unwrap();
+    assert_eq!((first_check.stored_answer, first_check.needs_no_upload), (None, true));
     let answer = world.send(&command).unwrap();
     // The precondition now fails because of this put's own effect.
-    let again = query::check_put(&world.rows, &TOKEN, &request, known, command_id).unwrap();
-    assert_eq!(again.stored_answer, Some(answer));
-    let code = |session, sequence| match query::check_put(
+    let second_check = query::check_put(&world.rows, &TOKEN, &request, known_content, command_id).unwrap();
+    assert_eq!(second_check.stored_answer, Some(answer));
+    let refusal_code = |session, sequence| match query::check_put(
         &world.rows,
         &TOKEN,
         &request,
-        known,
+        known_content,
         Some((session, sequence)),
     ) {
         Err(Refusal::Failure(failure)) => failure.code,
         other => panic!("{other:?}"),
     };
-    assert_eq!(code(command.session, command.sequence + 1), ErrorCode::PreconditionFailed);
-    assert_eq!(code(SessionId::from_random(77), 1), ErrorCode::PreconditionFailed);
+    assert_eq!(refusal_code(command.session, command.sequence + 1), ErrorCode::PreconditionFailed);
+    assert_eq!(refusal_code(SessionId::from_random(77), 1), ErrorCode::PreconditionFailed);
     let remove = world.command(delete("a", false));
     world.send(&remove).unwrap();
-    let code = |sequence| match query::check_put(
+    let refusal_code = |sequence| match query::check_put(
         &world.rows,
         &TOKEN,
         &request,
-        known,
+        known_content,
         Some((command.session, sequence)),
     ) {
         Err(Refusal::Failure(failure)) => failure.code,
         other => panic!("{other:?}"),
     };
-    assert_eq!(code(remove.sequence), ErrorCode::InvalidArgument);
+    assert_eq!(refusal_code(remove.sequence), ErrorCode::InvalidArgument);
 }

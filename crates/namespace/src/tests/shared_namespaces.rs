@@ -1,9 +1,14 @@
 //! Tests of shared namespaces: creation, membership and mounts.
 //!
-//! Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
-//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present. A *mount* is the entry `shared/NAME` through which a member
-//! reaches a shared namespace.
+//! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
+//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
+//! secret that they present. A *mount* is the entry `shared/NAME` through which a member reaches a shared
+//! namespace. A *tree* is the files and directories of one tenant or shared namespace.
+//!
+//! `share_of(path, share_number)` describes a share. The last argument of the namespace helpers, such as
+//! `create` and `join`, only seeds unique ids; that of `file` is a content number. `link(owner, owner_path,
+//! link_path, id_seed)` creates a link to a path of the tenant `owner`. `resolved_size(tenant, tree, path)`
+//! reads a path as that tenant. The flag of `delete` means recursive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +22,9 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::encryption::{self, SetEncryption};
 use crate::limits::{INVITATIONS_PER_INVITER_MAX, NAMESPACE_MEMBERS_MAX};
-use crate::model::audit_suite::verified;
+use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::link_suite::{grant, link};
-use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of, tenant_id, token};
 use crate::model::namespace_suite::{
     NAMESPACE, add_member, change_namespace, check_shared_namespaces, create, file, join, remove_member,
 };
@@ -68,7 +73,8 @@ fn visible_namespaces(
     selector: &NamespaceSelector,
 ) -> Result<Vec<NamespaceInfo>, ErrorCode> {
     let caller = Caller { token, tree: None };
-    view(driver.engine, |rows| code(list_namespaces(rows, caller, selector))).map(|(found, _)| found)
+    view(driver.engine, |rows| with_error_code(list_namespaces(rows, caller, selector)))
+        .map(|(found, _)| found)
 }
 
 #[test]
@@ -91,9 +97,9 @@ fn namespace_name_conflicts_are_refused() {
         );
         // Adding a member as an administrator reports the conflict. An invitation does not inspect the
         // invitee's tree.
-        let all = [(1, None), (3, None)];
+        let members = [(1, None), (3, None)];
         assert_eq!(
-            driver.act_as(TOKEN, create(name, tenant_id(201), &all, 5)),
+            driver.act_as(TOKEN, create(name, tenant_id(201), &members, 5)),
             Err(ErrorCode::AlreadyExists)
         );
         let id = tenant_id(if name == "dir" { 202 } else { 203 });
@@ -116,8 +122,10 @@ fn invitations_are_limited_per_inviter() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 3);
     let max = INVITATIONS_PER_INVITER_MAX as u8;
-    for n in 0..max {
-        driver.act(1, create(&format!("s{n}"), tenant_id(100 + n), &[(2, None)], n.into())).unwrap();
+    for index in 0..max {
+        driver
+            .act(1, create(&format!("s{index}"), tenant_id(100 + index), &[(2, None)], index.into()))
+            .unwrap();
     }
     let one_more = |members| create("more", tenant_id(99), members, 99);
     assert_eq!(driver.act(1, one_more(&[(2, None)])), Err(ErrorCode::TooLarge));
@@ -159,27 +167,30 @@ fn membership_changes_require_owner() {
     driver.act_as(TOKEN, add_member("c", 3, None, 7)).unwrap();
     assert_eq!(driver.resolved_size(3, 3, "shared/c/"), Ok(0));
 
-    let all = NamespaceSelector::All { after: String::new(), limit: 0 };
-    let own = |driver: &MultiTenant<'_>, n| {
-        let found = visible_namespaces(driver, token(n), &all).unwrap();
-        found.into_iter().map(|one| (one.name, one.own.map(|own| own.has_joined))).collect::<Vec<_>>()
+    let all_namespaces = NamespaceSelector::All { after: String::new(), limit: 0 };
+    let memberships = |driver: &MultiTenant<'_>, tenant_number| {
+        let found = visible_namespaces(driver, token(tenant_number), &all_namespaces).unwrap();
+        found
+            .into_iter()
+            .map(|info| (info.name, info.own.map(|membership| membership.has_joined)))
+            .collect::<Vec<_>>()
     };
-    assert_eq!(own(&driver, 1), [("c".to_owned(), Some(false))]);
-    assert_eq!(own(&driver, 3), [("c".to_owned(), Some(true))]);
+    assert_eq!(memberships(&driver, 1), [("c".to_owned(), Some(false))]);
+    assert_eq!(memberships(&driver, 3), [("c".to_owned(), Some(true))]);
     driver.act(3, leave("c")).unwrap();
-    assert!(own(&driver, 3).is_empty());
+    assert!(memberships(&driver, 3).is_empty());
     let by_name = NamespaceSelector::Named("c".to_owned());
     assert_eq!(visible_namespaces(&driver, token(3), &by_name), Err(ErrorCode::NotFound));
     let members = |driver: &MultiTenant<'_>| {
         let found = visible_namespaces(driver, TOKEN, &by_name).unwrap().remove(0).members;
         found.into_iter().map(|(name, row)| (name, row.relation)).collect::<BTreeSet<_>>()
     };
-    let one = |name: &str, relation| (name.to_owned(), relation);
-    assert_eq!(members(&driver), [one("t1", Relation::VIEWER), one("t2", Relation::OWNER)].into());
+    let member = |name: &str, relation| (name.to_owned(), relation);
+    assert_eq!(members(&driver), [member("t1", Relation::VIEWER), member("t2", Relation::OWNER)].into());
     // If its owner is deleted, the namespace remains, and an administrator picks a new owner.
     driver.act(1, join("c", 8)).unwrap();
     driver.administer(Change::DeleteTenant { tenant: tenant_id(2) }).unwrap();
-    assert_eq!(members(&driver), [one("t1", Relation::VIEWER)].into());
+    assert_eq!(members(&driver), [member("t1", Relation::VIEWER)].into());
     assert_eq!(
         (driver.act(1, delete_namespace("c")), driver.resolved_size(1, 1, "shared/c/")),
         (Err(ErrorCode::Forbidden), Ok(0))
@@ -203,8 +214,8 @@ fn namespace_cannot_bypass_quota() {
     // An administrator can create it, and would set its quota.
     driver.act_as(TOKEN, create("c", tenant_id(NAMESPACE), &[(1, EDITOR)], 1)).unwrap();
     driver.act_in(1, NAMESPACE, file("f", 20)).unwrap();
-    let many = vec![(1, None); NAMESPACE_MEMBERS_MAX + 1];
-    assert_eq!(driver.act(2, create("d", tenant_id(201), &many, 2)), Err(ErrorCode::TooLarge));
+    let too_many_members = vec![(1, None); NAMESPACE_MEMBERS_MAX + 1];
+    assert_eq!(driver.act(2, create("d", tenant_id(201), &too_many_members, 2)), Err(ErrorCode::TooLarge));
 }
 
 #[test]
@@ -294,18 +305,18 @@ fn removed_member_keeps_inactive_mount() {
         rename("shared/c", "old", false),
         rename("shared/", "older/", false),
     ];
-    for (nth, removal) in (30..).step_by(2).zip(removals) {
+    for (id_seed, removal) in (30..).step_by(2).zip(removals) {
         driver.act(1, remove_member("c", 2)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Err(ErrorCode::LinkRevoked));
         assert_eq!(driver.act(2, file("shared/c/new", 21)), Err(ErrorCode::IsLink));
         // Rejoining reactivates the mount.
-        driver.act_as(TOKEN, add_member("c", 2, None, nth)).unwrap();
+        driver.act_as(TOKEN, add_member("c", 2, None, id_seed)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Ok(120));
         driver.act(1, remove_member("c", 2)).unwrap();
         driver.act(2, removal.clone()).unwrap();
         assert!(is_free(&driver), "{removal:?}");
         assert_eq!(driver.act(2, leave("c")), Err(ErrorCode::NotFound));
-        driver.act_as(TOKEN, add_member("c", 2, None, nth + 1)).unwrap();
+        driver.act_as(TOKEN, add_member("c", 2, None, id_seed + 1)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Ok(120));
     }
     // A renamed inactive mount is an ordinary link, and can be deleted.
@@ -329,21 +340,23 @@ fn removed_member_keeps_inactive_mount() {
 
 #[test]
 fn inactive_mount_removal_is_audited_in_own_log() {
-    for is_taken in [false, true] {
+    for is_name_reused in [false, true] {
         let mut rows = MemoryRows::new();
         let mut driver = with_editor(&mut rows);
         driver.act(1, delete_namespace("c")).unwrap();
-        if is_taken {
+        if is_name_reused {
             driver.act(3, create("c", tenant_id(201), &[], 5)).unwrap();
         }
         driver.act(2, leave("c")).unwrap();
-        let mut log = view(driver.engine, |rows| verified(rows, 0));
+        let mut log = view(driver.engine, |rows| verified_audit_log(rows, 0));
         log.retain(|_, records| {
             let mut records = records.as_ref().unwrap().iter();
-            records.any(|one| (one.event.action, &*one.event.object) == (AuditAction::LeaveNamespace, "c"))
+            records.any(|record| {
+                (record.event.action, &*record.event.object) == (AuditAction::LeaveNamespace, "c")
+            })
         });
-        let own = Chain { tenant: tenant_id(2), stream: Stream::Permissions };
-        assert_eq!(log.into_keys().collect::<Vec<_>>(), [own], "the name is taken: {is_taken}");
+        let own_chain = Chain { tenant: tenant_id(2), stream: Stream::Permissions };
+        assert_eq!(log.into_keys().collect::<Vec<_>>(), [own_chain], "the name is taken: {is_name_reused}");
     }
 }
 
@@ -351,23 +364,23 @@ fn inactive_mount_removal_is_audited_in_own_log() {
 fn namespace_inherits_owner_encryption() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
-    let required_mode = |driver: &MultiTenant<'_>, n| {
-        view(driver.engine, |rows| encryption::required_mode(rows, tenant_id(n), Some("f")).unwrap())
+    let required_mode = |driver: &MultiTenant<'_>, tree| {
+        view(driver.engine, |rows| encryption::required_mode(rows, tenant_id(tree), Some("f")).unwrap())
     };
-    for (nth, policy) in (1..).zip([Encryption::Tenant, Encryption::Content, Encryption::None]) {
-        let key = |n| {
-            let id = DomainKeyId::from_random(u128::from(n) << 70);
-            Some(WrappedKey { id, master: "m".to_owned(), secret: vec![n; 3] })
+    for (case_number, policy) in (1..).zip([Encryption::Tenant, Encryption::Content, Encryption::None]) {
+        let key = |key_number| {
+            let id = DomainKeyId::from_random(u128::from(key_number) << 70);
+            Some(WrappedKey { id, master: "m".to_owned(), secret: vec![key_number; 3] })
         };
         let request = SetEncryption {
             tenant: tenant_id(1),
             path: String::new(),
             encryption: Some(policy),
-            key: key(nth),
+            key: key(case_number),
         };
         driver.administer(Change::Encryption(request)).unwrap();
-        let (name, id) = (format!("c{nth}"), NAMESPACE + nth);
-        let mut create_action = create(&name, tenant_id(id), &[], u64::from(nth));
+        let (name, id) = (format!("c{case_number}"), NAMESPACE + case_number);
+        let mut create_action = create(&name, tenant_id(id), &[], u64::from(case_number));
         if policy == Encryption::Tenant {
             assert_eq!(driver.act(1, create_action.clone()), Err(ErrorCode::KeyUnavailable));
         }
@@ -375,7 +388,7 @@ fn namespace_inherits_owner_encryption() {
             &mut create_action
             && let ChangeNamespace { op: NamespaceOp::Create(new), .. } = namespace
         {
-            new.key = key(nth + 10);
+            new.key = key(case_number + 10);
         }
         driver.act(1, create_action).unwrap();
         assert_eq!(required_mode(&driver, id), policy);
@@ -416,14 +429,16 @@ fn user_access_is_limited_by_mount_and_membership() {
     let mut driver = with_user(&mut rows);
     driver.act_in(2, NAMESPACE, file("f", 20)).unwrap();
     let in_namespace = Caller { token: user_token(1), tree: Some(tenant_id(NAMESPACE)) };
-    let reads = |driver: &MultiTenant<'_>| {
-        view(driver.engine, |rows| code(query::resolve(rows, in_namespace, "f", ChunkRange::default())))
-            .map(|found| found.0.size)
+    let read_size = |driver: &MultiTenant<'_>| {
+        view(driver.engine, |rows| {
+            with_error_code(query::resolve(rows, in_namespace, "f", ChunkRange::default()))
+        })
+        .map(|found| found.0.size)
     };
-    let writes = |driver: &mut MultiTenant<'_>, n| {
-        let command = ClientCommand { token: user_token(1), ..driver.command(file("f", n)) };
+    let write_content = |driver: &mut MultiTenant<'_>, content| {
+        let command = ClientCommand { token: user_token(1), ..driver.command(file("f", content)) };
         match driver.op(Op::ClientInTree { tree: tenant_id(NAMESPACE), command }) {
-            Reply::Client(done) => done.map(drop).map_err(|failure| failure.code),
+            Reply::Client(result) => result.map(drop).map_err(|failure| failure.code),
             other => panic!("{other:?}"),
         }
     };
@@ -435,29 +450,30 @@ fn user_access_is_limited_by_mount_and_membership() {
         Action::SetPermission(SetPermission { path: path.to_owned(), to, change, idempotency: None })
     };
     assert_eq!(
-        (reads(&driver), writes(&mut driver, 21)),
+        (read_size(&driver), write_content(&mut driver, 21)),
         (Err(ErrorCode::NotFound), Err(ErrorCode::NotFound))
     );
-    let own = Caller { tree: None, ..in_namespace };
-    let resolve_mount =
-        |driver: &MultiTenant<'_>| view(driver.engine, |rows| code(mounted(rows, own, "shared/c/f")));
+    let in_own_tree = Caller { tree: None, ..in_namespace };
+    let resolve_mount = |driver: &MultiTenant<'_>| {
+        view(driver.engine, |rows| with_error_code(mounted(rows, in_own_tree, "shared/c/f")))
+    };
     assert_eq!(resolve_mount(&driver), Err(ErrorCode::NotFound));
     driver.act(2, grant_to_ann("shared/c", Relation::VIEWER)).unwrap();
-    assert_eq!((reads(&driver), writes(&mut driver, 21)), (Ok(120), Err(ErrorCode::Forbidden)));
+    assert_eq!((read_size(&driver), write_content(&mut driver, 21)), (Ok(120), Err(ErrorCode::Forbidden)));
     assert!(resolve_mount(&driver).unwrap().is_some());
     driver.act(2, grant_to_ann("", Relation::EDITOR)).unwrap();
     assert_eq!(
-        (writes(&mut driver, 22), reads(&driver)),
+        (write_content(&mut driver, 22), read_size(&driver)),
         (Ok(()), Ok(122)),
         "grants are inherited as in any tree"
     );
     // A user never has more access than its tenant.
     driver.act(1, add_member("c", 2, Some(Relation::VIEWER), 5)).unwrap();
-    assert_eq!((reads(&driver), writes(&mut driver, 23)), (Ok(122), Err(ErrorCode::Forbidden)));
+    assert_eq!((read_size(&driver), write_content(&mut driver, 23)), (Ok(122), Err(ErrorCode::Forbidden)));
     // A grant on the mount cannot admit another tenant.
     assert_eq!(driver.act(2, grant("shared/c", 3, Relation::VIEWER)), Err(ErrorCode::InvalidArgument));
     driver.act(2, leave("c")).unwrap();
-    assert_eq!(reads(&driver), Err(ErrorCode::NotFound));
+    assert_eq!(read_size(&driver), Err(ErrorCode::NotFound));
 }
 
 /// The reference model's view of a shared namespace.
@@ -469,12 +485,12 @@ struct NamespaceModel {
 }
 
 impl NamespaceModel {
-    fn owns(&self, n: u8) -> bool {
-        self.members.get(&n) == Some(&(Relation::OWNER, true))
+    fn owns(&self, tenant: u8) -> bool {
+        self.members.get(&tenant) == Some(&(Relation::OWNER, true))
     }
 
-    fn is_last_owner(&self, n: u8) -> bool {
-        self.owns(n) && self.members.keys().filter(|other| self.owns(**other)).count() == 1
+    fn is_last_owner(&self, tenant: u8) -> bool {
+        self.owns(tenant) && self.members.keys().filter(|other| self.owns(**other)).count() == 1
     }
 }
 
@@ -483,92 +499,104 @@ impl NamespaceModel {
 #[test]
 fn random_namespaces_match_model() {
     const RELATIONS: [Relation; 3] = [Relation::OWNER, Relation::EDITOR, Relation::VIEWER];
-    let (mut found, mut refused) = (0, 0);
+    let (mut successful_reads, mut refused_actions) = (0, 0);
     for seed in 0..8 {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
         let mut model: BTreeMap<&str, NamespaceModel> = BTreeMap::new();
-        let mut conflict: BTreeSet<(u8, &str)> = BTreeSet::new();
+        // The mount paths at which a tenant has stored a file.
+        let mut occupied_paths: BTreeSet<(u8, &str)> = BTreeSet::new();
         // The inactive mounts of removed members.
-        let mut inactive: BTreeSet<(u8, &str)> = BTreeSet::new();
+        let mut inactive_mounts: BTreeSet<(u8, &str)> = BTreeSet::new();
         for step in 100..400u64 {
-            let (n, other) = (rng.random_range(1..=3), rng.random_range(1..=3));
+            let (tenant, other) = (rng.random_range(1..=3), rng.random_range(1..=3));
             let (name, relation) = (["a", "b"][rng.random_range(0..2)], RELATIONS[rng.random_range(0..3)]);
             let path = format!("shared/{name}");
-            let (is_free, is_inactive) = (!conflict.contains(&(n, name)), inactive.contains(&(n, name)));
+            let (is_free, is_inactive) =
+                (!occupied_paths.contains(&(tenant, name)), inactive_mounts.contains(&(tenant, name)));
             let existing = model.get(name);
-            let own = existing.and_then(|namespace| namespace.members.get(&n).copied());
-            let owns = existing.is_some_and(|namespace| namespace.owns(n));
+            let membership = existing.and_then(|namespace| namespace.members.get(&tenant).copied());
+            let owns = existing.is_some_and(|namespace| namespace.owns(tenant));
             let (action, should_succeed) = match rng.random_range(0..11) {
                 0 | 1 => {
                     let id = TenantId::from_random(u128::from(step) << 80);
                     (create(name, id, &[], step), existing.is_none() && is_free)
                 }
                 2 | 3 => {
-                    let keeps_owner =
-                        existing.is_some_and(|s| relation == Relation::OWNER || !s.is_last_owner(other));
+                    let keeps_owner = existing
+                        .is_some_and(|state| relation == Relation::OWNER || !state.is_last_owner(other));
                     (add_member(name, other, Some(relation), step), owns && keeps_owner)
                 }
-                4 | 5 => (join(name, step), own.is_some_and(|(_, joined)| joined || is_free)),
+                4 | 5 => (join(name, step), membership.is_some_and(|(_, joined)| joined || is_free)),
                 6 => {
-                    let is_last = existing.is_some_and(|namespace| namespace.is_last_owner(n));
-                    (leave(name), is_inactive || own.is_some() && !is_last)
+                    let is_last = existing.is_some_and(|namespace| namespace.is_last_owner(tenant));
+                    (leave(name), is_inactive || membership.is_some() && !is_last)
                 }
                 7 => {
-                    let belongs =
-                        existing.is_some_and(|s| s.members.contains_key(&other) && !s.is_last_owner(other));
-                    (remove_member(name, other), owns && belongs)
+                    let is_member = existing.is_some_and(|state| {
+                        state.members.contains_key(&other) && !state.is_last_owner(other)
+                    });
+                    (remove_member(name, other), owns && is_member)
                 }
                 8 if step % 4 == 0 => (delete_namespace(name), owns),
                 8 => (delete(&path, false), !is_free || is_inactive),
                 // An invitation reserves the path only while it is free.
-                9 => (file(&path, step), !is_inactive && own.is_none_or(|(_, joined)| !joined && !is_free)),
+                9 => (
+                    file(&path, step),
+                    !is_inactive && membership.is_none_or(|(_, joined)| !joined && !is_free),
+                ),
                 _ => {
                     if let Some(namespace) = model.get_mut(name) {
-                        let (id, should_succeed) =
-                            (namespace.id, own.is_some_and(|(r, joined)| joined && r != Relation::VIEWER));
-                        let command = ClientCommand { token: token(n), ..driver.command(file("f", step)) };
+                        let (id, should_succeed) = (
+                            namespace.id,
+                            membership.is_some_and(|(held_relation, joined)| {
+                                joined && held_relation != Relation::VIEWER
+                            }),
+                        );
+                        let command =
+                            ClientCommand { token: token(tenant), ..driver.command(file("f", step)) };
                         let put = driver.op(Op::ClientInTree { tree: id, command });
                         assert_eq!(
                             matches!(put, Reply::Client(Ok(_))),
                             should_succeed,
-                            "step {step}: {n} stores in {name}"
+                            "step {step}: {tenant} stores in {name}"
                         );
                         namespace.has_file |= should_succeed;
                     }
                     continue;
                 }
             };
-            let done = driver.act(n, action.clone());
-            assert_eq!(done.is_ok(), should_succeed, "step {step}: {n} {action:?}: {done:?}");
-            refused += usize::from(!should_succeed);
+            let result = driver.act(tenant, action.clone());
+            assert_eq!(result.is_ok(), should_succeed, "step {step}: {tenant} {action:?}: {result:?}");
+            refused_actions += usize::from(!should_succeed);
             if should_succeed {
                 match action {
                     Action::PutFile(_) => {
-                        conflict.insert((n, name));
+                        occupied_paths.insert((tenant, name));
                     }
                     Action::Delete(_) => {
-                        conflict.remove(&(n, name));
-                        inactive.remove(&(n, name));
+                        occupied_paths.remove(&(tenant, name));
+                        inactive_mounts.remove(&(tenant, name));
                     }
                     Action::Administer(Administer { change: Change::Namespace(request), .. }) => {
                         match request.op {
                             NamespaceOp::Create(NewNamespace { id, .. }) => {
-                                let members = [(n, (Relation::OWNER, true))].into();
+                                let members = [(tenant, (Relation::OWNER, true))].into();
                                 model.insert(name, NamespaceModel { id, members, has_file: false });
-                                inactive.remove(&(n, name));
+                                inactive_mounts.remove(&(tenant, name));
                             }
                             NamespaceOp::Delete => {
                                 let members = model.remove(name).unwrap().members.into_iter();
-                                let others = members.filter(|(other, (_, joined))| *other != n && *joined);
-                                inactive.extend(others.map(|(other, _)| (other, name)));
+                                let others =
+                                    members.filter(|(other, (_, joined))| *other != tenant && *joined);
+                                inactive_mounts.extend(others.map(|(other, _)| (other, name)));
                             }
                             NamespaceOp::Leave => {
-                                inactive.remove(&(n, name));
+                                inactive_mounts.remove(&(tenant, name));
                                 if let Some(namespace) = model.get_mut(name) {
-                                    namespace.members.remove(&n);
+                                    namespace.members.remove(&tenant);
                                 }
                             }
                             op => {
@@ -578,12 +606,13 @@ fn random_namespaces_match_model() {
                                         members.entry(other).or_insert((relation, false)).0 = relation;
                                     }
                                     NamespaceOp::Join { .. } => {
-                                        members.get_mut(&n).unwrap().1 = true;
-                                        inactive.remove(&(n, name));
+                                        members.get_mut(&tenant).unwrap().1 = true;
+                                        inactive_mounts.remove(&(tenant, name));
                                     }
                                     _ => {
                                         let was_member = members.remove(&other).unwrap().1;
-                                        inactive.extend((was_member && other != n).then_some((other, name)));
+                                        inactive_mounts
+                                            .extend((was_member && other != tenant).then_some((other, name)));
                                     }
                                 }
                             }
@@ -592,17 +621,17 @@ fn random_namespaces_match_model() {
                     other => panic!("{other:?}"),
                 }
             }
-            for (n, name) in (1..=3).flat_map(|n| ["a", "b"].map(|name| (n, name))) {
-                let belongs = |namespace: &&NamespaceModel| {
-                    namespace.members.get(&n).is_some_and(|(_, joined)| *joined)
+            for (tenant, name) in (1..=3).flat_map(|tenant| ["a", "b"].map(|name| (tenant, name))) {
+                let is_member = |namespace: &&NamespaceModel| {
+                    namespace.members.get(&tenant).is_some_and(|(_, joined)| *joined)
                 };
-                let expected = model.get(name).filter(belongs).is_some_and(|namespace| namespace.has_file);
-                let is_found = driver.resolved_size(n, n, &format!("shared/{name}/f")).is_ok();
-                assert_eq!(is_found, expected, "step {step}: {n} in {name}");
-                found += usize::from(is_found);
+                let expected = model.get(name).filter(is_member).is_some_and(|namespace| namespace.has_file);
+                let is_found = driver.resolved_size(tenant, tenant, &format!("shared/{name}/f")).is_ok();
+                assert_eq!(is_found, expected, "step {step}: {tenant} in {name}");
+                successful_reads += usize::from(is_found);
             }
         }
         driver.sweep();
     }
-    assert!(found > 500 && refused > 500, "{found} {refused}");
+    assert!(successful_reads > 500 && refused_actions > 500, "{successful_reads} {refused_actions}");
 }

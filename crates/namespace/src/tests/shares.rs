@@ -1,9 +1,14 @@
 //! Tests of shares: who may import, how often, and what remains after a tenant is deleted.
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. *Log time* is
-//! the clock that is replicated through the log. A *share* lets other tenants *import* files without copying
-//! their bytes; its *reference* is the secret that they present.
+//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. *Log time* is the
+//! clock that is replicated through the log. A *share* lets other tenants *import* files without copying
+//! their bytes; its *reference* is the secret that they present. A *tree* is the files and directories of one
+//! tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. `share_of(path, share_number)` describes a share, and `driver.import(tenant,
+//! share_number, target)` imports it. The flag of `delete` means recursive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -46,9 +51,9 @@ fn import_enforces_share_restrictions() {
     ] {
         assert_eq!(driver.share(1, share_of(path, 9)), Err(refused), "{path:?}");
     }
-    let soon = driver.wall_ms + 5_000;
+    let expiry_ms = driver.wall_ms + 5_000;
     driver.share(1, CreateShare { max_imports: Some(2), ..share_of("f", 1) }).unwrap();
-    driver.share(1, CreateShare { expires_ms: Some(soon), ..share_of("f", 2) }).unwrap();
+    driver.share(1, CreateShare { expires_ms: Some(expiry_ms), ..share_of("f", 2) }).unwrap();
     let recipients = ["nobody".to_owned(), tenant_id(3).to_string()];
     driver.share(1, CreateShare { allowed: recipients.to_vec(), ..share_of("f", 3) }).unwrap();
     assert_eq!(driver.share(1, share_of("f", 3)), Err(ErrorCode::AlreadyExists), "the reference is in use");
@@ -73,7 +78,7 @@ fn import_enforces_share_restrictions() {
     assert_eq!(driver.import(3, 1, "b"), Err(ErrorCode::ShareEnded));
 
     assert_eq!(driver.import(2, 2, "b"), Ok((one_file(101), false)));
-    driver.wall_ms = soon;
+    driver.wall_ms = expiry_ms;
     assert_eq!(driver.import(2, 2, "c"), Err(ErrorCode::ShareEnded));
     assert!(driver.chunk_copy_ids(2, "b").is_ok(), "files imported before the expiry remain");
 
@@ -106,8 +111,8 @@ fn expired_share_stays_expired_after_downtime() {
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.put(1, "f", with_copy(1, 100));
     let lead_ms = LOG_TIME_LEAD_MAX.as_millis() as u64;
-    let end = Some(driver.wall_ms + 2 * lead_ms);
-    driver.share(1, CreateShare { expires_ms: end, ..share_of("f", 1) }).unwrap();
+    let expiry_ms = Some(driver.wall_ms + 2 * lead_ms);
+    driver.share(1, CreateShare { expires_ms: expiry_ms, ..share_of("f", 1) }).unwrap();
     assert_eq!(driver.import(2, 1, "a"), Ok((one_file(101), false)));
     driver.wall_ms += 3 * lead_ms;
     assert_eq!(driver.import(2, 1, "b"), Err(ErrorCode::ShareEnded));
@@ -119,8 +124,8 @@ fn share_limit_counts_bytes() {
     let mut world = World::new();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
     world.put("f", NewContent::Empty).unwrap();
-    let share = |world: &mut World, n| {
-        let change = SharingChange::Create(share_of("f", n));
+    let share = |world: &mut World, share_number| {
+        let change = SharingChange::Create(share_of("f", share_number));
         world.act(Action::Sharing(Sharing { change, idempotency: None })).map(drop)
     };
     share(&mut world, 1).unwrap();
@@ -129,11 +134,11 @@ fn share_limit_counts_bytes() {
     let row = row.encode();
     let count = SHARES_BYTES_MAX / row.len();
     assert!(count < SHARES_PER_TENANT_MAX / 10);
-    for n in 0..=count {
-        if n == count / 2 {
+    for index in 0..=count {
+        if index == count / 2 {
             share(&mut world, 2).unwrap();
         }
-        let key = shares::share(tenant(), ShareId::from_random(n as u128 + 1));
+        let key = shares::share(tenant(), ShareId::from_random(index as u128 + 1));
         world.rows.insert(key, row.clone());
     }
     assert_eq!(share(&mut world, 3), Err(ErrorCode::TooLarge));
@@ -144,9 +149,9 @@ fn wrong_passwords_are_counted() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.put(1, "f", with_copy(1, 100));
-    for n in [1, 2] {
+    for share_number in [1, 2] {
         let password = Some(crate::schema::shares::SecretHash([77; 32]));
-        driver.share(1, CreateShare { password, ..share_of("f", n) }).unwrap();
+        driver.share(1, CreateShare { password, ..share_of("f", share_number) }).unwrap();
     }
     let mut attempt = |share, password: Option<u8>, target: &str| {
         driver.import_by(2, share, target, (password, FULL_BATCH)).map(|(_, totals, _)| totals)
@@ -188,6 +193,7 @@ fn large_import_resumes_in_batches() {
     driver.share(1, share_of("d/", 1)).unwrap();
     let (full_totals, more) = driver.import(2, 1, "all").unwrap();
     assert_eq!((full_totals.files, full_totals.directories, full_totals.skipped, more), (4, 2, 0, false));
+    // Import without a password, in batches of one.
     let (import, totals, more) = driver.import_by(3, 1, "all", (None, 1)).unwrap();
     assert!(more && totals.files == 0, "{totals:?}");
     let mut steps = 0;
@@ -216,12 +222,12 @@ fn large_import_resumes_in_batches() {
     driver.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
     driver.act(1, delete("d/sub/one", false)).unwrap();
     driver.put(3, "later/sub/two", without_copy(1));
-    let mut last = driver.resume(3, import, 1).unwrap();
-    while last.1 {
-        last = driver.resume(3, import, 1).unwrap();
+    let mut progress = driver.resume(3, import, 1).unwrap();
+    while progress.1 {
+        progress = driver.resume(3, import, 1).unwrap();
     }
     assert_eq!(
-        (last.0.files, last.0.skipped),
+        (progress.0.files, progress.0.skipped),
         (2, 1),
         "a file stored at the target during the import is kept"
     );
@@ -262,12 +268,12 @@ fn import_stops_when_shared_directory_is_replaced() {
 fn import_replaces_damaged_copy_only_with_live_one() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 3);
-    for (n, id) in [(1, 100), (2, 200), (3, 300)] {
-        driver.put(n, "f", with_copy(1, id));
-        driver.share(n, share_of("f", n)).unwrap();
+    for (tenant, copy_id) in [(1, 100), (2, 200), (3, 300)] {
+        driver.put(tenant, "f", with_copy(1, copy_id));
+        driver.share(tenant, share_of("f", tenant)).unwrap();
     }
-    for (n, id) in [(1, 100), (2, 200)] {
-        driver.act(n, report_damaged(1, id)).unwrap();
+    for (tenant, copy_id) in [(1, 100), (2, 200)] {
+        driver.act(tenant, report_damaged(1, copy_id)).unwrap();
     }
     driver.import(2, 1, "worse").unwrap();
     let counters = driver.counters();
@@ -283,10 +289,11 @@ fn imports_survive_tenant_deletion() {
     let mut driver = MultiTenant::open(&mut rows, 3);
     sample_directory(&mut driver);
     driver.share(1, share_of("d/", 1)).unwrap();
+    // With `keep`, importers keep the file even after the share is revoked.
     driver.share(1, CreateShare { keep: true, ..share_of("d0", 2) }).unwrap();
-    for n in [2, 3] {
-        driver.import(n, 1, "in").unwrap();
-        driver.import(n, 2, "kept").unwrap();
+    for tenant_number in [2, 3] {
+        driver.import(tenant_number, 1, "in").unwrap();
+        driver.import(tenant_number, 2, "kept").unwrap();
     }
     // Files imported with `keep` belong to the importer permanently, and can be shared onward.
     driver.share(2, share_of("kept", 3)).unwrap();
@@ -307,9 +314,11 @@ fn imports_survive_tenant_deletion() {
     let retained_families = [&retained_families[..], &[Family::SharedContent]].concat();
     let leftover = dump(driver.engine).into_keys().find(|key| {
         !retained_families.iter().any(|family| *family as u8 == key[0])
-            && [1, 3].iter().any(|n| key.windows(16).any(|part| part == tenant_id(*n).as_bytes()))
+            && [1, 3]
+                .iter()
+                .any(|tenant_number| key.windows(16).any(|part| part == tenant_id(*tenant_number).as_bytes()))
     });
-    assert_eq!(leftover, None, "rows of the deleted tenants remain");
+    assert_eq!(leftover, None, "the deleted tenants must leave no rows");
 }
 
 /// Tenants store, remove, share, link, import, revoke and are deleted in random order, with merges and
@@ -325,7 +334,7 @@ fn random_shares_match_model() {
 /// Simulates a remote database: counts round trips, and caches the rows already fetched.
 struct RemoteRows<'r> {
     rows: &'r MemoryRows,
-    known: RefCell<BTreeSet<Key>>,
+    cached_keys: RefCell<BTreeSet<Key>>,
     round_trips: Cell<usize>,
 }
 
@@ -337,7 +346,7 @@ impl RemoteRows<'_> {
 
 impl Rows for RemoteRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        if self.known.borrow_mut().insert(key.to_vec()) {
+        if self.cached_keys.borrow_mut().insert(key.to_vec()) {
             self.count_round_trip();
         }
         Rows::get(self.rows, key)
@@ -350,7 +359,7 @@ impl Rows for RemoteRows<'_> {
 
     fn prefetch(&self, keys: Vec<Key>) -> Result<(), RowsError> {
         self.count_round_trip();
-        self.known.borrow_mut().extend(keys);
+        self.cached_keys.borrow_mut().extend(keys);
         Ok(())
     }
 }
@@ -365,8 +374,11 @@ struct RemoteEngine {
 impl Engine for RemoteEngine {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         for proposal in proposals {
-            let remote_rows =
-                RemoteRows { rows: &self.rows, known: RefCell::default(), round_trips: Cell::default() };
+            let remote_rows = RemoteRows {
+                rows: &self.rows,
+                cached_keys: RefCell::default(),
+                round_trips: Cell::default(),
+            };
             apply(&mut Batch::over(&remote_rows), proposal).unwrap();
             self.round_trips = remote_rows.round_trips.get();
         }
@@ -386,8 +398,12 @@ fn import_round_trips_are_independent_of_file_count() {
     let round_trips = |files: u64| {
         let mut remote = RemoteEngine::default();
         let mut driver = MultiTenant::open(&mut remote, 2);
-        for n in 1..=files {
-            driver.put(1, &format!("d/{}/{n}", n % 3), with_copy(n, 100 + u128::from(n)));
+        for content in 1..=files {
+            driver.put(
+                1,
+                &format!("d/{}/{content}", content % 3),
+                with_copy(content, 100 + u128::from(content)),
+            );
         }
         driver.share(1, share_of("d/", 1)).unwrap();
         let (totals, more) = driver.import(2, 1, "all").unwrap();

@@ -3,6 +3,9 @@
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. A *staged* copy is kept in the metadata until the
 //! *packer* moves it to a volume.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
+//! recursive.
 
 use hay_common::model::Location;
 
@@ -10,8 +13,8 @@ use super::*;
 use crate::staging::{Packed, PutStaged, oldest, staging_totals};
 
 impl World {
-    fn stage(&mut self, path: &str, n: u64, copy: u128) -> Result<Answer, ErrorCode> {
-        self.act(Action::PutStaged(staged(path, n, copy)))
+    fn stage(&mut self, path: &str, content: u64, copy_id: u128) -> Result<Answer, ErrorCode> {
+        self.act(Action::PutStaged(staged(path, content, copy_id)))
     }
 
     /// The number and bytes of the staged copies.
@@ -23,13 +26,13 @@ impl World {
     /// The needles that the packer would store for all staged copies, with cookies starting at `cookie`.
     pub(super) fn packed_needles(&self, cookie: u128) -> Vec<Packed> {
         let oldest = oldest(&self.rows, 0, 100, 10_000).unwrap();
-        let one = |(nth, (number, row)): (usize, (u64, StagedRow))| Packed {
+        let to_packed = |(index, (number, row)): (usize, (u64, StagedRow))| Packed {
             hash: row.hash,
             number,
-            copy: Copy { id: row.copy, ..copy(cookie + nth as u128) },
-            fallback_copy_id: CopyId::from_random(900 + cookie + nth as u128),
+            copy: Copy { id: row.copy, ..copy(cookie + index as u128) },
+            fallback_copy_id: CopyId::from_random(900 + cookie + index as u128),
         };
-        oldest.into_iter().enumerate().map(one).collect()
+        oldest.into_iter().enumerate().map(to_packed).collect()
     }
 
     pub(super) fn pack(&mut self, packed: &[Packed]) -> u64 {
@@ -73,8 +76,9 @@ fn staged_bytes_follow_file_lifetime() {
 #[test]
 fn full_staging_area_ignores_inline_bytes() {
     let mut world = World::new();
-    let put_with_low_limit =
-        |path: &str, n, copy| Action::PutStaged(PutStaged { staged_bytes_max: 99, ..staged(path, n, copy) });
+    let put_with_low_limit = |path: &str, content, copy_id| {
+        Action::PutStaged(PutStaged { staged_bytes_max: 99, ..staged(path, content, copy_id) })
+    };
     let first = world.command(put_with_low_limit("a", 1, 100));
     let answer = world.send(&first).unwrap();
     assert_eq!(world.act(put_with_low_limit("b", 2, 101)), Err(ErrorCode::CopyGone));
@@ -116,29 +120,32 @@ fn only_single_chunk_files_are_staged() {
 #[test]
 fn packing_relocates_copies_and_frees_unused_needles() {
     let mut world = World::new();
-    for n in 1..=4 {
-        world.stage(&format!("f{n}"), n, 100 + u128::from(n)).unwrap();
+    for content in 1..=4 {
+        world.stage(&format!("f{content}"), content, 100 + u128::from(content)).unwrap();
     }
-    let (first, second) = (world.packed_needles(10), world.packed_needles(20));
+    let (first_packer, second_packer) = (world.packed_needles(10), world.packed_needles(20));
     // While the needles were being stored, one file was deleted and one copy reported damaged.
     world.act(delete("f1", false)).unwrap();
     let report = Action::ReportDamaged { hash: chunk(2).hash, copy: CopyId::from_random(102) };
     world.act(report).unwrap();
-    assert_eq!(world.pack(&first), 3);
+    assert_eq!(world.pack(&first_packer), 3);
     assert_eq!(
         (world.staged_totals(), world.counters().delete_queue),
         ((0, 0), 1),
         "the needle of the deleted file"
     );
-    assert_eq!(world.first_chunk_location("f3"), (first[2].copy.location, false));
-    let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first[1].copy.id)]).unwrap();
-    assert_eq!((damaged.copy.state, damaged.copy.location), (CopyState::Damaged, first[1].copy.location));
+    assert_eq!(world.first_chunk_location("f3"), (first_packer[2].copy.location, false));
+    let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first_packer[1].copy.id)]).unwrap();
+    assert_eq!(
+        (damaged.copy.state, damaged.copy.location),
+        (CopyState::Damaged, first_packer[1].copy.location)
+    );
     // Repeating the command changes nothing. Another packer's needles are queued for collection.
-    assert_eq!(world.pack(&first), 0);
+    assert_eq!(world.pack(&first_packer), 0);
     assert_eq!(world.counters().delete_queue, 1);
-    assert_eq!(world.pack(&second), 0);
+    assert_eq!(world.pack(&second_packer), 0);
     assert_eq!((world.counters().delete_queue, world.counters().copies), (5, 8));
-    assert_eq!(world.first_chunk_location("f3"), (first[2].copy.location, false));
+    assert_eq!(world.first_chunk_location("f3"), (first_packer[2].copy.location, false));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. A *marked* copy has been chosen for deletion by the garbage collector.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 
 use hay_common::backup::BackupPart;
 use hay_common::ids::BackupId;
@@ -10,15 +12,16 @@ use super::*;
 use crate::gc::{Cursor, marked_copies};
 use crate::stored_backup::is_in_volumes;
 
-fn store(world: &mut World, id: BackupId, number: u32, copy_id: u128) -> u64 {
+/// Stores a part of a backup. Returns 1 if the part was accepted, and 0 if it was refused.
+fn store_part(world: &mut World, id: BackupId, number: u32, copy_id: u128) -> u64 {
     match world.op(Op::StoreBackupPart { id, number, copy: copy(copy_id) }) {
         Reply::Progress { done, more: false } => done,
         other => panic!("{other:?}"),
     }
 }
 
-fn begin(world: &mut World, n: u128) -> BackupId {
-    let id = BackupId::from_random(n << 96);
+fn begin_backup(world: &mut World, backup_number: u128) -> BackupId {
+    let id = BackupId::from_random(backup_number << 96);
     assert_eq!(
         world.op(Op::BeginBackup { id, keep_ms: 1_000_000 }),
         Reply::Progress { done: 1, more: false }
@@ -38,19 +41,19 @@ fn expire_and_list_marked(world: &mut World) -> Vec<CopyId> {
 fn parts_are_deleted_with_their_backup() {
     let mut world = World::new();
     world.put("a", with_copy(1, 1)).unwrap();
-    let (first, second) = (begin(&mut world, 1), begin(&mut world, 2));
+    let (first, second) = (begin_backup(&mut world, 1), begin_backup(&mut world, 2));
     for (id, number, copy_id) in [(first, 1, 100), (first, 1, 101), (second, 1, 200), (first, 2, 102)] {
-        assert_eq!(store(&mut world, id, number, copy_id), 1);
+        assert_eq!(store_part(&mut world, id, number, copy_id), 1);
     }
-    assert_eq!(store(&mut world, first, 2, 102), 1, "retry after a lost reply");
+    assert_eq!(store_part(&mut world, first, 2, 102), 1, "retry after a lost reply");
     assert_eq!(world.counters().copies, 5);
     assert!(!is_in_volumes(&world.rows, first).unwrap(), "part 0 is stored last");
-    assert_eq!(store(&mut world, first, 0, 103), 1);
+    assert_eq!(store_part(&mut world, first, 0, 103), 1);
     assert!(is_in_volumes(&world.rows, first).unwrap() && !is_in_volumes(&world.rows, second).unwrap());
     assert_eq!(expire_and_list_marked(&mut world), []);
 
     world.op(Op::ReleaseBackup { id: first });
-    assert_eq!(store(&mut world, first, 3, 104), 0, "the backup is no longer retained");
+    assert_eq!(store_part(&mut world, first, 3, 104), 0, "the backup is no longer retained");
     let removed: Vec<CopyId> = [103, 100, 101, 102].map(CopyId::from_random).into();
     // The other backup does not pin these parts, although it began before they were marked: only a restore
     // reads them.
@@ -71,24 +74,24 @@ fn parts_are_deleted_with_their_backup() {
 #[test]
 fn late_part_is_refused() {
     let mut world = World::new();
-    let id = begin(&mut world, 1);
+    let id = begin_backup(&mut world, 1);
     world.op(Op::ReleaseBackup { id });
     let id = BackupId::from_random(3);
     world.op(Op::BeginBackup { id, keep_ms: 10 * SESSION_TTL.as_millis() as u64 });
     world.advance(SESSION_TTL.as_millis() as u64);
-    assert_eq!(store(&mut world, id, 1, 100), 0);
+    assert_eq!(store_part(&mut world, id, 1, 100), 0);
 }
 
 /// About one content in several billion has a hash with the same prefix as a backup part.
 #[test]
 fn content_with_part_prefix_is_kept() {
     let mut world = World::new();
-    let id = begin(&mut world, 1);
+    let id = begin_backup(&mut world, 1);
     let mut hash = BackupPart::new(id, 7).hash();
     hash.0[20] ^= 1;
     let lookalike = ChunkRef { chunk: Chunk { hash, size: 5 }, new_copy: Some(copy(100)) };
     world.put("a", NewContent::Chunk(lookalike)).unwrap();
-    store(&mut world, id, 8, 101);
+    store_part(&mut world, id, 8, 101);
     world.op(Op::ReleaseBackup { id });
     assert_eq!(expire_and_list_marked(&mut world), [CopyId::from_random(101)]);
 }
@@ -97,10 +100,10 @@ fn content_with_part_prefix_is_kept() {
 #[test]
 fn part_expiry_is_batched() {
     let mut world = World::new();
-    let id = begin(&mut world, 1);
+    let id = begin_backup(&mut world, 1);
     let count = EXPIRE_BATCH_MAX as u32 + 10;
     for number in 0..count {
-        store(&mut world, id, number, u128::from(number) + 10);
+        store_part(&mut world, id, number, u128::from(number) + 10);
     }
     world.op(Op::ReleaseBackup { id });
     assert_eq!(world.op(Op::Expire), Reply::Progress { done: EXPIRE_BATCH_MAX as u64, more: true });

@@ -2,7 +2,10 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references.
+//! to release its chunk references. A *tree* is the files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
+//! content by its hash only. The flag of `delete` means recursive.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +15,29 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::tenants::query::{TenantInfo, TenantSelector, tenant_keys, tenants};
 
-pub(super) fn tenant_id(n: u128) -> TenantId {
-    TenantId::from_random(n << 64)
+pub(super) fn tenant_id(tenant_number: u128) -> TenantId {
+    TenantId::from_random(tenant_number << 64)
 }
 
-pub(super) fn token(n: u8) -> TokenHash {
-    TokenHash([n; 32])
+pub(super) fn token(key_number: u8) -> TokenHash {
+    TokenHash([key_number; 32])
 }
 
 pub(super) fn change(change: Change) -> Action {
     Action::Administer(Administer { change, idempotency: None })
 }
 
-pub(super) fn create(name: &str, n: u128) -> Action {
+pub(super) fn create(name: &str, tenant_number: u128) -> Action {
     change(Change::CreateTenant {
         name: name.to_owned(),
-        tenant: tenant_id(n),
-        root: EntryId::from_random(n << 8),
+        tenant: tenant_id(tenant_number),
+        root: EntryId::from_random(tenant_number << 8),
     })
 }
 
-pub(super) fn create_key(tenant: TenantId, name: &str, n: u8, access: Access) -> Action {
-    let principal = PrincipalId::from_random(u128::from(n) << 8);
-    change(Change::CreateKey { tenant, name: name.to_owned(), principal, token: token(n), access })
+pub(super) fn create_key(tenant: TenantId, name: &str, key_number: u8, access: Access) -> Action {
+    let principal = PrincipalId::from_random(u128::from(key_number) << 8);
+    change(Change::CreateKey { tenant, name: name.to_owned(), principal, token: token(key_number), access })
 }
 
 pub(super) fn revoke(tenant: TenantId, name: &str) -> Action {
@@ -65,7 +68,7 @@ impl World {
         let reply = self.op(Op::ClientInTree { tree, command });
         check_invariants(&self.rows);
         match reply {
-            Reply::Client(result) => result.map_err(|f| f.code),
+            Reply::Client(result) => result.map_err(|failure| failure.code),
             other => panic!("{other:?}"),
         }
     }
@@ -73,9 +76,14 @@ impl World {
     /// Two tenants, `a` with key 1 and `b` with key 2.
     pub(super) fn with_two_tenants() -> Self {
         let mut world = Self::new();
-        for (name, n) in [("a", 1), ("b", 2)] {
-            assert_eq!(world.act(create(name, n)), Ok(Answer::Tenant { id: tenant_id(n) }));
-            world.act(create_key(tenant_id(n), "first", n as u8, Access::Write)).unwrap();
+        for (name, tenant_number) in [("a", 1), ("b", 2)] {
+            assert_eq!(
+                world.act(create(name, tenant_number)),
+                Ok(Answer::Tenant { id: tenant_id(tenant_number) })
+            );
+            world
+                .act(create_key(tenant_id(tenant_number), "first", tenant_number as u8, Access::Write))
+                .unwrap();
         }
         world
     }
@@ -84,8 +92,11 @@ impl World {
         self.reads_in(Caller { token, tree: None }, path)
     }
 
+    /// The size of the entry at `path`, as read by `caller`.
     pub(super) fn reads_in(&self, caller: Caller, path: &str) -> Result<u64, ErrorCode> {
-        code(query::resolve(&self.rows, caller, path, ChunkRange::default()).map(|(entry, _)| entry.size))
+        with_error_code(
+            query::resolve(&self.rows, caller, path, ChunkRange::default()).map(|(entry, _)| entry.size),
+        )
     }
 
     fn tenants(&self, selector: TenantSelector) -> Vec<TenantInfo> {
@@ -109,7 +120,8 @@ impl World {
     }
 }
 
-pub(super) fn code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
+/// Reduces a refusal to its error code.
+pub(super) fn with_error_code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
     match result {
         Ok(value) => Ok(value),
         Err(Refusal::Failure(failure)) => Err(failure.code),
@@ -157,9 +169,12 @@ fn tenant_management_requires_administrator() {
     }
     let all = TenantSelector::All { after: String::new(), limit: 0 };
     for selector in [all, TenantSelector::Named("a".into()), TenantSelector::Deleted] {
-        assert_eq!(code(tenants(&world.rows, &token(1), &selector)), Err(ErrorCode::Forbidden));
+        assert_eq!(with_error_code(tenants(&world.rows, &token(1), &selector)), Err(ErrorCode::Forbidden));
     }
-    assert_eq!(code(tenant_keys(&world.rows, &token(1), tenant_id(1), "", 0)), Err(ErrorCode::Forbidden));
+    assert_eq!(
+        with_error_code(tenant_keys(&world.rows, &token(1), tenant_id(1), "", 0)),
+        Err(ErrorCode::Forbidden)
+    );
     let own = tenants(&world.rows, &token(1), &TenantSelector::Own).unwrap().0;
     assert_eq!(own[0].name, "a");
 
@@ -249,13 +264,13 @@ fn tenant_names_are_validated() {
         assert_eq!(world.act(create(name, 1)), Err(ErrorCode::InvalidArgument), "{name:?}");
     }
     assert_eq!(world.act(create("default", 1)), Err(ErrorCode::AlreadyExists));
-    for (n, name) in ["b", "Größe & Co.", "a"].into_iter().enumerate() {
-        world.act(create(name, n as u128 + 1)).unwrap();
+    for (index, name) in ["b", "Größe & Co.", "a"].into_iter().enumerate() {
+        world.act(create(name, index as u128 + 1)).unwrap();
     }
     let page = |after: &str| {
         let selector = TenantSelector::All { after: after.into(), limit: 2 };
         let (page, more) = tenants(&world.rows, &TOKEN, &selector).unwrap();
-        (page.into_iter().map(|t| t.name).collect::<Vec<_>>(), more)
+        (page.into_iter().map(|info| info.name).collect::<Vec<_>>(), more)
     };
     assert_eq!(page(""), (vec!["Größe & Co.".to_owned(), "a".to_owned()], true));
     assert_eq!(page("a"), (vec!["b".to_owned(), "default".to_owned()], false));
@@ -265,8 +280,11 @@ fn tenant_names_are_validated() {
 fn tenant_deletion_is_immediate_with_batched_cleanup() {
     let mut world = World::with_two_tenants();
     let files = DELETE_BATCH_MAX + 30;
-    for n in 0..files {
-        let file = put(&format!("d{}/f{n}", n % 7), with_copy(n as u64 % 5, 0x100 + n as u128));
+    for file_number in 0..files {
+        let file = put(
+            &format!("d{}/f{file_number}", file_number % 7),
+            with_copy(file_number as u64 % 5, 0x100 + file_number as u128),
+        );
         let command = ClientCommand { token: token(1), ..world.command(Action::PutFile(file)) };
         world.send(&command).unwrap();
     }
@@ -301,7 +319,7 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     assert!(world.sweep() > 3);
     assert!(world.tenants(TenantSelector::Deleted).is_empty());
     let mentions_tenant = |key: &&Vec<u8>| key.windows(16).any(|part| part == tenant_id(1).as_bytes());
-    assert_eq!(world.rows.keys().find(mentions_tenant), None, "rows of the deleted tenant remain");
+    assert_eq!(world.rows.keys().find(mentions_tenant), None, "the deleted tenant must leave no rows");
     assert_eq!(world.readable_size(token(2), "f"), Ok(101));
     assert_eq!(world.readable_size(token(3), ""), Ok(0));
     assert_eq!(world.counters().references, 1);
@@ -323,19 +341,19 @@ fn random_tenants_stay_isolated() {
         let mut world = World::new();
         let mut model: BTreeMap<u8, TenantModel> = BTreeMap::new();
         for step in 1..400u128 {
-            let n = rng.random_range(1..5u8);
+            let tenant_number = rng.random_range(1..5u8);
             let action = match rng.random_range(0..12) {
                 0 => {
-                    let created = world.act(create(&format!("t{n}"), step));
-                    assert_eq!(created.is_ok(), !model.contains_key(&n));
+                    let created = world.act(create(&format!("t{tenant_number}"), step));
+                    assert_eq!(created.is_ok(), !model.contains_key(&tenant_number));
                     if created.is_ok() {
-                        world.act(create_key(tenant_id(step), "k", n, Access::Write)).unwrap();
-                        model.insert(n, TenantModel { id: step, ..TenantModel::default() });
+                        world.act(create_key(tenant_id(step), "k", tenant_number, Access::Write)).unwrap();
+                        model.insert(tenant_number, TenantModel { id: step, ..TenantModel::default() });
                     }
                     continue;
                 }
                 1 if rng.random_range(0..3) == 0 => {
-                    if let Some(removed) = model.remove(&n) {
+                    if let Some(removed) = model.remove(&tenant_number) {
                         world.act(delete_tenant(tenant_id(removed.id))).unwrap();
                     }
                     continue;
@@ -351,8 +369,8 @@ fn random_tenants_stay_isolated() {
                     Action::PutFile(put(&format!("f{}", rng.random_range(0..4)), content))
                 }
             };
-            let result = world.act_as(token(n), action.clone());
-            let Some(tenant) = model.get_mut(&n) else {
+            let result = world.act_as(token(tenant_number), action.clone());
+            let Some(tenant) = model.get_mut(&tenant_number) else {
                 assert_eq!(result, Err(ErrorCode::Unauthenticated));
                 continue;
             };
@@ -366,10 +384,12 @@ fn random_tenants_stay_isolated() {
                 }
                 other => panic!("{other:?}"),
             }
-            for (n, tenant) in &model {
-                let (entries, _) = query::list(&world.rows, &token(*n), &ListQuery::default()).unwrap();
-                let seen: BTreeMap<_, _> = entries.into_iter().map(|e| (e.path, e.size)).collect();
-                assert_eq!(seen, tenant.files, "files visible to tenant {n}");
+            for (tenant_number, tenant) in &model {
+                let (entries, _) =
+                    query::list(&world.rows, &token(*tenant_number), &ListQuery::default()).unwrap();
+                let seen: BTreeMap<_, _> =
+                    entries.into_iter().map(|entry| (entry.path, entry.size)).collect();
+                assert_eq!(seen, tenant.files, "files visible to tenant {tenant_number}");
             }
         }
         for tenant in model.into_values() {

@@ -2,12 +2,16 @@
 //!
 //! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
 //! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload.
+//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload. A *tree* is the
+//! files and directories of one tenant.
+//!
+//! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
+//! recursive.
 
 use hay_common::ids::UploadId;
 use hay_permissions::Relation;
 
-use super::tenants::{code, tenant_id, token};
+use super::tenants::{tenant_id, token, with_error_code};
 use super::*;
 use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
@@ -19,36 +23,36 @@ const PIECE_BYTES: u32 = 256 << 10;
 const PIECES_MODE: UploadMode = UploadMode::Pieces { bytes: PIECE_BYTES };
 const HOUR_MS: u64 = 3_600_000;
 
-fn upload_id(n: u128) -> UploadId {
-    UploadId::from_random(n)
+fn upload_id(upload_number: u128) -> UploadId {
+    UploadId::from_random(upload_number)
 }
 
-fn begin(n: u128, path: &str, mode: UploadMode, size: Option<u64>) -> BeginUpload {
+fn begin(upload_number: u128, path: &str, mode: UploadMode, size: Option<u64>) -> BeginUpload {
     let file = put(path, NewContent::Empty);
     let (client_metadata, ttl_ms) = (String::new(), 8 * HOUR_MS);
-    BeginUpload { upload: upload_id(n), file, size, mode, digest: None, client_metadata, ttl_ms }
+    BeginUpload { upload: upload_id(upload_number), file, size, mode, digest: None, client_metadata, ttl_ms }
 }
 
-fn add_chunks(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
+fn add_chunks(upload_number: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
     let refs = chunks.into_iter().map(|chunk| {
-        let (front, _) = chunk.hash.0.split_first_chunk().unwrap();
-        ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*front) ^ u128::from(offset))) }
+        let (hash_prefix, _) = chunk.hash.0.split_first_chunk().unwrap();
+        ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*hash_prefix) ^ u128::from(offset))) }
     });
     let chunks = ChunkSource::Inline(refs.collect());
     Action::Upload(UploadOp::AddChunks(AddChunks {
-        upload: upload_id(n),
+        upload: upload_id(upload_number),
         offset,
         expected_bytes: None,
         chunks,
     }))
 }
 
-fn complete(n: u128, path: &str, chunks: &[Chunk]) -> Action {
+fn complete(upload_number: u128, path: &str, chunks: &[Chunk]) -> Action {
     let bytes = chunks.iter().map(|chunk| u64::from(chunk.size)).sum();
     let progress = UploadProgress { chunks: chunks.len() as u32, bytes, replaced: 0 };
     let root = hay_common::manifest::content_hash(chunks);
     Action::Upload(UploadOp::Complete(CompleteUpload {
-        upload: upload_id(n),
+        upload: upload_id(upload_number),
         path: path.to_owned(),
         progress,
         root,
@@ -60,8 +64,8 @@ impl World {
         self.act(Action::Upload(UploadOp::Begin(request))).map(drop)
     }
 
-    fn has_upload(&self, token: &TokenHash, n: u128) -> bool {
-        matches!(find(&self.rows, token.into(), upload_id(n)), Ok(UploadState::Open(_)))
+    fn has_upload(&self, token: &TokenHash, upload_number: u128) -> bool {
+        matches!(find(&self.rows, token.into(), upload_id(upload_number)), Ok(UploadState::Open(_)))
     }
 }
 
@@ -149,20 +153,20 @@ fn new_data_extends_upload_expiry() {
 #[test]
 fn received_data_counts_against_quota() {
     let mut world = World::new();
-    let limit = |hard_bytes| {
+    let set_byte_limit = |hard_bytes| {
         let change = Change::SetQuota { tenant: tenant(), quota: Quota { hard_bytes, ..Quota::default() } };
         Action::Administer(Administer { change, idempotency: None })
     };
-    world.act(limit(Some(2 * u64::from(PIECE_BYTES)))).unwrap();
+    world.act(set_byte_limit(Some(2 * u64::from(PIECE_BYTES)))).unwrap();
     let total_bytes = 3 * u64::from(PIECE_BYTES);
     assert_eq!(
         world.begin_upload(begin(1, "a", PIECES_MODE, Some(total_bytes))),
         Err(ErrorCode::QuotaExceeded)
     );
     world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
-    let piece = |n: u64| split_into_chunks(n, u64::from(PIECE_BYTES));
-    for n in 0..2 {
-        world.act(add_chunks(1, n * u64::from(PIECE_BYTES), piece(n))).unwrap();
+    let piece = |piece_number: u64| split_into_chunks(piece_number, u64::from(PIECE_BYTES));
+    for piece_number in 0..2 {
+        world.act(add_chunks(1, piece_number * u64::from(PIECE_BYTES), piece(piece_number))).unwrap();
     }
     assert_eq!(world.act(add_chunks(1, 2 * u64::from(PIECE_BYTES), piece(2))), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("other", with_copy(1, 1)), Err(ErrorCode::QuotaExceeded));
@@ -172,10 +176,10 @@ fn received_data_counts_against_quota() {
     assert_eq!(world.resolve("a", ChunkRange::default()).unwrap().1, 2 * u64::from(PIECE_BYTES));
     // Completion also works after the limit was lowered, because the bytes already count, whether in one
     // chunk or many.
-    world.act(limit(None)).unwrap();
+    world.act(set_byte_limit(None)).unwrap();
     world.begin_upload(begin(2, "b", PIECES_MODE, None)).unwrap();
     world.act(add_chunks(2, 0, piece(5))).unwrap();
-    world.act(limit(Some(1))).unwrap();
+    world.act(set_byte_limit(Some(1))).unwrap();
     world.act(complete(2, "b", &piece(5))).unwrap();
 }
 
@@ -183,9 +187,9 @@ fn received_data_counts_against_quota() {
 fn preconditions_are_checked_at_start_and_completion() {
     let mut world = World::new();
     let condition = Condition { if_none_match_any: true, ..Condition::default() };
-    let create_only = |n, path| {
-        let begun = begin(n, path, PIECES_MODE, Some(9));
-        BeginUpload { file: PutFile { condition: condition.clone(), ..begun.file }, ..begun }
+    let create_only = |upload_number, path| {
+        let request = begin(upload_number, path, PIECES_MODE, Some(9));
+        BeginUpload { file: PutFile { condition: condition.clone(), ..request.file }, ..request }
     };
     world.begin_upload(create_only(1, "a")).unwrap();
     world.act(add_chunks(1, 0, split_into_chunks(1, 9))).unwrap();
@@ -206,23 +210,24 @@ fn preconditions_are_checked_at_start_and_completion() {
 fn upload_is_private_to_its_principal() {
     let mut world = World::new();
     world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
-    let other = TokenHash([9; 32]);
+    let other_token = TokenHash([9; 32]);
     let row = TokenRow::new(PrincipalId::from_random(78), tenant(), Access::Write);
-    world.rows.insert(keys::token(&other), row.encode());
+    world.rows.insert(keys::token(&other_token), row.encode());
     for action in [
         add_chunks(1, 0, split_into_chunks(1, 9)),
         complete(1, "a", &[]),
         Action::Upload(UploadOp::Abort { upload: upload_id(1), started_by: None }),
     ] {
-        let command = ClientCommand { token: other, ..world.command(action) };
+        let command = ClientCommand { token: other_token, ..world.command(action) };
         assert_eq!(world.send(&command), Err(ErrorCode::NotFound));
     }
-    assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&other, 1));
+    assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&other_token, 1));
     let count_for = |token: &TokenHash| list(&world.rows, token.into(), None, 9).unwrap().0.len();
-    assert_eq!((count_for(&TOKEN), count_for(&other)), (1, 0));
+    assert_eq!((count_for(&TOKEN), count_for(&other_token)), (1, 0));
     let manifest = ManifestId(upload_id(1).0);
-    let reads = |token: &TokenHash| query::read_manifest(&world.rows, token, manifest, 0, 1).is_ok();
-    assert!(reads(&TOKEN) && !reads(&other));
+    let can_read_manifest =
+        |token: &TokenHash| query::read_manifest(&world.rows, token, manifest, 0, 1).is_ok();
+    assert!(can_read_manifest(&TOKEN) && !can_read_manifest(&other_token));
     let command = ClientCommand {
         token: READER,
         ..world.command(Action::Upload(UploadOp::Begin(begin(2, "b", PIECES_MODE, None))))
@@ -235,14 +240,14 @@ fn upload_is_private_to_its_principal() {
 fn manager_lists_and_aborts_other_uploads() {
     let mut world = World::with_two_tenants();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
-    let (a, b, tree) = (token(1), token(2), Some(tenant_id(1)));
-    for (n, path) in [(1, "open/x"), (2, "shut/x")] {
+    let (owner, grantee, tree) = (token(1), token(2), Some(tenant_id(1)));
+    for (id_seed, path) in [(1, "open/x"), (2, "shut/x")] {
         let put = PutFile {
-            entry_id: EntryId::from_random(n),
-            directory_seed: n << 9,
+            entry_id: EntryId::from_random(id_seed),
+            directory_seed: id_seed << 9,
             ..put(path, NewContent::Empty)
         };
-        world.act_as(a, Action::PutFile(put)).unwrap();
+        world.act_as(owner, Action::PutFile(put)).unwrap();
     }
     let permit = |path: &str, change| {
         let to = Grantee::Tenant { name: "b".into() };
@@ -250,37 +255,38 @@ fn manager_lists_and_aborts_other_uploads() {
     };
     for path in ["open/", "shut/"] {
         let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms: None };
-        world.act_as(a, permit(path, change)).unwrap();
+        world.act_as(owner, permit(path, change)).unwrap();
     }
-    let begun = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES_MODE, None)));
-    world.act_in(b, tenant_id(1), begun).unwrap();
-    world.act_in(b, tenant_id(1), add_chunks(1, 0, split_into_chunks(1, PIECE_BYTES.into()))).unwrap();
-    world.act_as(a, permit("shut/", PermissionChange::Revoke { relation: None })).unwrap();
+    let begin_action = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES_MODE, None)));
+    world.act_in(grantee, tenant_id(1), begin_action).unwrap();
+    world.act_in(grantee, tenant_id(1), add_chunks(1, 0, split_into_chunks(1, PIECE_BYTES.into()))).unwrap();
+    world.act_as(owner, permit("shut/", PermissionChange::Revoke { relation: None })).unwrap();
     // Further chunks are refused, although the grantee may still write elsewhere in the tree.
     let more = add_chunks(1, PIECE_BYTES.into(), split_into_chunks(2, PIECE_BYTES.into()));
-    assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_in(grantee, tenant_id(1), more), Err(ErrorCode::NotFound));
 
-    let list_all_uploads =
-        |world: &World, token, tree, after| code(list_all(&world.rows, Caller { token, tree }, after, 1));
-    assert_eq!(list_all_uploads(&world, b, tree, None), Err(ErrorCode::NotFound));
-    assert_eq!(list_all_uploads(&world, b, None, None), Ok((Vec::new(), false)));
-    let (found, more) = list_all_uploads(&world, a, None, None).unwrap();
+    let list_all_uploads = |world: &World, token, tree, after| {
+        with_error_code(list_all(&world.rows, Caller { token, tree }, after, 1))
+    };
+    assert_eq!(list_all_uploads(&world, grantee, tree, None), Err(ErrorCode::NotFound));
+    assert_eq!(list_all_uploads(&world, grantee, None, None), Ok((Vec::new(), false)));
+    let (found, more) = list_all_uploads(&world, owner, None, None).unwrap();
     let [upload] = found.as_slice() else { panic!("{found:?}") };
     assert_eq!((upload.id, upload.bytes, more), (upload_id(1), PIECE_BYTES.into(), false));
     assert_eq!(
-        list_all_uploads(&world, a, None, Some((upload.started_by, upload.id))),
+        list_all_uploads(&world, owner, None, Some((upload.started_by, upload.id))),
         Ok((Vec::new(), false))
     );
     let abort = |started_by| Action::Upload(UploadOp::Abort { upload: upload_id(1), started_by });
     assert_eq!(
-        world.act_as(a, abort(None)),
+        world.act_as(owner, abort(None)),
         Err(ErrorCode::NotFound),
         "the upload belongs to another principal"
     );
     let abort_as_manager = abort(Some(upload.started_by));
-    assert_eq!(world.act_in(b, tenant_id(1), abort_as_manager.clone()), Err(ErrorCode::NotFound));
-    assert_eq!(world.act_as(a, abort_as_manager), Ok(Answer::Abandoned));
-    assert_eq!(list_all_uploads(&world, a, None, None), Ok((Vec::new(), false)));
+    assert_eq!(world.act_in(grantee, tenant_id(1), abort_as_manager.clone()), Err(ErrorCode::NotFound));
+    assert_eq!(world.act_as(owner, abort_as_manager), Ok(Answer::Abandoned));
+    assert_eq!(list_all_uploads(&world, owner, None, None), Ok((Vec::new(), false)));
 }
 
 /// Otherwise a million one-byte chunks would take a million rows.
@@ -289,20 +295,20 @@ fn only_last_chunk_may_be_short() {
     let mut world = World::new();
     world.begin_upload(begin(1, "a", PIECES_MODE, None)).unwrap();
     let piece = u64::from(PIECE_BYTES);
-    let (done, refused) = (Ok(Answer::Added), Err(ErrorCode::InvalidArgument));
-    for (number, bytes, expected) in [
-        (2, 5, done),
+    let (accepted, refused) = (Ok(Answer::Added), Err(ErrorCode::InvalidArgument));
+    for (piece_number, bytes, expected) in [
+        (2, 5, accepted),
         (3, 5, refused),
         (3, piece, refused),
         (0, 5, refused),
-        (0, piece, done),
-        (2, piece, done),
-        (3, 1, done),
+        (0, piece, accepted),
+        (2, piece, accepted),
+        (3, 1, accepted),
     ] {
         assert_eq!(
-            world.act(add_chunks(1, number * piece, split_into_chunks(number, bytes))),
+            world.act(add_chunks(1, piece_number * piece, split_into_chunks(piece_number, bytes))),
             expected,
-            "{bytes} as {number}"
+            "{bytes} as {piece_number}"
         );
     }
 }
@@ -310,9 +316,13 @@ fn only_last_chunk_may_be_short() {
 #[test]
 fn uploads_paginate_and_are_limited() {
     let mut world = World::new();
-    for n in 0..UPLOADS_PER_PRINCIPAL_MAX as u128 {
-        let command =
-            world.command(Action::Upload(UploadOp::Begin(begin(n, "a", UploadMode::Sequential, None))));
+    for upload_number in 0..UPLOADS_PER_PRINCIPAL_MAX as u128 {
+        let command = world.command(Action::Upload(UploadOp::Begin(begin(
+            upload_number,
+            "a",
+            UploadMode::Sequential,
+            None,
+        ))));
         world.send(&command).unwrap();
     }
     let one_more = begin(1 << 40, "a", UploadMode::Sequential, None);
@@ -335,9 +345,10 @@ fn uploads_paginate_and_are_limited() {
 fn upload_page_is_bounded_by_bytes() {
     let mut world = World::new();
     let count = LIST_PAGE_BYTES_MAX / UPLOAD_METADATA_BYTES_MAX + 10;
-    for n in 0..count as u128 {
+    for upload_number in 0..count as u128 {
         let client_metadata = "n".repeat(UPLOAD_METADATA_BYTES_MAX);
-        let request = BeginUpload { client_metadata, ..begin(n, "a", UploadMode::Sequential, None) };
+        let request =
+            BeginUpload { client_metadata, ..begin(upload_number, "a", UploadMode::Sequential, None) };
         let command = world.command(Action::Upload(UploadOp::Begin(request)));
         world.send(&command).unwrap();
     }
@@ -352,17 +363,17 @@ fn upload_page_is_bounded_by_bytes() {
 #[test]
 fn uploads_are_removed_with_tenant() {
     let mut world = World::new();
-    let (other, tenant) = (TokenHash([9; 32]), TenantId::from_random(11));
+    let (other_token, tenant) = (TokenHash([9; 32]), TenantId::from_random(11));
     world.op(Op::Bootstrap(Bootstrap {
         tenant_name: "other".into(),
         tenant,
         root: EntryId::from_random(12),
         principal: PrincipalId::from_random(13),
-        token: other,
+        token: other_token,
     }));
     // The key must not be an administrator's, or the tenant could not be deleted.
     let row = TokenRow::new(PrincipalId::from_random(13), tenant, Access::Write);
-    world.rows.insert(keys::token(&other), row.encode());
+    world.rows.insert(keys::token(&other_token), row.encode());
     let tenant_keys: Vec<_> =
         world.rows.range(keys::tenant_keys(tenant)).map(|(key, _)| key.clone()).collect();
     for key in tenant_keys {
@@ -376,7 +387,7 @@ fn uploads_are_removed_with_tenant() {
         add_chunks(2, 0, split_into_chunks(2, 9)),
         complete(2, "b", &split_into_chunks(2, 9)),
     ] {
-        let command = ClientCommand { token: other, ..world.command(action) };
+        let command = ClientCommand { token: other_token, ..world.command(action) };
         world.send(&command).unwrap();
         check_invariants(&world.rows);
     }
@@ -389,8 +400,9 @@ fn uploads_are_removed_with_tenant() {
         check_invariants(&world.rows);
     }
     assert_eq!(world.counters().references, 0);
+    // The keys of all upload rows start with a byte in this range.
     assert!(
         world.rows.range(vec![0x80]..vec![0x90]).next().is_none(),
-        "upload rows of the deleted tenant remain"
+        "the deleted tenant must leave no upload rows"
     );
 }
