@@ -1,15 +1,19 @@
 //! Engine conformance tests for the audit log: records are written with their actions, and chains verify to
 //! the end.
 //!
-//! `TOKEN` is the administrator's token. A *chain* is the hash-linked audit records of one tenant and stream.
-//! A *denial* records refused requests.
+//! `TOKEN` is the administrator's token. `tenant()` is the administrator's tenant, and `other(1)` is tenant
+//! `t1`. A *tree* is the files and directories of one tenant.
+//!
+//! A *chain* is the hash-linked audit records of one tenant and *stream* (category of events). A *denial*
+//! records refused requests. Expected records are written as "action object outcome count".
 
 use hay_common::audit::{Action as AuditAction, Chain, Denied, Fault, Outcome, Record, Stream, Verifier};
 
 use super::*;
 use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::audit::{
-    Attempt, AuditedRead, CrossTenantRead, Denial, DenialGroup, DenialLog, SINCE, Target, is_due,
+    Attempt, AuditedRead, CrossTenantRead, Denial, DenialGroup, DenialLog, SINCE as AUDIT_LOG_VERSION,
+    Target, is_due,
 };
 use crate::limits::LOG_TIME_JUMP_MAX;
 
@@ -18,20 +22,21 @@ const RETENTION_MS: u64 = 600_000;
 /// The records of each chain, or the fault that verification found.
 pub type Log = BTreeMap<Chain, Result<Vec<Record>, Fault>>;
 
-/// Reads and verifies the whole log, page by page.
-pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
-    let mut request = AuditQuery { limit, ..AuditQuery::default() };
-    let (mut pending, mut all) = (BTreeMap::new(), Log::new());
+/// Reads and verifies the whole log, page by page. A `page_limit` of 0 selects the default size.
+pub fn verified(rows: &dyn Rows, page_limit: usize) -> Log {
+    let mut request = AuditQuery { limit: page_limit, ..AuditQuery::default() };
+    let (mut unfinished_chains, mut log) = (BTreeMap::new(), Log::new());
     loop {
         let page = read_audit_log(rows, &TOKEN, &request).unwrap();
         for part in page.parts {
-            let begin = || (Verifier::after(part.chain, part.dropped), Vec::new());
-            let (mut verifier, mut records) = pending.remove(&part.chain).unwrap_or_else(begin);
+            let start_chain = || (Verifier::after(part.chain, part.dropped), Vec::new());
+            let (mut verifier, mut records) =
+                unfinished_chains.remove(&part.chain).unwrap_or_else(start_chain);
             records.extend(part.records.iter().filter_map(|record| verifier.verify_next(record)));
             if part.is_end {
-                all.insert(part.chain, verifier.end(part.head).map(|()| records));
+                log.insert(part.chain, verifier.end(part.head).map(|()| records));
             } else {
-                pending.insert(part.chain, (verifier, records));
+                unfinished_chains.insert(part.chain, (verifier, records));
             }
         }
         match page.next {
@@ -39,8 +44,8 @@ pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
             None => break,
         }
     }
-    assert!(pending.is_empty(), "chain is truncated");
-    all
+    assert!(unfinished_chains.is_empty(), "chain is truncated");
+    log
 }
 
 /// A test driver that acts as an administrator.
@@ -58,7 +63,7 @@ impl<'e> AdminDriver<'e> {
         admin.op(Op::OpenSessions { sessions: vec![SessionId::from_random(9)] });
         admin.change(create_tenant(7)).unwrap();
         assert!(admin.log().is_empty(), "nothing is audited before the version is active");
-        admin.op(Op::ActivateVersion { version: SINCE });
+        admin.op(Op::ActivateVersion { version: AUDIT_LOG_VERSION });
         admin
     }
 
@@ -66,6 +71,7 @@ impl<'e> AdminDriver<'e> {
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0)
     }
 
+    /// Applies an operation on behalf of the administrator, with the request id `0xfe`.
     fn audited(&mut self, op: Op) -> Reply {
         self.op(Op::Audited(Audited { token: TOKEN, request: Some(0xfe), op: Box::new(op) }))
     }
@@ -85,7 +91,7 @@ impl<'e> AdminDriver<'e> {
         }
     }
 
-    /// Records `count` denials.
+    /// Records `count` denials. A chain retains at most `kept_max` denial records.
     pub fn refuse(&mut self, caller_token: Option<TokenHash>, count: u64, kept_max: u32) {
         let outcome = if caller_token.is_some() { Outcome::Forbidden } else { Outcome::Unauthenticated };
         let denied = vec![Denied {
@@ -98,14 +104,15 @@ impl<'e> AdminDriver<'e> {
         self.op(Op::RecordLegacyDenials { denied, kept_max });
     }
 
-    fn advance(&mut self, ms: u64) {
-        let until = self.wall_ms + ms;
-        while self.wall_ms < until {
-            self.wall_ms = until.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
+    fn advance(&mut self, duration_ms: u64) {
+        let target_ms = self.wall_ms + duration_ms;
+        while self.wall_ms < target_ms {
+            self.wall_ms = target_ms.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
             self.op(Op::Tick);
         }
     }
 
+    /// Reads and verifies the whole audit log.
     pub fn log(&self) -> Log {
         let log = view(self.engine, |rows| verified(rows, 0));
         assert_eq!(view(self.engine, |rows| verified(rows, 1)), log, "with one record per page");
@@ -125,19 +132,29 @@ impl<'e> AdminDriver<'e> {
     }
 }
 
-/// The id of tenant `n`, which is not the administrator's tenant.
-pub fn other(n: u128) -> TenantId {
-    TenantId::from_random(n << 64)
+/// The id of a numbered tenant, which is not the administrator's tenant.
+pub fn other(tenant_number: u128) -> TenantId {
+    TenantId::from_random(tenant_number << 64)
 }
 
-fn create_tenant(n: u128) -> Change {
-    Change::CreateTenant { name: format!("t{n}"), tenant: other(n), root: EntryId::from_random(n << 8) }
+fn create_tenant(tenant_number: u128) -> Change {
+    Change::CreateTenant {
+        name: format!("t{tenant_number}"),
+        tenant: other(tenant_number),
+        root: EntryId::from_random(tenant_number << 8),
+    }
 }
 
-fn create_key(n: u128, name: &str) -> Change {
-    let principal = PrincipalId::from_random(n << 8);
-    let token = TokenHash([n as u8 + 100; 32]);
-    Change::CreateKey { tenant: other(n), name: name.to_owned(), principal, token, access: Access::Read }
+fn create_key(tenant_number: u128, name: &str) -> Change {
+    let principal = PrincipalId::from_random(tenant_number << 8);
+    let token = TokenHash([tenant_number as u8 + 100; 32]);
+    Change::CreateKey {
+        tenant: other(tenant_number),
+        name: name.to_owned(),
+        principal,
+        token,
+        access: Access::Read,
+    }
 }
 
 /// Runs the audit log conformance tests on an engine.
@@ -158,18 +175,20 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     for _ in 0..2 {
         admin.audited(Op::ReleaseBackup { id });
     }
-    admin.refuse(None, 300, 100);
-    admin.refuse(Some(TokenHash([101; 32])), 2, 100);
-    let first =
+    let (laptop_token, max_denial_records) = (TokenHash([101; 32]), 100);
+    admin.refuse(None, 300, max_denial_records);
+    admin.refuse(Some(laptop_token), 2, max_denial_records);
+    let tenant_events =
         ["CreateTenant t1 Done 1", "CreateKey laptop Done 1", "SetQuota t1 Done 1"].map(str::to_owned);
-    assert_eq!(admin.chain_text(other(1), Stream::Admin), (1, first.to_vec()));
-    let backups = [format!("BeginBackup {id} Done 1"), format!("ReleaseBackup {id} Done 1")];
-    assert_eq!(admin.chain_text(CLUSTER, Stream::Admin), (1, backups.to_vec()));
+    assert_eq!(admin.chain_text(other(1), Stream::Admin), (1, tenant_events.to_vec()));
+    let backup_events = [format!("BeginBackup {id} Done 1"), format!("ReleaseBackup {id} Done 1")];
+    assert_eq!(admin.chain_text(CLUSTER, Stream::Admin), (1, backup_events.to_vec()));
     assert_eq!(admin.chain_text(CLUSTER, Stream::Denials).1, ["Read a/b Unauthenticated 300"]);
     assert_eq!(admin.chain_text(other(1), Stream::Denials).1, ["Read a/b Forbidden 2"]);
     let log = admin.log();
     let key_record = &log[&Chain { tenant: other(1), stream: Stream::Admin }].as_ref().unwrap()[1];
     let event = &key_record.event;
+    // The record names the administrator's principal and request. `other` is the acting tenant.
     assert_eq!((event.principal, event.request), (Some(PrincipalId::from_random(3)), Some(0xfe)));
     assert_eq!(event.other, Some(tenant()));
     assert!(event.detail.ends_with("may read"), "{}", event.detail);
@@ -177,19 +196,21 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     admin.advance(RETENTION_MS / 2);
     admin.change(Change::DeleteTenant { tenant: other(1) }).unwrap();
     admin.change(create_tenant(2)).unwrap();
-    admin.engine.restart(true);
+    admin.engine.restart(AFTER_CRASH);
     assert_eq!(admin.chain_text(other(1), Stream::Admin).1.last().unwrap(), "DeleteTenant t1 Done 1");
 
     // The oldest records expire, and the rest still verify.
-    let due = |admin: &AdminDriver<'_>| view(admin.engine, |rows| is_due(rows, RETENTION_MS).unwrap());
-    assert!(!due(&admin));
+    let is_expiry_due =
+        |admin: &AdminDriver<'_>| view(admin.engine, |rows| is_due(rows, RETENTION_MS).unwrap());
+    assert!(!is_expiry_due(&admin));
     admin.advance(RETENTION_MS / 2);
-    assert!(due(&admin));
+    assert!(is_expiry_due(&admin));
     let expire = |admin: &mut AdminDriver<'_>, max| admin.op(Op::ExpireAudit { kept_ms: RETENTION_MS, max });
     assert_eq!(expire(&mut admin, 1), Reply::Progress { done: 1, more: true });
+    // A partly expired log still verifies.
     admin.log();
     assert!(matches!(expire(&mut admin, 100), Reply::Progress { more: false, .. }));
-    assert!(!due(&admin));
+    assert!(!is_expiry_due(&admin));
     assert_eq!(admin.chain_text(other(1), Stream::Admin), (4, vec!["DeleteTenant t1 Done 1".to_owned()]));
     assert_eq!(admin.chain_text(CLUSTER, Stream::Admin), (0, vec![]));
     admin.audited(Op::BeginBackup { id, keep_ms: 1_000 });
@@ -213,10 +234,10 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
         (1, vec!["Read a/b Done 1".to_owned(); 2])
     );
     // One command records the reads of several gateway requests.
-    let read = |n| AuditedRead {
+    let read = |request_id| AuditedRead {
         token: TOKEN,
-        request: Some(n),
-        path: format!("c/{n}"),
+        request: Some(request_id),
+        path: format!("c/{request_id}"),
         entry: EntryId::from_random(8),
     };
     let reads = vec![read(1), AuditedRead { token: TokenHash([9; 32]), ..read(2) }, read(3)];
@@ -237,18 +258,19 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
         count: 2,
         path: "a/b".to_owned(),
     };
-    let owners = [other(2), other(1), tenant()].map(DenialLog::Owner);
+    let owner_logs = [other(2), other(1), tenant()].map(DenialLog::Owner);
     let denials =
-        owners.into_iter().chain([DenialLog::Caller(Target::Opened(other(2)))]).map(denial).collect();
+        owner_logs.into_iter().chain([DenialLog::Caller(Target::Opened(other(2)))]).map(denial).collect();
     admin.op(Op::RecordDenials { denials, kept_max: 100 });
     assert_eq!(admin.chain_text(other(2), Stream::Denials).1, ["Write a/b Forbidden 2"]);
     assert_eq!(admin.chain_text(tenant(), Stream::Denials).1, ["Write tenant:t2/a/b Forbidden 2"]);
     assert_eq!(admin.chain_text(other(1), Stream::Denials), (0, vec![]));
 
     // The number of denial records is bounded, however many denials there are.
-    for n in 1..=10 {
-        admin.refuse(None, n, 3);
+    let max_denial_records = 3;
+    for count in 1..=10 {
+        admin.refuse(None, count, max_denial_records);
     }
-    let last = (8..=10).map(|n| format!("Read a/b Unauthenticated {n}")).collect();
-    assert_eq!(admin.chain_text(CLUSTER, Stream::Denials), (9, last));
+    let newest_denials = (8..=10).map(|count| format!("Read a/b Unauthenticated {count}")).collect();
+    assert_eq!(admin.chain_text(CLUSTER, Stream::Denials), (9, newest_denials));
 }

@@ -1,16 +1,22 @@
 //! Engine conformance tests for usage metering and charging.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. `TOKEN` is the
-//! administrator's token. To *drain* a manifest (the chunk list of a large file) is to release its chunk
-//! references. *Log time* is the clock that is replicated through the log. A *share* lets other tenants
-//! *import* files without copying their bytes; its *reference* is the secret that they present. A *merge*
-//! moves references from one copy (the *loser*) to another (the *winner*). A metering *round* apportions each
-//! content's bytes among its *holders*, the tenants that reference it.
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Tests number both: `chunk(7)` is content 7 and has 100 + 7 bytes, `copy(30)` is copy 30, and `with_copy(7,
+//! 30)` uploads content 7 as copy 30. `without_copy(7)` names it by hash only. A *merge* moves references
+//! from one copy (the *loser*) to another (the *winner*).
+//!
+//! Tenants are numbered too (tenant 1 is named `t1`). Driver methods take the acting tenant, or its token,
+//! first. `TOKEN` is the administrator's token. `view` runs a query on the stored rows. *Log time* is the
+//! clock that is replicated through the log. A *share* lets other tenants *import* files without copying
+//! their bytes.
+//!
+//! A metering *round* apportions each content's bytes among its *holders*, the tenants that reference it. A
+//! tenant's *meter* accumulates its usage over time; it is *stale* until it has been run for the latest day
+//! and round.
 
 use hay_common::charging::Charging;
 
-use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
 use super::*;
 use crate::charging::apportion::page;
 use crate::charging::contents::content;
@@ -23,6 +29,7 @@ use crate::shares::CreateShare;
 
 pub const DAY_MS: u64 = 24 * 3_600_000;
 
+/// The number of items that a background step processed.
 fn progress_count(reply: Reply) -> u64 {
     match reply {
         Reply::Progress { done, .. } => done,
@@ -39,22 +46,23 @@ pub fn set_charging_mode(driver: &mut MultiTenant<'_>, mode: Charging) {
     driver.administer(Change::SetCharging { mode }).unwrap();
 }
 
-/// Does the work of the metering job in the smallest steps: pages of `max` references, and one tenant per
-/// command.
-pub fn run_metering(driver: &mut MultiTenant<'_>, max: usize) {
+/// Does the work of the metering job in the smallest steps: pages of `page_size` references, and one tenant
+/// per command.
+pub fn run_metering(driver: &mut MultiTenant<'_>, page_size: usize) {
     loop {
         let ChargingRow { mode, mut cursor, .. } = charging_state(driver);
         if mode == Charging::Full {
             break;
         }
         let from = cursor.map_or(ContentHash([0; 32]), |cursor| cursor.from);
-        let found = view(driver.engine, |rows| page(rows, mode, &from, max).unwrap());
-        let end = found.next.map_or(Next::End, Next::From);
-        let mut parts = found.charges.chunks(1).peekable();
+        let apportioned = view(driver.engine, |rows| page(rows, mode, &from, page_size).unwrap());
+        let after_page = apportioned.next.map_or(Next::End, Next::From);
+        let mut batches = apportioned.charges.chunks(1).peekable();
         loop {
-            let found = parts.next().unwrap_or_default().to_vec();
-            let next = if parts.peek().is_some() { Next::Same } else { end };
-            let step = Op::Meter(Metering::Apportion(ChargeBatch { mode, cursor, charges: found, next }));
+            let charges = batches.next().unwrap_or_default().to_vec();
+            // `Next::Same` keeps the cursor on this page, because more of its charges follow.
+            let next = if batches.peek().is_some() { Next::Same } else { after_page };
+            let step = Op::Meter(Metering::Apportion(ChargeBatch { mode, cursor, charges, next }));
             assert_eq!(progress_count(driver.op(step.clone())), 1);
             if cursor.is_some() {
                 assert_eq!(progress_count(driver.op(step)), 0, "a repeated command counts once");
@@ -64,16 +72,16 @@ pub fn run_metering(driver: &mut MultiTenant<'_>, max: usize) {
                 break;
             }
         }
-        if end == Next::End {
+        if after_page == Next::End {
             break;
         }
     }
-    let mut after = None;
+    let mut last_tenant = None;
     loop {
-        let (tenants, next) = view(driver.engine, |rows| stale_meters(rows, after, 2).unwrap());
+        let (tenants, next) = view(driver.engine, |rows| stale_meters(rows, last_tenant, 2).unwrap());
         progress_count(driver.op(Op::Meter(Metering::Run { tenants })));
-        after = next;
-        if after.is_none() {
+        last_tenant = next;
+        if last_tenant.is_none() {
             break;
         }
     }
@@ -101,28 +109,31 @@ pub fn chargeable_by_tenant(driver: &MultiTenant<'_>) -> BTreeMap<TenantId, Opti
         .collect()
 }
 
-/// The usage report of tenant `n`, from the day of `from_ms` onwards.
-pub fn usage_report(driver: &MultiTenant<'_>, n: u8, from_ms: u64) -> UsageReport {
-    let period = Period { tenant: Some(tenant_id(n)), from_ms, to_ms: driver.wall_ms };
-    view(driver.engine, |rows| code(report(rows, &TOKEN, period))).unwrap()
+/// The usage report of `tenant`, from the day of `from_ms` onwards.
+pub fn usage_report(driver: &MultiTenant<'_>, tenant: u8, from_ms: u64) -> UsageReport {
+    let period = Period { tenant: Some(tenant_id(tenant)), from_ms, to_ms: driver.wall_ms };
+    view(driver.engine, |rows| with_error_code(report(rows, &TOKEN, period))).unwrap()
 }
 
+/// Lists the contents that `tenant` imported from others (`Side::From`) or that others imported from it
+/// (`Side::To`), each with the other tenant. `only_content` limits the list to one content.
 fn list_shared_contents(
     driver: &MultiTenant<'_>,
-    n: u8,
+    tenant: u8,
     side: Side,
-    hash: Option<u64>,
+    only_content: Option<u64>,
 ) -> Vec<(ContentHash, TenantId, ShareType)> {
-    let (mut all, mut after) = (Vec::new(), Vec::new());
+    let (mut listed, mut after) = (Vec::new(), Vec::new());
     loop {
-        let hash = hash.map(|n| chunk(n).hash);
+        let hash = only_content.map(|content| chunk(content).hash);
         let request = SharedQuery { side, hash, after: after.clone(), limit: 1 };
-        let caller = Caller { token: token(n), tree: None };
-        let (found, next) = view(driver.engine, |rows| code(contents(rows, caller, &request))).unwrap();
-        all.extend(found.iter().map(|found| (found.hash, found.other, found.row.share_type)));
+        let caller = Caller { token: token(tenant), tree: None };
+        let (page_items, next) =
+            view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
+        listed.extend(page_items.iter().map(|shared| (shared.hash, shared.other, shared.row.share_type)));
         match next {
             Some(next) => after = next,
-            None => return all,
+            None => return listed,
         }
     }
 }
@@ -131,17 +142,17 @@ fn list_shared_contents(
 pub fn check_charging(engine: &mut dyn Engine) {
     let mut driver = MultiTenant::open(engine, 3);
     let started_ms = driver.wall_ms;
-    for n in 1..=3 {
+    for tenant in 1..=3 {
         // Each tenant stores its own copy of the same content.
         driver.wall_ms += 10;
-        driver.put(n, "same", with_copy(7, 100 + u128::from(n)));
+        driver.put(tenant, "same", with_copy(7, 100 + u128::from(tenant)));
     }
     driver.put(3, "again", without_copy(7));
     driver.put(3, "own", with_copy(8, 200));
     let charged_bytes = |driver: &mut MultiTenant<'_>| {
         run_metering(driver, 2);
         let chargeable_by_tenant = chargeable_by_tenant(driver);
-        [1, 2, 3].map(|n| chargeable_by_tenant[&tenant_id(n)])
+        [1, 2, 3].map(|tenant| chargeable_by_tenant[&tenant_id(tenant)])
     };
     assert_eq!(charged_bytes(&mut driver), [None; 3], "in mode `full`, each tenant pays for its own files");
     set_charging_mode(&mut driver, Charging::FirstOwner);
@@ -153,53 +164,59 @@ pub fn check_charging(engine: &mut dyn Engine) {
     assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
 
     // Only an administrator can see who has a content.
-    let content_report = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
-    let refs: Vec<_> = content_report
+    let content_report =
+        view(driver.engine, |rows| with_error_code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
+    let holders: Vec<_> = content_report
         .tenants
         .iter()
-        .map(|t| (t.name.clone().unwrap(), t.references, t.charged_bytes))
+        .map(|holder| (holder.name.clone().unwrap(), holder.references, holder.charged_bytes))
         .collect();
-    assert_eq!(refs, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
+    assert_eq!(holders, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
     assert_eq!((content_report.size, content_report.copies.len()), (107, 3));
-    let refused = view(driver.engine, |rows| code(content(rows, &token(1), &chunk(7).hash)));
+    let refused = view(driver.engine, |rows| with_error_code(content(rows, &token(1), &chunk(7).hash)));
     assert_eq!(refused, Err(ErrorCode::Forbidden));
-    let unknown = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(99).hash)));
+    let unknown = view(driver.engine, |rows| with_error_code(content(rows, &TOKEN, &chunk(99).hash)));
     assert_eq!(unknown, Err(ErrorCode::NotFound));
 
     // Merging copies does not change the charges.
     let merge = Merge { hash: chunk(7).hash, winner: copy(102).id, loser: copy(101).id, max: 9 };
     assert_eq!(progress_count(driver.op(Op::Merge(merge))), 1);
-    driver.engine.restart(true);
+    driver.engine.restart(AFTER_CRASH);
     assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
-    driver.act(1, delete("same", false)).unwrap();
+    driver.act(1, delete("same", NOT_RECURSIVE)).unwrap();
     assert_eq!(charged_bytes(&mut driver), [Some(0), Some(107), Some(108)], "the next holder pays");
     driver.wall_ms += 10;
     driver.put(1, "same", with_copy(7, 300));
     assert_eq!(charged_bytes(&mut driver), [Some(0), Some(107), Some(108)], "a returning holder sorts last");
     set_charging_mode(&mut driver, Charging::Split);
+    // The three holders split the 107 bytes of content 7. Tenant 3 alone holds content 8.
     assert_eq!(charged_bytes(&mut driver), [Some(35), Some(36), Some(36 + 108)]);
 
     // Metering is exact to the millisecond across midnight.
     tick(&mut driver, 0);
-    let day_ms = started_ms - started_ms % DAY_MS;
-    while driver.wall_ms < day_ms + DAY_MS + 60_000 {
+    let midnight_ms = started_ms - started_ms % DAY_MS;
+    while driver.wall_ms < midnight_ms + DAY_MS + 60_000 {
         tick(&mut driver, 60_000);
     }
     let now_ms = driver.wall_ms;
     let days = usage_report(&driver, 3, started_ms).days;
-    let [(first, before), (second, after)] = days[..] else { panic!("{days:?}") };
-    assert_eq!((first, second), (day_ms, day_ms + DAY_MS));
-    let [first_day_ms, second_day_ms] =
-        [day_ms + DAY_MS - started_ms, now_ms - day_ms - DAY_MS].map(u128::from);
-    assert_eq!((before.stored, before.charged), (322 * first_day_ms, 144 * first_day_ms));
+    let [(first_start_ms, first_usage), (second_start_ms, second_usage)] = days[..] else {
+        panic!("{days:?}")
+    };
+    assert_eq!((first_start_ms, second_start_ms), (midnight_ms, midnight_ms + DAY_MS));
+    let [first_duration_ms, second_duration_ms] =
+        [midnight_ms + DAY_MS - started_ms, now_ms - midnight_ms - DAY_MS].map(u128::from);
+    // Tenant 3 stores 107 + 107 + 108 = 322 bytes and is charged for 36 + 108 = 144. The daily totals are in
+    // byte-milliseconds.
+    assert_eq!((first_usage.stored, first_usage.charged), (322 * first_duration_ms, 144 * first_duration_ms));
     assert_eq!(
-        (after.stored, after.charged, after.bytes, after.files),
-        (322 * second_day_ms, 144 * second_day_ms, 322, 3)
+        (second_usage.stored, second_usage.charged, second_usage.bytes, second_usage.files),
+        (322 * second_duration_ms, 144 * second_duration_ms, 322, 3)
     );
     assert_eq!(
         view(driver.engine, |rows| stale_meters(rows, None, 9).unwrap()).0.len(),
         4,
-        "the day has ended for all tenants"
+        "the meters of the three tenants and the administrator's tenant should be stale after midnight"
     );
     run_metering(&mut driver, 9);
     assert_eq!(
@@ -207,11 +224,14 @@ pub fn check_charging(engine: &mut dyn Engine) {
         days,
         "the report is unchanged once the rows are written"
     );
-    let others = Period { tenant: Some(tenant_id(2)), from_ms: started_ms, to_ms: now_ms };
-    let refused = view(driver.engine, |rows| code(report(rows, &token(1), others)));
+    let other_tenant_period = Period { tenant: Some(tenant_id(2)), from_ms: started_ms, to_ms: now_ms };
+    let refused = view(driver.engine, |rows| with_error_code(report(rows, &token(1), other_tenant_period)));
     assert_eq!(refused, Err(ErrorCode::Forbidden));
-    let own = Period { tenant: None, ..others };
-    assert_eq!(view(driver.engine, |rows| code(report(rows, &token(3), own))).unwrap().days, days);
+    let own_period = Period { tenant: None, ..other_tenant_period };
+    assert_eq!(
+        view(driver.engine, |rows| with_error_code(report(rows, &token(3), own_period))).unwrap().days,
+        days
+    );
 
     // An imported content is indexed for both tenants as long as the importer has it.
     let share_with_t2 = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("own", 1) };
@@ -219,8 +239,9 @@ pub fn check_charging(engine: &mut dyn Engine) {
     driver.import(2, 1, "theirs").unwrap();
     assert_eq!(usage_report(&driver, 2, now_ms).days[0].1.shared_in, 108);
     assert_eq!(usage_report(&driver, 3, now_ms).days[0].1.shared_out, 108);
-    let from = (chunk(8).hash, tenant_id(3), ShareType::Explicit);
-    assert_eq!(list_shared_contents(&driver, 2, Side::From, None), [from]);
+    // `Side::From` lists what the tenant imported, and `Side::To` what others imported from it.
+    let imported_from_t3 = (chunk(8).hash, tenant_id(3), ShareType::Explicit);
+    assert_eq!(list_shared_contents(&driver, 2, Side::From, None), [imported_from_t3]);
     assert_eq!(list_shared_contents(&driver, 2, Side::From, Some(7)), []);
     assert_eq!(
         list_shared_contents(&driver, 3, Side::To, Some(8)),
@@ -230,7 +251,7 @@ pub fn check_charging(engine: &mut dyn Engine) {
         list_shared_contents(&driver, 1, Side::From, None).is_empty()
             && list_shared_contents(&driver, 3, Side::From, None).is_empty()
     );
-    driver.act(2, delete("theirs", false)).unwrap();
+    driver.act(2, delete("theirs", NOT_RECURSIVE)).unwrap();
     assert!(
         list_shared_contents(&driver, 2, Side::From, None).is_empty()
             && list_shared_contents(&driver, 3, Side::To, None).is_empty()
@@ -261,7 +282,7 @@ pub fn check_charging(engine: &mut dyn Engine) {
     assert_eq!(usage_report(&driver, 2, started_ms).days.len(), 1, "only today is left");
     let deleted_period = Period { tenant: Some(tenant_id(3)), from_ms: started_ms, to_ms: now_ms };
     assert_eq!(
-        view(driver.engine, |rows| code(report(rows, &TOKEN, deleted_period))),
+        view(driver.engine, |rows| with_error_code(report(rows, &TOKEN, deleted_period))),
         Err(ErrorCode::NotFound)
     );
     let remaining_days = rows_of::<DailyUsage>(&dump(driver.engine), Family::UsageDay);

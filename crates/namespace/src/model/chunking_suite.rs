@@ -1,14 +1,20 @@
 //! Engine conformance tests for content-defined chunking policies, and for uploads that are rechunked at
 //! completion.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first.
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Tests number both: `chunk(7)` is content 7 and has 100 + 7 bytes, `copy(30)` is copy 30, and `with_copy(7,
+//! 30)` uploads content 7 as copy 30. `part(61, size)` is content 61 with the given size. `references` counts
+//! the uses of contents by files. A *manifest* is the chunk list of a large file.
+//!
+//! Tenants are numbered too (tenant 1 is named `t1`). Driver methods take the acting tenant, or its token,
+//! first. A *tree* is the files and directories of one tenant. `view` runs a query on the stored rows. To
+//! *rechunk* an upload is to split its bytes again at content-defined boundaries.
 
 use hay_common::chunking::Chunking;
 use hay_common::ids::UploadId;
 use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 
-use super::multi_tenant::{MultiTenant, code, tenant_id, token};
+use super::multi_tenant::{MultiTenant, tenant_id, token, with_error_code};
 use super::upload_history::{part, split_into_chunks};
 use super::*;
 use crate::chunking::{SetChunking, at_path};
@@ -21,15 +27,17 @@ const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 const CONTENT_DEFINED: Option<Chunking> = Some(Chunking::Content);
 
 impl MultiTenant<'_> {
-    fn set_chunking(&mut self, n: u8, path: &str, chunking: Option<Chunking>) -> Result<(), ErrorCode> {
-        let request = SetChunking { tenant: tenant_id(n), path: path.to_owned(), chunking };
+    fn set_chunking(&mut self, tenant: u8, path: &str, chunking: Option<Chunking>) -> Result<(), ErrorCode> {
+        let request = SetChunking { tenant: tenant_id(tenant), path: path.to_owned(), chunking };
         self.administer(Change::Chunking(request)).map(drop)
     }
 
-    /// The chunking policy that `check_put` returns for a file of tenant `n`.
-    fn chunking_for(&self, n: u8, path: &str, size: Option<u64>) -> Chunking {
+    /// The chunking policy that `check_put` returns for a file of `tenant`.
+    fn chunking_for(&self, tenant: u8, path: &str, size: Option<u64>) -> Chunking {
         let (request, incoming) = (put(path, NewContent::Empty), ContentHint { known: None, size });
-        view(self.engine, |rows| code(check_put(rows, &token(n), &request, incoming, None))).unwrap().chunking
+        view(self.engine, |rows| with_error_code(check_put(rows, &token(tenant), &request, incoming, None)))
+            .unwrap()
+            .chunking
     }
 }
 
@@ -44,11 +52,12 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
     driver.put(1, "a/b/e", NewContent::Empty);
     assert_eq!(driver.chunking_for(1, "a/b/x", None), Chunking::Fixed);
     assert_eq!(driver.set_chunking(1, "nowhere/", CONTENT_DEFINED), Err(ErrorCode::NotFound));
+    // Tenant 9 does not exist.
     assert_eq!(driver.set_chunking(9, "", CONTENT_DEFINED), Err(ErrorCode::NotFound));
-    let own = SetChunking { tenant: tenant_id(1), path: String::new(), chunking: CONTENT_DEFINED };
-    let own = Administer { change: Change::Chunking(own), idempotency: None };
+    let set_policy = SetChunking { tenant: tenant_id(1), path: String::new(), chunking: CONTENT_DEFINED };
+    let by_tenant = Administer { change: Change::Chunking(set_policy), idempotency: None };
     assert_eq!(
-        driver.act(1, Action::Administer(own)),
+        driver.act(1, Action::Administer(by_tenant)),
         Err(ErrorCode::Forbidden),
         "only administrators may set the policy"
     );
@@ -77,16 +86,17 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
     };
     driver.act(1, Action::Rename(rename)).unwrap();
     assert_eq!(chunking_at(driver, "moved/b/x"), Chunking::Fixed, "the policy follows the rename");
-    driver.engine.restart(true);
-    let (policy, all) =
-        view(driver.engine, |rows| code(at_path(rows, (&token(1)).into(), "moved/b/x"))).unwrap();
+    driver.engine.restart(AFTER_CRASH);
+    let (policy, all_policies) =
+        view(driver.engine, |rows| with_error_code(at_path(rows, (&token(1)).into(), "moved/b/x"))).unwrap();
     assert_eq!(policy.map(|policy| policy.path), Some("moved/b/".to_owned()));
-    assert_eq!(all.len(), 2);
+    assert_eq!(all_policies.len(), 2);
+    // Finish moving the renamed directory's rows.
     while let Reply::Progress { more: true, .. } =
         driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 10 })
     {}
     assert_eq!(chunking_at(driver, "a/b/x"), Chunking::Content);
-    driver.act(1, delete("moved/", true)).unwrap();
+    driver.act(1, delete("moved/", RECURSIVE)).unwrap();
     assert_eq!(
         chunking_at(driver, "moved/b/x"),
         Chunking::Content,
@@ -115,25 +125,27 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
         client_metadata: "before".to_owned(),
         ttl_ms: 60_000,
     };
-    let act = |driver: &mut MultiTenant<'_>, request| driver.act(2, Action::Upload(request));
-    act(driver, UploadOp::Begin(begin)).unwrap();
-    let with_new_copy =
-        |(nth, chunk): (usize, Chunk)| ChunkRef { chunk, new_copy: Some(copy(5_100 + nth as u128)) };
+    let upload_op = |driver: &mut MultiTenant<'_>, request| driver.act(2, Action::Upload(request));
+    upload_op(driver, UploadOp::Begin(begin)).unwrap();
+    let with_new_copy = |(copy_number, chunk): (usize, Chunk)| ChunkRef {
+        chunk,
+        new_copy: Some(copy(5_100 + copy_number as u128)),
+    };
     let received =
         split_into_chunks(51, 2 * CHUNK_BYTES).into_iter().enumerate().map(with_new_copy).collect();
     let add_chunks =
         AddChunks { upload, offset: 0, expected_bytes: Some(0), chunks: ChunkSource::Inline(received) };
-    act(driver, UploadOp::AddChunks(add_chunks)).unwrap();
+    upload_op(driver, UploadOp::AddChunks(add_chunks)).unwrap();
 
     // The tenant already has the second chunk.
     let chunks = [part(61, CHUNK_BYTES / 2), part(52, CHUNK_BYTES), part(62, CHUNK_BYTES / 2)];
     let manifest = ManifestId::from_random(0x52);
-    let stored = [
+    let chunk_refs = [
         with_new_copy((10, chunks[0])),
         ChunkRef { chunk: chunks[1], new_copy: None },
         with_new_copy((11, chunks[2])),
     ];
-    let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: stored.to_vec() };
+    let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: chunk_refs.to_vec() };
     driver.act(2, Action::AddReferences(add)).unwrap();
     let content =
         |size| NewContent::Manifest { id: manifest, root: content_hash(&chunks), chunk_count: 3, size };
@@ -144,23 +156,27 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     };
     let complete = |progress, size| complete_with(progress, content(size));
     // A single chunk that was stored only for this command.
-    let single_chunk = |n: usize| NewContent::Chunk(with_new_copy((n, part(63, 5))));
-    let queued = |driver: &MultiTenant<'_>| driver.counters().delete_queue;
-    let stale = UploadProgress { replaced: 1, ..progress };
-    assert_eq!(act(driver, complete(stale, 2 * CHUNK_BYTES)), Err(ErrorCode::UploadConflict));
-    assert_eq!(act(driver, complete(progress, CHUNK_BYTES)), Err(ErrorCode::InvalidArgument));
-    let before = queued(driver);
-    assert_eq!(act(driver, complete_with(progress, single_chunk(20))), Err(ErrorCode::InvalidArgument));
-    assert_eq!(queued(driver), before + 1, "the unused copy is queued for collection");
-    let answer = act(driver, complete(progress, 2 * CHUNK_BYTES)).unwrap();
-    assert_eq!(act(driver, complete(progress, 2 * CHUNK_BYTES)), Ok(answer), "retry after a lost reply");
-    let before = queued(driver);
+    let single_chunk = |copy_number: usize| NewContent::Chunk(with_new_copy((copy_number, part(63, 5))));
+    let delete_queue_length = |driver: &MultiTenant<'_>| driver.counters().delete_queue;
+    let stale_progress = UploadProgress { replaced: 1, ..progress };
+    assert_eq!(upload_op(driver, complete(stale_progress, 2 * CHUNK_BYTES)), Err(ErrorCode::UploadConflict));
+    assert_eq!(upload_op(driver, complete(progress, CHUNK_BYTES)), Err(ErrorCode::InvalidArgument));
+    let queued_before = delete_queue_length(driver);
+    assert_eq!(upload_op(driver, complete_with(progress, single_chunk(20))), Err(ErrorCode::InvalidArgument));
+    assert_eq!(delete_queue_length(driver), queued_before + 1, "the unused copy is queued for collection");
+    let answer = upload_op(driver, complete(progress, 2 * CHUNK_BYTES)).unwrap();
     assert_eq!(
-        act(driver, complete_with(progress, single_chunk(21))),
+        upload_op(driver, complete(progress, 2 * CHUNK_BYTES)),
+        Ok(answer),
+        "retry after a lost reply"
+    );
+    let queued_before = delete_queue_length(driver);
+    assert_eq!(
+        upload_op(driver, complete_with(progress, single_chunk(21))),
         Ok(answer),
         "another gateway was slower"
     );
-    assert_eq!(queued(driver), before + 1, "the slower gateway's copy is collected");
+    assert_eq!(delete_queue_length(driver), queued_before + 1, "the slower gateway's copy is collected");
     let Ok(UploadState::Done(done)) = view(driver.engine, |rows| find(rows, (&token(2)).into(), upload))
     else {
         panic!("the upload is not complete")
@@ -176,7 +192,8 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     );
     let request = ChunkRange { count: 9, ..ChunkRange::default() };
     let (entry, located) =
-        view(driver.engine, |rows| code(query::resolve(rows, &token(2), "large", request))).unwrap();
+        view(driver.engine, |rows| with_error_code(query::resolve(rows, &token(2), "large", request)))
+            .unwrap();
     assert_eq!(located.iter().map(|located| located.chunk).collect::<Vec<_>>(), chunks);
     assert_eq!(entry.content_hash, Some(content_hash(&chunks)));
 }

@@ -1,4 +1,6 @@
 //! A test client that mirrors a tree from its change feed alone. The mirror must always equal the tree.
+//!
+//! A *tree* is the files and directories of one tenant, and its *feed* is the numbered list of changes to it.
 
 use super::*;
 use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
@@ -16,14 +18,18 @@ pub struct Follower {
 }
 
 /// Lists the tree from the rows.
-fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, MirroredEntry> {
+fn list_tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, MirroredEntry> {
     let query = ListQuery { recursive: true, limit: 10_000, ..ListQuery::default() };
     let (entries, more) = query::list(rows, token, &query).unwrap();
     assert!(!more, "test trees fit in one page");
-    let file = |size| move |hash| FileSummary { hash, size };
-    entries.into_iter().map(|e| (e.path, (e.id, e.content_hash.map(file(e.size))))).collect()
+    let summary_with_size = |size| move |hash| FileSummary { hash, size };
+    entries
+        .into_iter()
+        .map(|entry| (entry.path, (entry.id, entry.content_hash.map(summary_with_size(entry.size)))))
+        .collect()
 }
 
+/// Reads one page of the feed.
 pub fn page(
     rows: &dyn Rows,
     token: &TokenHash,
@@ -43,9 +49,9 @@ impl Follower {
     /// Lists the tree and starts following it.
     pub fn begin(engine: &dyn Engine, token: TokenHash) -> Self {
         view(engine, |rows| {
-            let now = page(rows, &token, Since::Now, "", 1).unwrap();
-            assert!(now.changes.is_empty() && !now.more);
-            Self { token, tree: tree(rows, &token), cursor: now.next }
+            let empty_page = page(rows, &token, Since::Now, "", 1).unwrap();
+            assert!(empty_page.changes.is_empty() && !empty_page.more);
+            Self { token, tree: list_tree(rows, &token), cursor: empty_page.next }
         })
     }
 
@@ -61,8 +67,8 @@ impl Follower {
             for record in &page.changes {
                 self.apply(&record.row.change);
             }
-            let last = page.changes.last().map_or(self.cursor, |record| record.cursor);
-            assert_eq!(page.next, last, "an unfiltered read skips no changes");
+            let last_cursor = page.changes.last().map_or(self.cursor, |record| record.cursor);
+            assert_eq!(page.next, last_cursor, "an unfiltered read skips no changes");
             self.cursor = page.next;
             if !page.more {
                 return Ok(());
@@ -72,18 +78,19 @@ impl Follower {
 
     /// Asserts that the mirror equals the tree.
     pub fn check(&self, engine: &dyn Engine) {
-        let now = view(engine, |rows| tree(rows, &self.token));
-        assert_eq!(self.tree, now, "the mirror differs from the tree");
+        let actual_tree = view(engine, |rows| list_tree(rows, &self.token));
+        assert_eq!(self.tree, actual_tree, "the mirror differs from the tree");
     }
 
     fn apply(&mut self, change: &TreeChange) {
-        let is_below = |path: &str, removed: &str| {
-            path == removed || (removed.ends_with('/') && path.starts_with(removed))
+        let is_at_or_below = |path: &str, ancestor: &str| {
+            path == ancestor || (ancestor.ends_with('/') && path.starts_with(ancestor))
         };
         match change {
             TreeChange::Put { id, path, created, file } => {
-                let before = self.tree.insert(path.clone(), (*id, Some(*file)));
-                assert_eq!(before.map(|(id, _)| id), (!created).then_some(*id), "{change:?}");
+                let replaced = self.tree.insert(path.clone(), (*id, Some(*file)));
+                // A put that creates the file replaces nothing. An overwrite keeps the id.
+                assert_eq!(replaced.map(|(id, _)| id), (!created).then_some(*id), "{change:?}");
             }
             TreeChange::DirectoryCreated { id, path }
             | TreeChange::Linked { id, path }
@@ -92,42 +99,45 @@ impl Follower {
             }
             TreeChange::Removed { id, path } => {
                 assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");
-                self.tree.retain(|existing, _| !is_below(existing, path));
+                self.tree.retain(|existing, _| !is_at_or_below(existing, path));
             }
             TreeChange::Renamed { id, from, path, file } => {
                 assert_eq!(self.tree.get(from), Some(&(*id, *file)), "{change:?}");
                 self.tree.remove(path);
                 let (moved, unaffected): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.tree)
                     .into_iter()
-                    .partition(|(existing, _)| is_below(existing, from));
+                    .partition(|(existing, _)| is_at_or_below(existing, from));
                 self.tree = unaffected;
-                self.tree
-                    .extend(moved.into_iter().map(|(old, known)| (path.clone() + &old[from.len()..], known)));
+                self.tree.extend(
+                    moved
+                        .into_iter()
+                        .map(|(old_path, entry)| (path.clone() + &old_path[from.len()..], entry)),
+                );
             }
         }
     }
 }
 
 /// Checks that every feed has no gaps, and that its oldest record is queued for expiry.
-pub fn audit_feeds(all: &MemoryRows) {
+pub fn audit_feeds(all_rows: &MemoryRows) {
     let mut retained_changes: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
-    for (key, row) in rows_of::<ChangeRow>(all, Family::Change) {
+    for (key, row) in rows_of::<ChangeRow>(all_rows, Family::Change) {
         retained_changes
             .entry(tenant_in_key(&key))
             .or_default()
             .push((keys::change_number(&key).unwrap(), row.ms));
     }
-    let mut queued: Vec<Vec<u8>> = Vec::new();
-    for (key, feed) in rows_of::<FeedRow>(all, Family::Feed) {
+    let mut expected_keys: Vec<Vec<u8>> = Vec::new();
+    for (key, feed) in rows_of::<FeedRow>(all_rows, Family::Feed) {
         let tenant = tenant_in_key(&key);
         let changes = retained_changes.remove(&tenant).unwrap_or_default();
         let numbers: Vec<u64> = changes.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, (feed.expired + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");
-        queued.extend(changes.first().map(|(_, ms)| keys::change_expiry(*ms, tenant)));
+        expected_keys.extend(changes.first().map(|(_, ms)| keys::change_expiry(*ms, tenant)));
     }
     assert!(retained_changes.is_empty(), "changes without a feed: {retained_changes:?}");
-    queued.sort();
-    let found: Vec<Vec<u8>> =
-        rows_of::<EmptyValue>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
-    assert_eq!(found, queued, "expiry index of the feeds");
+    expected_keys.sort();
+    let stored_keys: Vec<Vec<u8>> =
+        rows_of::<EmptyValue>(all_rows, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(stored_keys, expected_keys, "expiry index of the feeds");
 }

@@ -1,19 +1,23 @@
-//! Random command histories, with every reply checked against a simple reference model.
+//! Random command histories, with every reply checked against a simple model.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *staged* copy is kept in the metadata until the *packer* moves it to a
-//! volume. A *marked* copy has been chosen for deletion by the garbage collector. A directory rename is
-//! *pending* while its rows are still being moved; an *overlay* shows them under the new path meanwhile.
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Test content 7, `chunk(7)`, has 100 + 7 bytes. A *reference* is one use of a content by a file, and a
+//! tenant *owns* the contents that it references. A *staged* copy is kept in the metadata until the *packer*
+//! moves it to a volume. A *marked* copy has been chosen for deletion by the garbage collector.
+//!
+//! `TOKEN` is the administrator's token. `view` runs a query on the stored rows. A *manifest* is the chunk
+//! list of a large file. It is *unpublished* until a file uses it, and to *drain* it is to release its
+//! references. A directory rename is *pending* while its rows are still being moved. A refusal is *final* if
+//! its remedy is `FixRequest`.
 
 use super::follower::Follower;
 use super::*;
 use crate::limits::DRAIN_BATCH_MAX;
 use crate::pending_renames::pending;
 
-/// The reference model: an independent implementation of the rules over plain maps.
+/// The model: an independent implementation of the rules over plain maps.
 #[derive(Default, Clone)]
-struct Reference {
+struct Model {
     files: BTreeMap<String, Vec<Chunk>>,
     directories: BTreeSet<String>,
     /// Besides files, unpublished manifests and chunks waiting to be drained also hold references.
@@ -31,24 +35,30 @@ struct Reference {
     staged: BTreeMap<CopyId, u64>,
 }
 
+/// Values for the `is_directory` argument of `random_path`.
+const FILE_PATH: bool = false;
+const DIRECTORY_PATH: bool = true;
+
+/// The outcome that the model expects of a command.
 type Predicted = Result<(), ErrorCode>;
 
-impl Reference {
+impl Model {
     fn reference_counts(&self) -> BTreeMap<ContentHash, u64> {
-        let mut owned = BTreeMap::new();
+        let mut counts = BTreeMap::new();
         // A manifest that several files share counts once.
-        let mut seen = BTreeSet::new();
-        let is_first = |path: &String| self.manifest_of.get(path).is_none_or(|id| seen.insert(*id));
+        let mut seen_manifests = BTreeSet::new();
+        let is_first = |path: &String| self.manifest_of.get(path).is_none_or(|id| seen_manifests.insert(*id));
         let files: Vec<_> = self.files.keys().map(is_first).zip(self.files.values()).collect();
         let files = files.into_iter().filter_map(|(is_first, chunks)| is_first.then_some(chunks));
-        let lists = files.chain(self.unpublished.values()).chain([&self.draining]);
-        lists.flatten().for_each(|chunk| *owned.entry(chunk.hash).or_default() += 1);
-        owned
+        let chunk_lists = files.chain(self.unpublished.values()).chain([&self.draining]);
+        chunk_lists.flatten().for_each(|chunk| *counts.entry(chunk.hash).or_default() += 1);
+        counts
     }
 
     /// Predicts whether a chunk can be referenced, and records the copy in use afterwards.
     fn reference_chunk(&mut self, request: &ChunkRef) -> Predicted {
         match (self.copies.get(&request.chunk.hash), request.new_copy) {
+            // The flag says whether the copy in use is damaged.
             (Some((_, false)), _) => Ok(()),
             (Some((_, true)) | None, Some(new)) if self.unusable.contains(&new.id) => {
                 Err(ErrorCode::CopyGone)
@@ -64,9 +74,9 @@ impl Reference {
     fn put_staged(&mut self, put: &PutStaged) -> Predicted {
         let NewContent::Chunk(ChunkRef { chunk, .. }) = put.file.content else { panic!("{put:?}") };
         let is_owned = self.copies.get(&chunk.hash).is_some_and(|(_, damaged)| !damaged);
-        let used = self.copies.values().filter_map(|(copy, _)| self.staged.get(copy));
+        let staged_sizes = self.copies.values().filter_map(|(copy, _)| self.staged.get(copy));
         let bytes = u64::from(put.data.length());
-        let fits = used.sum::<u64>() + bytes <= put.staged_bytes_max;
+        let fits = staged_sizes.sum::<u64>() + bytes <= put.staged_bytes_max;
         let new_copy = (!is_owned && fits).then(|| Copy { id: put.copy, ..copy(0) });
         self.staged.extend(new_copy.map(|copy| (copy.id, bytes)));
         let content = NewContent::Chunk(ChunkRef { chunk, new_copy });
@@ -81,21 +91,21 @@ impl Reference {
 
     fn parents(path: &str) -> Vec<String> {
         let parts: Vec<&str> = path.trim_end_matches('/').split('/').collect();
-        (1..parts.len()).map(|n| parts[..n].join("/") + "/").collect()
+        (1..parts.len()).map(|depth| parts[..depth].join("/") + "/").collect()
     }
 
     fn has_file_ancestor(&self, path: &str) -> bool {
-        Self::parents(path).iter().any(|p| self.files.contains_key(p.trim_end_matches('/')))
+        Self::parents(path).iter().any(|parent| self.files.contains_key(parent.trim_end_matches('/')))
     }
 
     fn condition_holds(&self, condition: &Condition, path: &str) -> bool {
-        let existing = self.files.contains_key(path) || self.directories.contains(path);
+        let exists = self.files.contains_key(path) || self.directories.contains(path);
         let hash = self.files.get(path).map(|chunks| content_hash(chunks));
-        let one_of = |list: &[ContentHash]| hash.is_some_and(|h| list.contains(&h));
+        let hash_is_in = |list: &[ContentHash]| hash.is_some_and(|hash| list.contains(&hash));
         let must_match = condition.if_match_any || !condition.if_match.is_empty();
-        let matched = existing && (condition.if_match_any || one_of(&condition.if_match));
-        let unmatched = one_of(&condition.if_none_match) || (condition.if_none_match_any && existing);
-        (!must_match || matched) && !unmatched
+        let matched = exists && (condition.if_match_any || hash_is_in(&condition.if_match));
+        let is_excluded = hash_is_in(&condition.if_none_match) || (condition.if_none_match_any && exists);
+        (!must_match || matched) && !is_excluded
     }
 
     fn put(&mut self, put: &PutFile) -> Predicted {
@@ -127,9 +137,9 @@ impl Reference {
             }
         };
         self.directories.extend(Self::parents(path));
-        let old = (self.files.insert(path.clone(), chunks), self.manifest_of.remove(path));
+        let replaced = (self.files.insert(path.clone(), chunks), self.manifest_of.remove(path));
         self.manifest_of.extend(manifest.map(|id| (path.clone(), id)));
-        self.drop_content(old);
+        self.drop_content(replaced);
         Ok(())
     }
 
@@ -161,32 +171,34 @@ impl Reference {
 
     fn delete(&mut self, delete: &Delete) -> Predicted {
         let path = &delete.path;
-        let existing = self.files.contains_key(path) || self.directories.contains(path);
-        if !existing && path.ends_with('/') && self.files.contains_key(path.trim_end_matches('/')) {
+        let exists = self.files.contains_key(path) || self.directories.contains(path);
+        if !exists && path.ends_with('/') && self.files.contains_key(path.trim_end_matches('/')) {
             return Err(ErrorCode::NotDirectory);
         }
-        if !existing && self.directories.contains(&format!("{path}/")) {
+        if !exists && self.directories.contains(&format!("{path}/")) {
             return Err(ErrorCode::IsDirectory);
         }
         if !self.condition_holds(&delete.condition, path) {
             return Err(ErrorCode::PreconditionFailed);
         }
-        if !existing {
+        if !exists {
             return Err(ErrorCode::NotFound);
         }
         if !path.ends_with('/') {
             self.remove_file(path);
             return Ok(());
         }
-        let below: Vec<String> =
-            self.files.keys().filter(|p| p.starts_with(path.as_str())).cloned().collect();
-        let inside =
-            self.directories.iter().filter(|p| p.starts_with(path.as_str())).count() - 1 + below.len();
-        if inside > 0 && !delete.recursive {
+        let files_below: Vec<String> =
+            self.files.keys().filter(|entry| entry.starts_with(path.as_str())).cloned().collect();
+        // The directory itself does not count.
+        let entries_below = self.directories.iter().filter(|entry| entry.starts_with(path.as_str())).count()
+            - 1
+            + files_below.len();
+        if entries_below > 0 && !delete.recursive {
             return Err(ErrorCode::DirectoryNotEmpty);
         }
-        below.iter().for_each(|file| self.remove_file(file));
-        self.directories.retain(|p| !p.starts_with(path.as_str()));
+        files_below.iter().for_each(|file| self.remove_file(file));
+        self.directories.retain(|entry| !entry.starts_with(path.as_str()));
         Ok(())
     }
 
@@ -203,19 +215,19 @@ impl Reference {
 
     fn rename(&mut self, rename: &Rename) -> Predicted {
         let (from, to) = (&rename.from, &rename.to);
-        let existing = |path: &String| self.files.contains_key(path) || self.directories.contains(path);
-        let other_kind = |path: &String| match path.strip_suffix('/') {
+        let exists = |path: &String| self.files.contains_key(path) || self.directories.contains(path);
+        let refuse_other_kind = |path: &String| match path.strip_suffix('/') {
             Some(file) if self.files.contains_key(file) => Err(ErrorCode::NotDirectory),
             None if self.directories.contains(&format!("{path}/")) => Err(ErrorCode::IsDirectory),
             _ => Ok(()),
         };
-        if !existing(from) {
-            other_kind(from)?;
+        if !exists(from) {
+            refuse_other_kind(from)?;
         }
         if !self.condition_holds(&rename.condition, from) {
             return Err(ErrorCode::PreconditionFailed);
         }
-        if !existing(from) {
+        if !exists(from) {
             return Err(ErrorCode::NotFound);
         }
         let into_itself = from.ends_with('/') && to.starts_with(from.as_str());
@@ -226,7 +238,7 @@ impl Reference {
         if to.ends_with('/') && self.pending.iter().any(|(old, _)| old.starts_with(to.as_str())) {
             return Err(ErrorCode::Overloaded);
         }
-        if existing(to) {
+        if exists(to) {
             if to.ends_with('/') && self.count_below(to) > 0 {
                 return Err(ErrorCode::DirectoryNotEmpty);
             }
@@ -234,15 +246,16 @@ impl Reference {
                 return Err(ErrorCode::AlreadyExists);
             }
         } else {
-            other_kind(to)?;
+            refuse_other_kind(to)?;
         }
         if self.has_file_ancestor(to) {
             return Err(ErrorCode::NotDirectory);
         }
+        // A directory that does not fit in one batch, counting itself, leaves a pending rename.
         if from.ends_with('/') && 1 + self.count_below(from) > rename.batch_size as usize {
             let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
-            let touches = |name: &String| [from, to].iter().any(|other| overlap(name, other));
-            if self.pending.iter().any(|(old, new)| touches(old) || touches(new)) {
+            let overlaps_rename = |name: &String| [from, to].iter().any(|other| overlap(name, other));
+            if self.pending.iter().any(|(old, new)| overlaps_rename(old) || overlaps_rename(new)) {
                 return Err(ErrorCode::Overloaded);
             }
             self.pending.push((from.clone(), to.clone()));
@@ -253,9 +266,14 @@ impl Reference {
             Some(below) if from.ends_with('/') || below.is_empty() => format!("{to}{below}"),
             _ => path.clone(),
         };
-        self.files = std::mem::take(&mut self.files).into_iter().map(|(p, c)| (new_name(&p), c)).collect();
-        self.manifest_of =
-            std::mem::take(&mut self.manifest_of).into_iter().map(|(p, m)| (new_name(&p), m)).collect();
+        self.files = std::mem::take(&mut self.files)
+            .into_iter()
+            .map(|(path, chunks)| (new_name(&path), chunks))
+            .collect();
+        self.manifest_of = std::mem::take(&mut self.manifest_of)
+            .into_iter()
+            .map(|(path, manifest)| (new_name(&path), manifest))
+            .collect();
         self.directories = self.directories.iter().map(new_name).collect();
         Ok(())
     }
@@ -267,15 +285,16 @@ impl Reference {
         (stored.map(|chunk| u64::from(chunk.size)).sum(), objects as u64)
     }
 
+    /// Applies an action to the model, and undoes it if it exceeds the quota.
     fn predict(&mut self, action: &Action) -> Predicted {
-        let (before, (bytes, objects)) = (self.clone(), self.usage());
+        let (model_before, (bytes_before, objects_before)) = (self.clone(), self.usage());
         self.act(action)?;
         let (bytes_after, objects_after) = self.usage();
         let exceeds = |max: Option<u64>, before, after| max.is_some_and(|max| after > max && after > before);
-        if exceeds(self.quota.hard_bytes, bytes, bytes_after)
-            || exceeds(self.quota.hard_objects, objects, objects_after)
+        if exceeds(self.quota.hard_bytes, bytes_before, bytes_after)
+            || exceeds(self.quota.hard_objects, objects_before, objects_after)
         {
-            *self = before;
+            *self = model_before;
             return Err(ErrorCode::QuotaExceeded);
         }
         Ok(())
@@ -288,13 +307,13 @@ impl Reference {
             Action::MakeDirectory(make) => self.make_directory(make),
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => self.delete(delete),
             Action::AddReferences(add) => {
-                let before = self.copies.clone();
+                let copies_before = self.copies.clone();
                 let result = add.chunks.iter().try_for_each(|request| self.reference_chunk(request));
                 if result.is_err() {
-                    self.copies = before;
+                    self.copies = copies_before;
                 }
                 result?;
-                let chunks = add.chunks.iter().map(|c| c.chunk);
+                let chunks = add.chunks.iter().map(|chunk_ref| chunk_ref.chunk);
                 self.unpublished.entry(add.manifest).or_default().extend(chunks);
                 Ok(())
             }
@@ -324,18 +343,19 @@ impl Reference {
 
     /// All entries, as in a recursive listing of the root.
     fn listing(&self) -> Vec<(String, u64)> {
-        let size = |chunks: &Vec<Chunk>| chunks.iter().map(|c| u64::from(c.size)).sum();
-        let mut all: Vec<(String, u64)> = self.files.iter().map(|(p, c)| (p.clone(), size(c))).collect();
-        all.extend(self.directories.iter().map(|p| (p.clone(), 0)));
+        let size = |chunks: &Vec<Chunk>| chunks.iter().map(|chunk| u64::from(chunk.size)).sum();
+        let mut all: Vec<(String, u64)> =
+            self.files.iter().map(|(path, chunks)| (path.clone(), size(chunks))).collect();
+        all.extend(self.directories.iter().map(|path| (path.clone(), 0)));
         all.sort();
         all
     }
 }
 
-/// One random history. The reference model predicts every reply, and the rows are checked along the way.
+/// One random history. The model predicts every reply, and the rows are checked along the way.
 pub struct History<'e> {
     engine: &'e mut dyn Engine,
-    reference: Reference,
+    model: Model,
     rng: StdRng,
     session: SessionId,
     sequence: u64,
@@ -368,7 +388,7 @@ impl<'e> History<'e> {
         Self {
             followers,
             engine,
-            reference: Reference::default(),
+            model: Model::default(),
             rng: StdRng::seed_from_u64(seed),
             session,
             sequence: 0,
@@ -382,14 +402,15 @@ impl<'e> History<'e> {
         }
     }
 
-    fn path(&mut self, directory: bool) -> String {
+    fn random_path(&mut self, is_directory: bool) -> String {
         let depth = self.rng.random_range(1..=3);
+        // `-` sorts just before `/`, and `0` just after it.
         let names = ["a", "b", "a-", "a0"];
         let parts: Vec<&str> = (0..depth).map(|_| names[self.rng.random_range(0..names.len())]).collect();
-        parts.join("/") + if directory { "/" } else { "" }
+        parts.join("/") + if is_directory { "/" } else { "" }
     }
 
-    fn condition(&mut self) -> Condition {
+    fn random_condition(&mut self) -> Condition {
         let hashes = |rng: &mut StdRng| vec![chunk(rng.random_range(0..5)).hash];
         let mut condition = Condition::default();
         match self.rng.random_range(0..8) {
@@ -402,25 +423,25 @@ impl<'e> History<'e> {
         condition
     }
 
-    fn chunk_ref(&mut self, has_new_copy: bool) -> ChunkRef {
+    fn random_chunk_ref(&mut self, has_new_copy: bool) -> ChunkRef {
         let (id, chunk) = (self.rng.random::<u128>(), chunk(self.rng.random_range(0..5)));
         let reused = if self.rng.random_range(0..4) == 0 { self.known_copy(&chunk.hash) } else { None };
         ChunkRef { chunk, new_copy: has_new_copy.then(|| reused.unwrap_or_else(|| copy(id))) }
     }
 
-    /// Picks a previously named copy in any state. Naming it again may give it a new reference.
+    /// Picks a copy, in any state, that an earlier command supplied. Supplying it again may add a reference.
     ///
-    /// Excludes copies with which a refused put may be retried, and no put is later retried with the copy
-    /// picked here. In production, a copy id is generated for one upload, which names it in one command at a
-    /// time. No other command can therefore use and release the copy between two attempts, and it lives as
-    /// long as the put's session.
+    /// Skips the copies of refused puts that may still be retried. Conversely, a put is never retried with a
+    /// copy picked here. This matches production, where a copy id belongs to one upload, which sends one
+    /// command at a time: no other command can use and release the copy between two attempts.
     fn known_copy(&mut self, hash: &ContentHash) -> Option<Copy> {
-        let all = dump(self.engine);
-        let from_hash = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
-        let rows: Vec<&Vec<u8>> = all.range(keys::under(from_hash)).map(|(_, row)| row).collect();
+        let all_rows = dump(self.engine);
+        // The family byte and the 32 bytes of the hash.
+        let hash_prefix = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
+        let rows: Vec<&Vec<u8>> = all_rows.range(keys::under(hash_prefix)).map(|(_, row)| row).collect();
         let row = rows.get(self.rng.random_range(0..rows.len().max(1)))?;
         let copy = CopyRow::decode(row).unwrap().copy;
-        // A command cannot name a staged copy.
+        // A command cannot supply a staged copy.
         let is_stored = matches!(copy.location, Location::Volume { .. });
         let supplies_copy = |command: &ClientCommand| {
             command.action.chunks().iter().any(|chunk| chunk.new_copy.is_some_and(|new| new.id == copy.id))
@@ -434,24 +455,24 @@ impl<'e> History<'e> {
         Some(Copy { state: CopyState::Live, ..copy })
     }
 
-    fn action(&mut self) -> Action {
+    fn random_action(&mut self) -> Action {
         match self.rng.random_range(0..18) {
             0..6 => {
                 let has_new_copy = self.rng.random_range(0..3) > 0;
                 let content = match self.rng.random_range(0..8) {
                     0 => NewContent::Empty,
-                    1..3 if !self.reference.unpublished.is_empty() => {
-                        let (id, chunks) = self.reference.unpublished.first_key_value().unwrap();
+                    1..3 if !self.model.unpublished.is_empty() => {
+                        let (id, chunks) = self.model.unpublished.first_key_value().unwrap();
                         NewContent::Manifest {
                             id: *id,
                             root: content_hash(chunks),
                             chunk_count: chunks.len() as u32,
-                            size: chunks.iter().map(|c| u64::from(c.size)).sum(),
+                            size: chunks.iter().map(|chunk| u64::from(chunk.size)).sum(),
                         }
                     }
-                    _ => NewContent::Chunk(self.chunk_ref(has_new_copy)),
+                    _ => NewContent::Chunk(self.random_chunk_ref(has_new_copy)),
                 };
-                let (path, condition) = (self.path(false), self.condition());
+                let (path, condition) = (self.random_path(FILE_PATH), self.random_condition());
                 let entry_id = EntryId::from_random(self.rng.random());
                 let directory_seed = self.rng.random();
                 let file = PutFile { condition, entry_id, directory_seed, ..put(&path, content) };
@@ -472,14 +493,14 @@ impl<'e> History<'e> {
                 }
             }
             6 => Action::MakeDirectory(MakeDirectory {
-                path: self.path(true),
+                path: self.random_path(DIRECTORY_PATH),
                 entry_id: EntryId::from_random(self.rng.random()),
                 directory_seed: self.rng.random(),
                 exist_ok: self.rng.random(),
                 idempotency: None,
             }),
             7 => {
-                let (manifest, existing_chunks) = match self.reference.unpublished.first_key_value() {
+                let (manifest, existing_chunks) = match self.model.unpublished.first_key_value() {
                     Some((id, chunks)) if self.rng.random() => (*id, chunks.clone()),
                     _ => (ManifestId::from_random(self.rng.random()), Vec::new()),
                 };
@@ -487,12 +508,12 @@ impl<'e> History<'e> {
                 Action::AddReferences(AddReferences {
                     manifest,
                     first_number: existing_chunks.len() as u32,
-                    first_offset: existing_chunks.iter().map(|c| u64::from(c.size)).sum(),
-                    chunks: (0..count).map(|_| self.chunk_ref(true)).collect(),
+                    first_offset: existing_chunks.iter().map(|chunk| u64::from(chunk.size)).sum(),
+                    chunks: (0..count).map(|_| self.random_chunk_ref(/* has_new_copy */ true)).collect(),
                 })
             }
             8 => Action::AbandonManifest {
-                manifest: match self.reference.unpublished.first_key_value() {
+                manifest: match self.model.unpublished.first_key_value() {
                     Some((id, _)) if self.rng.random_range(0..3) == 0 => *id,
                     _ => ManifestId::from_random(self.rng.random()),
                 },
@@ -507,13 +528,13 @@ impl<'e> History<'e> {
                 Action::Administer(Administer { change, idempotency: None })
             }
             14.. => {
-                let (directory, is_same_kind) = (self.rng.random(), self.rng.random_range(0..9) > 0);
+                let (is_directory, is_same_kind) = (self.rng.random(), self.rng.random_range(0..9) > 0);
                 Action::Rename(Rename {
-                    from: self.path(directory),
+                    from: self.random_path(is_directory),
                     // The target is a directory if the source is one, or the opposite if the kinds differ.
-                    to: self.path(directory == is_same_kind),
+                    to: self.random_path(is_directory == is_same_kind),
                     replace: self.rng.random(),
-                    condition: self.condition(),
+                    condition: self.random_condition(),
                     directory_seed: self.rng.random(),
                     batch_size: self.rng.random_range(1..5),
                     idempotency: None,
@@ -521,16 +542,16 @@ impl<'e> History<'e> {
             }
             12.. => {
                 let hash = chunk(self.rng.random_range(0..5)).hash;
-                let used = self.reference.copies.get(&hash).map(|(copy, _)| *copy);
-                let other = CopyId::from_random(self.rng.random());
-                let copy = used.filter(|_| self.rng.random_range(0..4) > 0).unwrap_or(other);
+                let copy_in_use = self.model.copies.get(&hash).map(|(copy, _)| *copy);
+                let unknown_copy = CopyId::from_random(self.rng.random());
+                let copy = copy_in_use.filter(|_| self.rng.random_range(0..4) > 0).unwrap_or(unknown_copy);
                 Action::ReportDamaged { hash, copy }
             }
             _ => {
-                let directory = self.rng.random();
+                let is_directory = self.rng.random();
                 Action::Delete(Delete {
-                    path: self.path(directory),
-                    condition: self.condition(),
+                    path: self.random_path(is_directory),
+                    condition: self.random_condition(),
                     recursive: self.rng.random_range(0..3) == 0,
                     idempotency: None,
                 })
@@ -539,8 +560,9 @@ impl<'e> History<'e> {
     }
 
     /// Applies a batch of commands, some of them retries.
-    fn batch(&mut self) {
+    fn apply_batch(&mut self) {
         let mut proposals = Vec::new();
+        // For each proposal, either the predicted outcome or the stored answer that a retry must get.
         let mut expected = Vec::new();
         for _ in 0..self.rng.random_range(1..7) {
             self.wall_ms += self.rng.random_range(0..50);
@@ -559,9 +581,9 @@ impl<'e> History<'e> {
                 continue;
             }
             self.sequence += 1;
-            let action = retry.map_or_else(|| self.action(), |(command, _)| command.action);
-            let predicted = self.reference.predict(&action);
-            self.reference.drop_unreferenced_copies();
+            let action = retry.map_or_else(|| self.random_action(), |(command, _)| command.action);
+            let predicted = self.model.predict(&action);
+            self.model.drop_unreferenced_copies();
             let command =
                 ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
             if let (Err(code), Action::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })) =
@@ -582,8 +604,8 @@ impl<'e> History<'e> {
                 assert_eq!(result, Ok(stored_answer), "a repeated command: {proposal:?}");
                 continue;
             }
-            let got = result.as_ref().map(|_| ()).map_err(|f| f.code);
-            assert_eq!(got, predicted.unwrap(), "{proposal:?} gave {result:?}");
+            let outcome = result.as_ref().map(|_| ()).map_err(|failure| failure.code);
+            assert_eq!(outcome, predicted.unwrap(), "{proposal:?} gave {result:?}");
             if let (Ok(answer), Op::Client(command)) = (result, &proposal.op) {
                 self.applied.push((command.clone(), answer));
             }
@@ -591,52 +613,56 @@ impl<'e> History<'e> {
     }
 
     /// Copies a file, sometimes from a source that has changed since it was read.
-    fn copy(&mut self) {
-        let paths: Vec<String> = self.reference.files.keys().cloned().collect();
+    fn copy_file(&mut self) {
+        let paths: Vec<String> = self.model.files.keys().cloned().collect();
         let Some(from) = paths.get(self.rng.random_range(0..paths.len().max(1))) else { return };
         let is_stale = self.rng.random_range(0..6) == 0;
         let file = PutFile {
-            condition: self.condition(),
+            condition: self.random_condition(),
             entry_id: EntryId::from_random(self.rng.random()),
             directory_seed: self.rng.random(),
-            ..put(&self.path(false), NewContent::Empty)
+            ..put(&self.random_path(FILE_PATH), NewContent::Empty)
         };
         let mut compose = view(self.engine, |rows| compose_suite::copy_of(rows, TOKEN, from, file.clone()));
         if is_stale {
             compose.sources[0].entry = file.entry_id;
         }
         let action = Action::Compose(compose);
-        let predicted =
-            if is_stale { Err(ErrorCode::SourceChanged) } else { self.reference.predict(&action) };
+        let predicted = if is_stale { Err(ErrorCode::SourceChanged) } else { self.model.predict(&action) };
         self.apply_single(action, predicted);
     }
 
     /// Continues a recursive delete. Another directory may have taken the path in the meantime.
     fn continue_delete(&mut self) {
-        let path = self.path(true);
+        let path = self.random_path(DIRECTORY_PATH);
         let existing =
             view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, ChunkRange::default()).ok());
-        let same = existing.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
-        let directory_id = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
-        let delete = Delete { path, condition: self.condition(), recursive: true, idempotency: None };
+        let current_id = existing.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
+        let directory_id = current_id.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
+        let delete = Delete { path, condition: self.random_condition(), recursive: true, idempotency: None };
         let action = Action::ContinueDelete(directory_id, delete);
-        let predicted = if same.is_some() { self.reference.predict(&action) } else { Ok(()) };
+        let predicted = if current_id.is_some() { self.model.predict(&action) } else { Ok(()) };
         self.apply_single(action, predicted);
     }
 
     /// Applies one command in its own batch.
     fn apply_single(&mut self, action: Action, predicted: Predicted) {
-        self.reference.drop_unreferenced_copies();
+        self.model.drop_unreferenced_copies();
         self.sequence += 1;
         let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
         let op = Op::Client(command.clone());
         let reply = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0);
         let Reply::Client(result) = reply else { panic!("{reply:?}") };
-        assert_eq!(result.as_ref().map(|_| ()).map_err(|f| f.code), predicted, "{command:?}: {result:?}");
+        assert_eq!(
+            result.as_ref().map(|_| ()).map_err(|failure| failure.code),
+            predicted,
+            "{command:?}: {result:?}"
+        );
         self.applied.extend(result.ok().map(|answer| (command, answer)));
     }
 
-    fn sweep(&mut self) {
+    /// Runs one random background operation.
+    fn run_background_step(&mut self) {
         let op = match self.rng.random_range(0..7) {
             0 => Op::Tick,
             1 => Op::Expire,
@@ -649,59 +675,59 @@ impl<'e> History<'e> {
             _ => Op::MoveEntries { tenant: tenant(), entries: self.rng.random_range(1..4) },
         };
         if op == Op::Drain {
-            self.reference.draining.clear();
-            self.reference.drop_unreferenced_copies();
+            self.model.draining.clear();
+            self.model.drop_unreferenced_copies();
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
         let pending = view(self.engine, |rows| pending(rows, tenant()).unwrap());
-        self.reference.pending = pending.moves.into_iter().map(|m| (m.from, m.to)).collect();
+        self.model.pending = pending.moves.into_iter().map(|rename| (rename.from, rename.to)).collect();
     }
 
     /// Simulates the collector, which may crash between any two steps and may repeat a step.
-    fn collect(&mut self) {
+    fn collect_garbage(&mut self) {
         let grace_ms = self.rng.random_range(0..200);
         let steps = self.rng.random_range(1..4);
-        let mut one_in = |n: u32| self.rng.random_range(0..n) == 0;
+        let mut one_in = |odds: u32| self.rng.random_range(0..odds) == 0;
         let mark = Op::MarkGarbage { grace_ms, max: 3 };
         for _ in 0..steps {
             self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: mark.clone() }]);
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Unpin { max: 2 } }]);
-        let mut from = gc::Cursor::start();
+        let mut cursor = gc::Cursor::start();
         while let Some((copies, next)) =
-            view(self.engine, |rows| gc::marked_copies(rows, &from, 2).unwrap()).filter(|_| !one_in(6))
+            view(self.engine, |rows| gc::marked_copies(rows, &cursor, 2).unwrap()).filter(|_| !one_in(6))
         {
-            from = next;
+            cursor = next;
             self.deleted.extend(copies.iter().map(|copy| copy.copy));
             if one_in(4) {
                 break;
             }
             let op = Op::RemoveCopies { copies };
             let remove = Proposal { wall_ms: self.wall_ms, op };
-            let times = 1 + usize::from(one_in(3));
-            self.engine.apply(&vec![remove; times]);
+            let repetitions = 1 + usize::from(one_in(3));
+            self.engine.apply(&vec![remove; repetitions]);
         }
         let missing = self.backups.values().flatten().find(|copy| self.deleted.contains(copy));
         assert_eq!(missing, None, "a backup references a copy whose needle was deleted");
         let rows = rows_of::<CopyRow>(&dump(self.engine), Family::Copy);
         let unusable = rows.into_iter().filter(|(_, row)| row.copy.state != CopyState::Live);
-        self.reference.unusable = unusable.map(|(_, row)| row.copy.id).collect();
+        self.model.unusable = unusable.map(|(_, row)| row.copy.id).collect();
     }
 
     /// Simulates the packer. It stores some of the oldest staged contents and reports them now or much later,
     /// once or twice.
     fn pack(&mut self) {
-        let from = self.rng.random_range(0..3);
-        for (number, row) in view(self.engine, |rows| staging::oldest(rows, from, 3, 120).unwrap()) {
+        let first_number = self.rng.random_range(0..3);
+        for (number, row) in view(self.engine, |rows| staging::oldest(rows, first_number, 3, 120).unwrap()) {
             let copy = Copy { id: row.copy, ..copy(self.rng.random()) };
             let fallback_copy_id = CopyId::from_random(self.rng.random());
             self.packed.push(Packed { hash: row.hash, number, copy, fallback_copy_id });
         }
         let packed: Vec<Packed> = self.packed.drain(..self.rng.random_range(0..=self.packed.len())).collect();
-        self.reference.staged.retain(|copy, _| packed.iter().all(|packed| packed.copy.id != *copy));
+        self.model.staged.retain(|copy, _| packed.iter().all(|packed| packed.copy.id != *copy));
         let proposal = Proposal { wall_ms: self.wall_ms, op: Op::Pack { packed } };
-        let times = self.rng.random_range(1..3);
-        self.engine.apply(&vec![proposal; times]);
+        let repetitions = self.rng.random_range(1..3);
+        self.engine.apply(&vec![proposal; repetitions]);
     }
 
     /// Begins a backup, or releases one.
@@ -711,18 +737,18 @@ impl<'e> History<'e> {
             Some((id, _)) => Op::ReleaseBackup { id },
             None => {
                 let id = BackupId::from_random(self.rng.random());
-                self.backups.insert(id, self.reference.copies.values().map(|(copy, _)| *copy).collect());
+                self.backups.insert(id, self.model.copies.values().map(|(copy, _)| *copy).collect());
                 Op::BeginBackup { id, keep_ms: 1_000_000 }
             }
         };
-        let done = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
-        assert_eq!(done, [Reply::Progress { done: 1, more: false }]);
+        let replies = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
+        assert_eq!(replies, [Reply::Progress { done: 1, more: false }]);
         self.store_backup();
     }
 
     /// Stores some parts of a retained backup in volumes, if there is one.
     fn store_backup(&mut self) {
-        let Some((id, needed)) = self.backups.iter_mut().next_back() else { return };
+        let Some((id, needed_copies)) = self.backups.iter_mut().next_back() else { return };
         for number in 0..self.rng.random_range(0..4) {
             let copy = copy(self.rng.random());
             let op = Op::StoreBackupPart { id: *id, number, copy };
@@ -733,18 +759,18 @@ impl<'e> History<'e> {
                 done,
                 [Reply::Progress { done: 1, more: false }, Reply::Progress { done: 1, more: false }]
             );
-            needed.insert(copy.id);
+            needed_copies.insert(copy.id);
         }
     }
 
     pub fn run(&mut self, steps: usize) {
         for step in 0..steps {
             match self.rng.random_range(0..24) {
-                0..15 => self.batch(),
+                0..15 => self.apply_batch(),
                 15 => self.continue_delete(),
-                16..18 => self.copy(),
-                18..20 => self.sweep(),
-                20..22 => self.collect(),
+                16..18 => self.copy_file(),
+                18..20 => self.run_background_step(),
+                20..22 => self.collect_garbage(),
                 22 => self.pack(),
                 23 if self.rng.random() => self.back_up(),
                 _ => {
@@ -761,22 +787,26 @@ impl<'e> History<'e> {
 
     fn check(&mut self) {
         check_invariants(self.engine);
-        let owned: BTreeMap<ContentHash, u64> =
+        let stored_counts: BTreeMap<ContentHash, u64> =
             rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef)
                 .into_iter()
-                .map(|(key, content_ref)| (hash_in_key(&key, 17), content_ref.references))
+                .map(|(key, content_ref)| (hash_in_key(&key, AFTER_TENANT), content_ref.references))
                 .collect();
-        assert_eq!(owned, self.reference.reference_counts(), "references");
+        assert_eq!(stored_counts, self.model.reference_counts(), "references");
         self.check_copies();
         self.check_listings();
         self.check_followers();
-        let files = &self.reference.files;
+        let files = &self.model.files;
         view(self.engine, |rows| {
             for (path, chunks) in files {
                 let request = ChunkRange { count: 64, ..ChunkRange::default() };
                 let (entry, located) = query::resolve(rows, &TOKEN, path, request).unwrap();
                 assert_eq!(entry.content_hash, Some(content_hash(chunks)), "{path}");
-                assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
+                assert_eq!(
+                    located.iter().map(|located| located.chunk).collect::<Vec<_>>(),
+                    *chunks,
+                    "{path}"
+                );
                 for located in located {
                     let is_staged = matches!(located.copy.location, Location::Staged { .. });
                     assert_eq!(located.staged, is_staged.then(|| data(located.chunk)), "{path}");
@@ -787,9 +817,9 @@ impl<'e> History<'e> {
 
     /// A follower that applies the feed ends up with the tree, from whichever cursor it resumes.
     fn check_followers(&mut self) {
-        let at = self.rng.random_range(0..self.followers.len());
+        let index = self.rng.random_range(0..self.followers.len());
         let limit = self.rng.random_range(1..40);
-        let mut follower = self.followers[at].clone();
+        let mut follower = self.followers[index].clone();
         match follower.catch_up(self.engine, limit) {
             Ok(()) => follower.check(self.engine),
             Err(code) => {
@@ -798,49 +828,63 @@ impl<'e> History<'e> {
             }
         }
         // The other followers keep their cursors and resume later.
-        if self.followers.len() < 4 { self.followers.push(follower) } else { self.followers[at] = follower }
+        if self.followers.len() < 4 {
+            self.followers.push(follower)
+        } else {
+            self.followers[index] = follower
+        }
     }
 
     fn check_copies(&self) {
-        let all = dump(self.engine);
-        let used: BTreeMap<ContentHash, (CopyId, bool)> = rows_of::<ContentRefRow>(&all, Family::ContentRef)
-            .into_iter()
-            .map(|(key, content_ref)| {
-                let hash = hash_in_key(&key, 17);
-                let row = CopyRow::decode(&all[&keys::copy(&hash, content_ref.copy)]).unwrap();
-                (hash, (content_ref.copy, row.copy.state == CopyState::Damaged))
-            })
-            .collect();
-        assert_eq!(used, self.reference.copies, "copies in use");
-        let missing = used.values().find(|(copy, _)| self.deleted.contains(copy));
+        let all_rows = dump(self.engine);
+        let copies_in_use: BTreeMap<ContentHash, (CopyId, bool)> =
+            rows_of::<ContentRefRow>(&all_rows, Family::ContentRef)
+                .into_iter()
+                .map(|(key, content_ref)| {
+                    let hash = hash_in_key(&key, AFTER_TENANT);
+                    let row = CopyRow::decode(&all_rows[&keys::copy(&hash, content_ref.copy)]).unwrap();
+                    (hash, (content_ref.copy, row.copy.state == CopyState::Damaged))
+                })
+                .collect();
+        assert_eq!(copies_in_use, self.model.copies, "copies in use");
+        let missing = copies_in_use.values().find(|(copy, _)| self.deleted.contains(copy));
         assert_eq!(missing, None, "the needle of a copy in use was deleted");
         view(self.engine, |rows| {
-            for n in 0..5 {
-                let hash = chunk(n).hash;
-                let usable = used.get(&hash).is_some_and(|(_, damaged)| !damaged);
+            for content_number in 0..5 {
+                let hash = chunk(content_number).hash;
+                let usable = copies_in_use.get(&hash).is_some_and(|(_, damaged)| !damaged);
                 assert_eq!(query::contents_owned(rows, &TOKEN, &[hash]).unwrap(), [usable]);
             }
         });
     }
 
     fn check_listings(&mut self) {
-        let all = self.reference.listing();
-        assert_eq!(self.list_all_pages("", "", true), all);
+        let all_entries = self.model.listing();
+        assert_eq!(self.list_all_pages("", "", RECURSIVE), all_entries);
         let directories: Vec<String> =
-            self.reference.directories.iter().cloned().chain([String::new()]).collect();
+            self.model.directories.iter().cloned().chain([String::new()]).collect();
         let directory = directories[self.rng.random_range(0..directories.len())].clone();
-        let below = |path: &str| path.strip_prefix(&directory).filter(|p| !p.is_empty()).map(str::to_owned);
-        let is_direct = |path: &str| below(path).is_some_and(|p| !p.trim_end_matches('/').contains('/'));
-        let direct: Vec<_> = all.iter().filter(|(p, _)| is_direct(p)).cloned().collect();
-        assert_eq!(self.list_all_pages(&directory, "", false), direct, "list of {directory:?}");
-        let deep: Vec<_> = all.iter().filter(|(p, _)| below(p).is_some()).cloned().collect();
-        assert_eq!(self.list_all_pages(&directory, "", true), deep, "recursive list of {directory:?}");
+        let relative_path = |path: &str| {
+            path.strip_prefix(&directory).filter(|relative| !relative.is_empty()).map(str::to_owned)
+        };
+        let is_direct = |path: &str| {
+            relative_path(path).is_some_and(|relative| !relative.trim_end_matches('/').contains('/'))
+        };
+        let children: Vec<_> = all_entries.iter().filter(|(path, _)| is_direct(path)).cloned().collect();
+        assert_eq!(self.list_all_pages(&directory, "", NOT_RECURSIVE), children, "list of {directory:?}");
+        let descendants: Vec<_> =
+            all_entries.iter().filter(|(path, _)| relative_path(path).is_some()).cloned().collect();
+        assert_eq!(
+            self.list_all_pages(&directory, "", RECURSIVE),
+            descendants,
+            "recursive list of {directory:?}"
+        );
         // A random prefix of an existing name, or one that matches nothing.
         let names: Vec<String> =
-            direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
+            children.iter().filter_map(|(path, _)| relative_path(path)).chain(["~".into()]).collect();
         let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
         let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
-        for (recursive, mut expected) in [(false, direct), (true, deep)] {
+        for (recursive, mut expected) in [(false, children), (true, descendants)] {
             expected.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
             assert_eq!(
                 self.list_all_pages(&directory, &prefix, recursive),
@@ -874,14 +918,14 @@ impl<'e> History<'e> {
 
     /// Deletes and drains everything. Only garbage awaiting collection may remain.
     pub fn finish(&mut self) {
-        let roots: BTreeSet<String> = self
-            .reference
+        let top_level_paths: BTreeSet<String> = self
+            .model
             .listing()
             .iter()
-            .map(|(p, _)| p.split_inclusive('/').next().unwrap().to_owned())
+            .map(|(path, _)| path.split_inclusive('/').next().unwrap().to_owned())
             .collect();
-        let mut actions: Vec<Action> = roots.iter().map(|path| delete(path, true)).collect();
-        actions.extend(self.reference.unpublished.keys().map(|id| Action::AbandonManifest { manifest: *id }));
+        let mut actions: Vec<Action> = top_level_paths.iter().map(|path| delete(path, RECURSIVE)).collect();
+        actions.extend(self.model.unpublished.keys().map(|id| Action::AbandonManifest { manifest: *id }));
         for action in actions {
             self.sequence += 1;
             let command =
@@ -897,10 +941,11 @@ impl<'e> History<'e> {
         ops.extend(self.backups.keys().map(|id| Op::ReleaseBackup { id: *id }));
         ops.push(Op::Expire);
         ops.push(Op::Unpin { max: 10_000 });
-        let last: Vec<_> = ops.into_iter().map(|op| Proposal { wall_ms: self.wall_ms, op }).collect();
-        self.engine.apply(&last);
-        let all = view(self.engine, |rows| gc::marked_copies(rows, &gc::Cursor::start(), 10_000).unwrap());
-        let (copies, _) = all.expect("all copies await collection");
+        let proposals: Vec<_> = ops.into_iter().map(|op| Proposal { wall_ms: self.wall_ms, op }).collect();
+        self.engine.apply(&proposals);
+        let marked_page =
+            view(self.engine, |rows| gc::marked_copies(rows, &gc::Cursor::start(), 10_000).unwrap());
+        let (copies, _) = marked_page.expect("all copies await collection");
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::RemoveCopies { copies } }]);
         let counters = check_invariants(self.engine);
         // Copies supplied by refused commands wait for the end of their session.

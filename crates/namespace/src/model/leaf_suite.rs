@@ -1,53 +1,57 @@
 //! Engine conformance tests for shared manifest leaves. Reads and reference counts are checked after each
 //! step.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. To *drain* a
-//! manifest (the chunk list of a large file) is to release its chunk references. A *share* lets other tenants
-//! *import* files without copying their bytes; its *reference* is the secret that they present. A *leaf* is a
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Test content 7, `chunk(7)`, has 100 + 7 bytes. `references` counts the uses of contents by files. A
+//! *manifest* is the chunk list of a large file; to *drain* it is to release its references. A *leaf* is a
 //! full block of a manifest's chunk list, which a tenant's files can have in common. The *tail* is the chunks
 //! after the last leaf.
+//!
+//! Tenants are numbered too (tenant 1 is named `t1`). Driver methods take the acting tenant, or its token,
+//! first. `view` runs a query on the stored rows. A *share* lets other tenants *import* files without copying
+//! their bytes.
 
 use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
 
-use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
 use super::*;
 use crate::leaves::next_to_dedup;
 use crate::schema::leaves::{LeafDedupRow, Part, leaf_id, parse_leaf_dedup};
 
 /// Number of distinct leaves.
 const LEAVES: u64 = 3;
+/// Number of distinct file names.
 const FILES: u64 = 4;
 
 /// Checks that every manifest queued for deduplication is published, and that leaf ids match their chunks.
-pub fn audit_leaves(all: &MemoryRows) {
+pub fn audit_leaves(all_rows: &MemoryRows) {
     let state = |tenant, id| {
-        let row = all.get(&keys::manifest(tenant, id))?;
+        let row = all_rows.get(&keys::manifest(tenant, id))?;
         Some(ManifestRow::decode(row).unwrap().state)
     };
-    for (key, _) in rows_of::<LeafDedupRow>(all, Family::LeafDedup) {
+    for (key, _) in rows_of::<LeafDedupRow>(all_rows, Family::LeafDedup) {
         let (tenant, id) = parse_leaf_dedup(&key).unwrap();
         assert!(
             matches!(state(tenant, id), Some(ManifestState::Published { .. })),
-            "{id} belongs to no file"
+            "manifest {id} is queued for deduplication but belongs to no file"
         );
     }
-    for (key, part) in rows_of::<Part>(all, Family::Refs) {
+    for (key, part) in rows_of::<Part>(all_rows, Family::Refs) {
         let Part::Leaf(row) = part else { continue };
         let tenant = tenant_in_key(&key);
         let Some(ManifestState::Published { root, chunk_count, size, .. }) = state(tenant, row.leaf) else {
             panic!("{row:?} is missing");
         };
         assert_eq!((leaf_id(&root), chunk_count, size), (row.leaf, row.chunks, row.bytes));
-        let rows = all.range(keys::all_refs(tenant, row.leaf));
+        let rows = all_rows.range(keys::all_refs(tenant, row.leaf));
         let chunks: Vec<_> = rows.flat_map(|(_, row)| RefsRow::decode(row).unwrap().chunks).collect();
         assert_eq!((content_hash(&chunks), chunks.len()), (root, MANIFEST_FANOUT));
     }
 }
 
-/// The contents of leaf `n`. Few are distinct, so that scanning all rows after each step stays cheap.
-fn leaf(n: u64) -> impl Iterator<Item = u64> {
-    (0..MANIFEST_FANOUT as u64).map(move |nth| 10 * n + nth % 7)
+/// The contents of a leaf. Few are distinct, so that scanning all rows after each step stays cheap.
+fn leaf(leaf_number: u64) -> impl Iterator<Item = u64> {
+    (0..MANIFEST_FANOUT as u64).map(move |position| 10 * leaf_number + position % 7)
 }
 
 /// A file, described by its leaves and the number of chunks after the last leaf.
@@ -59,8 +63,9 @@ struct File {
 
 impl File {
     fn contents(&self) -> Vec<u64> {
-        let tail = (0..self.tail).map(|nth| 900 + nth % 3);
-        self.leaves.iter().flat_map(|n| leaf(*n)).chain(tail).collect()
+        // Tails use contents 900 to 902, which occur in no leaf.
+        let tail = (0..self.tail).map(|position| 900 + position % 3);
+        self.leaves.iter().flat_map(|leaf_number| leaf(*leaf_number)).chain(tail).collect()
     }
 }
 
@@ -70,6 +75,7 @@ struct LeafHistory<'e> {
     rng: StdRng,
     last_id: u128,
     last_deduplicated: Option<(TenantId, ManifestId)>,
+    /// The expected files, by tenant and path.
     files: BTreeMap<(u8, String), File>,
 }
 
@@ -80,27 +86,27 @@ impl<'e> LeafHistory<'e> {
     }
 
     /// Stores a file in batches of `batch_size` chunks.
-    fn store(&mut self, n: u8, path: &str, file: File, batch_size: usize) {
+    fn store(&mut self, tenant: u8, path: &str, file: File, batch_size: usize) {
         self.last_id += 1;
         let id = ManifestId::from_random(self.last_id << 70);
-        let (contents, mut number, mut offset) = (file.contents(), 0, 0);
+        let (contents, mut chunk_count, mut offset) = (file.contents(), 0, 0);
         let to_chunk_ref = |content: &u64| {
-            let new = copy(u128::from(*content) + u128::from(n) * 100_000);
-            ChunkRef { chunk: chunk(*content), new_copy: Some(new) }
+            let new_chunk_copy = copy(u128::from(*content) + u128::from(tenant) * 100_000);
+            ChunkRef { chunk: chunk(*content), new_copy: Some(new_chunk_copy) }
         };
         for batch in contents.chunks(batch_size) {
             let chunks: Vec<ChunkRef> = batch.iter().map(to_chunk_ref).collect();
             let size: u64 = chunks.iter().map(|chunk_ref| u64::from(chunk_ref.chunk.size)).sum();
-            let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
+            let add = AddReferences { manifest: id, first_number: chunk_count, first_offset: offset, chunks };
             let command = self.driver.command(Action::AddReferences(add));
-            let reply = self.driver.op(Op::Client(ClientCommand { token: token(n), ..command }));
+            let reply = self.driver.op(Op::Client(ClientCommand { token: token(tenant), ..command }));
             assert_eq!(reply, Reply::Client(Ok(Answer::Added)));
-            (number, offset) = (number + batch.len() as u32, offset + size);
+            (chunk_count, offset) = (chunk_count + batch.len() as u32, offset + size);
         }
-        let chunks: Vec<Chunk> = contents.iter().map(|n| chunk(*n)).collect();
+        let chunks: Vec<Chunk> = contents.iter().map(|content| chunk(*content)).collect();
         let root = content_hash(&chunks);
-        self.driver.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
-        self.files.insert((n, path.to_owned()), file);
+        self.driver.put(tenant, path, NewContent::Manifest { id, root, chunk_count, size: offset });
+        self.files.insert((tenant, path.to_owned()), file);
     }
 
     fn store_random_file(&mut self) {
@@ -111,9 +117,9 @@ impl<'e> LeafHistory<'e> {
         self.store(1, &path, File { leaves, tail }, batch_size);
     }
 
-    fn remove(&mut self, n: u8, path: &str) {
-        self.driver.act(n, delete(path, false)).unwrap();
-        self.files.remove(&(n, path.to_owned()));
+    fn remove(&mut self, tenant: u8, path: &str) {
+        self.driver.act(tenant, delete(path, NOT_RECURSIVE)).unwrap();
+        self.files.remove(&(tenant, path.to_owned()));
     }
 
     /// Deduplicates one leaf of the next queued file. Returns whether there was one.
@@ -146,31 +152,41 @@ impl<'e> LeafHistory<'e> {
     /// Reads each file at several offsets, including a leaf boundary.
     fn check(&mut self) {
         self.driver.counters();
-        for ((n, path), file) in &self.files {
+        for ((tenant, path), file) in &self.files {
             let contents = file.contents();
-            let any = self.rng.random_range(0..contents.len());
-            for at in [0, any, MANIFEST_FANOUT - 2, contents.len() - 1] {
-                let size = |batch: &[u64]| batch.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
-                let offset = size(&contents[..at]);
+            let random_index = self.rng.random_range(0..contents.len());
+            for chunk_index in [0, random_index, MANIFEST_FANOUT - 2, contents.len() - 1] {
+                let size =
+                    |batch: &[u64]| batch.iter().map(|content| u64::from(chunk(*content).size)).sum::<u64>();
+                let offset = size(&contents[..chunk_index]);
+                // Start a few bytes into the chunk.
                 let request = ChunkRange { offset: offset + 3, suffix: None, count: 5 };
-                let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
+                let inspect =
+                    |rows: &dyn Rows| with_error_code(query::resolve(rows, &token(*tenant), path, request));
                 let (entry, located) = view(self.driver.engine, inspect).unwrap();
                 assert_eq!(entry.size, size(&contents));
-                let read: Vec<_> = located.iter().map(|l| (l.number as usize, l.offset, l.chunk)).collect();
-                let positions = at..contents.len().min(at + 5);
-                let expected = positions.map(|at| (at, size(&contents[..at]), chunk(contents[at])));
-                assert_eq!(read, expected.collect::<Vec<_>>(), "{path} of {n} from chunk {at} on");
+                let read: Vec<_> =
+                    located.iter().map(|item| (item.number as usize, item.offset, item.chunk)).collect();
+                let positions = chunk_index..contents.len().min(chunk_index + 5);
+                let expected = positions.map(|chunk_index| {
+                    (chunk_index, size(&contents[..chunk_index]), chunk(contents[chunk_index]))
+                });
+                assert_eq!(
+                    read,
+                    expected.collect::<Vec<_>>(),
+                    "{path} of {tenant} from chunk {chunk_index} on"
+                );
             }
         }
     }
 
     /// The expected reference count after deduplication: each distinct leaf once per tenant, plus the
     /// files' tails.
-    fn references(&self) -> u64 {
+    fn expected_references(&self) -> u64 {
         let leaves: BTreeSet<_> = self
             .files
             .iter()
-            .flat_map(|((n, _), file)| file.leaves.iter().map(move |leaf| (n, leaf)))
+            .flat_map(|((tenant, _), file)| file.leaves.iter().map(move |leaf| (tenant, leaf)))
             .collect();
         let tails: u64 = self.files.values().map(|file| file.tail).sum();
         (leaves.len() * MANIFEST_FANOUT) as u64 + tails
@@ -182,9 +198,9 @@ impl<'e> LeafHistory<'e> {
         self.dedup_all();
         self.drain();
         self.check();
-        assert_eq!(self.driver.counters().references, self.references());
-        for (n, path) in self.files.keys().cloned().collect::<Vec<_>>() {
-            self.remove(n, &path);
+        assert_eq!(self.driver.counters().references, self.expected_references());
+        for (tenant, path) in self.files.keys().cloned().collect::<Vec<_>>() {
+            self.remove(tenant, &path);
         }
         self.driver.sweep();
         let counters = self.driver.counters();
@@ -204,7 +220,7 @@ pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
             0..3 => leaf_history.store_random_file(),
             3 => {
                 let first_file = leaf_history.files.keys().next().cloned();
-                first_file.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
+                first_file.into_iter().for_each(|(tenant, path)| leaf_history.remove(tenant, &path));
             }
             4..9 => {
                 leaf_history.dedup_step();
@@ -231,23 +247,25 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     leaf_history.store(2, "own", file, REFS_PER_ROW_MAX);
     leaf_history.driver.share(1, share_of("theirs", 1)).unwrap();
     // The owner's manifest is deduplicated during the import.
-    let (import, _, mut more) = leaf_history.driver.import_by(2, 1, "imported", (None, 300)).unwrap();
+    let (password, batch_size) = (None, 300);
+    let (import, _, mut more) =
+        leaf_history.driver.import_by(2, 1, "imported", (password, batch_size)).unwrap();
     while more {
         leaf_history.dedup_step();
-        more = leaf_history.driver.resume(2, import, 300).unwrap().1;
+        more = leaf_history.driver.resume(2, import, batch_size).unwrap().1;
     }
-    let read = leaf_history.driver.chunk_copy_ids(2, "imported").unwrap();
+    let copy_ids = leaf_history.driver.chunk_copy_ids(2, "imported").unwrap();
     leaf_history.dedup_all();
-    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "imported").as_ref(), Ok(&read));
+    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "imported").as_ref(), Ok(&copy_ids));
     assert_eq!(
         leaf_history.driver.counters().references,
-        leaf_history.references() + 70,
-        "imported manifests are deduplicated too"
+        leaf_history.expected_references() + 70,
+        "the imported file should add only the 70 references of its tail"
     );
 
     leaf_history.driver.revoke(1, 1).unwrap();
     assert_eq!(leaf_history.driver.chunk_copy_ids(2, "imported"), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "own").as_ref(), Ok(&read));
+    assert_eq!(leaf_history.driver.chunk_copy_ids(2, "own").as_ref(), Ok(&copy_ids));
     leaf_history.remove(2, "own");
     leaf_history.drain();
     assert_eq!(
@@ -257,14 +275,14 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     );
     // The leaf cannot be read directly either.
     let leaf = leaf_id(&content_hash(&leaf(0).map(chunk).collect::<Vec<_>>()));
-    let inspect = |rows: &dyn Rows| code(query::read_manifest(rows, &token(2), leaf, 0, 1));
+    let inspect = |rows: &dyn Rows| with_error_code(query::read_manifest(rows, &token(2), leaf, 0, 1));
     assert_eq!(view(leaf_history.driver.engine, inspect), Err(ErrorCode::NotFound));
-    leaf_history.driver.act(2, delete("imported", false)).unwrap();
+    leaf_history.driver.act(2, delete("imported", NOT_RECURSIVE)).unwrap();
     // Nothing remains of a tenant that is deleted during leaf deduplication.
     leaf_history.store(2, "last", File { leaves: vec![0, 0, 1], tail: 1 }, REFS_PER_ROW_MAX);
     assert!(leaf_history.dedup_step() && leaf_history.dedup_step());
     leaf_history.driver.administer(Change::DeleteTenant { tenant: tenant_id(2) }).unwrap();
-    leaf_history.files.retain(|(n, _), _| *n == 1);
+    leaf_history.files.retain(|(tenant, _), _| *tenant == 1);
     leaf_history.driver.sweep();
     leaf_history.finish();
 }

@@ -1,14 +1,22 @@
 //! Engine conformance tests for shared namespaces: access is checked after each step.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *mount* is
-//! the entry `shared/NAME` through which a member reaches a shared namespace.
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Tests number both: `chunk(7)` is content 7 and has 100 + 7 bytes, `copy(30)` is copy 30, and `with_copy(7,
+//! 30)` uploads content 7 as copy 30. `references` counts the uses of contents by files.
+//!
+//! Tenants are numbered too (tenant 1 is named `t1`). Driver methods take the acting tenant, or its token,
+//! first. A *tree* is the files and directories of one tenant or shared namespace, and `act_in(3, NAMESPACE,
+//! ..)` acts as tenant 3 in the tree of the namespace. A *mount* is the entry `shared/NAME` through which a
+//! member reaches a shared namespace.
+//!
+//! The last argument of `create`, `add_member` and `join` is an arbitrary number from which new ids are
+//! derived. The last argument of `file` is a content number.
 
 use hay_common::audit::Action as AuditAction;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 
 use super::link_suite::{grant, revoke};
-use super::multi_tenant::{MultiTenant, code, tenant_id, token};
+use super::multi_tenant::{MultiTenant, tenant_id, token, with_error_code};
 use super::*;
 use crate::feed::query::{ChangesQuery, Since, changes};
 use crate::schema::grants;
@@ -18,9 +26,9 @@ use crate::shared_namespaces::{ChangeNamespace, NamespaceOp, NewMember, NewNames
 /// The shared namespace of most tests, used in place of a tenant number.
 pub const NAMESPACE: u8 = 200;
 
-/// A seed for ids. No other id in these tests has bit 40 set.
-fn seed(n: u64) -> u128 {
-    (u128::from(n) << 96) | (1 << 40)
+/// Expands a small number to a seed for ids. Bit 40 keeps them apart from all other ids in these tests.
+fn seed(id_seed: u64) -> u128 {
+    (u128::from(id_seed) << 96) | (1 << 40)
 }
 
 pub fn change_namespace(name: &str, op: NamespaceOp) -> Action {
@@ -28,101 +36,119 @@ pub fn change_namespace(name: &str, op: NamespaceOp) -> Action {
     Action::Administer(Administer { change, idempotency: None })
 }
 
-fn new_member(n: u8, relation: Option<Relation>) -> NewMember {
-    NewMember { tenant: tenant_id(n).to_string(), relation }
+fn new_member(tenant: u8, relation: Option<Relation>) -> NewMember {
+    NewMember { tenant: tenant_id(tenant).to_string(), relation }
 }
 
-/// Members are viewers by default.
-pub fn create(name: &str, id: TenantId, members: &[(u8, Option<Relation>)], n: u64) -> Action {
-    let new = NewNamespace {
+/// Creates a shared namespace and invites `members`, given by tenant number. They are viewers by default.
+pub fn create(name: &str, id: TenantId, members: &[(u8, Option<Relation>)], id_seed: u64) -> Action {
+    let namespace = NewNamespace {
         id,
-        root: EntryId::from_random(seed(n) + 90),
+        root: EntryId::from_random(seed(id_seed) + 90),
         owner: None,
-        members: members.iter().map(|(n, relation)| new_member(*n, *relation)).collect(),
+        members: members.iter().map(|(tenant, relation)| new_member(*tenant, *relation)).collect(),
         default: Relation::VIEWER,
-        seed: seed(n),
+        seed: seed(id_seed),
         key: None,
     };
-    change_namespace(name, NamespaceOp::Create(new))
+    change_namespace(name, NamespaceOp::Create(namespace))
 }
 
-pub fn add_member(name: &str, n: u8, relation: Option<Relation>, nth: u64) -> Action {
-    change_namespace(name, NamespaceOp::AddMember { member: new_member(n, relation), seed: seed(nth) })
+pub fn add_member(name: &str, tenant: u8, relation: Option<Relation>, id_seed: u64) -> Action {
+    change_namespace(
+        name,
+        NamespaceOp::AddMember { member: new_member(tenant, relation), seed: seed(id_seed) },
+    )
 }
 
-pub fn remove_member(name: &str, n: u8) -> Action {
-    change_namespace(name, NamespaceOp::RemoveMember { member: tenant_id(n).to_string() })
+pub fn remove_member(name: &str, tenant: u8) -> Action {
+    change_namespace(name, NamespaceOp::RemoveMember { member: tenant_id(tenant).to_string() })
 }
 
-pub fn join(name: &str, nth: u64) -> Action {
-    change_namespace(name, NamespaceOp::Join { seed: seed(nth) })
+/// Accepts an invitation to a shared namespace.
+pub fn join(name: &str, id_seed: u64) -> Action {
+    change_namespace(name, NamespaceOp::Join { seed: seed(id_seed) })
 }
 
-/// A put of a file with content `n`.
-pub fn file(path: &str, n: u64) -> Action {
-    let (entry_id, directory_seed) = (EntryId::from_random(seed(n) + 80), seed(n) + 81);
-    Action::PutFile(PutFile { entry_id, directory_seed, ..put(path, with_copy(n, n.into())) })
+/// A put of a file with content number `content_number`.
+pub fn file(path: &str, content_number: u64) -> Action {
+    let (entry_id, directory_seed) =
+        (EntryId::from_random(seed(content_number) + 80), seed(content_number) + 81);
+    Action::PutFile(PutFile {
+        entry_id,
+        directory_seed,
+        ..put(path, with_copy(content_number, content_number.into()))
+    })
 }
 
 impl MultiTenant<'_> {
-    /// Resolves a path of tenant `n` through a mount.
-    pub fn resolve_mount(&self, n: u8, path: &str) -> Result<Option<(TenantId, String)>, ErrorCode> {
-        let caller = Caller { token: token(n), tree: None };
-        view(self.engine, |rows| code(mounted(rows, caller, path)))
+    /// The shared namespace that a path of `tenant` leads to, and the path within it. `None` if the
+    /// path is not below a mount.
+    pub fn resolve_mount(&self, tenant: u8, path: &str) -> Result<Option<(TenantId, String)>, ErrorCode> {
+        let caller = Caller { token: token(tenant), tree: None };
+        view(self.engine, |rows| with_error_code(mounted(rows, caller, path)))
     }
 
-    /// The number of changes that tenant `n` reads from the feed of another tenant or a shared namespace.
-    pub fn feed_length(&self, n: u8, tree: u8) -> Result<usize, ErrorCode> {
-        let caller = Caller { token: token(n), tree: Some(tenant_id(tree)) };
+    /// The number of changes that `tenant` reads from the feed of another tenant or a shared namespace.
+    pub fn feed_length(&self, tenant: u8, tree: u8) -> Result<usize, ErrorCode> {
+        let caller = Caller { token: token(tenant), tree: Some(tenant_id(tree)) };
         let request = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
-        view(self.engine, |rows| code(changes(rows, caller, &request))).map(|page| page.changes.len())
+        view(self.engine, |rows| with_error_code(changes(rows, caller, &request)))
+            .map(|page| page.changes.len())
     }
 }
 
 /// Checks that every member of a shared namespace has its mount and exactly its own grant on the root.
-pub fn audit_namespaces(all: &MemoryRows) {
-    let exists = |tenant: TenantId| all.contains_key(&keys::tenant(tenant));
+pub fn audit_namespaces(all_rows: &MemoryRows) {
+    let tenant_exists = |tenant: TenantId| all_rows.contains_key(&keys::tenant(tenant));
     let mut mounts = BTreeSet::new();
-    for (key, row) in rows_of::<EntryRow>(all, Family::Entry) {
-        if let Some(to) = row.link_target().filter(|_| row.is_mount() && exists(tenant_in_key(&key))) {
+    for (key, row) in rows_of::<EntryRow>(all_rows, Family::Entry) {
+        if let Some(mount_target) =
+            row.link_target().filter(|_| row.is_mount() && tenant_exists(tenant_in_key(&key)))
+        {
             let path = String::from_utf8(keys::entry_path(&key).to_vec()).unwrap();
-            mounts.insert((to.tenant, tenant_in_key(&key), path));
+            mounts.insert((mount_target.tenant, tenant_in_key(&key), path));
         }
     }
     let mut member_count = 0;
-    for (key, row) in rows_of::<MemberRow>(all, Family::NamespaceMember) {
+    for (key, row) in rows_of::<MemberRow>(all_rows, Family::NamespaceMember) {
         let (namespace, tenant) = (tenant_in_key(&key), last_id(&key).unwrap());
-        if !exists(tenant) || !exists(namespace) {
+        if !tenant_exists(tenant) || !tenant_exists(namespace) {
             continue;
         }
         member_count += 1;
         assert!(
-            all.contains_key(&membership(tenant, row.has_joined, namespace)),
+            all_rows.contains_key(&membership(tenant, row.has_joined, namespace)),
             "member has no membership index row"
         );
-        let name = TenantRow::decode(&all[&keys::tenant(namespace)]).unwrap().name;
+        let expected_path = TenantRow::decode(&all_rows[&keys::tenant(namespace)]).unwrap().name;
+        // The name in a namespace's tenant row is its mount path.
         assert!(
-            !row.has_joined || mounts.contains(&(namespace, tenant, name)),
-            "the namespace is mounted at its mount path"
+            !row.has_joined || mounts.contains(&(namespace, tenant, expected_path)),
+            "a member that has joined has no mount of the namespace"
         );
-        let root = EntryRow::decode(&all[&keys::entry(namespace, b"")]).unwrap();
+        let root = EntryRow::decode(&all_rows[&keys::entry(namespace, b"")]).unwrap();
         let object = Object { kind: Kind::Entry, id: Id(*root.id.as_bytes()) };
-        let members = Object { kind: Kind::Tenant, id: Id(*tenant.as_bytes()) };
-        let subject = Subject::Set(Userset { object: members, relation: Relation::MEMBER });
+        let member_tenant = Object { kind: Kind::Tenant, id: Id(*tenant.as_bytes()) };
+        let subject = Subject::Set(Userset { object: member_tenant, relation: Relation::MEMBER });
         for relation in [Relation::OWNER, Relation::EDITOR, Relation::VIEWER] {
             let tuple = Tuple { userset: Userset { object, relation }, subject };
-            let has_grant = all.contains_key(&grants::grant(namespace, &tuple));
-            assert_eq!(has_grant, row.has_joined && relation == row.relation, "{relation}");
+            let has_grant = all_rows.contains_key(&grants::grant(namespace, &tuple));
+            assert_eq!(
+                has_grant,
+                row.has_joined && relation == row.relation,
+                "wrong {relation} grant on the root"
+            );
         }
     }
-    let index_keys = rows_of::<EmptyValue>(all, Family::Membership).into_iter();
-    let index_keys =
-        index_keys.filter(|(key, _)| exists(tenant_in_key(key)) && exists(last_id(key).unwrap()));
+    let index_keys = rows_of::<EmptyValue>(all_rows, Family::Membership).into_iter();
+    let index_keys = index_keys
+        .filter(|(key, _)| tenant_exists(tenant_in_key(key)) && tenant_exists(last_id(key).unwrap()));
     let index_keys: Vec<_> =
         index_keys.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in_key(&key))).collect();
     assert!(
-        index_keys.len() == member_count && index_keys.iter().all(|key| all.contains_key(key)),
-        "memberships"
+        index_keys.len() == member_count && index_keys.iter().all(|key| all_rows.contains_key(key)),
+        "the membership index differs from the member rows"
     );
 }
 
@@ -139,21 +165,25 @@ pub fn check_shared_namespaces(engine: &mut dyn Engine) {
         (Ok(None), Err(ErrorCode::NotFound))
     );
     assert_eq!(driver.act(2, file("shared/c/early", 9)), Err(ErrorCode::Forbidden));
-    for n in [2, 3] {
-        driver.act(n, join("c", 10 + u64::from(n))).unwrap();
+    for tenant in [2, 3] {
+        driver.act(tenant, join("c", 10 + u64::from(tenant))).unwrap();
     }
     assert_eq!(driver.act(4, join("c", 19)), Err(ErrorCode::NotFound));
-    driver.engine.restart(true);
+    driver.engine.restart(AFTER_CRASH);
 
     driver.act_in(3, NAMESPACE, file("dir/f", 20)).unwrap();
     assert_eq!(driver.act_in(2, NAMESPACE, file("dir/f", 21)), Err(ErrorCode::Forbidden));
     assert_eq!(driver.act_in(4, NAMESPACE, file("dir/f", 22)), Err(ErrorCode::NotFound));
-    for n in [1, 2, 3] {
+    // Every member sees the 120 bytes of content 20, and two changes: the directory and the file.
+    for tenant in [1, 2, 3] {
         assert_eq!(
-            (driver.resolved_size(n, NAMESPACE, "dir/f"), driver.resolved_size(n, n, "shared/c/dir/f")),
+            (
+                driver.resolved_size(tenant, NAMESPACE, "dir/f"),
+                driver.resolved_size(tenant, tenant, "shared/c/dir/f")
+            ),
             (Ok(120), Ok(120))
         );
-        assert_eq!(driver.feed_length(n, NAMESPACE), Ok(2));
+        assert_eq!(driver.feed_length(tenant, NAMESPACE), Ok(2));
     }
     assert_eq!(driver.resolved_size(4, NAMESPACE, "dir/f"), Err(ErrorCode::NotFound));
 
@@ -179,7 +209,7 @@ pub fn check_shared_namespaces(engine: &mut dyn Engine) {
     assert_eq!(
         driver.act(2, file("shared/c/dir/g", 33)),
         Err(ErrorCode::IsLink),
-        "not in the caller's own tree"
+        "a write below a revoked mount must not land in the caller's own tree"
     );
     driver.act(1, add_member("c", 2, None, 30)).unwrap();
     driver.act(2, join("c", 31)).unwrap();
@@ -193,15 +223,19 @@ pub fn check_shared_namespaces(engine: &mut dyn Engine) {
         (driver.resolve_mount(2, "shared/c"), driver.resolve_mount(1, "shared/c")),
         (Ok(None), Ok(None))
     );
-    let found = |n| driver.resolved_size(n, n, "shared/c/dir/g");
-    assert_eq!((found(2), found(1)), (Err(ErrorCode::LinkDangling), Err(ErrorCode::NotFound)));
+    let size_through_mount = |tenant| driver.resolved_size(tenant, tenant, "shared/c/dir/g");
+    assert_eq!(
+        (size_through_mount(2), size_through_mount(1)),
+        (Err(ErrorCode::LinkDangling), Err(ErrorCode::NotFound))
+    );
     driver.act(2, create("c", tenant_id(NAMESPACE + 1), &[], 40)).unwrap();
     driver.sweep();
     assert_eq!(driver.counters().references, 0);
-    let (joined, left_event) =
+    let (joined_event, left_event) =
         ((AuditAction::JoinNamespace, mount_path("c")), (AuditAction::LeaveNamespace, mount_path("c")));
+    // Tenant 2 joined, was removed, rejoined, saw the namespace deleted, and created a new one.
     assert_eq!(
         driver.share_events(2),
-        [joined.clone(), left_event.clone(), joined.clone(), left_event, joined]
+        [joined_event.clone(), left_event.clone(), joined_event.clone(), left_event, joined_event]
     );
 }

@@ -2,16 +2,19 @@
 //! interleaved with merges, garbage collection and crashes. A simple reference model predicts each tenant's
 //! files after every step.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant (`n`), or its token, first. A *marked* copy
-//! has been chosen for deletion by the garbage collector. A *share* lets other tenants *import* files without
-//! copying their bytes; its *reference* is the secret that they present. A *merge* moves references from one
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume.
+//! Test content 7, `chunk(7)`, has 100 + 7 bytes. `references` counts the uses of contents by files. A
+//! *marked* copy has been chosen for deletion by the garbage collector. A *merge* moves references from one
 //! copy (the *loser*) to another (the *winner*).
+//!
+//! Tenants are numbered too (tenant 1 is named `t1`). Driver methods take the acting tenant, or its token,
+//! first. `view` runs a query on the stored rows. A *share* lets other tenants *import* files without copying
+//! their bytes. Revoking it makes the imported files unreadable, unless it was created with `keep`.
 
 use hay_permissions::Relation;
 
 use super::link_suite::{grant, link};
-use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
 use super::*;
 use crate::gc::{Cursor, marked_copies};
 use crate::merge::duplicates;
@@ -20,6 +23,7 @@ use crate::shares::CreateShare;
 
 /// Number of distinct contents. It is small, so that tenants often store the same one.
 const CONTENTS: u64 = 6;
+/// Number of distinct file names per tenant.
 const NAMES: u8 = 4;
 
 /// The reference model's view of a file.
@@ -43,7 +47,7 @@ struct ShareModel {
     owner: u8,
     path: String,
     generation: u128,
-    keep: bool,
+    importers_keep_files: bool,
 }
 
 struct SharingHistory<'e> {
@@ -51,6 +55,7 @@ struct SharingHistory<'e> {
     rng: StdRng,
     /// The live tenants. The newest has the highest number.
     tenants: Vec<u8>,
+    /// The expected files, by tenant and path.
     files: BTreeMap<(u8, String), File>,
     /// Each link counts as an empty file.
     links: BTreeSet<(u8, String)>,
@@ -89,32 +94,32 @@ impl SharingHistory<'_> {
         self.last_id
     }
 
-    fn content(&mut self) -> (u64, ChunkRef) {
+    fn random_content(&mut self) -> (u64, ChunkRef) {
         let (content, id) = (self.rng.random_range(0..CONTENTS), self.next_id());
         (content, ChunkRef { chunk: chunk(content), new_copy: Some(copy(id)) })
     }
 
     fn step(&mut self) {
-        let n = self.tenants[self.rng.random_range(0..self.tenants.len())];
-        let tenant_path = (n, format!("f{}", self.rng.random_range(0..NAMES)));
+        let tenant = self.tenants[self.rng.random_range(0..self.tenants.len())];
+        let tenant_path = (tenant, format!("f{}", self.rng.random_range(0..NAMES)));
         match self.rng.random_range(0..18) {
             0..5 => self.put(tenant_path),
             5 => {
-                let deleted = self.driver.act(n, delete(&tenant_path.1, false));
+                let deleted = self.driver.act(tenant, delete(&tenant_path.1, NOT_RECURSIVE));
                 assert_eq!(deleted.is_ok(), self.files.remove(&tenant_path).is_some(), "{tenant_path:?}");
             }
             6 | 7 => self.share(tenant_path),
             8..11 => self.import(tenant_path),
             11 => self.revoke(),
-            12 => self.link(n),
+            12 => self.link(tenant),
             13 => _ = self.merge_copies(1),
-            14 => self.collect(true),
+            14 => self.collect_garbage(/* may_crash */ true),
             15 => self.driver.sweep(),
             16 => {
                 let crash = self.rng.random();
                 self.driver.engine.restart(crash);
             }
-            _ if self.rng.random_range(0..4) == 0 => self.replace_tenant(n),
+            _ if self.rng.random_range(0..4) == 0 => self.replace_tenant(tenant),
             _ => {}
         }
     }
@@ -122,9 +127,11 @@ impl SharingHistory<'_> {
     /// Stores a file of one or several chunks, possibly replacing another.
     fn put(&mut self, tenant_path: (u8, String)) {
         let count = if self.rng.random() { 1 } else { self.rng.random_range(2..5) };
-        let (contents, chunks): (Vec<u64>, Vec<ChunkRef>) = (0..count).map(|_| self.content()).unzip();
+        let (contents, chunks): (Vec<u64>, Vec<ChunkRef>) = (0..count).map(|_| self.random_content()).unzip();
         match chunks.as_slice() {
-            [one] => self.driver.put(tenant_path.0, &tenant_path.1, NewContent::Chunk(*one)),
+            [single_chunk] => {
+                self.driver.put(tenant_path.0, &tenant_path.1, NewContent::Chunk(*single_chunk))
+            }
             several => self.driver.put_chunks(tenant_path.0, &tenant_path.1, several),
         }
         let generation =
@@ -133,12 +140,14 @@ impl SharingHistory<'_> {
     }
 
     fn share(&mut self, (owner, path): (u8, String)) {
-        let (share, keep) = (self.last_share + 1, self.rng.random());
-        let created = self.driver.share(owner, CreateShare { keep, ..share_of(&path, share) });
-        let own = self.files.get(&(owner, path.clone())).filter(|file| file.source_share.is_none());
-        assert_eq!(created.is_ok(), own.is_some(), "{owner} shares {path}");
-        if let Some(File { generation, .. }) = own {
-            self.shares.insert(share, ShareModel { owner, path, generation: *generation, keep });
+        let (share, importers_keep_files) = (self.last_share + 1, self.rng.random());
+        let created =
+            self.driver.share(owner, CreateShare { keep: importers_keep_files, ..share_of(&path, share) });
+        let own_file = self.files.get(&(owner, path.clone())).filter(|file| file.source_share.is_none());
+        assert_eq!(created.is_ok(), own_file.is_some(), "{owner} shares {path}");
+        if let Some(File { generation, .. }) = own_file {
+            self.shares
+                .insert(share, ShareModel { owner, path, generation: *generation, importers_keep_files });
             self.last_share = share;
         }
     }
@@ -146,13 +155,14 @@ impl SharingHistory<'_> {
     fn import(&mut self, tenant_path: (u8, String)) {
         let Some(last_index) = self.shares.len().checked_sub(1) else { return };
         let share = *self.shares.keys().nth(self.rng.random_range(0..=last_index)).unwrap();
-        let ShareModel { owner, path, generation, keep } = &self.shares[&share];
+        let ShareModel { owner, path, generation, importers_keep_files } = &self.shares[&share];
         let source_file =
             self.files.get(&(*owner, path.clone())).filter(|file| file.generation == *generation);
+        // The import succeeds only for another tenant, and only at a free path.
         let source_file = source_file
             .filter(|_| *owner != tenant_path.0 && !self.files.contains_key(&tenant_path))
             .cloned();
-        let source_share = (!keep).then_some(share);
+        let source_share = (!importers_keep_files).then_some(share);
         let import_result = self.driver.import(tenant_path.0, share, &tenant_path.1);
         assert_eq!(
             import_result.is_ok(),
@@ -166,63 +176,63 @@ impl SharingHistory<'_> {
     }
 
     fn revoke(&mut self) {
-        if let Some((share, ShareModel { owner, keep, .. })) = self.shares.pop_first() {
+        if let Some((share, ShareModel { owner, importers_keep_files, .. })) = self.shares.pop_first() {
             self.driver.revoke(owner, share).unwrap();
-            self.revoked_shares.extend((!keep).then_some(share));
+            self.revoked_shares.extend((!importers_keep_files).then_some(share));
         }
     }
 
     /// Creates a link to another tenant's file, or removes the existing link.
-    fn link(&mut self, n: u8) {
-        let tenant_path = (n, "l".to_owned());
+    fn link(&mut self, tenant: u8) {
+        let tenant_path = (tenant, "l".to_owned());
         if self.links.remove(&tenant_path) {
-            self.driver.act(n, delete(&tenant_path.1, false)).unwrap();
+            self.driver.act(tenant, delete(&tenant_path.1, NOT_RECURSIVE)).unwrap();
             return;
         }
         let source_file =
-            self.files.iter().find(|((owner, _), file)| *owner != n && file.source_share.is_none());
+            self.files.iter().find(|((owner, _), file)| *owner != tenant && file.source_share.is_none());
         let Some((owner, path)) = source_file.map(|(existing, _)| existing.clone()) else { return };
-        self.driver.act(owner, grant(&path, n, Relation::VIEWER)).unwrap();
-        let ids = self.next_id() as u64;
-        self.driver.act(n, link(owner, &path, &tenant_path.1, ids)).unwrap();
+        self.driver.act(owner, grant(&path, tenant, Relation::VIEWER)).unwrap();
+        let id_seed = self.next_id() as u64;
+        self.driver.act(tenant, link(owner, &path, &tenant_path.1, id_seed)).unwrap();
         self.links.insert(tenant_path);
     }
 
     /// Deletes a tenant and creates another. Importers keep what they imported from it.
-    fn replace_tenant(&mut self, n: u8) {
-        self.driver.administer(Change::DeleteTenant { tenant: tenant_id(n) }).unwrap();
-        self.files.retain(|(owner, _), _| *owner != n);
-        self.links.retain(|(owner, _)| *owner != n);
-        self.shares.retain(|_, shared| shared.owner != n);
-        let next = self.tenants.iter().max().unwrap() + 1;
-        self.driver.add_tenant(next);
-        self.tenants.retain(|one| *one != n);
-        self.tenants.push(next);
+    fn replace_tenant(&mut self, tenant: u8) {
+        self.driver.administer(Change::DeleteTenant { tenant: tenant_id(tenant) }).unwrap();
+        self.files.retain(|(owner, _), _| *owner != tenant);
+        self.links.retain(|(owner, _)| *owner != tenant);
+        self.shares.retain(|_, share| share.owner != tenant);
+        let new_tenant = self.tenants.iter().max().unwrap() + 1;
+        self.driver.add_tenant(new_tenant);
+        self.tenants.retain(|live| *live != tenant);
+        self.tenants.push(new_tenant);
     }
 
     /// Merges two copies of a content. Returns whether any content had several.
     fn merge_copies(&mut self, max: u32) -> bool {
         let scan = view(self.driver.engine, |rows| duplicates(rows, None, 10_000).unwrap());
-        let Some(found) = scan.found else { return false };
-        let (winner, loser) = (found.copies[0].id, found.copies[1].id);
-        let reply = self.driver.op(Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max }));
+        let Some(duplicate) = scan.found else { return false };
+        let (winner, loser) = (duplicate.copies[0].id, duplicate.copies[1].id);
+        let reply = self.driver.op(Op::Merge(Merge { hash: duplicate.chunk.hash, winner, loser, max }));
         assert!(matches!(reply, Reply::Progress { done: 1.., .. }), "{reply:?}");
         true
     }
 
     /// Deletes the needles of unreferenced copies. With `may_crash`, it may crash before recording that.
-    fn collect(&mut self, may_crash: bool) {
+    fn collect_garbage(&mut self, may_crash: bool) {
         self.driver.wall_ms += 1_000;
         self.driver.op(Op::Tick);
         self.driver.op(Op::MarkGarbage { grace_ms: 0, max: if may_crash { 5 } else { 10_000 } });
-        let mut from = Cursor::start();
+        let mut cursor = Cursor::start();
         while let Some((copies, next)) =
-            view(self.driver.engine, |rows| marked_copies(rows, &from, 3).unwrap())
+            view(self.driver.engine, |rows| marked_copies(rows, &cursor, 3).unwrap())
         {
-            from = next;
+            cursor = next;
             self.deleted.extend(copies.iter().map(|copy| copy.copy));
             if may_crash && self.rng.random_range(0..4) == 0 {
-                self.driver.engine.restart(true);
+                self.driver.engine.restart(AFTER_CRASH);
                 return;
             }
             self.driver.op(Op::RemoveCopies { copies });
@@ -235,35 +245,41 @@ impl SharingHistory<'_> {
 
     fn check(&self) {
         check_invariants(self.driver.engine);
-        for ((n, path), file) in &self.files {
+        for ((tenant, path), file) in &self.files {
             let request = ChunkRange { count: 64, ..ChunkRange::default() };
-            let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
-            let found = view(self.driver.engine, inspect).map(|(_, chunks)| chunks);
+            let inspect =
+                |rows: &dyn Rows| with_error_code(query::resolve(rows, &token(*tenant), path, request));
+            let resolved = view(self.driver.engine, inspect).map(|(_, chunks)| chunks);
             if self.is_revoked(file) {
-                assert_eq!(found, Err(ErrorCode::ShareWithdrawn), "{n} {path}");
+                assert_eq!(resolved, Err(ErrorCode::ShareWithdrawn), "{tenant} {path}");
                 continue;
             }
-            let found = found.unwrap_or_else(|refused| panic!("{n} {path}: {refused:?}"));
+            let resolved = resolved.unwrap_or_else(|refused| panic!("{tenant} {path}: {refused:?}"));
             let expected: Vec<Chunk> = file.contents.iter().map(|content| chunk(*content)).collect();
-            assert_eq!(found.iter().map(|located| located.chunk).collect::<Vec<_>>(), expected, "{n} {path}");
-            let removed = found.iter().find(|located| self.deleted.contains(&located.copy.id));
-            assert_eq!(removed, None, "{n} {path}: a referenced needle was deleted");
+            assert_eq!(
+                resolved.iter().map(|located| located.chunk).collect::<Vec<_>>(),
+                expected,
+                "{tenant} {path}"
+            );
+            let deleted_chunk = resolved.iter().find(|located| self.deleted.contains(&located.copy.id));
+            assert_eq!(deleted_chunk, None, "{tenant} {path}: a referenced needle was deleted");
         }
-        for n in &self.tenants {
-            let own = self.files.iter().filter(|((owner, _), _)| owner == n);
-            let links = self.links.iter().filter(|(owner, _)| owner == n);
-            let mut expected_entries: Vec<_> =
-                own.map(|((_, path), file)| (path.clone(), file.size(), !self.is_revoked(file))).collect();
+        for tenant in &self.tenants {
+            let own_files = self.files.iter().filter(|((owner, _), _)| owner == tenant);
+            let links = self.links.iter().filter(|(owner, _)| owner == tenant);
+            let mut expected_entries: Vec<_> = own_files
+                .map(|((_, path), file)| (path.clone(), file.size(), !self.is_revoked(file)))
+                .collect();
             expected_entries.extend(links.map(|(_, path)| (path.clone(), 0, false)));
-            assert_eq!(self.driver.lists(*n), expected_entries, "tenant {n}");
-            let used: Option<UsageRow> =
-                view(self.driver.engine, |rows| read(rows, &keys::usage(tenant_id(*n))).unwrap());
-            let used = used.unwrap_or_default();
+            assert_eq!(self.driver.lists(*tenant), expected_entries, "tenant {tenant}");
+            let usage: Option<UsageRow> =
+                view(self.driver.engine, |rows| read(rows, &keys::usage(tenant_id(*tenant))).unwrap());
+            let usage = usage.unwrap_or_default();
             let bytes = expected_entries.iter().map(|(_, size, _)| size).sum::<u64>();
             assert_eq!(
-                (used.logical_bytes, used.files),
+                (usage.logical_bytes, usage.files),
                 (bytes, expected_entries.len() as u64),
-                "tenant {n}"
+                "tenant {tenant}"
             );
         }
     }
@@ -272,22 +288,22 @@ impl SharingHistory<'_> {
     fn finish(mut self) {
         self.driver.sweep();
         while self.merge_copies(100) {}
-        self.collect(false);
+        self.collect_garbage(/* may_crash */ false);
         self.check();
-        let existing: Vec<ContentHash> = rows_of::<CopyRow>(&dump(self.driver.engine), Family::Copy)
+        let stored_hashes: Vec<ContentHash> = rows_of::<CopyRow>(&dump(self.driver.engine), Family::Copy)
             .iter()
-            .map(|(key, _)| hash_in_key(key, 1))
+            .map(|(key, _)| hash_in_key(key, AFTER_FAMILY))
             .collect();
-        let referenced: BTreeSet<ContentHash> =
+        let referenced_hashes: BTreeSet<ContentHash> =
             self.files.values().flat_map(|file| &file.contents).map(|content| chunk(*content).hash).collect();
-        assert_eq!(existing, referenced.into_iter().collect::<Vec<_>>());
+        assert_eq!(stored_hashes, referenced_hashes.into_iter().collect::<Vec<_>>());
 
-        let all: Vec<_> = self.files.keys().chain(&self.links).cloned().collect();
-        for (n, path) in all {
-            self.driver.act(n, delete(&path, false)).unwrap();
+        let all_paths: Vec<_> = self.files.keys().chain(&self.links).cloned().collect();
+        for (tenant, path) in all_paths {
+            self.driver.act(tenant, delete(&path, NOT_RECURSIVE)).unwrap();
         }
         self.driver.sweep();
-        self.collect(false);
+        self.collect_garbage(/* may_crash */ false);
         let counters = self.driver.counters();
         assert_eq!(
             (counters.references, counters.contents_owned, counters.copies, counters.copy_bytes),

@@ -1,8 +1,13 @@
 //! Random histories of resumable uploads, with every reply checked against a simple reference model.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload.
+//! A *content* is a chunk of file data, and a *copy* is one stored instance of it, a *needle* in a volume. A
+//! *reference* is one use of a content by a file or an upload. A *manifest* is the chunk list of a large
+//! file; to *drain* it is to release its references. `TOKEN` is the administrator's token. `view` runs a
+//! query on the stored rows.
+//!
+//! A *piece* is a numbered, fixed-size section of an upload. A *partial upload* has no path, and is later
+//! joined with others into a file. A *fragment* is a short chunk that a sequential upload appends to its
+//! unfinished last chunk. `part(1, 5)` is test content 1 with a size of 5 bytes.
 
 use hay_common::ids::UploadId;
 use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
@@ -18,10 +23,10 @@ use crate::uploads::{
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 const UPLOAD_TTL_MS: u64 = 600_000;
 
-/// Content number `n` with the given size.
-pub fn part(n: u64, size: u64) -> Chunk {
+/// A test content with the given size.
+pub fn part(content_number: u64, size: u64) -> Chunk {
     let mut hash = [0x7a; 32];
-    hash[..8].copy_from_slice(&n.to_be_bytes());
+    hash[..8].copy_from_slice(&content_number.to_be_bytes());
     hash[8..16].copy_from_slice(&size.to_be_bytes());
     Chunk { hash: ContentHash(hash), size: size as u32 }
 }
@@ -30,10 +35,10 @@ fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
-/// Splits `bytes` into chunks. All but the last are full.
-pub fn split_into_chunks(n: u64, bytes: u64) -> Vec<Chunk> {
+/// Splits `bytes` into chunks. All but the last are full. Their contents are numbered from `first_content`.
+pub fn split_into_chunks(first_content: u64, bytes: u64) -> Vec<Chunk> {
     (0..bytes.div_ceil(CHUNK_BYTES))
-        .map(|nth| part(n + nth, CHUNK_BYTES.min(bytes - nth * CHUNK_BYTES)))
+        .map(|index| part(first_content + index, CHUNK_BYTES.min(bytes - index * CHUNK_BYTES)))
         .collect()
 }
 
@@ -44,8 +49,9 @@ struct UploadModel {
     mode: UploadMode,
     size: Option<u64>,
     /// The chunks by file offset: one numbered piece, or one chunk. The last chunk may consist of several
-    /// parts.
+    /// fragments.
     rows: BTreeMap<u64, Vec<Chunk>>,
+    /// How often received data has been replaced.
     replaced: u64,
 }
 
@@ -65,12 +71,12 @@ impl UploadModel {
 
     /// Whether a piece of this size is accepted. Only the last piece may be short.
     fn accepts_piece(&self, offset: u64, bytes: u64) -> bool {
-        let UploadMode::Pieces { bytes: piece } = self.mode else { return true };
-        let is_full = |bytes| bytes == u64::from(piece);
+        let UploadMode::Pieces { bytes: piece_bytes } = self.mode else { return true };
+        let is_full = |bytes| bytes == u64::from(piece_bytes);
         self.size.is_some()
             || match self.rows.last_key_value() {
-                Some((last, chunks)) if *last < offset => is_full(total_bytes(chunks)),
-                Some((last, _)) if *last > offset => is_full(bytes),
+                Some((last_offset, chunks)) if *last_offset < offset => is_full(total_bytes(chunks)),
+                Some((last_offset, _)) if *last_offset > offset => is_full(bytes),
                 _ => true,
             }
     }
@@ -94,7 +100,7 @@ pub struct UploadHistory<'e> {
     session: SessionId,
     sequence: u64,
     wall_ms: u64,
-    open: BTreeMap<u128, UploadModel>,
+    open_uploads: BTreeMap<u128, UploadModel>,
     files: BTreeMap<String, Vec<Chunk>>,
     /// Completed uploads, with their replies.
     completed: Vec<(UploadId, CompleteUpload, Answer)>,
@@ -110,8 +116,17 @@ impl<'e> UploadHistory<'e> {
             op(Op::ActivateVersion { version: STATE_VERSION }),
         ]);
         let rng = StdRng::seed_from_u64(seed);
-        let (open, files) = (BTreeMap::new(), BTreeMap::new());
-        Self { engine, rng, session, sequence: 0, wall_ms: START_MS, open, files, completed: Vec::new() }
+        let (open_uploads, files) = (BTreeMap::new(), BTreeMap::new());
+        Self {
+            engine,
+            rng,
+            session,
+            sequence: 0,
+            wall_ms: START_MS,
+            open_uploads,
+            files,
+            completed: Vec::new(),
+        }
     }
 
     fn op(&mut self, op: Op) -> Reply {
@@ -142,10 +157,10 @@ impl<'e> UploadHistory<'e> {
             2 => UploadMode::Pieces { bytes: 16 << 20 },
             _ => UploadMode::Sequential,
         };
-        let is_part = mode == UploadMode::Sequential && self.rng.random_range(0..3) == 0;
-        let path = if is_part { String::new() } else { format!("f{}", self.rng.random_range(0..4)) };
+        let is_partial = mode == UploadMode::Sequential && self.rng.random_range(0..3) == 0;
+        let path = if is_partial { String::new() } else { format!("f{}", self.rng.random_range(0..4)) };
         let size = self.rng.random_range(0..3 * CHUNK_BYTES);
-        let size = (is_part || self.rng.random()).then_some(size);
+        let size = (is_partial || self.rng.random()).then_some(size);
         let id: u128 = self.rng.random();
         let file =
             PutFile { entry_id: EntryId::from_random(self.rng.random()), ..put(&path, NewContent::Empty) };
@@ -153,12 +168,12 @@ impl<'e> UploadHistory<'e> {
         let (client_metadata, digest) = (String::new(), None);
         let begin = BeginUpload { upload, file, size, mode, digest, client_metadata, ttl_ms: UPLOAD_TTL_MS };
         assert_eq!(self.upload(UploadOp::Begin(begin)), Ok(Answer::Upload { id: upload }));
-        self.open.insert(id, UploadModel { path, mode, size, rows: BTreeMap::new(), replaced: 0 });
+        self.open_uploads.insert(id, UploadModel { path, mode, size, rows: BTreeMap::new(), replaced: 0 });
     }
 
     fn random_upload(&mut self) -> Option<(u128, UploadModel)> {
-        let at = self.rng.random_range(0..self.open.len().max(1));
-        self.open.iter().nth(at).map(|(id, upload_model)| (*id, upload_model.clone()))
+        let index = self.rng.random_range(0..self.open_uploads.len().max(1));
+        self.open_uploads.iter().nth(index).map(|(id, upload_model)| (*id, upload_model.clone()))
     }
 
     /// Sends the chunks inline, or collects them in a temporary manifest first. The tenant already has some
@@ -177,25 +192,25 @@ impl<'e> UploadHistory<'e> {
             let add = AddReferences { manifest, first_number, first_offset, chunks: batch.to_vec() };
             assert_eq!(self.act(Action::AddReferences(add)), Ok(Answer::Added));
             first_number += batch.len() as u32;
-            first_offset += batch.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+            first_offset += batch.iter().map(|chunk_ref| u64::from(chunk_ref.chunk.size)).sum::<u64>();
         }
         ChunkSource::Manifest(manifest)
     }
 
     fn send(&mut self) {
         let Some((id, mut upload_model)) = self.random_upload() else { return self.begin() };
-        let n = self.rng.random_range(0..6);
+        let content_number = self.rng.random_range(0..6);
         let (offset, expected_bytes, chunks) = match upload_model.mode {
             UploadMode::Pieces { bytes } => {
-                let piece = u64::from(bytes);
-                let offset = self.rng.random_range(0..4) * piece;
+                let piece_bytes = u64::from(bytes);
+                let offset = self.rng.random_range(0..4) * piece_bytes;
                 let length = match upload_model.size {
                     Some(size) if offset >= size => return,
-                    Some(size) => piece.min(size - offset),
-                    None if self.rng.random() => piece,
-                    None => self.rng.random_range(1..=piece),
+                    Some(size) => piece_bytes.min(size - offset),
+                    None if self.rng.random() => piece_bytes,
+                    None => self.rng.random_range(1..=piece_bytes),
                 };
-                (offset, None, split_into_chunks(n, length))
+                (offset, None, split_into_chunks(content_number, length))
             }
             UploadMode::Sequential => {
                 let received_bytes = upload_model.bytes();
@@ -203,15 +218,21 @@ impl<'e> UploadHistory<'e> {
                 if max_bytes == 0 {
                     return;
                 }
-                let more = if self.rng.random() { max_bytes } else { self.rng.random_range(1..=max_bytes) };
-                let full = received_bytes - received_bytes % CHUNK_BYTES;
-                let parts = upload_model.rows.get(&full).map_or(0, Vec::len);
-                let is_small = received_bytes > full
-                    && received_bytes - full + more < CHUNK_BYTES
-                    && parts < REFS_PER_ROW_MAX;
-                match is_small && self.rng.random() {
-                    true => (received_bytes, Some(received_bytes), vec![part(n, more)]),
-                    false => (full, Some(received_bytes), split_into_chunks(n, received_bytes - full + more)),
+                let new_bytes =
+                    if self.rng.random() { max_bytes } else { self.rng.random_range(1..=max_bytes) };
+                let full_chunks_end = received_bytes - received_bytes % CHUNK_BYTES;
+                let fragment_count = upload_model.rows.get(&full_chunks_end).map_or(0, Vec::len);
+                let fits_as_fragment = received_bytes > full_chunks_end
+                    && received_bytes - full_chunks_end + new_bytes < CHUNK_BYTES
+                    && fragment_count < REFS_PER_ROW_MAX;
+                // Either append a fragment, or resend the unfinished chunk together with the new bytes.
+                match fits_as_fragment && self.rng.random() {
+                    true => (received_bytes, Some(received_bytes), vec![part(content_number, new_bytes)]),
+                    false => (
+                        full_chunks_end,
+                        Some(received_bytes),
+                        split_into_chunks(content_number, received_bytes - full_chunks_end + new_bytes),
+                    ),
                 }
             }
         };
@@ -219,13 +240,13 @@ impl<'e> UploadHistory<'e> {
             let refs = chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) });
             let chunks = ChunkSource::Inline(refs.collect());
             let add_chunks = AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks };
-            let before = dump_without_copies(self.engine);
+            let rows_before = dump_without_copies(self.engine);
             assert_eq!(
                 self.upload(UploadOp::AddChunks(add_chunks)),
                 Err(ErrorCode::InvalidArgument),
                 "{upload_model:?}"
             );
-            assert_eq!(dump_without_copies(self.engine), before);
+            assert_eq!(dump_without_copies(self.engine), rows_before);
             return;
         }
         let source = self.chunk_source(&chunks);
@@ -234,8 +255,8 @@ impl<'e> UploadHistory<'e> {
         assert_eq!(self.upload(UploadOp::AddChunks(add_chunks)), Ok(Answer::Added), "{upload_model:?}");
         match upload_model.mode {
             UploadMode::Pieces { .. } => {
-                let before = upload_model.rows.insert(offset, chunks.clone());
-                upload_model.replaced += u64::from(before.is_some_and(|before| before != chunks));
+                let old_piece = upload_model.rows.insert(offset, chunks.clone());
+                upload_model.replaced += u64::from(old_piece.is_some_and(|old_chunks| old_chunks != chunks));
             }
             UploadMode::Sequential if offset % CHUNK_BYTES != 0 => {
                 upload_model.rows.entry(offset - offset % CHUNK_BYTES).or_default().extend(chunks);
@@ -245,10 +266,10 @@ impl<'e> UploadHistory<'e> {
                 let rows = chunks.iter().enumerate();
                 upload_model
                     .rows
-                    .extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK_BYTES, vec![*chunk])));
+                    .extend(rows.map(|(index, chunk)| (offset + index as u64 * CHUNK_BYTES, vec![*chunk])));
             }
         }
-        self.open.insert(id, upload_model);
+        self.open_uploads.insert(id, upload_model);
     }
 
     /// Sends an invalid request, which must leave no trace.
@@ -263,7 +284,7 @@ impl<'e> UploadHistory<'e> {
         let add_chunks = |offset, expected_bytes, chunks| {
             UploadOp::AddChunks(AddChunks { upload, offset, expected_bytes, chunks: inline_source(chunks) })
         };
-        let (request, code) = match upload_model.mode {
+        let (request, expected_error) = match upload_model.mode {
             UploadMode::Pieces { bytes } => (
                 add_chunks(u64::from(bytes) / 2, None, split_into_chunks(1, 1_000)),
                 ErrorCode::InvalidArgument,
@@ -277,9 +298,9 @@ impl<'e> UploadHistory<'e> {
                 ErrorCode::InvalidArgument,
             ),
         };
-        let before = dump_without_copies(self.engine);
-        assert_eq!(self.upload(request), Err(code), "{upload_model:?}");
-        assert_eq!(dump_without_copies(self.engine), before);
+        let rows_before = dump_without_copies(self.engine);
+        assert_eq!(self.upload(request), Err(expected_error), "{upload_model:?}");
+        assert_eq!(dump_without_copies(self.engine), rows_before);
     }
 
     fn complete(&mut self) {
@@ -289,14 +310,14 @@ impl<'e> UploadHistory<'e> {
             return;
         };
         let (upload, progress) = (UploadId::from_random(id), upload_model.progress());
-        let stale = UploadProgress { replaced: upload_model.replaced + 1, ..progress };
+        let stale_progress = UploadProgress { replaced: upload_model.replaced + 1, ..progress };
         let complete = |progress| CompleteUpload {
             upload,
             path: upload_model.path.clone(),
             progress,
             root: content_hash(&upload_model.chunks()),
         };
-        assert_eq!(self.upload(UploadOp::Complete(complete(stale))), Err(ErrorCode::UploadConflict));
+        assert_eq!(self.upload(UploadOp::Complete(complete(stale_progress))), Err(ErrorCode::UploadConflict));
         let result = self.upload(UploadOp::Complete(complete(progress)));
         if !upload_model.is_complete() {
             assert_eq!(result, Err(ErrorCode::UploadIncomplete), "{upload_model:?}");
@@ -305,7 +326,7 @@ impl<'e> UploadHistory<'e> {
         let answer = result.unwrap_or_else(|code| panic!("{code}: {upload_model:?}"));
         self.files.insert(upload_model.path.clone(), upload_model.chunks());
         self.completed.push((upload, complete(progress), answer));
-        self.open.remove(&id);
+        self.open_uploads.remove(&id);
     }
 
     /// A completed upload cannot be changed.
@@ -322,13 +343,13 @@ impl<'e> UploadHistory<'e> {
         assert_eq!(self.upload(UploadOp::AddChunks(add_chunks)), Err(ErrorCode::UploadConflict));
     }
 
-    /// Concatenates the complete parts into a file.
+    /// Concatenates the complete partial uploads into a file.
     fn join(&mut self) {
         let is_complete_part = |upload_model: &UploadModel| {
             upload_model.path.is_empty() && upload_model.size == Some(upload_model.bytes())
         };
         let parts: Vec<(u128, UploadModel)> = self
-            .open
+            .open_uploads
             .iter()
             .filter(|(_, upload_model)| is_complete_part(upload_model))
             .map(|(id, upload_model)| (*id, upload_model.clone()))
@@ -338,7 +359,7 @@ impl<'e> UploadHistory<'e> {
         }
         let upload = UploadId::from_random(self.rng.random());
         let chunks: Vec<Chunk> = parts.iter().flat_map(|(_, upload_model)| upload_model.chunks()).collect();
-        let part = |(id, upload_model): &(u128, UploadModel)| ConcatPart {
+        let to_concat_part = |(id, upload_model): &(u128, UploadModel)| ConcatPart {
             upload: UploadId::from_random(*id),
             progress: upload_model.progress(),
         };
@@ -346,12 +367,12 @@ impl<'e> UploadHistory<'e> {
             upload,
             file: put("joined", NewContent::Empty),
             client_metadata: String::new(),
-            parts: parts.iter().map(part).collect(),
+            parts: parts.iter().map(to_concat_part).collect(),
             root: content_hash(&chunks),
         };
         assert!(matches!(self.upload(UploadOp::Join(join)), Ok(Answer::Put { .. })));
         self.files.insert("joined".into(), chunks);
-        parts.iter().for_each(|(id, _)| drop(self.open.remove(id)));
+        parts.iter().for_each(|(id, _)| drop(self.open_uploads.remove(id)));
     }
 
     fn abort(&mut self) {
@@ -359,18 +380,18 @@ impl<'e> UploadHistory<'e> {
         let upload = UploadId::from_random(id);
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Ok(Answer::Abandoned));
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::NotFound));
-        self.open.remove(&id);
+        self.open_uploads.remove(&id);
     }
 
     /// Waits until all open uploads have expired.
     fn expire_uploads(&mut self) {
-        let until = self.wall_ms + UPLOAD_TTL_MS + 1;
-        while self.wall_ms < until {
-            self.wall_ms = until.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
+        let target_ms = self.wall_ms + UPLOAD_TTL_MS + 1;
+        while self.wall_ms < target_ms {
+            self.wall_ms = target_ms.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
             self.op(Op::Tick);
         }
         while matches!(self.op(Op::Expire), Reply::Progress { more: true, .. }) {}
-        self.open.clear();
+        self.open_uploads.clear();
     }
 
     pub fn run(&mut self, steps: usize) {
@@ -402,22 +423,23 @@ impl<'e> UploadHistory<'e> {
         check_invariants(self.engine);
         let mut expected: BTreeMap<ContentHash, u64> = BTreeMap::new();
         let files = self.files.values().flatten().copied();
-        for chunk in files.chain(self.open.values().flat_map(UploadModel::chunks)) {
+        for chunk in files.chain(self.open_uploads.values().flat_map(UploadModel::chunks)) {
             *expected.entry(chunk.hash).or_default() += 1;
         }
-        let owned = rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef);
-        let owned =
-            owned.into_iter().map(|(key, content_ref)| (hash_in_key(&key, 17), content_ref.references));
-        assert_eq!(owned.collect::<BTreeMap<_, _>>(), expected, "references");
-        let open = &self.open;
+        let stored_counts = rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef);
+        let stored_counts = stored_counts
+            .into_iter()
+            .map(|(key, content_ref)| (hash_in_key(&key, AFTER_TENANT), content_ref.references));
+        assert_eq!(stored_counts.collect::<BTreeMap<_, _>>(), expected, "references");
+        let open_uploads = &self.open_uploads;
         view(self.engine, |rows| {
-            for (id, upload_model) in open {
+            for (id, upload_model) in open_uploads {
                 let id = UploadId::from_random(*id);
-                let Ok(UploadState::Open(found)) = find(rows, (&TOKEN).into(), id) else {
+                let Ok(UploadState::Open(stored_upload)) = find(rows, (&TOKEN).into(), id) else {
                     panic!("{upload_model:?}")
                 };
                 assert_eq!(
-                    (found.chunks, found.bytes),
+                    (stored_upload.chunks, stored_upload.bytes),
                     (upload_model.chunks().len() as u32, upload_model.bytes())
                 );
                 let page = received_chunks(rows, (&TOKEN).into(), (id, 0), true).unwrap();
@@ -429,7 +451,11 @@ impl<'e> UploadHistory<'e> {
                 let request = ChunkRange { count: 64, ..ChunkRange::default() };
                 let (entry, located) = query::resolve(rows, &TOKEN, path, request).unwrap();
                 assert_eq!(entry.size, total_bytes(chunks), "{path}");
-                assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
+                assert_eq!(
+                    located.iter().map(|located| located.chunk).collect::<Vec<_>>(),
+                    *chunks,
+                    "{path}"
+                );
             });
         }
     }
@@ -439,7 +465,7 @@ impl<'e> UploadHistory<'e> {
         self.check();
         self.expire_uploads();
         for path in std::mem::take(&mut self.files).into_keys() {
-            self.act(delete(&path, false)).unwrap();
+            self.act(delete(&path, NOT_RECURSIVE)).unwrap();
         }
         self.check();
         let counters = check_invariants(self.engine);
