@@ -66,8 +66,8 @@ pub const IDENTITIES_PER_USER_MAX: usize = 8;
 pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
 /// Groups of one tenant. A user may be in all of them, and each request looks up the user's groups.
 pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
-/// Daily usage rows that one command writes when it advances a tenant's meter. Older days are skipped, but
-/// log time never jumps that far in practice.
+/// Daily usage rows that one command writes when it brings a tenant's usage up to date, one per finished
+/// day. Older days are skipped, but log time never jumps that far in practice.
 pub const USAGE_DAYS_CLOSED_MAX: u64 = 400;
 /// Days in one usage report.
 pub const USAGE_REPORT_DAYS_MAX: u64 = 1_100;
@@ -82,7 +82,8 @@ pub const TENANTS_REPORTED_MAX: usize = 1_000;
 pub const SHARES_PER_TENANT_MAX: usize = 10_000;
 /// Total bytes of one tenant's share rows. Creating a share scans them all, which delays other commands.
 pub const SHARES_BYTES_MAX: usize = 4 * MIB;
-/// Source shares listed in the index row of one imported content. Beyond this, the row lists none.
+/// An index records from which shares (*source shares*) each imported content came. For a content with more
+/// than this many it records none, and they are found by scanning.
 pub const IMPORT_SOURCES_MAX: usize = 16;
 /// Entries and chunks that one listing of imported contents may scan to find the source shares of index rows
 /// that list none.
@@ -117,13 +118,15 @@ pub const AUDIT_PERMISSIONS_KEPT_MAX: u32 = 100_000;
 pub const AUDIT_SHARES_KEPT_MAX: u32 = 100_000;
 /// Records kept per tenant for cross-tenant reads, and separately for cross-tenant writes.
 pub const AUDIT_CROSS_TENANT_KEPT_MAX: u32 = 100_000;
-/// Groups of pending denials for callers' logs, and again for owners' logs. Further groups omit the caller.
+/// Denied requests are counted in memory, in groups by caller and target tree, until they are written to the
+/// audit logs of the caller and of the tree's owner. This many groups may name a caller, for each of the two
+/// kinds of log. Further denials are counted without their caller.
 pub const AUDIT_DENIAL_GROUPS_MAX: usize = 128;
-/// Groups of pending denials for one caller, beyond which they omit the tree, and for one owner, beyond which
-/// they omit the caller.
+/// Groups of unwritten denials for one caller; further ones are counted without the tree. Also the groups for
+/// one tree's owner; further ones are counted without the caller.
 pub const AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX: usize = 16;
-/// Groups of pending denials for owners' logs, including those without a caller. Further denials appear only
-/// in the callers' logs.
+/// All groups of unwritten denials for owners' logs, with or without a caller. Further denials appear only in
+/// the callers' logs.
 pub const AUDIT_DENIAL_OWNER_GROUPS_MAX: usize = 512;
 /// Length to which the path and tenant name of a denied request are truncated, since the caller chooses them.
 pub const AUDIT_DENIED_OBJECT_BYTES_MAX: usize = 128;

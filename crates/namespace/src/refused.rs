@@ -23,7 +23,7 @@ use super::rows::{Rows, RowsError, read};
 use super::{content, manifest};
 use crate::limits::REFUSED_BYTES_MIN;
 use crate::schema::keys;
-use crate::schema::refused::{RefusedRow, refused};
+use crate::schema::refused::{RefusedRow, refused_uploads_key};
 use crate::schema::values::{Answer, TokenRow, UsageRow};
 
 pub use hay_metadata::files::Discard;
@@ -64,9 +64,11 @@ pub(super) fn count_refused(
     if bytes == 0 || usage(context.batch, tenant)?.quota.hard_bytes.is_none() {
         return Ok(());
     }
-    let row: RefusedRow = context.read(&refused(tenant))?.unwrap_or_default();
+    let row: RefusedRow = context.read(&refused_uploads_key(tenant))?.unwrap_or_default();
     let row = row.at(context.log_ms);
-    context.batch.put(refused(tenant), &RefusedRow { bytes: row.bytes.saturating_add(bytes), ..row });
+    context
+        .batch
+        .put(refused_uploads_key(tenant), &RefusedRow { bytes: row.bytes.saturating_add(bytes), ..row });
     Ok(())
 }
 
@@ -82,7 +84,7 @@ pub(super) fn check_refused_limit(
     let tenant = requester.restricted_home.unwrap_or(requester.auth.tenant);
     let usage_after = if tenant == requester.auth.tenant { usage_after } else { usage(rows, tenant)? };
     let Some(quota_bytes) = usage_after.quota.hard_bytes else { return Ok(()) };
-    let Some(row) = read::<RefusedRow>(rows, &refused(tenant))? else { return Ok(()) };
+    let Some(row) = read::<RefusedRow>(rows, &refused_uploads_key(tenant))? else { return Ok(()) };
     let refused_bytes = row.at(log_time(rows)?).sum();
     let limit = quota_bytes.saturating_add(quota_bytes.max(REFUSED_BYTES_MIN));
     if refused_bytes == 0 || bytes(&usage_after).saturating_add(refused_bytes) <= limit {

@@ -10,7 +10,7 @@ use super::values::Row;
 use crate::limits::REFUSED_BYTES_WINDOW;
 
 /// The key of the `RefusedRow` of the tenant that sent the uploads.
-pub fn refused(tenant: TenantId) -> Key {
+pub fn refused_uploads_key(tenant: TenantId) -> Key {
     key(Family::Refused, &[tenant.as_bytes()])
 }
 
@@ -56,7 +56,7 @@ mod tests {
         let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
         // `u128::MAX / 15 * 2` is the hex digit 2, repeated.
         let tenant = TenantId::from_random(u128::MAX / 15 * 2);
-        assert_eq!(hex(refused(tenant)), "842222222222224222a222222222222222");
+        assert_eq!(hex(refused_uploads_key(tenant)), "842222222222224222a222222222222222");
         let row = RefusedRow { since_ms: 300, bytes: 5, previous_bytes: 301 };
         assert_eq!(hex(row.encode()), "01ac0205ad02");
         assert_eq!(RefusedRow::decode(&row.encode()), Ok(row));

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::limits::DELETE_BATCH_MAX;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::refused::refused;
+use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{
     Answer, DeletedTenantRow, EntryRow, KeyRow, ManifestRow, ManifestState, Row, TenantNameRow, TenantRow,
     TokenRow, UsageRow,
@@ -176,7 +176,7 @@ fn delete_tenant(
     key_rows.into_iter().for_each(|(key, row)| remove_key(context, key, &row));
     context.batch.remove(keys::tenant_name(&name));
     context.batch.remove(keys::tenant(tenant));
-    // Pending renames are abandoned. The entries are removed under their stored keys.
+    // Unfinished renames are abandoned. `clear` removes each entry wherever it is, at its old or new path.
     context.batch.remove(keys::pending_renames(tenant));
     let row = DeletedTenantRow { name, created_ms, deleted_ms: context.wall_ms };
     context.batch.put(keys::deleted_tenant(tenant), &row);
@@ -222,7 +222,7 @@ pub(super) fn clear(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     if done == 0 && first(context.batch, &keys::manifests(tenant), Order::Forward)?.is_none() {
         charging::close_meter(context, tenant)?;
         context.batch.remove(keys::usage(tenant));
-        context.batch.remove(refused(tenant));
+        context.batch.remove(refused_uploads_key(tenant));
         context.batch.remove(keys::feed(tenant));
         audit::remove_empty_chains(context, tenant)?;
         context.batch.remove(key);

@@ -12,7 +12,7 @@ use super::quotas::{byte_quota, set_quota};
 use super::tenants::{change, tenant_id, token};
 use super::*;
 use crate::refused::{Discard, IncomingBytes, check_incoming};
-use crate::schema::refused::{RefusedRow, refused};
+use crate::schema::refused::{RefusedRow, refused_uploads_key};
 
 impl World {
     fn discard(&mut self, manifest: Option<ManifestId>, stored_bytes: u64, chunks: Vec<ChunkRef>) {
@@ -21,7 +21,7 @@ impl World {
     }
 
     fn refused_bytes(&self) -> Option<u64> {
-        let row = self.rows.get(&refused(tenant()))?;
+        let row = self.rows.get(&refused_uploads_key(tenant()))?;
         Some(RefusedRow::decode(row).unwrap().sum())
     }
 
@@ -106,7 +106,7 @@ fn refused_bytes_count_against_sender() {
             .unwrap();
     }
     let has_refused_bytes = |world: &World| {
-        [1, 2].map(|tenant_number| world.rows.contains_key(&refused(tenant_id(tenant_number))))
+        [1, 2].map(|tenant_number| world.rows.contains_key(&refused_uploads_key(tenant_id(tenant_number))))
     };
     let file = Action::PutFile(put("file", with_copy(1, 100)));
     assert_eq!(world.act_in(token(2), tenant_id(1), file), Err(ErrorCode::NotFound));

@@ -109,7 +109,7 @@ fn keys_round_trip() {
     let expiry = keys::idempotency_expiry(5, principal, "key");
     assert_eq!(keys::expiring_idempotency(&expiry), Some(keys::idempotency(principal, "key")));
     assert_eq!(keys::under(vec![1, 0xff, 0xff]), vec![1, 0xff, 0xff]..vec![2]);
-    assert_eq!(keys::until(Family::DrainQueue, 5).end, keys::until(Family::DrainQueue, 5).end);
+    assert_eq!(keys::until(Family::DrainQueue, 5).end, keys::since(Family::DrainQueue, 6));
     assert!(keys::until(Family::DrainQueue, 5).contains(&keys::drain_queue(5, tenant(), manifest())));
     assert!(!keys::until(Family::DrainQueue, 5).contains(&keys::drain_queue(6, tenant(), manifest())));
     assert!((keys::since(Family::DrainQueue, 5)..).contains(&keys::drain_queue(5, tenant(), manifest())));
