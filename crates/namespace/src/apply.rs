@@ -9,7 +9,7 @@ use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::TenantId;
 
 use super::command::{Action, Audited, Bootstrap, Bootstrapped, Caller, ClientCommand, Op, Proposal, Reply};
-use super::rows::{Batch, Rows, RowsError, read};
+use super::rows::{Batch, RowsError};
 use super::session::Admission;
 use super::{
     audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, leaves, manifest,

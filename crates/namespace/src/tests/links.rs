@@ -450,7 +450,7 @@ fn random_links_match_model() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
-        let mut model = Reference::default();
+        let mut model = LinkModel::default();
         for tenant in 1..=3 {
             driver.put(tenant, "d/stays", NewContent::Empty);
         }
