@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the servers that the interoperability tests start, from conda-forge into the build cache. This does
-# nothing if they are present.
+# Installs the programs that `make test-interop` runs into the build cache. This does nothing
+# if they are present.
 set -eu
 cd "$(dirname "$0")/.."
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
@@ -26,3 +26,27 @@ provide() {
 
 provide minio minio-server 2025.01.20.14.49.07
 provide vault vault 1.21.4
+provide helm kubernetes-helm 4.2.0
+
+# conda-forge's Prometheus has no promtool. Debian's package is only unpacked: installing it would start a server.
+prefix=$cache/promtool
+exec 9>"$prefix.lock"
+flock 9
+if [ ! -x "$prefix/bin/promtool" ]; then
+    echo "Installing promtool into $prefix"
+    rm -rf "$prefix"
+    mkdir -p "$prefix/bin"
+    if ! promtool=$(command -v promtool); then
+        (
+            cd "$prefix"
+            # Debian 12 has promtool in the package prometheus. Later releases package it separately.
+            apt-cache show prometheus >/dev/null 2>&1 || apt-get update -qq
+            apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus
+            dpkg-deb --fsys-tarfile ./*.deb | tar -x ./usr/bin/promtool
+            rm ./*.deb
+        )
+        promtool=$prefix/usr/bin/promtool
+    fi
+    ln -s "$promtool" "$prefix/bin/promtool"
+fi
+ln -sfn "$prefix" .cache/prometheus

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: haystore
+description: A distributed, content-addressed, multi-tenant file store
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+kubeVersion: ">=1.27.0-0"

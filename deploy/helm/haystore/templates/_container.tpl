@@ -1,0 +1,138 @@
+{{/*
+These templates add one feature each to a container that is being built. Each takes (list $ CONTAINER), where
+CONTAINER is a dict with the role and the lists command, env, envFrom, mounts and volumes. They print nothing.
+*/}}
+
+{{/* Appends to one of the lists. Takes (list CONTAINER LIST ITEM…). */}}
+{{- define "haystore.add" -}}
+{{- $container := first . }}
+{{- $_ := set $container (index . 1) (concat (get $container (index . 1) | default list) (rest (rest .))) }}
+{{- end }}
+
+{{/* Mounts a Secret at /NAME. Takes (list CONTAINER NAME SECRET ENTRY…). */}}
+{{- define "haystore.mountSecret" -}}
+{{- $name := index . 1 }}
+{{- $items := list }}
+{{- range slice . 3 }}{{ $items = append $items (dict "key" . "path" .) }}{{ end }}
+{{- include "haystore.add" (list (first .) "mounts" (dict "name" $name "mountPath" (print "/" $name) "readOnly" true)) }}
+{{- include "haystore.add" (list (first .) "volumes" (dict "name" $name "secret" (dict "secretName" (index . 2) "defaultMode" 0440 "items" $items))) }}
+{{- end }}
+
+{{/* Mounts an empty directory at /NAME. Takes (list CONTAINER NAME). */}}
+{{- define "haystore.mountScratch" -}}
+{{- include "haystore.add" (list (first .) "mounts" (dict "name" (last .) "mountPath" (print "/" (last .)))) }}
+{{- include "haystore.add" (list (first .) "volumes" (dict "name" (last .) "emptyDir" dict)) }}
+{{- end }}
+
+{{/* Sets a variable. Takes (list CONTAINER NAME VALUE). */}}
+{{- define "haystore.setEnv" -}}
+{{- include "haystore.add" (list (first .) "env" (dict "name" (index . 1) "value" (last .))) }}
+{{- end }}
+
+{{/* Sets a variable from a field of the pod. Takes (list CONTAINER NAME PATH). */}}
+{{- define "haystore.setEnvFromPod" -}}
+{{- include "haystore.add" (list (first .) "env" (dict "name" (index . 1) "valueFrom" (dict "fieldRef" (dict "fieldPath" (last .))))) }}
+{{- end }}
+
+{{- define "haystore.withKey" -}}
+{{- include "haystore.mountSecret" (list (last .) "cluster-key" ((first .).Values.clusterKey.existingSecret | default "cluster-key") "cluster.key") }}
+{{- end }}
+
+{{/* The cluster key and internal TLS. */}}
+{{- define "haystore.withClusterAccess" -}}
+{{- $root := first . }}
+{{- $c := last . }}
+{{- $mode := $root.Values.internalTls.mode }}
+{{- include "haystore.withKey" . }}
+{{- include "haystore.add" (list $c "command" "--cluster-key=/cluster-key/cluster.key") }}
+{{- /* `auto` is the default. Without the flag, HAY_INTERNAL_TLS can switch a cluster that Helm does not manage. */}}
+{{- if ne $mode "auto" }}{{ include "haystore.add" (list $c "command" (print "--internal-tls=" $mode)) }}{{ end }}
+{{- if or (ne $mode "required") (and (eq $c.role "gateway") (not $root.Values.gateway.tls.secretName)) }}
+{{- include "haystore.add" (list $c "command" "--insecure-no-tls") }}
+{{- end }}
+{{- with include "haystore.tlsSecretPrefix" $root }}
+{{- $name := print $c.role "-tls" }}
+{{- include "haystore.mountSecret" (list $c (print "internal-" $name) (print . "-" $c.role) "ca.crt" "tls.crt" "tls.key") }}
+{{- range $flag, $file := dict "ca" "ca.crt" "cert" "tls.crt" "key" "tls.key" }}
+{{- include "haystore.add" (list $c "command" (printf "--internal-tls-%s=/internal-%s/%s" $flag $name $file)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "haystore.withHttps" -}}
+{{- with (first .).Values.gateway.tls.secretName }}
+{{- include "haystore.mountSecret" (list (last $) "https" . "tls.crt" "tls.key") }}
+{{- include "haystore.add" (list (last $) "command" "--tls-cert=/https/tls.crt" "--tls-key=/https/tls.key") }}
+{{- end }}
+{{- end }}
+
+{{/* Lets `hay` in the container verify the gateways' certificate. */}}
+{{- define "haystore.withGatewayCa" -}}
+{{- $tls := (first .).Values.gateway.tls }}
+{{- if and $tls.secretName $tls.caKey }}
+{{- include "haystore.mountSecret" (list (last .) "gateway-ca" $tls.secretName $tls.caKey) }}
+{{- include "haystore.setEnv" (list (last .) "HAY_CA_FILE" (print "/gateway-ca/" $tls.caKey)) }}
+{{- end }}
+{{- end }}
+
+{{- define "haystore.withTiers" -}}
+{{- $tiers := (first .).Values.tiers }}
+{{- $c := last . }}
+{{- if $tiers.warm.enabled }}{{ include "haystore.add" (list $c "command" "--warm-dir=/warm") }}{{ end }}
+{{- if $tiers.cold.url }}
+{{- range $name := list "url" "endpoint" "region" "credentials" }}
+{{- with get $tiers.cold $name }}{{ include "haystore.add" (list $c "command" (printf "--cold-%s=%s" $name .)) }}{{ end }}
+{{- end }}
+{{- with $tiers.cold.existingSecret }}
+{{- if hasPrefix "gs://" $tiers.cold.url }}
+{{- include "haystore.mountSecret" (list $c "bucket" . "key.json") }}
+{{- include "haystore.setEnv" (list $c "GOOGLE_APPLICATION_CREDENTIALS" "/bucket/key.json") }}
+{{- else }}
+{{- include "haystore.add" (list $c "envFrom" (dict "secretRef" (dict "name" .))) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "haystore.withPostgresql" -}}
+{{- $database := (first .).Values.postgresql }}
+{{- $c := last . }}
+{{- with $database.existingSecret }}
+{{- include "haystore.add" (list $c "command" "--path-index-mode=postgres") }}
+{{- include "haystore.add" (list $c "env" (dict "name" "HAY_POSTGRES_URL" "valueFrom" (dict "secretKeyRef" (dict "name" . "key" $database.urlKey)))) }}
+{{- if $database.caKey }}
+{{- include "haystore.mountSecret" (list $c "postgresql" . $database.caKey) }}
+{{- include "haystore.setEnv" (list $c "HAY_POSTGRES_CA" (print "/postgresql/" $database.caKey)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Adds a role's extraEnv, extraVolumes and extraVolumeMounts. Takes (list SETTINGS CONTAINER). */}}
+{{- define "haystore.withExtras" -}}
+{{- $c := last . }}
+{{- range $variable := (first .).extraEnv }}
+{{- /* The user's variable replaces the chart's: server-side apply refuses two of one name. */}}
+{{- $others := list }}
+{{- range $c.env }}{{ if ne .name $variable.name }}{{ $others = append $others . }}{{ end }}{{ end }}
+{{- $_ := set $c "env" (append $others $variable) }}
+{{- end }}
+{{- include "haystore.add" (concat (list $c "volumes") (first .).extraVolumes) }}
+{{- include "haystore.add" (concat (list $c "mounts") (first .).extraVolumeMounts) }}
+{{- end }}
+
+{{/* Prints the fields that all containers have. */}}
+{{- define "haystore.container" -}}
+{{- $c := last . -}}
+name: {{ $c.name | default $c.role }}
+{{ include "haystore.image" (first .) }}
+command: {{ toRawJson $c.command }}
+resources: {{ toJson $c.resources }}
+{{- range $field, $items := dict "env" $c.env "envFrom" $c.envFrom "ports" $c.ports "volumeMounts" $c.mounts }}
+{{- with $items }}
+{{ $field }}:
+  {{- range . }}
+  - {{ toRawJson . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,67 @@
+{{/* The labels that select a role's pods. Selectors are immutable, so these never change. */}}
+{{- define "haystore.selector" -}}
+{app: haystore, role: {{ . }}}
+{{- end }}
+
+{{- define "haystore.image" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+{{- end }}
+
+{{/* The addresses of a role's pods. Takes (list ROLE COUNT PORT). */}}
+{{- define "haystore.addresses" -}}
+{{- $role := index . 0 }}
+{{- range $ordinal := until (int (index . 1)) }}
+{{- if $ordinal }},{{ end }}{{ $role }}-{{ $ordinal }}.{{ $role }}:{{ index $ 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "haystore.masters" -}}
+{{ include "haystore.addresses" (list "master" .Values.master.replicas 7001) }}
+{{- end }}
+
+{{- define "haystore.filers" -}}
+{{ include "haystore.addresses" (list "filer" .Values.filer.replicas 7003) }}
+{{- end }}
+
+{{/* The URL by which pods in this namespace reach the gateways. */}}
+{{- define "haystore.url" -}}
+{{- with .Values.gateway }}
+{{- if .tls.secretName -}}
+https://{{ .tls.serverName | default (printf "gateway.%s.svc" $.Release.Namespace) }}:{{ .service.port }}
+{{- else -}}
+http://gateway:{{ .service.port }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Converts a size such as 10Gi or 1T to bytes. */}}
+{{- define "haystore.bytes" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 "Pi" 0x4000000000000 }}
+{{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 }}
+{{- end }}
+
+{{/* The free space that compaction needs: 1/40 of the disk, from 256 MiB to 50 GiB. Takes the disk's size. */}}
+{{- define "haystore.reserve" -}}
+{{ div (include "haystore.bytes" .) (mul 40 0x100000) | max 256 | min 51200 }}MiB
+{{- end }}
+
+{{/* A role's disks as JSON: claim name to size, class and the field that sets them. Takes (list $ ROLE). */}}
+{{- define "haystore.disks" -}}
+{{- $values := (first .).Values }}
+{{- $role := last . }}
+{{- $field := ternary "volumeServer" $role (eq $role "volume-server") }}
+{{- $disks := dict }}
+{{- if not (and (eq $role "filer") $values.postgresql.existingSecret) }}
+{{- $_ := set $disks "data" (merge (dict "field" (print $field ".storage")) (get $values $field).storage) }}
+{{- end }}
+{{- if and $values.tiers.warm.enabled (has $role (list "volume-server" "server")) }}
+{{- $_ := set $disks "warm" (merge (dict "field" "tiers.warm") $values.tiers.warm) }}
+{{- end }}
+{{- toJson $disks }}
+{{- end }}
+
+{{- define "haystore.tlsSecretPrefix" -}}
+{{ .Values.internalTls.secretPrefix | default (ternary "internal-tls" "" (ne .Values.internalTls.issuer.name "")) }}
+{{- end }}

@@ -1,0 +1,172 @@
+{{/* The fields that all pods have. They satisfy the Pod Security level `restricted`. */}}
+{{- define "haystore.podDefaults" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- /* With ndots 2, `master-0.master` resolves in one query. A query to a dead DNS pod is repeated after 1 s. */}}
+dnsConfig:
+  options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The pod template of a server. Takes (list $ SETTINGS CONTAINER). Besides the lists of _container.tpl, CONTAINER
+has `readiness` (that probe's path and delay) and may have `init` (an init container).
+*/}}
+{{- define "haystore.pod" -}}
+{{- $root := first . }}
+{{- $settings := index . 1 }}
+{{- $c := last . }}
+{{- $selector := include "haystore.selector" $c.role }}
+{{- $_ := set $c "resources" $settings.resources }}
+{{- include "haystore.add" (concat (list $c "command") $settings.extraArgs) }}
+{{- include "haystore.mountScratch" (list $c "tmp") }}
+{{- include "haystore.withExtras" (list $settings $c) }}
+{{- if $settings.maintenance }}{{ $_ := set $c "command" (list "sleep" "infinity") }}{{ end -}}
+metadata:
+  labels: {{ $selector }}
+  annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" $c.role) $settings.podAnnotations | toJson }}
+spec:
+  {{- include "haystore.podDefaults" $root | nindent 2 }}
+  {{- /* A gateway needs 5 s for preStop and up to 30 s for requests in flight. `sleep` ignores SIGTERM. */}}
+  terminationGracePeriodSeconds: {{ if $settings.maintenance }}1{{ else }}60{{ end }}
+  {{- with $settings.nodeSelector }}
+  nodeSelector: {{ toJson . }}
+  {{- end }}
+  {{- with $settings.tolerations }}
+  tolerations: {{ toJson . }}
+  {{- end }}
+  {{- if ne $c.role "server" }}
+  topologySpreadConstraints:
+    - topologyKey: topology.kubernetes.io/zone
+      maxSkew: 1
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector: {matchLabels: {{ $selector }}}
+  {{- if eq $c.role "gateway" }}
+    {{- /* Unlike anti-affinity, this admits the extra pod of a rollout, and more gateways than nodes. */}}
+    - topologyKey: kubernetes.io/hostname
+      maxSkew: 1
+      whenUnsatisfiable: {{ eq $root.Values.podAntiAffinity "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+      nodeTaintsPolicy: Honor
+      matchLabelKeys: [pod-template-hash]
+      labelSelector: {matchLabels: {{ $selector }}}
+  {{- else }}
+  {{- $term := printf "{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: %s}}" $selector }}
+  affinity:
+    podAntiAffinity:
+      {{- if eq $root.Values.podAntiAffinity "required" }}
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - {{ $term }}
+      {{- else }}
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - {weight: 100, podAffinityTerm: {{ $term }}}
+      {{- end }}
+  {{- end }}
+  {{- end }}
+  {{- with $c.init }}
+  {{- $_ := set . "resources" $settings.resources }}
+  initContainers:
+    - {{ include "haystore.container" (list $root .) | indent 6 | trim }}
+  {{- end }}
+  containers:
+    - {{ include "haystore.container" (list $root $c) | indent 6 | trim }}
+      {{- if not $settings.maintenance }}
+      {{- /* Recovery after a crash can take hours, and /healthz answers only afterwards. */}}
+      startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
+      livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+      readinessProbe: {httpGet: {path: {{ $c.readiness.path }}, port: 7100}, initialDelaySeconds: {{ $c.readiness.delay | default 0 }}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      {{- end }}
+      {{- if eq $c.role "gateway" }}
+      {{- /* Keeps accepting connections until every node has removed the pod from the Service. */}}
+      lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+      {{- end }}
+  volumes:
+    {{- range concat $c.volumes (dig "init" "volumes" list $c) | uniq }}
+    - {{ toRawJson . }}
+    {{- end }}
+{{- end }}
+
+{{/* A role's headless Service and StatefulSet. Takes (list $ SETTINGS CONTAINER). */}}
+{{- define "haystore.statefulSet" -}}
+{{- $root := first . }}
+{{- $settings := index . 1 }}
+{{- $c := last . }}
+{{- $selector := include "haystore.selector" $c.role }}
+{{- $disks := include "haystore.disks" (list $root $c.role) | fromJson }}
+{{- range $name, $_ := $disks }}
+{{- include "haystore.add" (list $c "mounts" (dict "name" $name "mountPath" (print "/" $name))) }}
+{{- else }}
+{{- include "haystore.mountScratch" (list $c "data") }}
+{{- end -}}
+apiVersion: v1
+kind: Service
+metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ $selector }}}
+spec:
+  clusterIP: None
+  {{- /* Members must find each other before they can become ready. */}}
+  publishNotReadyAddresses: true
+  selector: {{ $selector }}
+  ports:
+    {{- range $c.ports }}
+    - {name: {{ .name }}, port: {{ .containerPort }}}
+    {{- end }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: {{ $c.role }}, namespace: {{ quote $root.Release.Namespace }}, labels: {{ $selector }}}
+spec:
+  serviceName: {{ $c.role }}
+  replicas: {{ $settings.replicas | default 1 }}
+  minReadySeconds: 5
+  {{- /* A Raft group forms only when all its members run. Rollouts still restart one pod at a time. */}}
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {{ $selector }}}
+  template:
+    {{- include "haystore.pod" . | nindent 4 }}
+  {{- with $disks }}
+  volumeClaimTemplates:
+    {{- range $name, $disk := . }}
+    - metadata: {name: {{ $name }}}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ quote $disk.size }}}}
+        {{- with $disk.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{/* Starts the container of a cluster role. Takes (list $ CONTAINER PORT). */}}
+{{- define "haystore.clusterRole" -}}
+{{- $c := index . 1 }}
+{{- $port := last . }}
+{{- include "haystore.add" (list $c "command" "hay" $c.role "--operations=0.0.0.0:7100") }}
+{{- if eq $c.role "gateway" }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "http" "containerPort" $port)) }}
+{{- include "haystore.add" (list $c "command" (print "--http=0.0.0.0:" $port)) }}
+{{- else }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "grpc" "containerPort" $port)) }}
+{{- include "haystore.setEnvFromPod" (list $c "POD" "metadata.name") }}
+{{- include "haystore.add" (list $c "command" "--dir=/data" (print "--listen=0.0.0.0:" $port) (printf "--advertise=$(POD).%s:%d" $c.role $port)) }}
+{{- end }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "operations" "containerPort" 7100)) }}
+{{- include "haystore.withClusterAccess" (list (first .) $c) }}
+{{- end }}

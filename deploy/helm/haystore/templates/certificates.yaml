@@ -1,0 +1,15 @@
+{{- if .Values.internalTls.issuer.name }}
+{{- range list "master" "volume-server" "filer" "gateway" "admin" }}
+{{- $name := print (include "haystore.tlsSecretPrefix" $) "-" . }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: {{ quote $name }}, namespace: {{ quote $.Release.Namespace }}, labels: {app: haystore}}
+spec:
+  secretName: {{ quote $name }}
+  dnsNames: [{{ . }}.haystore.internal]
+  usages: [digital signature, server auth, client auth]
+  privateKey: {algorithm: ECDSA, size: 256, encoding: PKCS8, rotationPolicy: Always}
+  issuerRef: {{ toJson $.Values.internalTls.issuer }}
+{{- end }}
+{{- end }}

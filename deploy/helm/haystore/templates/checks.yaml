@@ -1,0 +1,83 @@
+{{- /* Refuses what values.schema.json cannot: conflicts between values, and unsafe changes to a running release. */}}
+{{- $v := .Values }}
+{{- $isCluster := eq $v.mode "cluster" }}
+
+{{- if $isCluster }}
+  {{- if gt (int $v.replicas) (int $v.volumeServer.replicas) }}
+    {{- fail (printf "volumeServer.replicas: %v servers cannot hold %v replicas of a volume; raise it, or lower replicas" $v.volumeServer.replicas $v.replicas) }}
+  {{- end }}
+  {{- if not (or $v.postgresql.existingSecret (has (int $v.filer.replicas) (list 1 3 5))) }}
+    {{- fail "filer.replicas: must be 1, 3 or 5, unless postgresql.existingSecret is set" }}
+  {{- end }}
+  {{- if and $v.filer.restore.enabled $v.postgresql.existingSecret }}
+    {{- fail "filer.restore.enabled: cannot restore into PostgreSQL; restore a dump of the database instead" }}
+  {{- end }}
+  {{- with $v.gateway.autoscaling }}
+    {{- if and .enabled (gt (int .minReplicas) (int .maxReplicas)) }}
+      {{- fail "gateway.autoscaling.minReplicas: must not exceed maxReplicas" }}
+    {{- end }}
+    {{- if and .enabled (not (dig "requests" "cpu" "" $v.gateway.resources)) }}
+      {{- fail "gateway.resources.requests.cpu: must be set, because gateway.autoscaling measures against it" }}
+    {{- end }}
+  {{- end }}
+{{- else }}
+  {{- range $field, $isSet := dict "gateway.autoscaling.enabled" $v.gateway.autoscaling.enabled "filer.restore.enabled" $v.filer.restore.enabled "internalTls.issuer.name" $v.internalTls.issuer.name "internalTls.secretPrefix" $v.internalTls.secretPrefix }}
+    {{- if $isSet }}{{ fail (print $field ": applies only if mode is cluster") }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- if and $v.ingress.enabled (not $v.ingress.host) }}
+  {{- fail "ingress.host: must be set if ingress.enabled is true" }}
+{{- end }}
+{{- with $v.tiers.cold }}
+  {{- if and (not .url) (or .existingSecret .endpoint .region) }}
+    {{- fail "tiers.cold.url: must be set if other fields of tiers.cold are" }}
+  {{- end }}
+  {{- if and .url (eq .credentials "env") (not .existingSecret) }}
+    {{- fail "tiers.cold.existingSecret: must name the bucket's Secret, unless tiers.cold.credentials is instance" }}
+  {{- end }}
+{{- end }}
+
+{{- $fields := dict "server" "server" }}
+{{- if $isCluster }}{{ $fields = dict "master" "master" "volume-server" "volumeServer" "filer" "filer" }}{{ end }}
+
+{{- /* Every existing disk must stay in use. Claims outlive a release, so this also covers a reinstall. */}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+  {{- $claim := .metadata.name }}
+  {{- $pattern := "^(data|warm)-(master|volume-server|filer|server)-([0-9]+)$" }}
+  {{- if and (regexMatch $pattern $claim) (not .metadata.deletionTimestamp) }}
+    {{- $disk := regexReplaceAll $pattern $claim "${1}" }}
+    {{- $role := regexReplaceAll $pattern $claim "${2}" }}
+    {{- $field := "" }}
+    {{- if not (hasKey $fields $role) }}
+      {{- $field = "mode" }}
+    {{- else if not (hasKey (include "haystore.disks" (list $ $role) | fromJson) $disk) }}
+      {{- $field = eq $disk "warm" | ternary "tiers.warm.enabled" "postgresql.existingSecret" }}
+    {{- else if ge (regexReplaceAll $pattern $claim "${3}" | atoi) ((get $v (get $fields $role)).replicas | default 1 | int) }}
+      {{- $field = print (get $fields $role) ".replicas" }}
+    {{- end }}
+    {{- with $field }}
+      {{- fail (printf "%s: this value would abandon the data in the claim %s; keep the previous value, or move the data and delete the claim first" . $claim) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- range $role, $field := $fields }}
+  {{- with lookup "apps/v1" "StatefulSet" $.Release.Namespace $role }}
+    {{- $disks := include "haystore.disks" (list $ $role) | fromJson }}
+    {{- $running := int .spec.replicas }}
+    {{- $isRaft := and $disks (has $role (list "master" "filer")) }}
+    {{- if and $isRaft $running (ne $running (int (get $v $field).replicas)) (not $v.allowMembershipChange) }}
+      {{- fail (printf "%s.replicas: the Raft group has %d pods, and an upgrade does not change its members; keep that number, or follow the guide and set allowMembershipChange" $field $running) }}
+    {{- end }}
+    {{- /* Kubernetes would refuse a change of the claim templates, but only after other roles have restarted. */}}
+    {{- $templates := dict }}
+    {{- range .spec.volumeClaimTemplates }}{{ $_ := set $templates .metadata.name .spec }}{{ end }}
+    {{- range $name, $disk := $disks }}
+      {{- $old := get $templates $name | default dict }}
+      {{- $size := dig "resources" "requests" "storage" "0" $old }}
+      {{- if or (ne (include "haystore.bytes" $size) (include "haystore.bytes" $disk.size)) (ne ($old.storageClassName | default "") $disk.className) }}
+        {{- fail (printf "%s: differs from the StatefulSet %s (size %s, className %q), whose disks cannot change; keep those values, or first run: kubectl -n %s delete statefulset %s --cascade=orphan" $disk.field $role $size ($old.storageClassName | default "") $.Release.Namespace $role) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}

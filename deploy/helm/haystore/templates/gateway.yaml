@@ -1,0 +1,51 @@
+{{- $settings := .Values.gateway }}
+{{- $selector := include "haystore.selector" "gateway" }}
+{{- $isCluster := eq .Values.mode "cluster" -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: gateway
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ $selector }}
+  {{- with $settings.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ $settings.service.type }}
+  selector: {{ include "haystore.selector" (ternary "gateway" "server" $isCluster) }}
+  {{- /* The target is a number, because the pods of earlier manifests have no named ports. */}}
+  ports: [{name: http, port: {{ $settings.service.port }}, targetPort: 8080}]
+{{- if $isCluster }}
+{{- /* The probe is not /readyz, which fails on all gateways together while the filers elect a leader. */}}
+{{- $c := dict "role" "gateway" "readiness" (dict "path" "/healthz") }}
+{{- include "haystore.clusterRole" (list . $c 8080) }}
+{{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) (print "--filers=" (include "haystore.filers" .)) "--spill-dir=/spill") }}
+{{- include "haystore.mountScratch" (list $c "spill") }}
+{{- include "haystore.withHttps" (list . $c) }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ $selector }}}
+spec:
+  {{- if not $settings.autoscaling.enabled }}
+  replicas: {{ $settings.replicas }}
+  {{- end }}
+  minReadySeconds: 5
+  strategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 0, maxSurge: 1}}
+  selector: {matchLabels: {{ $selector }}}
+  template:
+    {{- include "haystore.pod" (list . $settings $c) | nindent 4 }}
+{{- if $settings.autoscaling.enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: gateway, namespace: {{ quote .Release.Namespace }}, labels: {{ $selector }}}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: gateway}
+  minReplicas: {{ $settings.autoscaling.minReplicas }}
+  maxReplicas: {{ $settings.autoscaling.maxReplicas }}
+  metrics:
+    - type: Resource
+      resource: {name: cpu, target: {type: Utilization, averageUtilization: {{ $settings.autoscaling.targetCpuPercent }}}}
+{{- end }}
+{{- end }}

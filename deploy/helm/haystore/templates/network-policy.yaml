@@ -1,0 +1,18 @@
+{{- if .Values.networkPolicy.enabled -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: haystore, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore}}
+spec:
+  podSelector: {matchLabels: {app: haystore}}
+  policyTypes: [Ingress]
+  ingress:
+    - from: [{podSelector: {matchLabels: {app: haystore}}}]
+    - ports: [{port: 8080}]
+      {{- with .Values.networkPolicy.httpFrom }}
+      from: {{ append . (dict "podSelector" (dict "matchLabels" (dict "app" "haystore-backup"))) | toJson }}
+      {{- end }}
+    - ports: [{port: 7100}]
+      {{- with .Values.networkPolicy.operationsFrom }}
+      from: {{ toJson . }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,32 @@
+{{- /*
+`hay server` reads its key and token from its data directory. Before the first start, this puts the Secret's key
+and the token derived from it there, so that the Secret and the backup job work as they do in a cluster.
+*/}}
+{{- define "haystore.seedScript" -}}
+set -e
+if [ -e /data/cluster.key ]; then exit 0; fi
+umask 077
+token=$(hay cluster first-token /cluster-key/cluster.key)
+printf 'server = "http://127.0.0.1:8080"\ntoken = "%s"\n' "$token" >/data/credentials.toml
+cat /cluster-key/cluster.key >/data/cluster.key.new
+sync /data/credentials.toml /data/cluster.key.new
+mv /data/cluster.key.new /data/cluster.key
+{{- end }}
+
+{{- if eq .Values.mode "single" }}
+{{- $c := dict "role" "server" "readiness" (dict "path" "/healthz") }}
+{{- include "haystore.add" (list $c "command" "hay" "server" "--dir=/data" "--http=0.0.0.0:8080" "--operations=0.0.0.0:7100") }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "http" "containerPort" 8080) (dict "name" "operations" "containerPort" 7100)) }}
+{{- include "haystore.withHttps" (list . $c) }}
+{{- include "haystore.withTiers" (list . $c) }}
+{{- include "haystore.withPostgresql" (list . $c) }}
+{{- /* For `hay` under `kubectl exec`. */}}
+{{- include "haystore.setEnv" (list $c "HAY_CREDENTIALS" "/data/credentials.toml") }}
+{{- if .Values.gateway.tls.secretName }}{{ include "haystore.setEnv" (list $c "HAY_SERVER" (include "haystore.url" .)) }}{{ end }}
+{{- include "haystore.withGatewayCa" (list . $c) }}
+{{- $init := dict "name" "seed" "command" (list "sh" "-c" (include "haystore.seedScript" .)) }}
+{{- include "haystore.withKey" (list . $init) }}
+{{- include "haystore.add" (list $init "mounts" (dict "name" "data" "mountPath" "/data")) }}
+{{- $_ := set $c "init" $init }}
+{{- include "haystore.statefulSet" (list . .Values.server $c) }}
+{{- end }}

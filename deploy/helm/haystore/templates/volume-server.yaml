@@ -1,0 +1,40 @@
+{{- if eq .Values.mode "cluster" }}
+{{- $settings := .Values.volumeServer }}
+{{- $zoneLabel := "topology.kubernetes.io/zone" }}
+{{- /*
+All zones share one StatefulSet, so a rollout never stops two replicas of a volume together.
+The probe is not /readyz, which fails on a full server and would block drains and rollouts. Its delay takes
+the place of minReadySeconds, which drains ignore.
+*/}}
+{{- $c := dict "role" "volume-server" "readiness" (dict "path" "/healthz" "delay" $settings.readyAfterSeconds) }}
+{{- if $settings.zones.readNodeLabels }}
+{{- $script := `[ -n "$HAY_ZONE" ] || HAY_ZONE=$(cat "/zones/$NODE") || echo "the zone of node $NODE is unknown; run helm upgrade and restart this pod" >&2; exec "$@"` }}
+{{- include "haystore.add" (list $c "command" "sh" "-c" $script "sh") }}
+{{- include "haystore.add" (list $c "mounts" (dict "name" "zones" "mountPath" "/zones" "readOnly" true)) }}
+{{- include "haystore.add" (list $c "volumes" (dict "name" "zones" "configMap" (dict "name" "zones"))) }}
+{{- $zones := dict }}
+{{- range (lookup "v1" "Node" "" "").items }}
+{{- $_ := set $zones .metadata.name (dig "metadata" "labels" $zoneLabel "" .) }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: zones, namespace: {{ quote .Release.Namespace }}, labels: {app: haystore}}
+data: {{ toJson $zones }}
+---
+{{- end }}
+{{- include "haystore.clusterRole" (list . $c 7002) }}
+{{- include "haystore.setEnvFromPod" (list $c "NODE" "spec.nodeName") }}
+{{- include "haystore.setEnvFromPod" (list $c "HAY_ZONE" (printf "metadata.labels['%s']" $zoneLabel)) }}
+{{- include "haystore.setEnv" (list $c "HAY_FREE_SPACE_RESERVE" (include "haystore.reserve" $settings.storage.size)) }}
+{{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) "--rack=$(NODE)") }}
+{{- include "haystore.withTiers" (list . $c) }}
+{{- if .Values.tiers.warm.enabled }}
+{{- include "haystore.add" (list $c "command" "--warm-listen=0.0.0.0:7012") }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "grpc-warm" "containerPort" 7012)) }}
+{{- end }}
+{{- if .Values.tiers.cold.url }}
+{{- include "haystore.add" (list $c "command" "--cold-listen=0.0.0.0:7022") }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "grpc-cold" "containerPort" 7022)) }}
+{{- end }}
+{{ include "haystore.statefulSet" (list . $settings $c) }}
+{{- end }}

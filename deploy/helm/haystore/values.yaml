@@ -1,0 +1,177 @@
+# The defaults are highly available and need three nodes. docs/operations/kubernetes.md is the guide.
+# Install one release per namespace: object names are fixed, because the Raft groups store them.
+
+# `cluster` runs each role in its own pods. `single` runs `hay server` in one pod. Fixed at install.
+mode: cluster
+
+image:
+  repository: haystore
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+clusterKey:
+  # A Secret with the entry `cluster.key`. If empty, the Secret is `cluster-key`, generated unless it exists.
+  existingSecret: ""
+
+# Replicas of each new volume.
+replicas: 2
+
+internalTls:
+  # `required` refuses plaintext. `auto` also accepts it, for a cluster that still has pods without TLS.
+  # `off` connects in plaintext.
+  mode: required
+  # By default, certificates derive from the cluster key. For your own CA, supply the Secrets PREFIX-master,
+  # PREFIX-volume-server, PREFIX-filer, PREFIX-gateway and PREFIX-admin, with ca.crt, tls.crt and tls.key.
+  secretPrefix: ""
+  # Alternatively, name a cert-manager issuer, which then creates those Secrets.
+  issuer: {name: "", kind: Issuer, group: cert-manager.io}
+
+# `required` never puts two masters, filers or volume servers on one node. `preferred` does if it must.
+podAntiAffinity: required
+# Allows an upgrade to change the number of masters or filers. The guide lists the steps that go with it.
+allowMembershipChange: false
+# An existing service account for all pods, for example for a cloud identity. Its API token is not mounted.
+serviceAccountName: ""
+priorityClassName: ""
+
+master:
+  replicas: 3
+  # An empty className selects the default storage class.
+  storage: {size: 10Gi, className: ""}
+  # Runs idle pods instead of the servers, for offline commands on their disks.
+  maintenance: false
+  # `hay` sizes its caches and threads from the limits.
+  resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+  # Every role has the following settings. `hay help ROLE` lists the flags and variables.
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+volumeServer:
+  replicas: 3
+  # The hot tier.
+  storage: {size: 100Gi, className: ""}
+  # Rollouts and drains wait this long after a server starts, so that other pods learn its new address. It must
+  # exceed the time for which the cluster's DNS caches records.
+  readyAfterSeconds: 35
+  zones:
+    # Kubernetes 1.35 and later copy a node's zone label to its pods, which needs no setting. For earlier
+    # versions, this reads the label at each install and upgrade. It needs permission to list nodes.
+    readNodeLabels: false
+  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+filer:
+  replicas: 3
+  storage: {size: 20Gi, className: ""}
+  maintenance: false
+  restore:
+    # If filer-0 starts with an empty disk, it first restores the newest backup in the volumes.
+    enabled: false
+    # Flags for `hay filer find-backup` and for `hay filer restore`.
+    findArgs: []
+    restoreArgs: []
+  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+gateway:
+  replicas: 2
+  autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 8, targetCpuPercent: 70}
+  # `service` and `tls` also apply in single mode.
+  service: {type: ClusterIP, port: 8080, annotations: {}}
+  tls:
+    # A Secret with tls.crt and tls.key. If set, the gateways serve HTTPS instead of HTTP.
+    secretName: ""
+    # A name in the certificate by which pods reach the Service. Defaults to gateway.NAMESPACE.svc.
+    serverName: ""
+    # The Secret's entry with the CA certificate. Make it empty for a publicly trusted certificate.
+    caKey: ca.crt
+  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+# The pod of single mode.
+server:
+  storage: {size: 100Gi, className: ""}
+  maintenance: false
+  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+tiers:
+  # A second disk for each volume server.
+  warm: {enabled: false, size: 1Ti, className: ""}
+  cold:
+    # s3://BUCKET/PREFIX or gs://BUCKET/PREFIX.
+    url: ""
+    endpoint: ""
+    region: ""
+    # `env` uses existingSecret. `instance` uses the identity of the pod or node.
+    credentials: env
+    # For S3, a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For Google, one with key.json.
+    existingSecret: ""
+
+postgresql:
+  # A Secret with the database's URL. If set, the metadata is in PostgreSQL and filers have no disks.
+  existingSecret: ""
+  urlKey: url
+  # The Secret's entry with the CA certificate of the database, if it is not publicly trusted.
+  caKey: ""
+
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  tlsSecretName: ""
+  # Added to the chart's annotations for ingress-nginx, which allow long and large transfers.
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers that may reach the HTTP API and the metrics. An empty list allows all sources.
+  httpFrom: []
+  operationsFrom: []
+
+# Backs up the metadata into the volumes.
+backup:
+  enabled: true
+  schedule: "0 3 * * *"
+  keep: 3d
+  # If this Secret exists, the job uses its entry `token` instead of the first administrator's token.
+  tokenSecret: administrator
+  resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}
+
+# serviceMonitor and rules need the Prometheus Operator. The dashboard is a ConfigMap for Grafana's sidecar.
+monitoring:
+  serviceMonitor: {enabled: false, labels: {}}
+  rules: {enabled: false, labels: {}}
+  dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
