@@ -177,6 +177,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
             block_on(offline::force_recover(args, out, (random()?, SystemClock::shared())))
         }
         Command::Cluster(ClusterCommand::NewKey { file }) => admin::new_cluster_key(&file, out),
+        Command::Cluster(ClusterCommand::FirstToken { file }) => admin::first_token(&file, out),
         Command::Tier(command) => block_on(admin::tier(command, context(&global, out)?)),
         Command::Job(command) => block_on(admin::job(command, context(&global, out)?)),
         Command::Volume(VolumeCommand::Move(args)) => {
@@ -303,6 +304,7 @@ fn sources(global: &Global) -> Sources {
         server: global.server.clone(),
         token: global.token.as_deref().map(Token::new),
         credentials: global.credentials.clone(),
+        ca_file: global.ca_file.clone(),
     }
 }
 

@@ -28,7 +28,7 @@ A cluster is degraded if it serves requests but some stored data is unreadable. 
     #[command(after_help = "\
 Examples:
   hay master --dir /srv/master --cluster-key /etc/haystore/cluster.key \\
-      --insecure-no-tls --listen 10.0.0.4:7001 --replicas 2 \\
+      --listen 10.0.0.4:7001 --replicas 2 \\
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001,10.0.0.4:7001
   hay cluster add-master 10.0.0.4:7001
 
@@ -64,7 +64,7 @@ a removed master with its old directory; with an empty one it joins as a new mas
     #[command(after_help = "\
 Examples:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
-      --insecure-no-tls --listen 10.0.0.24:7003 \\
+      --listen 10.0.0.24:7003 \\
       --gateway http://10.0.0.31:8080 \\
       --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003,10.0.0.24:7003
@@ -173,6 +173,17 @@ Anyone with this file can act as any server in the cluster. Keep its mode 0600 a
 safe place.")]
     NewKey {
         /// File to create; it must not exist
+        file: PathBuf,
+    },
+    /// Print the first administrator's token, which derives from the cluster key
+    #[command(after_help = "\
+Example:
+  export HAY_TOKEN=$(hay cluster first-token ./cluster.key)
+
+The filers register this token at their first start, and it is valid until it is revoked. `hay server`
+generates a random token instead.")]
+    FirstToken {
+        /// Cluster key file
         file: PathBuf,
     },
 }

@@ -106,6 +106,9 @@ pub struct Global {
     /// File with the server URL and token, as written by the first start of `hay server`
     #[arg(long, global = true, env = "HAY_CREDENTIALS", value_name = "FILE", help_heading = "Connection")]
     pub credentials: Option<PathBuf>,
+    /// PEM certificates to trust for HTTPS besides the system's: a CA's, or the server's own
+    #[arg(long, global = true, env = "HAY_CA_FILE", value_name = "FILE", help_heading = "Connection")]
+    pub ca_file: Option<PathBuf>,
     /// Print only JSON on stdout
     #[arg(long, global = true)]
     pub json: bool,
@@ -242,7 +245,7 @@ pub enum Command {
 fn connects_to_gateway(path: &[&str]) -> bool {
     match path {
         ["inspect" | "completions" | "man-pages" | "openapi" | "bench-baseline", ..]
-        | ["cluster", "new-key"] => false,
+        | ["cluster", "new-key" | "first-token"] => false,
         ["encryption", "new-master-key"] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
         ["bench", "store" | "paths" | "auth" | "tiers"] => false,

@@ -11,8 +11,8 @@ use std::time::Duration;
 use hay_client::FilerClient;
 use hay_common::error::{ErrorCode, Failure};
 use hay_filer::{Filer, TokenHash};
-use hay_proto::rpc::transport::Channels;
-use hay_proto::rpc::{Credentials as Signer, remote_filer};
+use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::{Credentials as Signer, Role, remote_filer};
 
 use super::start::Environment;
 use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
@@ -21,6 +21,11 @@ use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT}
 const DERIVATION_LABEL: &str = "the first administrator's token";
 /// Retry interval while the filers have no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The first administrator's credentials for the gateway at the URL `gateway`.
+pub fn first_credentials(gateway: &str, key: &ClusterKey) -> Credentials {
+    Credentials::from_secret(gateway, key.derive(DERIVATION_LABEL))
+}
 
 /// An administrator's token and the file that holds it.
 pub struct Administrator {
@@ -48,7 +53,7 @@ impl Administrator {
         let credentials = match existing {
             Some(existing) => Credentials { server: gateway.to_owned(), ..existing },
             None if renew => Credentials::generate(gateway, env.random.as_ref()),
-            None => Credentials::from_secret(gateway, env.key.derive(DERIVATION_LABEL)),
+            None => first_credentials(gateway, &env.key),
         };
         if is_written {
             // Store a new token before registering it. After a crash in between, the next startup checks the
@@ -94,7 +99,9 @@ impl Administrator {
         match filer.bootstrap_once(FIRST_TENANT, TokenHash(token), self.renew).await {
             Err(failure) if failure.code == ErrorCode::NotLeader => {
                 let Some(address) = filer.leader_address() else { return Err(failure) };
-                let channels = Channels::lazy(&address)
+                let channels = env
+                    .signer
+                    .channels(&address, Role::Filer)
                     .map_err(|error| Failure::new(ErrorCode::Unavailable, error.to_string()))?;
                 let leader = remote_filer(channels, env.signer.clone());
                 let leader = FilerClient::new(leader, env.clock.clone(), env.random.clone());
