@@ -221,14 +221,17 @@ fn default_reserve(total_bytes: u64) -> u64 {
 /// The contents of `credentials.toml`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Credentials {
-    /// `http://HOST:PORT`, or a comma-separated list of gateways of one cluster.
+    /// `http[s]://HOST:PORT`, or a comma-separated list of gateways of one cluster.
     pub server: String,
     /// The administrator's bearer token. The struct omits `Debug` to keep it out of logs.
     pub token: String,
+    /// Certificates that clients trust for HTTPS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
 }
 
 impl Credentials {
-    /// Loads the directory's credentials and updates their address to `server`. If the file is missing,
+    /// Loads the directory's credentials and updates their address and CA file. If the file is missing,
     /// generates a token on the first startup or if `renew` is set.
     ///
     /// Also returns whether the token is new. An existing token may have been revoked and must not be
@@ -239,7 +242,7 @@ impl Credentials {
     pub fn for_directory(
         disk: &dyn Disk,
         directory: &DataDirectory,
-        server: &str,
+        (server, ca_file): (&str, Option<PathBuf>),
         renew: bool,
         random: &dyn Random,
     ) -> Result<(Self, bool), DirectoryError> {
@@ -249,6 +252,7 @@ impl Credentials {
             None if directory.is_new() || renew => (Self::generate(server, random), true),
             None => return Err(DirectoryError::NoCredentials(path)),
         };
+        let credentials = Self { ca_file, ..credentials };
         credentials.store(disk, &path)?;
         Ok((credentials, is_new))
     }
@@ -262,7 +266,7 @@ impl Credentials {
 
     /// Builds the token for a 256-bit secret.
     pub fn from_secret(server: &str, secret: [u8; 32]) -> Self {
-        Self { server: server.to_owned(), token: format!("hay_{}", hex::encode(secret)) }
+        Self { server: server.to_owned(), token: format!("hay_{}", hex::encode(secret)), ca_file: None }
     }
 
     /// Reads the file. Returns `None` if it does not exist.

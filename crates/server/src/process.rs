@@ -1,11 +1,14 @@
-//! Sets up a server process: logging, the open-file limit and the async runtime.
+//! Sets up a server process: logging, resource limits and the async runtime.
 
 use std::future::Future;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Context;
 use hay_common::limits::OPEN_FILES_TARGET;
+use hay_common::resources::MemoryLimit;
 use hay_common::telemetry::{self, LogFormat};
+use hay_filer::CACHE_SIZE_MB_DEFAULT;
 use hay_proto::rpc::RequestContext;
 
 use crate::flags::LogFormatFlag;
@@ -17,6 +20,23 @@ const BLOCKING_THREADS_MAX: usize = 64;
 
 /// How long shutdown waits for blocking calls to finish.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The memory limit that the process started with.
+pub fn memory_limit() -> MemoryLimit {
+    static LIMIT: LazyLock<MemoryLimit> =
+        LazyLock::new(|| MemoryLimit::discover(|path| std::fs::read_to_string(path).ok()));
+    *LIMIT
+}
+
+/// The cores that the process may use: its CPU set, or its control group's quota if that is lower.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// The size of the metadata block cache in MiB: `configured`, or else the default for the memory limit.
+pub fn cache_size_mb(configured: Option<usize>) -> usize {
+    configured.unwrap_or_else(|| memory_limit().scale(CACHE_SIZE_MB_DEFAULT))
+}
 
 /// Runs `serve` on `workers` threads.
 pub fn run(
@@ -31,6 +51,14 @@ pub fn run(
     telemetry::start(format, || RequestContext::current().map(|request| request.id().to_string()));
     let open_files = open_files::raise(OPEN_FILES_TARGET);
     tracing::debug!(open_files, "open-file limit set");
+    let memory = memory_limit();
+    tracing::info!(
+        cores = cores(),
+        workers,
+        memory_limit_bytes = memory.bytes,
+        buffers_percent = memory.scale(100),
+        "resource limits"
+    );
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .max_blocking_threads(BLOCKING_THREADS_MAX)

@@ -1,7 +1,6 @@
 //! Startup and shutdown steps shared by all role processes.
 
 use std::future::Future;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,11 +10,13 @@ use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
 use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Guard, Peer, Role};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use super::flags::ProcessFlags;
 use crate::process;
+use crate::secret_file::check_private;
 use crate::signals::ShutdownSignals;
 
 /// The process-wide dependencies of a role.
@@ -27,6 +28,7 @@ pub struct Environment {
     pub key: Arc<ClusterKey>,
     /// Authenticates and authorises incoming calls.
     pub guard: Arc<Guard>,
+    pub tls: Arc<InternalTls>,
     pub metrics: PrometheusHandle,
     pub stop: ShutdownSignals,
 }
@@ -34,7 +36,7 @@ pub struct Environment {
 impl Environment {
     /// Returns the credentials with which this process calls others as `role` and `node`.
     pub fn credentials(&self, role: Role, node: NodeId) -> Credentials {
-        Credentials::new(self.key.clone(), Peer { role, node }, self.clock.clone())
+        Credentials::new(self.key.clone(), Peer { role, node }, self.clock.clone()).with_tls(self.tls.clone())
     }
 
     /// Returns a random node id, for a process that has no persistent one.
@@ -43,14 +45,13 @@ impl Environment {
     }
 }
 
-/// Creates the runtime and environment, and runs `role` to completion.
-pub fn run<F>(flags: &ProcessFlags, role: impl FnOnce(Environment) -> F) -> anyhow::Result<()>
+/// Creates the runtime and environment, and runs `serve` to completion.
+pub fn run<F>(flags: &ProcessFlags, role: Role, serve: impl FnOnce(Environment) -> F) -> anyhow::Result<()>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     // Roles often share a machine, and one thread serves a role faster than two that keep waking each other.
-    let workers = if flags.workers == 0 { (cores / 2).max(1) } else { flags.workers };
+    let workers = if flags.workers == 0 { (process::cores() / 2).max(1) } else { flags.workers };
     process::run(flags.log_format, workers, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
@@ -60,8 +61,10 @@ where
         let guard = Arc::new(Guard::new(&key, clock.clone()));
         let metrics =
             PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+        let tls = InternalTls::new(flags.tls.settings(flags.insecure_no_tls)?, &key, role, clock.clone())?;
+        tokio::spawn(tls.clone().watch());
         let during_startup = stop.during_startup()?;
-        during_startup.run(role(Environment { disk, clock, random, key, guard, metrics, stop })).await
+        during_startup.run(serve(Environment { disk, clock, random, key, guard, tls, metrics, stop })).await
     })
 }
 
@@ -69,13 +72,7 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
     let (disk, path) = (disk.clone(), path.to_owned());
     tokio::task::spawn_blocking(move || {
         if let Ok(metadata) = std::fs::metadata(&path) {
-            let mode = metadata.mode() & 0o777;
-            anyhow::ensure!(
-                mode & 0o077 == 0,
-                "the cluster key {0} gives full access to the cluster, but other users can access it (mode \
-                 {mode:04o}); run `chmod 600 {0}`",
-                path.display()
-            );
+            check_private(&path, &metadata, "gives full access to the cluster")?;
         }
         ClusterKey::load(disk.as_ref(), &path)?.with_context(|| {
             format!(

@@ -1,0 +1,44 @@
+# The Haystore image. The default target compiles the checkout; the target `prebuilt` packages the file `hay` of
+# the build context. scripts/image.sh runs either with podman, buildah or docker.
+
+ARG BUILDER=docker.io/library/rust:1.95-bookworm
+ARG BASE=docker.io/library/debian:12-slim
+
+FROM ${BASE} AS runtime
+# Buckets, Vault, PostgreSQL and OpenID Connect issuers are verified with the system's CA certificates.
+RUN set -eu; \
+    if [ ! -s /etc/ssl/certs/ca-certificates.crt ]; then \
+        apt-get update; \
+        DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates; \
+        rm -rf /var/lib/apt/lists/*; \
+    fi; \
+    groupadd --gid 10001 haystore; \
+    useradd --uid 10001 --gid 10001 --no-log-init --home-dir /data --shell /usr/sbin/nologin haystore; \
+    install -d -o 10001 -g 10001 -m 750 /data
+COPY LICENSE /usr/share/doc/haystore/LICENSE
+ARG HAY_VERSION=unknown
+ARG HAY_COMMIT=unknown
+LABEL org.opencontainers.image.title="Haystore" \
+      org.opencontainers.image.description="Distributed, content-addressed, multi-tenant file store" \
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.version="${HAY_VERSION}" \
+      org.opencontainers.image.revision="${HAY_COMMIT}"
+# Kubernetes can check runAsNonRoot only against a numeric user.
+USER 10001:10001
+# Client commands look for ./data/credentials.toml, so they need no flags in the server's container.
+WORKDIR /
+EXPOSE 8080
+ENTRYPOINT ["hay"]
+CMD ["server", "--dir", "/data", "--http", "0.0.0.0:8080"]
+
+FROM runtime AS prebuilt
+COPY hay /usr/local/bin/hay
+
+FROM ${BUILDER} AS build
+WORKDIR /src
+COPY . .
+ARG HAY_COMMIT=unknown
+RUN HAY_COMMIT="${HAY_COMMIT}" make build && install -D -s target/release/hay /out/hay
+
+FROM runtime
+COPY --from=build /out/hay /usr/local/bin/hay

@@ -1,0 +1,118 @@
+#!/bin/sh
+# Builds the container image. docs/install.md describes the options.
+set -eu
+umask 022
+source=$(cd "$(dirname "$0")/.." && pwd)
+cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
+
+usage() {
+    echo "usage: $0 [--binary FILE] [--base IMAGE|debootstrap] [--tag NAME] [--archive FILE] [--size-max MB]" >&2
+    exit 2
+}
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+binary="" base="" tag=haystore archive="" size_mb_max=150
+while [ $# -gt 0 ]; do
+    [ $# -ge 2 ] || usage
+    case $1 in
+        --binary) binary=$2 ;;
+        --base) base=$2 ;;
+        --tag) tag=$2 ;;
+        --archive) archive=$2 ;;
+        --size-max) size_mb_max=$2 ;;
+        *) usage ;;
+    esac
+    shift 2
+done
+case $size_mb_max in '' | *[!0-9]*) usage ;; esac
+[ -z "$binary" ] || [ -x "$binary" ] || fail "--binary $binary is not an executable file; 'make build' writes target/release/hay"
+[ -z "$archive" ] || [ -d "$(dirname "$archive")" ] || fail "the directory of --archive $archive does not exist"
+
+work=$(mktemp -d)
+# A failed debootstrap can leave /proc mounted in the new root.
+trap 'rm -rf --one-file-system "$work"' EXIT
+trap 'exit 130' INT TERM
+
+# bootstrap TAR: writes the equivalent of debian:12-slim, with CA certificates, from apt's Debian mirror.
+bootstrap() {
+    # shellcheck disable=SC2016 # apt expands the field.
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+    [ -n "$mirror" ] || fail "apt knows no Debian mirror; run 'apt-get update'"
+    echo "Building a Debian base once into $1: about 2 minutes."
+    root=$work/root
+    debootstrap --variant=minbase --include=ca-certificates bookworm "$root" "$mirror" >"$work/log" 2>&1 \
+        || { tail -n 20 "$work/log" >&2; fail "debootstrap failed"; }
+    (
+        cd "$root"
+        # These describe the machine that ran debootstrap.
+        rm -rf etc/apt/sources.list etc/apt/apt.conf.d/*proxy* etc/hostname etc/resolv.conf var/lib/apt/lists/*
+        find var/cache var/log -type f -delete
+        rm -rf dev/* usr/share/info/* usr/share/locale/* usr/share/man/*
+        find usr/share/doc ! -type d ! -name copyright ! -xtype d -delete
+    )
+    tar -cf "$1.$$" --numeric-owner -C "$root" .
+    mv "$1.$$" "$1"
+}
+
+if [ "$base" = debootstrap ]; then
+    [ "$(id -u)" = 0 ] || fail "--base debootstrap needs root"
+    for program in buildah debootstrap runc; do
+        command -v $program >/dev/null || fail "$program is missing: install the package $program"
+    done
+    kind=buildah
+    # Debian 12's crun refuses hosts that use both cgroup versions.
+    export BUILDAH_RUNTIME=runc
+    engine() { buildah --root "$cache/containers" --runroot "$work/run" "$@" 9>&-; }
+    # The lock also covers the storage, whose run-time state is private to this process.
+    mkdir -p "$cache"
+    exec 9>"$cache/containers.lock"
+    flock 9
+    [ -f "$cache/debian-12.tar" ] || bootstrap "$cache/debian-12.tar"
+    base=localhost/haystore-base:$(stat -c %Y "$cache/debian-12.tar")
+    if ! engine inspect --type image "$base" >/dev/null 2>&1; then
+        container=$(engine from scratch)
+        engine add --quiet "$container" "$cache/debian-12.tar" / >/dev/null
+        engine config --env PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$container"
+        engine commit --quiet --rm "$container" "$base" >/dev/null
+    fi
+    [ -z "$binary" ] || set -- --pull-never --network none
+else
+    kind=${CONTAINER_ENGINE:-$(command -v podman || command -v buildah || command -v docker)} \
+        || fail "no container engine was found: install podman, buildah or docker"
+    engine() { "$kind" "$@"; }
+fi
+
+[ -z "$base" ] || set -- "$@" --build-arg "BASE=$base"
+if [ -n "$binary" ]; then
+    context=$work/context
+    install -D -s "$binary" "$context/hay"
+    install -m 644 "$source/LICENSE" "$context/LICENSE"
+    # `hay 0.1.0 (137d3f9a1b2c)`
+    description=$("$context/hay" --version)
+    version=$(echo "$description" | cut -d ' ' -f 2)
+    commit=$(echo "$description" | sed 's/.*(\(.*\))$/\1/')
+    set -- "$@" --target prebuilt
+else
+    context=$source
+    version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$source/Cargo.toml" | head -n 1)
+    commit=${HAY_COMMIT:-$(git -C "$source" rev-parse --short=12 HEAD 2>/dev/null || echo unknown)}
+fi
+engine build --file "$source/Containerfile" --tag "$tag" \
+    --build-arg "HAY_VERSION=$version" --build-arg "HAY_COMMIT=$commit" "$@" "$context"
+
+# The archive holds the uncompressed layers, so it has the size of the image.
+case $(basename "$kind") in
+    docker) engine save --output "$work/image.tar" "$tag" ;;
+    *) engine push --quiet "$tag" "docker-archive:$work/image.tar:$tag" ;;
+esac
+# Every rebuild would otherwise leave its predecessor in the cache.
+case $base in localhost/haystore-base:*) engine rmi --prune >/dev/null ;; esac
+size_mb=$((($(stat -c %s "$work/image.tar") + 999999) / 1000000))
+[ "$size_mb" -le "$size_mb_max" ] \
+    || fail "the image $tag has $size_mb MB, more than $size_mb_max MB; use a release build, or raise --size-max"
+[ -z "$archive" ] || mv "$work/image.tar" "$archive"
+echo "Built the image $tag: $size_mb MB${archive:+, saved as $archive}"
