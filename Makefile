@@ -6,11 +6,12 @@ CLUSTER_DIR ?= ./cluster
 ONCE ?=
 PREFIX ?= /usr/local
 DESTDIR ?=
+IMAGE ?= haystore
 CARGO = cargo --locked
 INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package check test test-interop soak setup setup-tests setup-interop lint lint-scripts fmt deny
+.PHONY: help run cluster build install package image check test test-interop soak setup setup-tests setup-interop lint lint-scripts fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -33,14 +34,18 @@ install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and sy
 package: build ## Write a tarball, a .deb and the debug symbols to target/package
 	@sh scripts/package.sh
 
+image: ## Build the container image from source, with podman, buildah or docker
+	@sh scripts/image.sh --tag '$(IMAGE)'
+
 check: setup-tests ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
 	@sh scripts/check.sh '$(P)' '$(T)'
 
 test: lint-scripts ## Lint and test everything, as CI does
 	@bash scripts/test.sh
 
-test-interop: setup setup-interop ## Test against a real MinIO and Vault, as CI does after make test
+test-interop: setup-tests setup-interop ## Test against MinIO, Vault, Helm and promtool, as CI does after make test
 	@$(INTEROP) bash scripts/test.sh interop
+	@sh scripts/check-chart.sh
 
 soak: setup-tests setup-interop build ## Run the tests at full size, and print their timing statistics
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture

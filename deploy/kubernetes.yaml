@@ -1,228 +1,371 @@
-# A Haystore cluster for five or more Kubernetes nodes. See docs/operations/kubernetes.md for the
-# prerequisites (an image and the cluster key), monitoring and recovery.
-#
-#   kubectl apply -f deploy/kubernetes.yaml
-#
-# 3 masters, 3 filers, 5 volume servers with 2 replicas per volume, and 2 gateways. Pods of one role never
-# share a node.
+# A Haystore cluster for five or more nodes. It needs an image and the Secret cluster-key; see
+# docs/operations/kubernetes.md. Generated from deploy/helm by scripts/render-manifest.sh.
 apiVersion: v1
 kind: Namespace
 metadata: {name: haystore}
 ---
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: haystore, namespace: haystore}
-data:
-  # The members of the two Raft groups. The lists never change, because a replaced pod keeps its name.
-  MASTERS: "master-0.master:7001,master-1.master:7001,master-2.master:7001"
-  FILERS: "filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003"
----
-# DNS names for the pods. They must resolve before the pods are ready, so that masters and filers can find
-# their peers and form their groups.
-apiVersion: v1
-kind: Service
-metadata: {name: master, namespace: haystore}
-spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: haystore, role: master}, ports: [{port: 7001}]}
----
-apiVersion: v1
-kind: Service
-metadata: {name: volume-server, namespace: haystore}
-spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: haystore, role: volume-server}, ports: [{port: 7002}]}
----
-apiVersion: v1
-kind: Service
-metadata: {name: filer, namespace: haystore}
-spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: haystore, role: filer}, ports: [{port: 7003}]}
----
-# The client endpoint, plain HTTP. Put an Ingress with TLS in front of it for external clients.
-apiVersion: v1
-kind: Service
-metadata: {name: gateway, namespace: haystore}
-spec: {selector: {app: haystore, role: gateway}, ports: [{port: 8080}]}
----
-# Internal traffic has no TLS yet, so only Haystore pods may reach the internal ports. Metrics (7100) and the
-# HTTP API (8080) are open to all sources.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: haystore, namespace: haystore}
+metadata: {name: haystore, namespace: "haystore", labels: {app: haystore}}
 spec:
   podSelector: {matchLabels: {app: haystore}}
+  policyTypes: [Ingress]
   ingress:
     - from: [{podSelector: {matchLabels: {app: haystore}}}]
-    - ports: [{port: 7100}, {port: 8080}]
+    - ports: [{port: 8080}]
+    - ports: [{port: 7100}]
 ---
-# A node drain may evict only one pod of each role at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: master, namespace: haystore}
+metadata: {name: master, namespace: "haystore", labels: {app: haystore, role: master}}
 spec: {maxUnavailable: 1, selector: {matchLabels: {app: haystore, role: master}}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: volume-server, namespace: haystore}
+metadata: {name: volume-server, namespace: "haystore", labels: {app: haystore, role: volume-server}}
 spec: {maxUnavailable: 1, selector: {matchLabels: {app: haystore, role: volume-server}}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: filer, namespace: haystore}
+metadata: {name: filer, namespace: "haystore", labels: {app: haystore, role: filer}}
 spec: {maxUnavailable: 1, selector: {matchLabels: {app: haystore, role: filer}}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: gateway, namespace: haystore}
+metadata: {name: gateway, namespace: "haystore", labels: {app: haystore, role: gateway}}
 spec: {maxUnavailable: 1, selector: {matchLabels: {app: haystore, role: gateway}}}
 ---
-apiVersion: apps/v1
-kind: StatefulSet
-metadata: {name: master, namespace: haystore}
+apiVersion: v1
+kind: Service
+metadata: {name: filer, namespace: "haystore", labels: {app: haystore, role: filer}}
 spec:
-  serviceName: master
-  replicas: 3
-  # Start all pods together: the group forms only when every member is running.
-  podManagementPolicy: Parallel
-  selector: {matchLabels: {app: haystore, role: master}}
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: haystore, role: filer}
+  ports:
+    - {name: grpc, port: 7003}
+    - {name: operations, port: 7100}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: gateway
+  namespace: "haystore"
+  labels: {app: haystore, role: gateway}
+spec:
+  type: ClusterIP
+  selector: {app: haystore, role: gateway}
+  ports: [{name: http, port: 8080, targetPort: 8080}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: master, namespace: "haystore", labels: {app: haystore, role: master}}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: haystore, role: master}
+  ports:
+    - {name: grpc, port: 7001}
+    - {name: operations, port: 7100}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: volume-server, namespace: "haystore", labels: {app: haystore, role: volume-server}}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: haystore, role: volume-server}
+  ports:
+    - {name: grpc, port: 7002}
+    - {name: operations, port: 7100}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: gateway, namespace: "haystore", labels: {app: haystore, role: gateway}}
+spec:
+  replicas: 2
+  minReadySeconds: 5
+  strategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 0, maxSurge: 1}}
+  selector: {matchLabels: {app: haystore, role: gateway}}
   template:
-    metadata: {labels: {app: haystore, role: master}}
+    metadata:
+      labels: {app: haystore, role: gateway}
+      annotations: {"kubectl.kubernetes.io/default-container":"gateway"}
     spec:
-      securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: master}}}
-      initContainers:
-        # Files mounted from a Secret are group-readable, and hay refuses such a key. Copy it with mode 0600.
-        - name: key
-          image: haystore:latest
-          command: ["install", "-m", "600", "/secret/cluster.key", "/key/cluster.key"]
-          volumeMounts: [{name: secret, mountPath: /secret}, {name: key, mountPath: /key}]
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      dnsConfig:
+        options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: haystore, role: gateway}}
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
+          labelSelector: {matchLabels: {app: haystore, role: gateway}}
       containers:
-        - name: master
-          image: haystore:latest
-          command: ["hay", "master", "--dir=/data", "--cluster-key=/key/cluster.key", "--listen=0.0.0.0:7001", "--advertise=$(POD).master:7001", "--peers=$(MASTERS)", "--replicas=2", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
-          env:
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-          envFrom: [{configMapRef: {name: haystore}}]
-          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
-          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
+        - name: gateway
+          image: "haystore:latest"
+          imagePullPolicy: IfNotPresent
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          command: ["hay","gateway","--operations=0.0.0.0:7100","--http=0.0.0.0:8080","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--filers=filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003","--spill-dir=/spill"]
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
+          ports:
+            - {"containerPort":8080,"name":"http"}
+            - {"containerPort":7100,"name":"operations"}
+          volumeMounts:
+            - {"mountPath":"/cluster-key","name":"cluster-key","readOnly":true}
+            - {"mountPath":"/spill","name":"spill"}
+            - {"mountPath":"/tmp","name":"tmp"}
+          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
-          volumeMounts: [{name: data, mountPath: /data}, {name: key, mountPath: /key}]
-      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}]
-  volumeClaimTemplates:
-    - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}}
+          readinessProbe: {httpGet: {path: /healthz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+      volumes:
+        - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
+        - {"emptyDir":{},"name":"spill"}
+        - {"emptyDir":{},"name":"tmp"}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: volume-server, namespace: haystore}
-spec:
-  serviceName: volume-server
-  replicas: 5
-  minReadySeconds: 15
-  podManagementPolicy: Parallel
-  selector: {matchLabels: {app: haystore, role: volume-server}}
-  template:
-    metadata: {labels: {app: haystore, role: volume-server}}
-    spec:
-      securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: volume-server}}}
-      initContainers:
-        - name: key
-          image: haystore:latest
-          command: ["install", "-m", "600", "/secret/cluster.key", "/key/cluster.key"]
-          volumeMounts: [{name: secret, mountPath: /secret}, {name: key, mountPath: /key}]
-      containers:
-        - name: volume-server
-          image: haystore:latest
-          # Keep --free-space-reserve at 1/40 of `storage:` below; 50GiB is enough for any disk.
-          # The server refuses writes when less than the reserve is free.
-          command: ["hay", "volume-server", "--dir=/data", "--cluster-key=/key/cluster.key", "--listen=0.0.0.0:7002", "--advertise=$(POD).volume-server:7002", "--masters=$(MASTERS)", "--rack=$(NODE)", "--free-space-reserve=26GiB", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
-          env:
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            # The node name is the rack, so replicas go to different nodes. To spread them across zones,
-            # run one StatefulSet per zone with --zone.
-            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-          envFrom: [{configMapRef: {name: haystore}}]
-          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
-          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
-          livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz: it fails on a full server, which would block drains and rollouts.
-          readinessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
-          volumeMounts: [{name: data, mountPath: /data}, {name: key, mountPath: /key}]
-      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}]
-  volumeClaimTemplates:
-    - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Ti}}}}
----
-apiVersion: apps/v1
-kind: StatefulSet
-metadata: {name: filer, namespace: haystore}
+metadata: {name: filer, namespace: "haystore", labels: {app: haystore, role: filer}}
 spec:
   serviceName: filer
   replicas: 3
+  minReadySeconds: 5
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: haystore, role: filer}}
   template:
-    metadata: {labels: {app: haystore, role: filer}}
+    metadata:
+      labels: {app: haystore, role: filer}
+      annotations: {"kubectl.kubernetes.io/default-container":"filer"}
     spec:
-      securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      dnsConfig:
+        options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: haystore, role: filer}}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: filer}}}
-      initContainers:
-        - name: key
-          image: haystore:latest
-          command: ["install", "-m", "600", "/secret/cluster.key", "/key/cluster.key"]
-          volumeMounts: [{name: secret, mountPath: /secret}, {name: key, mountPath: /key}]
       containers:
         - name: filer
-          image: haystore:latest
-          command: ["hay", "filer", "--dir=/data", "--cluster-key=/key/cluster.key", "--listen=0.0.0.0:7003", "--advertise=$(POD).filer:7003", "--masters=$(MASTERS)", "--peers=$(FILERS)", "--gateway=http://gateway:8080", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
+          image: "haystore:latest"
+          imagePullPolicy: IfNotPresent
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          command: ["hay","filer","--operations=0.0.0.0:7100","--dir=/data","--listen=0.0.0.0:7003","--advertise=$(POD).filer:7003","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--gateway=http://gateway:8080","--peers=filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003"]
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
           env:
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            # Lets `hay` find the administrator's token under `kubectl exec`.
-            - {name: HAY_CREDENTIALS, value: /data/credentials.toml}
-          envFrom: [{configMapRef: {name: haystore}}]
-          # Recovery after a crash can take a long time, and /healthz answers only afterwards.
-          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, failureThreshold: 1440}
+            - {"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}
+            - {"name":"HAY_CREDENTIALS","value":"/data/credentials.toml"}
+          ports:
+            - {"containerPort":7003,"name":"grpc"}
+            - {"containerPort":7100,"name":"operations"}
+          volumeMounts:
+            - {"mountPath":"/cluster-key","name":"cluster-key","readOnly":true}
+            - {"mountPath":"/data","name":"data"}
+            - {"mountPath":"/tmp","name":"tmp"}
+          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
-          volumeMounts: [{name: data, mountPath: /data}, {name: key, mountPath: /key}]
-      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}]
+          readinessProbe: {httpGet: {path: /readyz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      volumes:
+        - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
+        - {"emptyDir":{},"name":"tmp"}
   volumeClaimTemplates:
-    - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Gi}}}}
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: "100Gi"}}
 ---
 apiVersion: apps/v1
-kind: Deployment
-metadata: {name: gateway, namespace: haystore}
+kind: StatefulSet
+metadata: {name: master, namespace: "haystore", labels: {app: haystore, role: master}}
 spec:
-  replicas: 2
-  selector: {matchLabels: {app: haystore, role: gateway}}
+  serviceName: master
+  replicas: 3
+  minReadySeconds: 5
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: haystore, role: master}}
   template:
-    metadata: {labels: {app: haystore, role: gateway}}
+    metadata:
+      labels: {app: haystore, role: master}
+      annotations: {"kubectl.kubernetes.io/default-container":"master"}
     spec:
-      securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      # Covers the 5 s preStop delay plus up to 30 s for requests in flight.
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      dnsConfig:
+        options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
       terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: haystore, role: master}}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: gateway}}}
-      initContainers:
-        - name: key
-          image: haystore:latest
-          command: ["install", "-m", "600", "/secret/cluster.key", "/key/cluster.key"]
-          volumeMounts: [{name: secret, mountPath: /secret}, {name: key, mountPath: /key}]
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: master}}}
       containers:
-        - name: gateway
-          image: haystore:latest
-          command: ["hay", "gateway", "--cluster-key=/key/cluster.key", "--http=0.0.0.0:8080", "--masters=$(MASTERS)", "--filers=$(FILERS)", "--spill-dir=/spill", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
-          envFrom: [{configMapRef: {name: haystore}}]
-          lifecycle: {preStop: {exec: {command: ["sleep", "5"]}}}
+        - name: master
+          image: "haystore:latest"
+          imagePullPolicy: IfNotPresent
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          command: ["hay","master","--operations=0.0.0.0:7100","--dir=/data","--listen=0.0.0.0:7001","--advertise=$(POD).master:7001","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--peers=master-0.master:7001,master-1.master:7001,master-2.master:7001","--replicas=2"]
+          resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"100m","memory":"128Mi"}}
+          env:
+            - {"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}
+          ports:
+            - {"containerPort":7001,"name":"grpc"}
+            - {"containerPort":7100,"name":"operations"}
+          volumeMounts:
+            - {"mountPath":"/cluster-key","name":"cluster-key","readOnly":true}
+            - {"mountPath":"/data","name":"data"}
+            - {"mountPath":"/tmp","name":"tmp"}
+          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz: it returns 503 on all gateways while a filer or master restarts.
-          readinessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
-          volumeMounts: [{name: spill, mountPath: /spill}, {name: key, mountPath: /key}]
-      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}, {name: spill, emptyDir: {}}]
+          readinessProbe: {httpGet: {path: /readyz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      volumes:
+        - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
+        - {"emptyDir":{},"name":"tmp"}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: "10Gi"}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: volume-server, namespace: "haystore", labels: {app: haystore, role: volume-server}}
+spec:
+  serviceName: volume-server
+  replicas: 5
+  minReadySeconds: 5
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: haystore, role: volume-server}}
+  template:
+    metadata:
+      labels: {app: haystore, role: volume-server}
+      annotations: {"kubectl.kubernetes.io/default-container":"volume-server"}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      dnsConfig:
+        options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: {matchLabels: {app: haystore, role: volume-server}}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: haystore, role: volume-server}}}
+      containers:
+        - name: volume-server
+          image: "haystore:latest"
+          imagePullPolicy: IfNotPresent
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          command: ["hay","volume-server","--operations=0.0.0.0:7100","--dir=/data","--listen=0.0.0.0:7002","--advertise=$(POD).volume-server:7002","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--rack=$(NODE)"]
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
+          env:
+            - {"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}
+            - {"name":"NODE","valueFrom":{"fieldRef":{"fieldPath":"spec.nodeName"}}}
+            - {"name":"HAY_ZONE","valueFrom":{"fieldRef":{"fieldPath":"metadata.labels['topology.kubernetes.io/zone']"}}}
+            - {"name":"HAY_FREE_SPACE_RESERVE","value":"26214MiB"}
+          ports:
+            - {"containerPort":7002,"name":"grpc"}
+            - {"containerPort":7100,"name":"operations"}
+          volumeMounts:
+            - {"mountPath":"/cluster-key","name":"cluster-key","readOnly":true}
+            - {"mountPath":"/data","name":"data"}
+            - {"mountPath":"/tmp","name":"tmp"}
+          startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
+          livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /healthz, port: 7100}, initialDelaySeconds: 35, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      volumes:
+        - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
+        - {"emptyDir":{},"name":"tmp"}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: "1Ti"}}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: backup, namespace: "haystore", labels: {app: haystore}}
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      activeDeadlineSeconds: 21600
+      template:
+        metadata: {labels: {app: haystore-backup}}
+        spec:
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          dnsConfig:
+            options: [{name: ndots, value: "2"}, {name: timeout, value: "1"}, {name: attempts, value: "3"}]
+          restartPolicy: Never
+          containers:
+            - name: backup
+              image: "haystore:latest"
+              imagePullPolicy: IfNotPresent
+              securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+              command: ["sh","-c","set -e; [ -n \"$HAY_TOKEN\" ] || HAY_TOKEN=$(hay cluster first-token /cluster-key/cluster.key); export HAY_TOKEN; exec \"$@\"","sh","hay","filer","backup","--into-volumes","--keep=3d"]
+              resources: {"limits":{"memory":"512Mi"},"requests":{"cpu":"50m","memory":"64Mi"}}
+              env:
+                - {"name":"HAY_SERVER","value":"http://gateway:8080"}
+                - {"name":"HAY_TOKEN","valueFrom":{"secretKeyRef":{"key":"token","name":"administrator","optional":true}}}
+              volumeMounts:
+                - {"mountPath":"/cluster-key","name":"cluster-key","readOnly":true}
+          volumes:
+            - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}

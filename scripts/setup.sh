@@ -27,6 +27,8 @@ if [ "$mode" = tests ]; then
     need mount command -v mount
     need postgresql ls /usr/lib/postgresql/*/bin/initdb
     need python3-venv python3 -c 'import venv, ensurepip'
+    # The Helm chart's tests parse its output.
+    need python3-yaml /usr/bin/python3 -c 'import yaml'
     # Tests extract archives with these readers.
     need unzip command -v unzip
     need libarchive-tools command -v bsdtar

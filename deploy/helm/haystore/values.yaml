@@ -24,10 +24,12 @@ internalTls:
   # `off` connects in plaintext.
   mode: required
   # By default, certificates derive from the cluster key. For your own CA, supply the Secrets PREFIX-master,
-  # PREFIX-volume-server, PREFIX-filer, PREFIX-gateway and PREFIX-admin, with ca.crt, tls.crt and tls.key.
+  # PREFIX-volume-server, PREFIX-filer and PREFIX-gateway, each with ca.crt, tls.crt and tls.key.
   secretPrefix: ""
   # Alternatively, name a cert-manager issuer, which then creates those Secrets.
   issuer: {name: "", kind: Issuer, group: cert-manager.io}
+  # To move a running cluster to your CA, upgrade with 1 (trust it), then 2 (use its certificates), then 0.
+  caMigrationStep: 0
 
 # `required` never puts two masters, filers or volume servers on one node. `preferred` does if it must.
 podAntiAffinity: required

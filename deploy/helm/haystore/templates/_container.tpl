@@ -51,10 +51,12 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- include "haystore.add" (list $c "command" "--insecure-no-tls") }}
 {{- end }}
 {{- with include "haystore.tlsSecretPrefix" $root }}
-{{- $name := print $c.role "-tls" }}
-{{- include "haystore.mountSecret" (list $c (print "internal-" $name) (print . "-" $c.role) "ca.crt" "tls.crt" "tls.key") }}
-{{- range $flag, $file := dict "ca" "ca.crt" "cert" "tls.crt" "key" "tls.key" }}
-{{- include "haystore.add" (list $c "command" (printf "--internal-tls-%s=/internal-%s/%s" $flag $name $file)) }}
+{{- include "haystore.mountSecret" (list $c "internal-tls" (print . "-" $c.role) "ca.crt" "tls.crt" "tls.key") }}
+{{- $step := int $root.Values.internalTls.caMigrationStep }}
+{{- $files := dict "ca" "ca.crt" "cert" "tls.crt" "key" "tls.key" }}
+{{- if $step }}{{ include "haystore.add" (list $c "command" "--internal-tls-trust-both") }}{{ end }}
+{{- range $flag, $file := eq $step 1 | ternary (pick $files "ca") $files }}
+{{- include "haystore.add" (list $c "command" (printf "--internal-tls-%s=/internal-tls/%s" $flag $file)) }}
 {{- end }}
 {{- end }}
 {{- end }}

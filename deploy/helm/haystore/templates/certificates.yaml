@@ -1,5 +1,5 @@
 {{- if .Values.internalTls.issuer.name }}
-{{- range list "master" "volume-server" "filer" "gateway" "admin" }}
+{{- range list "master" "volume-server" "filer" "gateway" }}
 {{- $name := print (include "haystore.tlsSecretPrefix" $) "-" . }}
 ---
 apiVersion: cert-manager.io/v1

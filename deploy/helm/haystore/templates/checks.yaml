@@ -25,6 +25,9 @@
     {{- if $isSet }}{{ fail (print $field ": applies only if mode is cluster") }}{{ end }}
   {{- end }}
 {{- end }}
+{{- if and $v.internalTls.caMigrationStep (not (include "haystore.tlsSecretPrefix" .)) }}
+  {{- fail "internalTls.caMigrationStep: needs internalTls.secretPrefix or internalTls.issuer.name" }}
+{{- end }}
 {{- if and $v.ingress.enabled (not $v.ingress.host) }}
   {{- fail "ingress.host: must be set if ingress.enabled is true" }}
 {{- end }}

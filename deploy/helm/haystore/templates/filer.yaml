@@ -22,7 +22,7 @@ rm -r /data/found
 {{- include "haystore.setEnv" (list $c "HAY_CREDENTIALS" "/data/credentials.toml") }}
 {{- include "haystore.withGatewayCa" (list . $c) }}
 {{- if $settings.restore.enabled }}
-{{- $init := dict "name" "restore" "role" "admin" }}
+{{- $init := dict "name" "restore" "role" "filer" }}
 {{- include "haystore.add" (list $init "command" "sh" "-c" (include "haystore.restoreScript" $settings.restore) "sh" "hay" "filer" "find-backup" $masters) }}
 {{- include "haystore.withClusterAccess" (list . $init) }}
 {{- include "haystore.add" (concat (list $init "command") $settings.restore.findArgs) }}

@@ -1,0 +1,273 @@
+"""Renders the Helm chart and checks the result. Run by scripts/check-chart.sh, with `helm` and `hay` on the PATH."""
+
+import base64
+import functools
+import json
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import api_server
+import yaml
+from api_server import Object
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+CHART = DEPLOY / "helm/haystore"
+NAMESPACE = "store"
+ZONE = "topology.kubernetes.io/zone"
+HA = f"--values={CHART}/values-ha.yaml"
+SINGLE = f"--values={CHART}/values-single.yaml"
+COMMON_FEATURES = (
+    "gateway.tls.secretName=https,ingress.enabled=true,ingress.host=files.example.com,ingress.tlsSecretName=edge,"
+    "tiers.warm.enabled=true,tiers.warm.className=hdd,postgresql.existingSecret=database,postgresql.caKey=ca.crt,"
+    "tiers.cold.url=s3://archive/hay,tiers.cold.region=eu-west-1,tiers.cold.existingSecret=bucket,"
+    "monitoring.serviceMonitor.enabled=true,monitoring.rules.enabled=true,monitoring.dashboard.enabled=true"
+)
+CONFIGURATIONS = [
+    (),
+    (HA,),
+    (SINGLE,),
+    (SINGLE, COMMON_FEATURES),
+    (HA, COMMON_FEATURES, "filer.replicas=2,gateway.autoscaling.enabled=true,internalTls.issuer.name=ca"),
+    ("filer.restore.enabled=true,filer.restore.findArgs={--volumes=3},internalTls.secretPrefix=tls",),
+    ("internalTls.secretPrefix=tls,internalTls.caMigrationStep=1,master.maintenance=true",),
+    ("internalTls.mode=off,podAntiAffinity=preferred,tiers.cold.url=gs://a,tiers.cold.existingSecret=bucket",),
+]
+
+
+class Refused(Exception):
+    """Helm failed. The argument is its message."""
+
+
+def run(*command: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+    env = {"PATH": os.environ["PATH"], "KUBECONFIG": os.devnull, **(env or {})}
+    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=120, check=False)
+
+
+@functools.cache
+def template(*arguments: str) -> str:
+    """Runs `helm template`. An argument that is no flag is a value for --set."""
+    flags = [argument if argument.startswith("--") else f"--set={argument}" for argument in arguments]
+    result = run("helm", "template", "haystore", str(CHART), f"--namespace={NAMESPACE}", *flags)
+    if result.returncode:
+        raise Refused(result.stderr)
+    return result.stdout
+
+
+def parse(text: str) -> dict[str, Object]:
+    """Returns the objects by `Kind/name`."""
+    objects = filter(None, yaml.load_all(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
+    return {f"{item['kind']}/{item['metadata']['name']}": item for item in objects}
+
+
+def render(*arguments: str) -> dict[str, Object]:
+    return parse(template(*arguments))
+
+
+def render_in_cluster(existing: list[Object], *arguments: str) -> dict[str, Object]:
+    with api_server.serve(NAMESPACE, existing) as url:
+        flags = (f"--kube-apiserver={url}", "--dry-run=server", "--disable-openapi-validation", "--is-upgrade")
+        return parse(template.__wrapped__(*flags, *arguments))
+
+
+def pod(workload: Object) -> Object:
+    return workload["spec"].get("jobTemplate", workload)["spec"]["template"]["spec"]
+
+
+def pods(objects: dict[str, Object]) -> list[Object]:
+    return [pod(item) for item in objects.values() if item["kind"] in ("StatefulSet", "Deployment", "CronJob")]
+
+
+def containers(spec: Object) -> list[Object]:
+    return spec.get("initContainers", []) + spec["containers"]
+
+
+def claim(name: str) -> Object:
+    return {"kind": "PersistentVolumeClaim", "metadata": {"name": name}}
+
+
+def key_secret(release: str | None) -> Object:
+    annotations = {"meta.helm.sh/release-name": release} if release else {}
+    metadata = {"name": "cluster-key", "annotations": annotations}
+    return {"kind": "Secret", "metadata": metadata, "data": {"cluster.key": "b2xk"}}
+
+
+class Rendering(unittest.TestCase):
+    def test_every_pod_is_restricted_and_has_resources_and_no_token(self) -> None:
+        for arguments in CONFIGURATIONS:
+            specs = pods(render(*arguments))
+            self.assertEqual(len(specs), 2 if SINGLE in arguments else 5)
+            for spec in specs:
+                self.assertIs(spec["automountServiceAccountToken"], False)
+                self.assertIs(spec["securityContext"]["runAsNonRoot"], True)
+                self.assertEqual(spec["securityContext"]["seccompProfile"], {"type": "RuntimeDefault"})
+                for volume in spec["volumes"]:
+                    self.assertLessEqual(set(volume), {"name", "secret", "configMap", "emptyDir"})
+                for container in containers(spec):
+                    security = container["securityContext"]
+                    self.assertIs(security["allowPrivilegeEscalation"], False)
+                    self.assertIs(security["readOnlyRootFilesystem"], True)
+                    self.assertEqual(security["capabilities"], {"drop": ["ALL"]})
+                    self.assertEqual(set(container["resources"]["requests"]), {"cpu", "memory"})
+                    self.assertIn("memory", container["resources"]["limits"])
+
+    def test_mounts_and_volumes_match(self) -> None:
+        for arguments in CONFIGURATIONS:
+            for name, item in render(*arguments).items():
+                for spec in pods({name: item}):
+                    volumes = [volume["name"] for volume in spec["volumes"]]
+                    volumes += [disk["metadata"]["name"] for disk in item["spec"].get("volumeClaimTemplates", [])]
+                    mounts = {mount["name"] for each in containers(spec) for mount in each["volumeMounts"]}
+                    self.assertEqual(sorted(volumes), sorted(mounts), (name, arguments))
+
+    def test_hay_accepts_every_command_line(self) -> None:
+        rendered = [render(*arguments) for arguments in CONFIGURATIONS]
+        rendered.append(parse((DEPLOY / "kubernetes.yaml").read_text()))
+        commands = [each["command"] for objects in rendered for spec in pods(objects) for each in containers(spec)]
+        lines = {tuple(command[command.index("hay") :]) for command in commands if "hay" in command}
+        self.assertEqual({line[1] for line in lines}, {"server", "master", "volume-server", "filer", "gateway"})
+        # The parser reports a wrong flag before it reaches --help.
+        self.assertEqual(run("hay", "master", "--unknown", "--help").returncode, 2)
+        for line in lines:
+            result = run(*line, "--help")
+            self.assertEqual(result.returncode, 0, (line, result.stderr))
+
+    def test_internal_plaintext_is_refused_by_default(self) -> None:
+        objects = render("gateway.tls.secretName=https")
+        for name in "StatefulSet/master", "StatefulSet/volume-server", "StatefulSet/filer", "Deployment/gateway":
+            command = pod(objects[name])["containers"][0]["command"]
+            self.assertIn("--internal-tls=required", command)
+            self.assertNotIn("--insecure-no-tls", command)
+
+    def test_strings_stay_intact(self) -> None:
+        text = "a: \"b\" #'c'\n{{ d }} <&>"
+        variable = {"name": "HAY_FREE_SPACE_RESERVE", "value": text}
+        settings = {"extraArgs": [text], "podAnnotations": {"on": text}, "extraEnv": [variable]}
+        objects = render(f"--set-json=volumeServer={json.dumps(settings)}", "--set-string=image.tag=1.10")
+        workload = objects["StatefulSet/volume-server"]
+        container = pod(workload)["containers"][0]
+        self.assertEqual((container["command"][-1], container["image"]), (text, "haystore:1.10"))
+        self.assertEqual([each for each in container["env"] if each["name"] == variable["name"]], [variable])
+        self.assertEqual(workload["spec"]["template"]["metadata"]["annotations"]["on"], text)
+
+    def test_invalid_values_are_refused_by_name(self) -> None:
+        for values, field in [
+            ("replcas=2", "replcas"),
+            ("replicas=0", "replicas"),
+            ("master.replicas=2", "master.replicas"),
+            ("filer.replicas=4", "filer.replicas"),
+            ("replicas=4", "volumeServer.replicas"),
+            ("filer.storage.size=10GB", "filer.storage.size"),
+            ("internalTls.mode=on", "internalTls.mode"),
+            ("internalTls.caMigrationStep=1", "internalTls.caMigrationStep"),
+            ("backup.schedule=daily-ish", "backup.schedule"),
+            ("ingress.enabled=true", "ingress.host"),
+            ("tiers.cold.url=s3://archive", "tiers.cold.existingSecret"),
+            ("gateway.autoscaling.enabled=true,gateway.autoscaling.minReplicas=9", "autoscaling.minReplicas"),
+            ("mode=single,filer.restore.enabled=true", "filer.restore.enabled"),
+        ]:
+            # The pattern's dots also match the slashes in the schema's messages.
+            with self.subTest(values), self.assertRaisesRegex(Refused, field):
+                render(values)
+
+
+class Manifest(unittest.TestCase):
+    def test_it_applies_over_the_released_manifest(self) -> None:
+        objects = parse((DEPLOY / "kubernetes.yaml").read_text())
+        self.assertNotIn("Secret", {item["kind"] for item in objects.values()})
+        for role, count, size in ("master", 3, "10Gi"), ("volume-server", 5, "1Ti"), ("filer", 3, "100Gi"):
+            spec = objects[f"StatefulSet/{role}"]["spec"]
+            disk = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
+            released = {
+                "serviceName": role,
+                "replicas": count,
+                "podManagementPolicy": "Parallel",
+                "selector": {"matchLabels": {"app": "haystore", "role": role}},
+                "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": disk}],
+            }
+            self.assertEqual({field: spec[field] for field in released}, released)
+            self.assertEqual(objects[f"Service/{role}"]["spec"]["clusterIP"], "None")
+            command = spec["template"]["spec"]["containers"][0]["command"]
+            self.assertRegex(" ".join(command), rf"--advertise=\$\(POD\)\.{role}:700[123] ")
+            # Released pods have no TLS.
+            self.assertIn("--insecure-no-tls", command)
+            self.assertNotIn("--internal-tls=required", command)
+        selector = objects["Deployment/gateway"]["spec"]["selector"]
+        self.assertEqual(selector, {"matchLabels": {"app": "haystore", "role": "gateway"}})
+        self.assertEqual(objects["Service/gateway"]["spec"]["ports"][0]["targetPort"], 8080)
+        for spec in pods(objects):
+            self.assertIn("cluster-key", [each.get("secret", {}).get("secretName") for each in spec["volumes"]])
+
+
+class InCluster(unittest.TestCase):
+    def test_a_new_key_is_random_immutable_and_kept(self) -> None:
+        first, second = (render_in_cluster([])["Secret/cluster-key"] for _ in range(2))
+        self.assertNotEqual(first["data"], second["data"])
+        self.assertIs(first["immutable"], True)
+        self.assertEqual(first["metadata"]["annotations"], {"helm.sh/resource-policy": "keep"})
+
+    def test_the_key_is_never_replaced(self) -> None:
+        ours = key_secret("haystore")
+        self.assertEqual(render_in_cluster([ours])["Secret/cluster-key"]["data"], ours["data"])
+        self.assertNotIn("Secret/cluster-key", render_in_cluster([key_secret(None)]))
+        self.assertNotIn("Secret/cluster-key", render())
+        with self.assertRaisesRegex(Refused, "clusterKey.existingSecret: the claim data-filer-1"):
+            render_in_cluster([claim("data-filer-1")])
+
+    def test_unsafe_upgrades_are_refused_by_name(self) -> None:
+        running = [item for item in render().values() if item["kind"] == "StatefulSet"]
+        running += [key_secret("haystore"), claim("data-master-2"), claim("data-volume-server-2")]
+        for values, field in [
+            ("master.replicas=1,allowMembershipChange=true", "master.replicas"),
+            ("filer.replicas=5", "filer.replicas"),
+            ("volumeServer.replicas=2", "volumeServer.replicas"),
+            ("mode=single", "mode"),
+            ("filer.storage.size=1Ti", "filer.storage"),
+            ("tiers.warm.enabled=true", "tiers.warm"),
+        ]:
+            with self.subTest(values), self.assertRaisesRegex(Refused, f": {field}: "):
+                render_in_cluster(running, values)
+        allowed = "volumeServer.replicas=4,filer.replicas=5,allowMembershipChange=true,filer.storage.size=20480Mi"
+        self.assertEqual(render_in_cluster(running, allowed)["StatefulSet/volume-server"]["spec"]["replicas"], 4)
+
+    def test_a_volume_server_learns_the_zone_of_its_node(self) -> None:
+        nodes = [{"kind": "Node", "metadata": {"name": "a", "labels": {ZONE: "east"}}}]
+        objects = render_in_cluster([*nodes, {"kind": "Node", "metadata": {"name": "b"}}], HA)
+        self.assertEqual(objects["ConfigMap/zones"]["data"], {"a": "east", "b": ""})
+        script = pod(objects["StatefulSet/volume-server"])["containers"][0]["command"][2]
+        with tempfile.TemporaryDirectory() as zones:
+            Path(zones, "a").write_text("east")
+            command = ("sh", "-c", script.replace("/zones", zones), "sh", "printenv", "HAY_ZONE")
+            for node, pod_label, zone in ("a", "", "east"), ("a", "west", "west"), ("new", "", ""):
+                self.assertEqual(run(*command, env={"NODE": node, "HAY_ZONE": pod_label}).stdout, zone + "\n")
+
+    def test_the_single_pod_starts_with_a_generated_key_and_is_backed_up(self) -> None:
+        objects = render_in_cluster([], SINGLE)
+        seed, server = containers(pod(objects["StatefulSet/server"]))
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (root / "data").mkdir()
+        (root / "key").write_bytes(base64.b64decode(objects["Secret/cluster-key"]["data"]["cluster.key"]))
+
+        def local(container: Object) -> list[str]:
+            words = container["command"]
+            changes = {"/data": f"{root}/data", "/cluster-key/cluster.key": f"{root}/key"}
+            changes |= {"0.0.0.0:8080": "127.0.0.1:0", "0.0.0.0:7100": "127.0.0.1:0"}
+            for old, new in changes.items():
+                words = [word.replace(old, new) for word in words]
+            return words
+
+        result = run(*local(seed))
+        self.assertEqual(result.returncode, 0, result.stderr)
+        log = self.enterContext((root / "log").open("w"))
+        with subprocess.Popen(local(server), stdout=subprocess.PIPE, stderr=log, text=True) as process:
+            try:
+                line = next(iter(process.stdout or []), "")
+                self.assertIn("listening on", line, (root / "log").read_text())
+                backup = pod(objects["CronJob/backup"])["containers"][0]
+                result = run(*local(backup), env={"HAY_SERVER": line.split()[-1]})
+                self.assertEqual(result.returncode, 0, result.stderr)
+            finally:
+                process.kill()
+        self.assertEqual((root / "data/cluster.key").read_bytes(), (root / "key").read_bytes())
