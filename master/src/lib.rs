@@ -19,6 +19,7 @@ mod core;
 mod error;
 mod forced_recovery;
 mod format;
+mod gauges;
 mod grpc;
 mod heartbeat;
 mod info;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::tiers::{Job, JobAction, JobList, JobState, Tier, TierStatus};
-use metrics::{counter, gauge};
+use metrics::counter;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
@@ -69,7 +69,7 @@ pub(crate) struct Schedule {
 }
 
 impl MasterCore {
-    fn with_view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> Result<T, MoveError> {
+    pub(crate) fn with_view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> Result<T, MoveError> {
         if !self.is_leader() {
             return Err(MoveError::NotLeader);
         }
@@ -230,22 +230,6 @@ impl MasterCore {
             self.live.lock().moves.clear(volume);
             counter!("hay_master_moves_committed_total").increment(1);
             tracing::info!(%volume, %epoch, "move committed");
-        }
-    }
-
-    /// Publishes the gauges of the tiers. A follower resets them, so that sums over masters are correct.
-    pub(crate) fn publish_tier_gauges(&self) {
-        let status = self.with_view(|view| {
-            (view.tiering().is_some() || view.state.moves.in_use).then(|| tier_status(view))
-        });
-        let status = status.ok().flatten();
-        gauge!("hay_master_moves").set(status.as_ref().map_or(0, |status| status.jobs));
-        for tier in Tier::ALL {
-            let usage = status.iter().flat_map(|status| &status.tiers).find(|usage| usage.tier == tier);
-            let (used, capacity) =
-                usage.map_or((0, 0), |usage| (usage.used_bytes, usage.capacity_bytes.unwrap_or(0)));
-            gauge!("hay_tier_used_bytes", "tier" => tier.name()).set(used as f64);
-            gauge!("hay_tier_capacity_bytes", "tier" => tier.name()).set(capacity as f64);
         }
     }
 }

@@ -154,8 +154,8 @@ impl Planner {
         self.term_state = TermState::default();
         if term.is_none() {
             // The next leader reports these metrics. Stale values here would never be updated.
-            MasterCore::reset_volume_gauges();
-            self.core.publish_tier_gauges();
+            crate::gauges::publish_volume_gauges(&crate::plan::Survey::default());
+            self.core.publish_server_gauges();
         }
     }
 
@@ -176,7 +176,7 @@ impl Planner {
             // If the survey is unfinished, plan again first and then continue it.
             let Some(due) = self.core.publish_survey() else { return Next::Continue };
             self.last_survey = now;
-            self.core.publish_tier_gauges();
+            self.core.publish_server_gauges();
             self.start_catch_ups(due).await;
             self.core.reconcile_mixed(&mut self.term_state.mixed).await;
         }

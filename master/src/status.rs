@@ -16,6 +16,7 @@ use parking_lot::MutexGuard;
 use crate::core::{MasterCore, tier_name};
 use crate::error::describe_shortage;
 use crate::format::comma_list;
+use crate::gauges::publish_volume_gauges;
 use crate::info::{ClusterStatus, NodeInfo};
 use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
@@ -161,7 +162,7 @@ impl MasterCore {
             return None;
         }
         let summary = survey(&view, &health);
-        set_volume_gauges(summary.under_replicated as f64, summary.divergent as f64);
+        publish_volume_gauges(&summary);
         if std::mem::replace(&mut health.unreadable_logged, summary.unreadable) != summary.unreadable {
             match summary.unreadable {
                 0 => tracing::info!("all volumes are readable again"),
@@ -169,11 +170,6 @@ impl MasterCore {
             }
         }
         Some(health.due_for_catch_up(&view))
-    }
-
-    /// Resets the volume gauges, which only the leader reports.
-    pub(crate) fn reset_volume_gauges() {
-        set_volume_gauges(0.0, 0.0);
     }
 
     /// Logs a warning if new volumes get only one replica although several servers are registered.
@@ -186,11 +182,6 @@ impl MasterCore {
             tracing::warn!("{warning}");
         }
     }
-}
-
-fn set_volume_gauges(under_replicated: f64, divergent: f64) {
-    metrics::gauge!("hay_master_volumes_under_replicated").set(under_replicated);
-    metrics::gauge!("hay_master_volumes_divergent").set(divergent);
 }
 
 /// Explains why there is no leader, as far as this master knows.

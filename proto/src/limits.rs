@@ -13,9 +13,10 @@ pub const CREDENTIAL_TTL: Duration = Duration::from_secs(300);
 pub const RPC_ENVELOPE_BYTES: usize = 256 * KIB;
 /// How long a client waits for a silent server beyond the server's own deadline.
 pub const RPC_CLIENT_GRACE: Duration = Duration::from_secs(2);
-/// Timeout for connecting to another process.
+/// Timeout for connecting to another process, including the handshakes that the process must answer.
 pub const RPC_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between keepalive pings on an idle connection, and the timeout for their replies.
+/// Interval between keepalive pings on an idle connection, and the timeout for their replies. Pings detect a
+/// process that hangs; [`TCP_SILENCE_TIMEOUT`] detects a host that is gone.
 pub const RPC_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Flow-control window of one HTTP/2 stream.
 pub const RPC_STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -39,3 +40,38 @@ pub const VERIFIED_TOKENS_MAX: usize = 1_024;
 
 /// Maximum clock skew between servers. A credential is accepted for this long after its expiry.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2 * 3600);
+
+// ---- TLS ----
+
+/// Lifetime of a certificate from the derived CA, not counting [`CLOCK_SKEW_MAX`] at each end.
+pub const TLS_CERTIFICATE_TTL: Duration = Duration::from_secs(3600);
+/// An accepted connection is closed unless it completes a TLS handshake, or starts plaintext, within this time.
+pub const TLS_HANDSHAKE_TIMEOUT: Duration = RPC_CONNECT_TIMEOUT;
+/// Read buffer of a TLS connection. rustls alone would read 4 KiB per system call.
+pub const TLS_READ_BUFFER_BYTES: usize = 64 * KIB;
+/// Interval between reads of an operator's certificate files.
+pub const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between log lines about failed handshakes, in each direction.
+pub const TLS_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+// ---- unreachable hosts ----
+
+/// A connection to another host is closed when that host has acknowledged nothing for this long. It allows
+/// about four retransmissions on a local network.
+pub const TCP_SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between TCP keepalive probes on an idle connection to another host.
+pub const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for resolving a peer's name and opening a TCP connection. It allows for one lost SYN, which the
+/// kernel resends after a second.
+pub const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Interval between DNS lookups while a connection is being opened. The resolver itself waits 5 s for a lost
+/// query.
+pub const DIAL_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// An unreachable peer is probed this many times after a caller last wanted a connection to it.
+pub const DIAL_IDLE_PROBES_MAX: u32 = 40;
+/// Maximum peers whose addresses a process remembers. A full cache is cleared.
+pub const DIAL_TARGETS_MAX: usize = 8_192;
+/// Maximum DNS lookups in flight for one name.
+pub const DNS_LOOKUPS_PER_NAME_MAX: usize = 16;
+/// Maximum DNS lookups in flight in a process. Each occupies a thread.
+pub const DNS_LOOKUPS_MAX: usize = 256;

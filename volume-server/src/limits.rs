@@ -24,8 +24,8 @@ pub const APPEND_STREAMS_BYTES_MAX: usize = 64 * MIB;
 /// The share of that budget for one replicated volume. An unresponsive replica ties it up for a long time, so
 /// some must remain for volumes on other servers.
 pub const APPEND_STREAMS_VOLUME_BYTES_MAX: usize = APPEND_STREAMS_BYTES_MAX / 2;
-/// A needle larger than that share would wait forever.
-const _: () = assert!(NEEDLE_BYTES_MAX <= APPEND_STREAMS_VOLUME_BYTES_MAX);
+/// A needle larger than that share would wait forever. A memory limit can halve the share.
+const _: () = assert!(NEEDLE_BYTES_MAX <= APPEND_STREAMS_VOLUME_BYTES_MAX / 2);
 /// Memory budget for the read streams of one server. Further streams use smaller parts.
 pub const READ_STREAMS_BYTES_MAX: usize = 64 * MIB;
 /// The part size for reading a large needle. A part is still in the CPU cache when it is sent, after being

@@ -150,6 +150,8 @@ impl VolumeServer {
             spawn(&task_ended, store_jobs::publish_stats(&jobs, store.clone(), stopped.clone())),
             spawn(&task_ended, tiers::jobs::run(&jobs, tiers.clone(), stopped)),
         ];
+        let memory = store.config().memory;
+        let budget = |bytes| Arc::new(Semaphore::new(memory.scale(bytes)));
         Ok(Arc::new(Self {
             store,
             replication,
@@ -158,10 +160,10 @@ impl VolumeServer {
             tiers,
             leases: LeaseVerifier::new(cluster, lease_key),
             clock,
-            append_budget: Arc::new(Semaphore::new(APPEND_STREAMS_BYTES_MAX)),
-            replica_budget: Arc::new(Semaphore::new(APPEND_STREAMS_BYTES_MAX)),
-            read_budget: Arc::new(Semaphore::new(READ_STREAMS_BYTES_MAX)),
-            batch_budget: Arc::new(Semaphore::new(READ_BATCHES_BYTES_MAX)),
+            append_budget: budget(APPEND_STREAMS_BYTES_MAX),
+            replica_budget: budget(APPEND_STREAMS_BYTES_MAX),
+            read_budget: budget(READ_STREAMS_BYTES_MAX),
+            batch_budget: budget(READ_BATCHES_BYTES_MAX),
             last_contact,
             rejection,
             stop,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NeedleKey;
-use hay_proto::rpc::transport::Channels;
+use hay_proto::rpc::Role;
 use hay_proto::rpc::{Credentials, DynVolume, remote_volume};
 use parking_lot::Mutex;
 
@@ -124,7 +124,9 @@ impl Peers {
                 "volume server {address} is unreachable: this process has no credentials for remote calls"
             ))
         })?;
-        let channels = Channels::lazy(address).map_err(|error| unavailable(error.to_string()))?;
+        let channels = credentials
+            .channels(address, Role::VolumeServer)
+            .map_err(|error| unavailable(error.to_string()))?;
         let _write_lock = self.0.write_lock.lock();
         // Another caller may have added it in the meantime.
         if let Some(peer) = self.0.by_address.load().get(address) {

@@ -252,6 +252,16 @@ impl Filer {
         self.core.backend.stopped().await;
     }
 
+    /// Passes leadership to another filer. Call it before the port closes, because the successor asks for
+    /// this filer's vote.
+    pub async fn hand_over(&self) {
+        if let Some(group) = self.group() {
+            // Only the leader can write them.
+            self.core.flush_denials_at_shutdown().await;
+            group.hand_over().await;
+        }
+    }
+
     /// Finishes the work in flight and stops the filer.
     ///
     /// # Errors

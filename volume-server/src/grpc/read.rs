@@ -30,7 +30,7 @@ const CONCURRENT_READS_MAX: usize = 8;
 
 // A reply retains less than twice the bytes that it returns of a needle, so a single batch always fits the
 // budget.
-const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX);
+const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX / 2);
 
 /// A parsed `ReadItem`.
 #[derive(Clone, Copy)]
@@ -108,7 +108,7 @@ impl VolumeServer {
             planned.push(plan(self, item, is_client, &mut reply_bytes_left).await);
         }
         let buffer_bytes = planned.iter().flatten().map(Planned::buffer_bytes).sum::<usize>();
-        let buffer_bytes = buffer_bytes.min(READ_BATCHES_BYTES_MAX);
+        let buffer_bytes = buffer_bytes.min(self.store.config().memory.scale(READ_BATCHES_BYTES_MAX));
         // Acquire the whole budget at once, because batches holding partial budgets could deadlock. It is
         // released when the reply is returned to the caller, which then owns the bytes.
         let budget = self.batch_budget.acquire_many(buffer_bytes as u32).await;

@@ -74,14 +74,14 @@ struct Entry {
     append_budget: Arc<Semaphore>,
 }
 
-impl Default for Entry {
-    fn default() -> Self {
+impl Entry {
+    fn new(append_budget_bytes: usize) -> Self {
         Self {
             status: ReplicaStatus::default(),
             members: (Epoch::default(), Vec::new()),
             send_queues: Vec::new(),
             fill_history: fill_progress::FillHistory::default(),
-            append_budget: Arc::new(Semaphore::new(APPEND_STREAMS_VOLUME_BYTES_MAX)),
+            append_budget: Arc::new(Semaphore::new(append_budget_bytes)),
         }
     }
 }
@@ -149,7 +149,12 @@ impl Replication {
         if let Some(entry) = self.existing_entry(id) {
             return entry;
         }
-        self.entries.write().entry(id).or_default().clone()
+        let budget_bytes = self.store.config().memory.scale(APPEND_STREAMS_VOLUME_BYTES_MAX);
+        self.entries
+            .write()
+            .entry(id)
+            .or_insert_with(|| Arc::new(Mutex::new(Entry::new(budget_bytes))))
+            .clone()
     }
 
     /// Records the members' addresses.

@@ -11,6 +11,7 @@ use hay_common::limits::{
     VOLUME_HEADROOM_BYTES,
 };
 use hay_common::model::Durability;
+use hay_common::resources::MemoryLimit;
 
 use crate::limits::{CHECKPOINT_EVERY_BYTES, INDEX_CACHE_BYTES, MAINTENANCE_BYTES_PER_S, SCRUB_EVERY};
 
@@ -43,6 +44,8 @@ pub struct StoreConfig {
     pub needle_index: IndexMode,
     /// The block cache size of an on-disk index.
     pub index_cache_bytes: usize,
+    /// Scales the memory budgets for appends and reads.
+    pub memory: MemoryLimit,
     /// Appends are rejected when free space falls below this.
     pub reserve_bytes: u64,
     /// Free space above the reserve that a new volume needs. Copying a replica to this server starts only if
@@ -73,6 +76,7 @@ impl StoreConfig {
             volume_bytes_max: VOLUME_BYTES_MAX,
             needle_index: IndexMode::default(),
             index_cache_bytes: INDEX_CACHE_BYTES,
+            memory: MemoryLimit::default(),
             reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             headroom_bytes: VOLUME_HEADROOM_BYTES,
             gauge_labels: Vec::new(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RPC_TIMEOUT};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::{Credentials, DynFiler, remote_filer};
+use hay_proto::rpc::{Credentials, DynFiler, Role, remote_filer};
 use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Request, Response, Status};
@@ -23,9 +23,8 @@ pub fn filers(
     clock: SharedClock,
     random: SharedRandom,
 ) -> DynFiler {
-    let credentials = credentials.clone();
-    let make_client = move |channels| -> Arc<dyn Filer> { remote_filer(channels, credentials.clone()) };
-    Arc::new(Filers(members.into_group(make_client, clock, random)))
+    let make_client = |channels, credentials| -> Arc<dyn Filer> { remote_filer(channels, credentials) };
+    Arc::new(Filers(members.into_group((credentials.clone(), Role::Filer), make_client, clock, random)))
 }
 
 struct Filers(Group<dyn Filer>);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hay_common::clock::SharedClock;
 use hay_common::limits::{RAFT_CHANGE_TIMEOUT, VOLUME_CHANGE_WAIT};
 use hay_common::random::SharedRandom;
-use hay_proto::rpc::{BoxStream, Credentials, DynMaster, remote_master};
+use hay_proto::rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
     AdoptVolumesReply, AdoptVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest,
@@ -27,9 +27,8 @@ pub fn masters(
     clock: SharedClock,
     random: SharedRandom,
 ) -> DynMaster {
-    let credentials = credentials.clone();
-    let make_client = move |channels| -> Arc<AnyMaster> { remote_master(channels, credentials.clone()) };
-    Arc::new(Masters(members.into_group(make_client, clock, random)))
+    let make_client = |channels, credentials| -> Arc<AnyMaster> { remote_master(channels, credentials) };
+    Arc::new(Masters(members.into_group((credentials.clone(), Role::Master), make_client, clock, random)))
 }
 
 pub(super) struct Masters(pub(super) Group<AnyMaster>);

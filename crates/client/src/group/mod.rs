@@ -20,8 +20,8 @@ use hay_common::error::ErrorCode;
 use hay_common::limits::{GROUP_ATTEMPT_TIMEOUT, GROUP_CALL_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::transport::{AddressError, Channels};
-use hay_proto::rpc::{leader_of, to_failure};
+use hay_proto::rpc::transport::{AddressError, Channels, check_address};
+use hay_proto::rpc::{Credentials, Role, dial, leader_of, to_failure};
 use tonic::{Request, Response, Status};
 
 use crate::limits::{GROUP_LEARNED_MAX, GROUP_NEWER_WAIT};
@@ -50,13 +50,14 @@ pub enum GroupError {
 /// The addresses of a group's members. Never empty.
 #[derive(Debug, Clone)]
 pub struct Members {
-    configured: Vec<(String, Channels)>,
+    /// Each address, with its connections if they exist already.
+    configured: Vec<(String, Option<Channels>)>,
     /// Whether to connect to leaders outside the list.
     may_dial: bool,
 }
 
 impl Members {
-    /// Creates members at `addresses` (`HOST:PORT`). Connections open on first use. Requires a tokio runtime.
+    /// Creates members at `addresses` (`HOST:PORT`). Connections open on first use.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -64,8 +65,10 @@ impl Members {
         if addresses.is_empty() {
             return Err(GroupError::Empty);
         }
-        let member = |address: &String| Ok((address.clone(), Channels::lazy(address)?));
+        let member = |address: &String| check_address(address).map(|()| (address.clone(), None));
         let configured = addresses.iter().map(member).collect::<Result<_, AddressError>>()?;
+        // A follower is first dialled when the leader's host fails, which may take a name server with it.
+        addresses.iter().for_each(|address| dial::prefetch(address));
         Ok(Self { configured, may_dial: true })
     }
 
@@ -77,21 +80,31 @@ impl Members {
         if members.is_empty() {
             Err(GroupError::Empty)
         } else {
-            Ok(Self { configured: members, may_dial: false })
+            let configured =
+                members.into_iter().map(|(address, channels)| (address, Some(channels))).collect();
+            Ok(Self { configured, may_dial: false })
         }
     }
 
-    /// Builds a group, using `make_client` to create each member's client from its connections.
+    /// Builds a group of servers with `role`, using `make_client` to create each member's client from its connections.
     fn into_group<S: ?Sized + Send + Sync>(
         self,
-        make_client: impl Fn(Channels) -> Arc<S> + Send + Sync + 'static,
+        (credentials, role): (Credentials, Role),
+        make_client: impl Fn(Channels, Credentials) -> Arc<S> + Send + Sync + 'static,
         clock: SharedClock,
         random: SharedRandom,
     ) -> Group<S> {
         let Self { configured, may_dial } = self;
-        let member = |(address, channels)| Member::new(address, make_client(channels));
-        let members = configured.into_iter().map(member).collect();
-        let dial = move |address: &str| Channels::lazy(address).ok().map(&make_client);
+        let client = move |address: &str, channels: Option<Channels>| {
+            let channels = channels.or_else(|| credentials.channels(address, role).ok())?;
+            Some(make_client(channels, credentials.clone()))
+        };
+        // The configured addresses have been checked, so none is left out.
+        let member = |(address, channels): (String, _)| {
+            client(&address, channels).map(|service| Member::new(address, service))
+        };
+        let members = configured.into_iter().filter_map(member).collect();
+        let dial = move |address: &str| client(address, None);
         Group { dial: may_dial.then(|| Box::new(dial) as Dial<S>), ..Group::new(members, clock, random) }
     }
 }

@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_jobs::{Job, Next, Progress};
+use hay_namespace::backup::{RetainedBackup, backups};
 use hay_namespace::command::{Op, Reply};
 use hay_namespace::limits::LOG_TIME_JUMP_MAX;
 use hay_namespace::query::ClusterTotals;
+use hay_namespace::refusal::Refusal;
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::LOG_TIME_TICK_INTERVAL;
 use crate::server::core::{Core, unexpected_reply};
+use crate::store::Effort;
 
 pub(in crate::server) struct Ticker {
     core: Arc<Core>,
@@ -37,6 +40,7 @@ impl Job for Ticker {
             self.core.ticked.store(false, Ordering::Release);
             // Reset the gauges. The next leader reports them, and stale values would otherwise stay forever.
             set_gauges(&ClusterTotals::default());
+            set_backup_gauge(&[]);
             return Ok(STANDBY);
         }
         let result = tick(&self.core, &mut self.was_behind).await;
@@ -88,7 +92,14 @@ async fn tick(core: &Core, was_behind: &mut bool) -> Result<(), Failure> {
     core.drain_wakeup.notify_one();
     core.log_chain_heads().await?;
     set_gauges(&core.totals().await?);
+    set_backup_gauge(&core.reader.query(Effort::Small, |rows| backups(rows).map_err(Refusal::from)).await?);
     Ok(())
+}
+
+/// `hay filer backup` releases a backup that fails, so the age of the newest one also reveals failures.
+fn set_backup_gauge(retained: &[RetainedBackup]) {
+    let newest_ms = retained.iter().map(|backup| backup.row.taken_ms).max().unwrap_or(0);
+    metrics::gauge!("hay_filer_backup_timestamp_seconds").set(Duration::from_millis(newest_ms));
 }
 
 fn set_gauges(totals: &ClusterTotals) {
