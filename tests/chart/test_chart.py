@@ -42,8 +42,10 @@ class Refused(Exception):
 
 
 def run(*command: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
-    env = {"PATH": os.environ["PATH"], "KUBECONFIG": os.devnull, **(env or {})}
-    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=120, check=False)
+    # An empty home keeps Helm away from the user's clusters and caches.
+    with tempfile.TemporaryDirectory() as home:
+        env = {"PATH": os.environ["PATH"], "HOME": home, **(env or {})}
+        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=120, check=False)
 
 
 @functools.cache
