@@ -9,7 +9,7 @@ use hay_common::ids::{BackupId, Cookie, NeedleKey, TenantId};
 use hay_common::units::parse_duration;
 use hay_filer::PathIndexMode;
 use hay_server::flags::{EngineFlag, FileEngineFlag, LayoutFlag};
-use hay_server::roles::{FilerArgs, MasterKeyFlags, PostgresFlags};
+use hay_server::roles::{FilerArgs, InternalTlsFlags, MasterKeyFlags, PostgresFlags};
 
 /// `hay filer`: runs a filer or one of the metadata maintenance subcommands.
 #[derive(Debug)]
@@ -279,7 +279,7 @@ pub struct BackupArgs {
 #[command(after_help = "\
 Examples:
   hay filer find-backup --masters 10.0.0.1:7001,10.0.0.2:7001 \\
-      --cluster-key ./cluster.key --insecure-no-tls --to ./found
+      --cluster-key ./cluster.key --to ./found
   hay filer restore --from ./found --dir ./filer-new
 
 For a standalone server (`hay server --dir ./data`), stop it first:
@@ -327,6 +327,9 @@ pub struct FindBackupArgs {
     /// The master key for an encrypted backup.
     #[command(flatten)]
     pub master_key: MasterKeyFlags,
+    /// TLS for --masters. The command acts as a filer.
+    #[command(flatten)]
+    pub tls: InternalTlsFlags,
 }
 
 /// `hay filer restore`.

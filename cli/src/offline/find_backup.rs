@@ -28,8 +28,8 @@ use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
 use hay_gateway::BackupDecryptor;
-use hay_http_client::config::is_exposed;
 use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Peer, Role};
 use hay_server::standalone::OfflineStore;
 use indicatif::ProgressBar;
@@ -102,17 +102,12 @@ fn connect_to_cluster(args: &FindBackupArgs, random: &SharedRandom) -> Result<Re
     let key = ClusterKey::load(&RealDisk, path).map_err(local_error)?;
     let key =
         key.ok_or_else(|| CommandError::usage(format!("cluster key file {} not found", path.display())))?;
-    if let Some(remote) = args.masters.iter().find(|master| is_exposed(&format!("http://{master}")))
-        && !args.insecure_no_tls
-    {
-        let text = format!(
-            "{remote} is not a loopback address, and TLS is not supported yet; allow this with --insecure-no-tls"
-        );
-        return Err(CommandError::usage(text));
-    }
+    let settings =
+        args.tls.settings(args.insecure_no_tls).map_err(|error| CommandError::usage(error.to_string()))?;
     let (clock, peer) =
         (SystemClock::shared(), Peer { role: Role::Filer, node: NodeId::from_random(random.u128()) });
-    let signer = Credentials::new(Arc::new(key), peer, clock.clone());
+    let tls = InternalTls::new(settings, &key, peer.role, clock.clone()).map_err(local_error)?;
+    let signer = Credentials::new(Arc::new(key), peer, clock.clone()).with_tls(tls);
     let members = Members::from_addresses(&args.masters)
         .map_err(|error| CommandError::usage(format!("--masters: {error}")))?;
     Ok(ReplicaReader::new(masters(members, &signer, clock, random.clone()), Peers::new(Some(signer))))

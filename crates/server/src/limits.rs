@@ -15,8 +15,12 @@ pub const OPERATIONS_CONNECTIONS_MAX: usize = 16;
 
 /// Maximum connections per gRPC port. Further ones wait in the kernel's accept queue.
 pub const RPC_CONNECTIONS_MAX: usize = 4_096;
-/// A new connection is closed if it sends nothing within this time.
-pub const RPC_FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After starting, a role waits this long for its advertised name to lead to it before it reports ready anyway.
+/// The DNS of Kubernetes caches answers for up to 30 s.
+pub const OWN_ADDRESS_WAIT: Duration = Duration::from_secs(40);
+/// Interval between a role's attempts to connect to its advertised name.
+pub const OWN_ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 // ---- configuration files ----
 

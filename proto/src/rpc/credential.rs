@@ -46,6 +46,8 @@ pub enum CredentialError {
         "the cluster credential was issued in the future; synchronise the clocks of both machines (maximum skew: two hours)"
     )]
     TooEarly,
+    #[error("the caller's TLS certificate is not for the {0} role; give it a certificate for that role")]
+    RoleNotCertified(Role),
 }
 
 impl From<CredentialError> for Failure {

@@ -14,6 +14,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 
 use super::multiplex::{self, Dispatcher};
+use super::tls::CertifiedRoles;
 use super::{Guard, Peer};
 
 /// The multiplexing method, which every service has and the gate handles itself
@@ -52,7 +53,8 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let response = match self.guard.verify(request.headers()) {
+        let certified = request.extensions().get::<Option<CertifiedRoles>>().copied().flatten();
+        let response = match self.guard.verify(request.headers(), certified) {
             Ok((_, credential)) if request.uri().path().ends_with(MULTIPLEX_PATH) => {
                 multiplex::serve(request.into_body(), credential, self.guard.clone(), self.dispatcher.clone())
             }

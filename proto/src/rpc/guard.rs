@@ -17,6 +17,7 @@ use super::gate::Verified;
 use super::layer::{CallPermit, CallScope, Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime, roles};
 use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
+use super::tls::CertifiedRoles;
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
 use crate::limits::RPC_CALLS_MAX;
 
@@ -93,14 +94,25 @@ impl Guard {
         Ok(Caller { peer, request_id: id })
     }
 
-    /// Verifies the credential in a call's headers and returns its holder.
-    pub(super) fn verify(&self, headers: &HeaderMap) -> Result<(Peer, Arc<Credential>), Status> {
+    /// Verifies the credential in a call's headers and returns its holder. On a TLS connection, the holder's
+    /// role must be among the `certified` ones. This covers multiplexed calls, which all have the credential of
+    /// their stream.
+    pub(super) fn verify(
+        &self,
+        headers: &HeaderMap,
+        certified: Option<CertifiedRoles>,
+    ) -> Result<(Peer, Arc<Credential>), Status> {
         let mut metadata = MetadataMap::with_capacity(1);
         if let Some(value) = headers.get(CREDENTIAL_KEY) {
             metadata.as_mut().insert(CREDENTIAL_KEY, value.clone());
         }
         let credential = self.verify_signature(&metadata).inspect_err(|_| count_auth_failure())?;
-        Ok((self.holder(&credential)?, credential))
+        let peer = self.holder(&credential)?;
+        if certified.is_some_and(|roles| !roles.contains(peer.role)) {
+            count_auth_failure();
+            return Err(refused(CredentialError::RoleNotCertified(peer.role)));
+        }
+        Ok((peer, credential))
     }
 
     /// Returns the holder if `credential` is valid now. This is rechecked for each call on a multiplexed
@@ -204,7 +216,7 @@ fn authorize(rpc: Rpc, peer: Peer) -> Result<(), Status> {
     Err(to_status(Failure::new(ErrorCode::Forbidden, text)))
 }
 
-fn count_auth_failure() {
+pub(super) fn count_auth_failure() {
     metrics::counter!("hay_rpc_auth_failures_total").increment(1);
 }
 

@@ -80,6 +80,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         // The receiver also checks that the caller has the role of the named group.
         Rpc::RaftAppendEntries
         | Rpc::RaftRequestVote
+        | Rpc::RaftPreVote
+        | Rpc::RaftTakeOver
         | Rpc::RaftInstallSnapshot
         | Rpc::RaftDescribe
         | Rpc::RaftPromise
@@ -131,6 +133,8 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::MasterClusterStatus
         | Rpc::RaftAppendEntries
         | Rpc::RaftRequestVote
+        | Rpc::RaftPreVote
+        | Rpc::RaftTakeOver
         | Rpc::RaftDescribe
         | Rpc::RaftPromise
         | Rpc::RaftJoin

@@ -14,6 +14,8 @@ use super::call_metrics::ClientMetrics;
 use super::credential::ClusterKey;
 use super::layer::{Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime};
+use super::tls::{InternalTls, refusal};
+use super::transport::{AddressError, Channels};
 use super::{Peer, RequestContext, Role, Rpc, request_id, to_failure, to_status};
 use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
 
@@ -116,7 +118,9 @@ impl Layer for ClientLayer {
 /// Adds the caller's role and the called service to a credential error, since only the client knows both.
 fn explain_rejection(rpc: Rpc, role: Role, status: Status) -> Status {
     if status.code() != Code::Unauthenticated {
-        return status;
+        // tonic reports every failed connection as unavailable, and keeps the cause only as a source.
+        let mut causes = std::iter::successors(std::error::Error::source(&status), |cause| cause.source());
+        return causes.find_map(|cause| refusal(cause.downcast_ref()?)).unwrap_or(status);
     }
     let failure = to_failure(&status);
     if failure.code != ErrorCode::CredentialRefused {
@@ -142,9 +146,13 @@ impl Lifetime {
     }
 }
 
-/// A role's credential, renewed before it expires.
+/// What a role presents to its peers: a credential on each call, which is renewed before it expires, and a
+/// certificate on each connection.
 #[derive(Clone)]
-pub struct Credentials(Arc<CredentialIssuer>);
+pub struct Credentials {
+    issuer: Arc<CredentialIssuer>,
+    tls: Option<Arc<InternalTls>>,
+}
 
 struct CredentialIssuer {
     key: Arc<ClusterKey>,
@@ -155,17 +163,29 @@ struct CredentialIssuer {
 }
 
 impl Credentials {
-    /// Creates credentials for `peer`, signed with the cluster key.
+    /// Creates credentials for `peer`, signed with the cluster key. They connect without TLS.
     pub fn new(key: Arc<ClusterKey>, peer: Peer, clock: SharedClock) -> Self {
-        Self(Arc::new(CredentialIssuer { key, peer, clock, current: Mutex::new(None) }))
+        Self { issuer: Arc::new(CredentialIssuer { key, peer, clock, current: Mutex::new(None) }), tls: None }
     }
 
-    fn role(&self) -> Role {
-        self.0.peer.role
+    /// Makes [`Self::channels`] connect through `tls`.
+    #[must_use]
+    pub fn with_tls(self, tls: Arc<InternalTls>) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// Creates connections to the process with the role `server` at `address` (`HOST:PORT`). They open on first
+    /// use and reconnect after a failure.
+    pub fn channels(&self, address: &str, server: Role) -> Result<Channels, AddressError> {
+        Channels::with_tls(address, self.tls.clone().map(|tls| (tls, server)))
+    }
+
+    pub fn role(&self) -> Role {
+        self.issuer.peer.role
     }
 
     fn current(&self) -> MetadataValue<Binary> {
-        let CredentialIssuer { key, peer, clock, current } = &*self.0;
+        let CredentialIssuer { key, peer, clock, current } = &*self.issuer;
         let now_ms = clock.wall_ms();
         let half_ms = CREDENTIAL_TTL.as_millis() as u64 / 2;
         let mut current = current.lock();

@@ -1,10 +1,19 @@
 //! Client and server settings for connections between processes.
 
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hay_common::limits::RPC_BULK_TIMEOUT;
+use hyper_util::rt::TokioIo;
+use tonic::codegen::Service;
+use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use super::UnaryChannel;
+use super::tls::{InternalTls, Socket};
+use super::{Role, UnaryChannel, dial};
 use crate::limits::{
     RPC_CALLS_MAX, RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
     RPC_STREAM_WINDOW_BYTES,
@@ -27,10 +36,57 @@ pub struct AddressError {
 }
 
 impl Channels {
-    /// Creates connections to `address` (`HOST:PORT`). They open on first use and reconnect after a failure.
+    /// Creates connections to `address` (`HOST:PORT`) without TLS. Servers use
+    /// [`Credentials::channels`](super::Credentials::channels) instead.
     pub fn lazy(address: &str) -> Result<Self, AddressError> {
-        Ok(Self { small: UnaryChannel::lazy(address)?, bulk: endpoint(address)?.connect_lazy() })
+        Self::with_tls(address, None)
     }
+
+    /// Creates connections that open on first use and reconnect after a failure. `tls` includes the role that
+    /// the server must have.
+    pub(super) fn with_tls(
+        address: &str,
+        tls: Option<(Arc<InternalTls>, Role)>,
+    ) -> Result<Self, AddressError> {
+        let connector = Connector { address: address.to_owned(), tls };
+        let bulk = endpoint(address)?.connect_with_connector_lazy(connector.clone());
+        Ok(Self { small: UnaryChannel::dialling(address, move |_| connector.clone().connect())?, bulk })
+    }
+}
+
+/// Opens the sockets of both channels to one peer.
+#[derive(Clone)]
+struct Connector {
+    address: String,
+    tls: Option<(Arc<InternalTls>, Role)>,
+}
+
+impl Connector {
+    async fn connect(self) -> io::Result<Box<dyn Socket>> {
+        match self.tls {
+            Some((tls, server)) => tls.connect(&self.address, server).await,
+            None => Ok(Box::new(dial::connect(&self.address).await?)),
+        }
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Socket>>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        self.clone().connect().map_ok(TokioIo::new).boxed()
+    }
+}
+
+/// Checks that `address` has the form `HOST:PORT`.
+pub fn check_address(address: &str) -> Result<(), AddressError> {
+    authority(address).map(drop)
 }
 
 /// Parses exactly `HOST:PORT`. Other URL forms are rejected because they would silently reach the wrong

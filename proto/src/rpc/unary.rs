@@ -20,7 +20,6 @@ use hay_common::limits::RPC_STREAM_DEPTH;
 use http_body::{Body as _, Frame};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tonic::Status;
@@ -30,6 +29,7 @@ use tonic::codegen::http::uri::{Authority, Scheme};
 use tonic::codegen::http::{Request, Response, Uri};
 
 use super::multiplex::{ConnectionDriver, StreamDriver};
+use super::tls::refusal;
 use super::transport::{AddressError, authority};
 use crate::limits::{
     RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
@@ -73,13 +73,9 @@ impl std::fmt::Debug for UnaryChannel {
 }
 
 impl UnaryChannel {
-    /// Creates a channel to `address` (`HOST:PORT`) over TCP.
+    /// Creates a channel to `address` (`HOST:PORT`) without TLS.
     pub fn lazy(address: &str) -> Result<Self, AddressError> {
-        Self::dialling(address, |address| async move {
-            let socket = TcpStream::connect(address).await?;
-            socket.set_nodelay(true)?;
-            Ok(socket)
-        })
+        Self::dialling(address, |address| async move { super::dial::connect(&address).await })
     }
 
     /// Creates a channel that opens its connections with `dial`.
@@ -176,7 +172,9 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     keepalive: Duration,
 ) -> Result<Connected, Status> {
     let opened = async {
-        let socket = dialled.await.map_err(|error| Status::unavailable(format!("no connection: {error}")))?;
+        let socket = dialled.await.map_err(|error| {
+            refusal(&error).unwrap_or_else(|| Status::unavailable(format!("no connection: {error}")))
+        })?;
         let mut builder = h2::client::Builder::new();
         builder.enable_push(false).initial_window_size(RPC_STREAM_WINDOW_BYTES);
         builder.initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES).max_frame_size(RPC_FRAME_BYTES);

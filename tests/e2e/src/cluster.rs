@@ -20,6 +20,7 @@ mod orphans;
 mod repairs;
 mod restarts;
 mod scrub;
+mod tls;
 mod unreadable;
 
 use crate::harness::{Cluster, Pattern, Topology, exclusive_permit, seed};

@@ -20,7 +20,8 @@ use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportErro
 /// connection is replaced, because TCP can take minutes to notice that the peer is back.
 pub struct GrpcTransport {
     credentials: Credentials,
-    dial: Dial,
+    /// Replaces the connections that `credentials` would open.
+    dial: Option<Dial>,
     peers: Arc<Peers>,
 }
 
@@ -39,12 +40,12 @@ struct Connection {
 impl GrpcTransport {
     /// Creates a transport that signs its calls with `credentials`, which must be those of the groups' role.
     pub fn shared(credentials: Credentials) -> Arc<dyn Transport> {
-        Self::with_dialer(credentials, Channels::lazy)
+        Arc::new(Self { credentials, dial: None, peers: Arc::default() })
     }
 
     /// Like `shared`, but creates its connections with `dial`.
     pub fn with_dialer(credentials: Credentials, dial: Dial) -> Arc<dyn Transport> {
-        Arc::new(Self { credentials, dial, peers: Arc::default() })
+        Arc::new(Self { credentials, dial: Some(dial), peers: Arc::default() })
     }
 
     fn service(&self, address: &str) -> Result<DynRaft, TransportError> {
@@ -52,7 +53,11 @@ impl GrpcTransport {
         if let Some(known) = peers.get(address) {
             return Ok(known.service.clone());
         }
-        let channels = (self.dial)(address).map_err(|e| TransportError::Unreachable(e.to_string()))?;
+        let channels = match self.dial {
+            Some(dial) => dial(address),
+            None => self.credentials.channels(address, self.credentials.role()),
+        };
+        let channels = channels.map_err(|e| TransportError::Unreachable(e.to_string()))?;
         // Bound the map, so that connections to former members do not accumulate.
         if peers.len() >= 4 * RAFT_MEMBERS_MAX {
             peers.clear();
@@ -107,6 +112,8 @@ impl Transport for GrpcTransport {
             let response = match kind {
                 CallKind::Append => service.append_entries(request).await,
                 CallKind::Vote => service.request_vote(request).await,
+                CallKind::PreVote => service.pre_vote(request).await,
+                CallKind::TakeOver => service.take_over(request).await,
                 CallKind::Describe => service.describe(request).await,
                 CallKind::Promise => service.promise(request).await,
                 CallKind::Join => service.join(request).await,

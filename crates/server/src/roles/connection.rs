@@ -1,76 +1,79 @@
-//! Accepts connections on a gRPC port, with a connection limit, a timeout for the first bytes, and forced
-//! close at shutdown.
+//! Accepts connections on a gRPC port, with a connection limit, concurrent handshakes, and forced close at
+//! shutdown.
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::Stream;
+use hay_proto::rpc::tls::{Accepted, CertifiedRoles, InternalTls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Sleep;
+use tokio::net::TcpListener;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-use crate::limits::{RPC_CONNECTIONS_MAX, RPC_FIRST_BYTES_TIMEOUT};
+use crate::limits::RPC_CONNECTIONS_MAX;
 
 /// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An accepted connection that holds a permit of the connection limit.
 pub struct Connection {
-    stream: TcpStream,
+    accepted: Accepted,
     abort_token: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Timeout for the first bytes; `None` once they have arrived.
-    first_bytes_timeout: Option<Pin<Box<Sleep>>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    /// Returns the stream of connections accepted on `listener`. Connections beyond [`RPC_CONNECTIONS_MAX`]
-    /// wait in the kernel's queue. Cancelling `abort_token` aborts all accepted connections.
+    /// Returns the connections that complete their handshake on `listener`, which is bound to `ip`. Handshakes
+    /// count towards [`RPC_CONNECTIONS_MAX`], and further connections wait in the kernel's queue. Cancelling
+    /// `stop` closes the port, and cancelling `abort_token` aborts all accepted connections.
     pub fn incoming(
-        listener: TcpListener,
+        (listener, ip): (TcpListener, IpAddr),
+        tls: Arc<InternalTls>,
+        stop: CancellationToken,
         abort_token: CancellationToken,
     ) -> impl Stream<Item = io::Result<Self>> + Send + 'static {
-        let permits = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
-        futures::stream::unfold(
-            (listener, permits, abort_token),
-            |(listener, permits, abort_token)| async move {
-                // The semaphore is never closed, so this cannot fail.
-                let permit = permits.clone().acquire_owned().await.ok()?;
-                let stream = loop {
-                    match listener.accept().await {
-                        Ok((stream, _)) => break stream,
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot accept gRPC connection");
-                            tokio::time::sleep(ACCEPT_PAUSE).await;
-                        }
+        InternalTls::register_port_metrics();
+        let (sender, mut connections) = mpsc::channel(1);
+        tokio::spawn(stop.run_until_cancelled_owned(async move {
+            let permits = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
+            let mut handshakes = JoinSet::new();
+            // The semaphore is never closed.
+            while let Ok(permit) = permits.clone().acquire_owned().await {
+                let socket = match listener.accept().await {
+                    Ok((socket, _)) => socket,
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept gRPC connection");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                        continue;
                     }
                 };
-                let nodelay = stream.set_nodelay(true);
-                let connection = Self {
-                    stream,
-                    abort_token: Box::pin(abort_token.clone().cancelled_owned()),
-                    first_bytes_timeout: Some(Box::pin(tokio::time::sleep(RPC_FIRST_BYTES_TIMEOUT))),
-                    _permit: permit,
-                };
-                Some((nodelay.map(|()| connection), (listener, permits, abort_token)))
-            },
-        )
+                while handshakes.try_join_next().is_some() {}
+                let (tls, sender) = (tls.clone(), sender.clone());
+                let abort_token = Box::pin(abort_token.clone().cancelled_owned());
+                handshakes.spawn(async move {
+                    let accepted = tls.accept(socket, ip).await?;
+                    sender.send(Ok(Self { accepted, abort_token, _permit: permit })).await.ok()
+                });
+            }
+        }));
+        futures::stream::poll_fn(move |cx| connections.poll_recv(cx))
     }
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Option<SocketAddr>;
+    /// tonic attaches this to every request, where the guard finds it.
+    type ConnectInfo = Option<CertifiedRoles>;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        self.stream.peer_addr().ok()
+        self.accepted.roles
     }
 }
 
@@ -86,25 +89,13 @@ impl AsyncRead for Connection {
                 "the server is stopping",
             )));
         }
-        let before = into.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, into);
-        if into.filled().len() > before {
-            self.first_bytes_timeout = None;
-        } else if let (Poll::Pending, Some(first_bytes_timeout)) = (&read, self.first_bytes_timeout.as_mut())
-            && first_bytes_timeout.as_mut().poll(cx).is_ready()
-        {
-            return Poll::Ready(Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "the peer sent no data after connecting",
-            )));
-        }
-        read
+        Pin::new(&mut self.accepted.socket).poll_read(cx, into)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        Pin::new(&mut self.accepted.socket).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -112,18 +103,18 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        Pin::new(&mut self.accepted.socket).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.accepted.socket.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        Pin::new(&mut self.accepted.socket).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        Pin::new(&mut self.accepted.socket).poll_shutdown(cx)
     }
 }

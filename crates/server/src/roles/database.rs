@@ -1,11 +1,12 @@
 //! PostgreSQL connection settings. The URL contains a password, so it comes from a file or the environment,
 //! never from a flag.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use hay_filer::PostgresAddress;
+
+use crate::secret_file::check_private;
 
 /// Environment variable that holds the URL.
 const ENV_VAR: &str = "HAY_POSTGRES_URL";
@@ -16,7 +17,8 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct PostgresFlags {
     /// File with the PostgreSQL URL, e.g. postgres://USER:PASSWORD@HOST/DATABASE?sslmode=require. It must be
-    /// readable only by its owner. Without this flag, the URL comes from HAY_POSTGRES_URL
+    /// readable only by its owner, or by root and a group. Without this flag, the URL comes from
+    /// HAY_POSTGRES_URL
     #[arg(long, value_name = "FILE", env = "HAY_POSTGRES_URL_FILE")]
     pub postgres_url_file: Option<PathBuf>,
     /// CA certificates (PEM) for verifying the database server, instead of the system's
@@ -49,11 +51,8 @@ impl PostgresFlags {
 fn read(path: &Path) -> anyhow::Result<String> {
     let file_name = path.display();
     let file = std::fs::File::open(path).with_context(|| format!("cannot read {file_name}"))?;
-    let mode = file.metadata().with_context(|| format!("cannot read {file_name}"))?.mode() & 0o777;
-    anyhow::ensure!(
-        mode & 0o077 == 0,
-        "{file_name} contains a password, but other users can access it (mode {mode:04o}); run `chmod 600 {file_name}`"
-    );
+    let metadata = file.metadata().with_context(|| format!("cannot read {file_name}"))?;
+    check_private(path, &metadata, "contains a password")?;
     let mut text = String::new();
     let mut file = std::io::Read::take(file, FILE_BYTES_MAX);
     std::io::Read::read_to_string(&mut file, &mut text)

@@ -18,6 +18,7 @@ use super::database::PostgresFlags;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::Port;
 use super::operations;
+use super::reachable::once_reachable;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::{DataDirectory, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
@@ -32,7 +33,7 @@ Example:
 
 Three filers on three machines, tolerating one failure:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
-      --insecure-no-tls --listen 10.0.0.21:7003 \\
+      --listen 10.0.0.21:7003 \\
       --gateway http://10.0.0.31:8080 \\
       --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
       --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003
@@ -42,7 +43,7 @@ Filers without metadata first wait until the masters confirm that the volumes ho
 
 Any number of stateless filers can share one PostgreSQL database, without a Raft group:
   hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
-      --insecure-no-tls --listen 10.0.0.21:7003 --masters 10.0.0.1:7001 \\
+      --listen 10.0.0.21:7003 --masters 10.0.0.1:7001 \\
       --path-index-mode postgres \\
       --postgres-url-file /etc/haystore/postgres.url
 
@@ -101,9 +102,9 @@ pub struct FilerArgs {
     /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
     pub path_index_layout: LayoutFlag,
-    /// Size of the metadata block cache, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 64, env = "HAY_CACHE_SIZE_MB")]
-    pub cache_size_mb: usize,
+    /// Size of the metadata block cache, in MiB [default: 64, or less under a memory limit below 1GiB]
+    #[arg(long, value_name = "MIB", env = "HAY_CACHE_SIZE_MB")]
+    pub cache_size_mb: Option<usize>,
     /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
@@ -132,7 +133,7 @@ pub struct FilerArgs {
 /// Runs a filer until it receives a stop signal.
 pub fn run(args: FilerArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, |env| serve(args, env))
+    run_role(&flags, Role::Filer, |env| serve(args, env))
 }
 
 /// The readiness of a filer that may still be starting.
@@ -149,7 +150,7 @@ fn readiness(
 
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let administrator = Administrator::for_directory(&env, &directory, &args.gateway, args.new_token)?;
     let engine = args.path_index_mode.embedded();
@@ -175,15 +176,15 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     };
     // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
     let started = Arc::new(OnceLock::new());
-    operations::serve(&args.process, "filer", env.metrics, readiness(&started, &empty_metadata_guard))
-        .await?;
+    let ready = once_reachable(&port.address, readiness(&started, &empty_metadata_guard));
+    operations::serve(&args.process, "filer", env.metrics, ready).await?;
     let dir = empty_metadata_guard.check_directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
         bootstrap_check: empty_metadata_guard.bootstrap_check(),
         durability: args.service.durability.into(),
         path_index_mode: mode.unwrap_or_default(),
-        cache_size_mb: args.cache_size_mb,
+        cache_size_mb: crate::process::cache_size_mb(args.cache_size_mb),
         free_space_reserve_bytes: free_space_reserve(
             env.disk.as_ref(),
             &dir,
@@ -222,7 +223,8 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
-    started.get_or_init(|| filer.clone());
+    let watched = started.get_or_init(|| filer.clone()).clone();
+    crate::gauges::watch_group("filer", move || watched.group_status());
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_filer(filer.clone(), env.guard.clone()))
@@ -240,6 +242,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     };
     run_until_shutdown(env.stop, failure, async {
         registration.abort();
+        filer.hand_over().await;
         serving.stop().await;
         if let Err(error) = filer.shutdown().await {
             tracing::error!(%error, "filer shutdown failed; the next start will recover");

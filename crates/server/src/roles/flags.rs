@@ -7,6 +7,7 @@ use anyhow::Context;
 use hay_common::units::parse_size;
 use hay_gateway::{Algorithm, CaBundle, OidcConfig};
 
+use super::internal_tls::InternalTlsFlags;
 use crate::flags::{DurabilityFlag, LogFormatFlag};
 
 /// Flags shared by all roles.
@@ -23,8 +24,8 @@ pub struct ProcessFlags {
     /// publicly
     #[arg(long, value_name = "ADDR", env = "HAY_OPERATIONS")]
     pub operations: Option<SocketAddr>,
-    /// Allow listening on non-loopback addresses. TLS is not supported yet, so anyone on the network can read
-    /// and forge traffic
+    /// Allow connections without TLS on non-loopback addresses. Anyone on the network can read and forge
+    /// such traffic
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
     /// Number of worker threads; 0 uses half the cores
@@ -33,6 +34,9 @@ pub struct ProcessFlags {
     /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
     #[arg(long, value_enum, default_value = "text", env = "HAY_LOG_FORMAT")]
     pub log_format: LogFormatFlag,
+    /// TLS between the cluster's processes.
+    #[command(flatten)]
+    pub tls: InternalTlsFlags,
 }
 
 /// Flags for accepting OpenID Connect tokens.

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::flags::{OidcFlags, ProcessFlags};
+use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
 use super::operations;
 use super::start::{Environment, run as run_role, run_until_shutdown};
@@ -37,6 +38,9 @@ pub struct GatewayArgs {
     /// Address to listen on for the HTTP API; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080", env = "HAY_HTTP")]
     pub http: SocketAddr,
+    /// The certificate for HTTPS.
+    #[command(flatten)]
+    pub https: HttpsFlags,
     /// Addresses of all masters
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     pub masters: Vec<String>,
@@ -77,11 +81,12 @@ pub struct GatewayArgs {
 /// Runs a gateway until it receives a stop signal.
 pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, |env| serve(args, env))
+    run_role(&flags, Role::Gateway, |env| serve(args, env))
 }
 
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
+    let certificate = args.https.certificate(&env.clock)?;
     let tenant_weights = args.weights.by_tenant()?;
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
     let filer_members = Members::from_addresses(&args.filers).context("--filers")?;
@@ -117,6 +122,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     };
     let metrics = env.metrics;
     let config = GatewayConfig {
+        certificate,
         allow_insecure_http: args.process.insecure_no_tls,
         connections_max: open_files::connections(),
         oidc,
@@ -127,7 +133,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         free_space_reserve_bytes: args.free_space_reserve,
         tenant_weights,
         default_weight: args.weights.default_weight,
-        ..GatewayConfig::default()
+        ..GatewayConfig::within(crate::process::memory_limit())
     };
     let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
         .await
@@ -136,7 +142,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     operations::serve(&args.process, "gateway", metrics, Arc::new(move || ready.ready())).await?;
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.
-    let _ = writeln!(out, "listening on http://{}", gateway.address()).and_then(|()| out.flush());
+    let _ = writeln!(out, "listening on {}", args.https.url(gateway.address())).and_then(|()| out.flush());
     run_until_shutdown(env.stop, std::future::pending(), async {
         gateway.shutdown().await;
         master_client.shutdown().await;

@@ -1,21 +1,24 @@
 //! The gRPC port of a role.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use anyhow::Context;
-use hay_proto::rpc::transport::Channels;
+use hay_proto::rpc::tls::{InternalTls, TlsMode};
+use hay_proto::rpc::transport::check_address;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
 
 use super::connection::Connection;
-use super::flags::ProcessFlags;
 use crate::limits::ROLE_STOP_GRACE;
 
 /// A port that is bound but not yet serving.
 pub struct Port {
     listener: TcpListener,
+    ip: IpAddr,
+    tls: Arc<InternalTls>,
     /// The advertised address.
     pub address: String,
 }
@@ -25,9 +28,9 @@ impl Port {
     pub async fn bind(
         listen: SocketAddr,
         advertise: Option<&str>,
-        flags: &ProcessFlags,
+        tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {
-        Self::bind_with((listen, "--listen"), |_| advertise.map(str::to_owned), flags).await
+        Self::bind_with((listen, "--listen"), |_| advertise.map(str::to_owned), tls).await
     }
 
     /// Binds an additional port of the process, which `flag` sets. It is advertised with the host of
@@ -35,25 +38,26 @@ impl Port {
     pub async fn bind_additional(
         (listen, flag): (SocketAddr, &str),
         advertise: Option<&str>,
-        flags: &ProcessFlags,
+        tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {
         let host = advertise.and_then(|address| address.rsplit_once(':')).map(|(host, _)| host);
-        Self::bind_with((listen, flag), |port| host.map(|host| format!("{host}:{port}")), flags).await
+        Self::bind_with((listen, flag), |port| host.map(|host| format!("{host}:{port}")), tls).await
     }
 
     /// `advertise` maps the bound port number to the advertised address, if that differs from the bound one.
     async fn bind_with(
         (listen, flag): (SocketAddr, &str),
         advertise: impl FnOnce(u16) -> Option<String>,
-        flags: &ProcessFlags,
+        tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {
-        if !listen.ip().is_loopback() {
-            anyhow::ensure!(
-                flags.insecure_no_tls,
-                "{listen} is reachable from other machines, and TLS is not supported yet; listen on 127.0.0.1, or \
-                 add --insecure-no-tls if the network is trusted"
-            );
-            tracing::warn!(address = %listen, "gRPC is exposed without TLS; traffic can be read and forged");
+        let ip = listen.ip();
+        anyhow::ensure!(
+            tls.mode() != TlsMode::Off || tls.permits_plaintext(ip),
+            "{listen} is reachable from other machines; remove --internal-tls off, or add --insecure-no-tls if \
+             the network is trusted"
+        );
+        if tls.permits_plaintext(ip) && !ip.to_canonical().is_loopback() {
+            tracing::warn!(address = %listen, "gRPC accepts plaintext, which can be read and forged");
         }
         let listener = TcpListener::bind(listen)
             .await
@@ -61,7 +65,7 @@ impl Port {
         let bound = listener.local_addr().context("the listener has no address")?;
         let address = match advertise(bound.port()) {
             Some(address) => {
-                Channels::lazy(&address).context("--advertise")?;
+                check_address(&address).context("--advertise")?;
                 address
             }
             None => {
@@ -72,13 +76,14 @@ impl Port {
                 bound.to_string()
             }
         };
-        Ok(Self { listener, address })
+        Ok(Self { listener, ip, tls: tls.clone(), address })
     }
 
     /// Starts serving `services` in a background task.
     pub fn serve(self, services: Router) -> Serving {
         let (stop, abort_token) = (CancellationToken::new(), CancellationToken::new());
-        let incoming = Connection::incoming(self.listener, abort_token.clone());
+        let incoming =
+            Connection::incoming((self.listener, self.ip), self.tls, stop.clone(), abort_token.clone());
         let stopped = stop.clone().cancelled_owned();
         let exited = CancellationToken::new();
         let exit_guard = exited.clone().drop_guard();

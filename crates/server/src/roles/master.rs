@@ -11,6 +11,7 @@ use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 use super::flags::{ProcessFlags, ServiceFlags};
 use super::listen::Port;
 use super::operations;
+use super::reachable::once_reachable;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::DataDirectory;
 use crate::tiers::TieringFlags;
@@ -24,7 +25,7 @@ Example:
 
 Three masters on three machines, tolerating one failure:
   hay master --dir /srv/master --cluster-key /etc/haystore/cluster.key \\
-      --insecure-no-tls --listen 10.0.0.1:7001 --replicas 2 \\
+      --listen 10.0.0.1:7001 --replicas 2 \\
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
 The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
@@ -55,12 +56,12 @@ pub struct MasterArgs {
 /// Runs a master until it receives a stop signal.
 pub fn run(args: MasterArgs) -> anyhow::Result<()> {
     let flags = args.process.clone();
-    run_role(&flags, |env| serve(args, env))
+    run_role(&flags, Role::Master, |env| serve(args, env))
 }
 
 async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     let tiering = args.tiering.policy()?;
-    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let config = MasterConfig {
         address: port.address.clone(),
@@ -87,8 +88,11 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     let master = master.context("cannot start the master")?;
     endpoint.add(Role::Master, master.group().clone());
     directory.mark_started(env.disk.as_ref())?;
+    let watched = master.group().clone();
+    crate::gauges::watch_group("master", move || watched.status());
     let ready = master.clone();
-    operations::serve(&args.process, "master", env.metrics, Arc::new(move || ready.check_health())).await?;
+    let ready = once_reachable(&port.address, Arc::new(move || ready.check_health()));
+    operations::serve(&args.process, "master", env.metrics, ready).await?;
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_master(master.clone(), env.guard.clone()))
@@ -104,6 +108,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
         }
     };
     run_until_shutdown(env.stop, failure, async {
+        master.group().hand_over().await;
         master.shutdown().await;
         serving.stop().await;
     })

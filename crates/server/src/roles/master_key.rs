@@ -8,6 +8,7 @@ use anyhow::Context;
 use hay_gateway::{LocalKeys, MasterKeys, VaultConfig, VaultKeys};
 
 use super::flags::ca_bundle;
+use crate::secret_file::check_private;
 
 /// Environment variable that holds the keys, in the key file's format. There is no flag for it, because other
 /// users can see command lines.
@@ -50,8 +51,7 @@ impl MasterKeyFlags {
             // clap does not check `requires` for values from a settings file.
             let token_file =
                 self.vault_token_file.clone().context("--vault-address needs --vault-token-file")?;
-            // Vault Agent runs as its own user, and shares the token through the file's group.
-            check_private(&token_file, 0o007, "640")?;
+            check_token_file(&token_file)?;
             let keys = VaultKeys::new(VaultConfig {
                 address: address.clone(),
                 key: self.vault_key.clone(),
@@ -63,7 +63,7 @@ impl MasterKeyFlags {
         }
         let (text, from) = match (&self.master_key_file, std::env::var(ENV_VAR)) {
             (Some(file), _) => {
-                check_private(file, 0o077, "600")?;
+                check_private(file, &metadata(file)?, "gives access to encrypted data")?;
                 let text = std::fs::read_to_string(file);
                 (text.with_context(|| format!("cannot read {}", file.display()))?, file.display().to_string())
             }
@@ -75,13 +75,16 @@ impl MasterKeyFlags {
     }
 }
 
-/// Fails if the file's mode has any of the `forbidden` bits.
-fn check_private(file: &Path, forbidden: u32, advised_mode: &str) -> anyhow::Result<()> {
-    let metadata = std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let mode = metadata.mode() & 0o777;
+fn metadata(file: &Path) -> anyhow::Result<std::fs::Metadata> {
+    std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// Vault Agent runs as its own user, and shares the token through the file's group.
+fn check_token_file(file: &Path) -> anyhow::Result<()> {
+    let mode = metadata(file)?.mode() & 0o777;
     anyhow::ensure!(
-        mode & forbidden == 0,
-        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}); run `chmod {advised_mode} {0}`",
+        mode & 0o007 == 0,
+        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}); run `chmod 640 {0}`",
         file.display()
     );
     Ok(())
@@ -100,10 +103,12 @@ mod tests {
         std::fs::write(&file, "ab".repeat(32)).unwrap();
         let flags = MasterKeyFlags { master_key_file: Some(file.clone()), ..MasterKeyFlags::default() };
         let mode = |mode| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
-        for others in [0o644, 0o640, 0o604] {
+        for others in [0o644, 0o660, 0o604] {
             mode(others);
             assert!(flags.keys().unwrap_err().to_string().contains("chmod 600"), "{others:o}");
         }
+        mode(0o440);
+        assert_eq!(flags.keys().is_ok(), metadata(&file).unwrap().uid() == 0);
         mode(0o600);
         let keys = flags.keys().unwrap().unwrap();
         assert!(!format!("{keys:?}").contains("abab"));

@@ -18,6 +18,7 @@ use hay_volume_server::store::StoreConfig;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::{Port, Serving};
 use super::operations;
+use super::reachable::once_reachable;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::DataDirectory;
 use crate::flags::IndexFlag;
@@ -119,45 +120,56 @@ impl VolumeServerArgs {
     }
 
     /// Binds the port of an additional directory: `listen`, or else a free one.
-    async fn additional_port(&self, listen: Option<SocketAddr>, flag: &str) -> anyhow::Result<Port> {
+    async fn additional_port(
+        &self,
+        listen: Option<SocketAddr>,
+        flag: &str,
+        env: &Environment,
+    ) -> anyhow::Result<Port> {
         let listen = listen.unwrap_or_else(|| {
             let mut ephemeral = self.listen;
             ephemeral.set_port(0);
             ephemeral
         });
-        Port::bind_additional((listen, flag), self.service.advertise.as_deref(), &self.process).await
+        Port::bind_additional((listen, flag), self.service.advertise.as_deref(), &env.tls).await
     }
 }
 
 /// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
     let (flags, tiers) = (args.process.clone(), args.resolved_tiers()?);
-    run_role(&flags, |env| serve(args, tiers, env))
+    run_role(&flags, Role::VolumeServer, |env| serve(args, tiers, env))
 }
 
 async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow::Result<()> {
     Members::from_addresses(&args.masters).context("--masters")?;
     // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
     // of the layout's directories: hot, warm, cold and then those that are being drained.
-    let mut ports = vec![Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?];
+    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
+    let address = port.address.clone();
+    let mut ports = vec![port];
     if args.tiers.warm_dir.is_some() {
-        ports.push(args.additional_port(args.warm_listen, "--warm-listen").await?);
+        ports.push(args.additional_port(args.warm_listen, "--warm-listen", &env).await?);
     }
     if args.tiers.cold_url.is_some() {
-        ports.push(args.additional_port(args.cold_listen, "--cold-listen").await?);
+        ports.push(args.additional_port(args.cold_listen, "--cold-listen", &env).await?);
     }
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let shared = shared_config(&args, &env);
     let layout = Layout::prepare(&tiers, &directory, &shared).await?;
     for _ in layout.directories().iter().filter(|dir| dir.purpose == Purpose::Draining) {
-        ports.push(args.additional_port(None, "--listen").await?);
+        ports.push(args.additional_port(None, "--listen", &env).await?);
     }
     let all_connections =
         ports.iter().map(|port| connections(port, &args, &env)).collect::<anyhow::Result<_>>()?;
     let volumes = VolumeServers::start(layout, &shared, all_connections).await?;
     directory.mark_started(env.disk.as_ref())?;
-    let ready = volumes.clone();
-    operations::serve(&args.process, "volume server", env.metrics, Arc::new(move || ready.ready())).await?;
+    let (for_reads, for_writes) = (volumes.clone(), volumes.clone());
+    let ready_to_read = once_reachable(&address, Arc::new(move || for_reads.ready_to_read()));
+    let can_read = ready_to_read.clone();
+    let ready = Arc::new(move || can_read().and_then(|()| for_writes.ready()));
+    operations::serve_with_read_check(&args.process, "volume server", env.metrics, ready, ready_to_read)
+        .await?;
     let mut serving = Vec::new();
     for (port, running) in ports.into_iter().zip(volumes.iter()) {
         let service = serve_volume(running.server.clone(), env.guard.clone());
@@ -187,6 +199,7 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
         index_cache_bytes: (args.index_cache_mb as usize) << 20,
         compact_garbage_percent: args.compact_garbage,
         maintenance_bytes_per_s: args.background_rate,
+        memory: crate::process::memory_limit(),
         ..StoreConfig::new(&args.service.dir, env.key.cluster())
     };
     SharedConfig {
@@ -203,9 +216,10 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
 
 fn connections(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<ServerConnections> {
     let members = Members::from_addresses(&args.masters).context("--masters")?;
-    let (key, clock) = (env.key.clone(), env.clock.clone());
+    let (key, clock, tls) = (env.key.clone(), env.clock.clone(), env.tls.clone());
     // The node id for signing calls is known only after the directory is opened.
-    let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock);
+    let sign =
+        move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock).with_tls(tls);
     let (as_client, as_peer) = (sign.clone(), sign);
     let (clock, random) = (env.clock.clone(), env.random.clone());
     Ok(ServerConnections {

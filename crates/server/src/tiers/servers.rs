@@ -116,21 +116,29 @@ impl VolumeServers {
 
     /// The readiness check: every server can serve reads, and some directory has space for writes.
     pub fn ready(&self) -> Result<(), String> {
-        let with_tier_name = |running: &RunningServer, reason: String| match self.0.len() {
-            1 => reason,
-            _ => format!("{} tier: {reason}", running.directory.tier),
-        };
-        for running in &self.0 {
-            running.server.ready_to_read().map_err(|reason| with_tier_name(running, reason))?;
-        }
+        self.ready_to_read()?;
         let mut reasons = Vec::new();
         for running in self.0.iter().filter(|running| running.directory.purpose == Purpose::Volumes) {
             match running.server.ready() {
                 Ok(()) => return Ok(()),
-                Err(reason) => reasons.push(with_tier_name(running, reason)),
+                Err(reason) => reasons.push(self.with_tier_name(running, reason)),
             }
         }
         Err(reasons.join("; "))
+    }
+
+    /// Like [`VolumeServers::ready`], but full disks do not count.
+    pub fn ready_to_read(&self) -> Result<(), String> {
+        self.0.iter().try_for_each(|running| {
+            running.server.ready_to_read().map_err(|reason| self.with_tier_name(running, reason))
+        })
+    }
+
+    fn with_tier_name(&self, running: &RunningServer, reason: String) -> String {
+        match self.0.len() {
+            1 => reason,
+            _ => format!("{} tier: {reason}", running.directory.tier),
+        }
     }
 
     /// Resolves when a task of any server has ended.

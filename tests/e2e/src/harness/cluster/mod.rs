@@ -19,6 +19,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
 use hay_proto::rpc::credential::ClusterKey;
+use hay_proto::rpc::tls::{InternalTls, TlsSettings};
 use hay_proto::rpc::{Credentials, Peer, Role};
 use hay_real_postgres::Postgres;
 use serde_json::Value;
@@ -341,12 +342,17 @@ impl Cluster {
         &self.masters
     }
 
+    pub fn key(&self) -> Arc<ClusterKey> {
+        Arc::new(ClusterKey::load(&RealDisk, &self.dir.join("cluster.key")).unwrap().unwrap())
+    }
+
     /// Creates the credentials of a newly started gateway.
     fn credentials(&self) -> (Credentials, SharedClock, SharedRandom) {
-        let key = ClusterKey::load(&RealDisk, &self.dir.join("cluster.key")).unwrap().unwrap();
+        let key = self.key();
         let (clock, random) = (SystemClock::shared(), SystemRandom::shared().unwrap());
         let peer = Peer { role: Role::Gateway, node: NodeId::from_random(random.u128()) };
-        (Credentials::new(Arc::new(key), peer, clock.clone()), clock, random)
+        let tls = InternalTls::new(TlsSettings::default(), &key, peer.role, clock.clone()).unwrap();
+        (Credentials::new(key, peer, clock.clone()).with_tls(tls), clock, random)
     }
 
     /// A filer client with a gateway's credentials.

@@ -57,11 +57,15 @@ impl Link {
 /// The faulty links, keyed by the names of caller and callee.
 type Links = HashMap<(String, String), Link>;
 
+/// While a capture runs, the bytes read from each socket, keyed by its local and remote address.
+type Capture = Arc<Mutex<Option<HashMap<(SocketAddr, SocketAddr), Vec<u8>>>>>;
+
 /// All links of a cluster.
 pub struct Network {
     links: watch::Sender<Links>,
     /// Process names by pid.
     processes: Arc<Mutex<HashMap<u32, String>>>,
+    capture: Capture,
     runtime: Option<Runtime>,
 }
 
@@ -73,7 +77,12 @@ impl Network {
             .enable_all()
             .build()
             .unwrap();
-        Self { links: watch::Sender::default(), processes: Arc::default(), runtime: Some(runtime) }
+        Self {
+            links: watch::Sender::default(),
+            processes: Arc::default(),
+            capture: Arc::default(),
+            runtime: Some(runtime),
+        }
     }
 
     /// Opens a proxy port in front of `target`, the address of the process `name`. The port stays open even
@@ -86,10 +95,17 @@ impl Network {
         let _entered = runtime.enter();
         let listener = TcpListener::from_std(listener).unwrap();
         let (links, processes, name) = (self.links.subscribe(), self.processes.clone(), name.to_owned());
+        let capture = self.capture.clone();
         runtime.spawn(async move {
             while let Ok((caller, from)) = listener.accept().await {
                 let caller_name = caller_of(from, address, &processes).unwrap_or_default();
-                tokio::spawn(relay(caller, target, (caller_name, name.clone()), links.clone()));
+                tokio::spawn(relay(
+                    caller,
+                    target,
+                    (caller_name, name.clone()),
+                    links.clone(),
+                    capture.clone(),
+                ));
             }
         });
         address
@@ -109,6 +125,16 @@ impl Network {
         });
     }
 
+    /// Starts recording the traffic on all ports.
+    pub fn start_capture(&self) {
+        *self.capture.lock().unwrap() = Some(HashMap::new());
+    }
+
+    /// Stops recording, and returns the bytes of each direction of each connection.
+    pub fn finish_capture(&self) -> Vec<Vec<u8>> {
+        self.capture.lock().unwrap().take().expect("a capture is running").into_values().collect()
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
         self.links.send_modify(Links::clear);
@@ -124,7 +150,13 @@ impl Drop for Network {
     }
 }
 
-async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), links: watch::Receiver<Links>) {
+async fn relay(
+    caller: TcpStream,
+    target: SocketAddr,
+    pair: (String, String),
+    links: watch::Receiver<Links>,
+    capture: Capture,
+) {
     // A connection over a blocked link does not reach the target.
     if wait_for_link(&pair, &mut links.clone(), |link| link.requests, 0).await.is_err() {
         return;
@@ -135,8 +167,8 @@ async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), li
     let (from_caller, to_caller) = caller.into_split();
     let (from_callee, to_callee) = callee.into_split();
     let (mut requests, mut replies) = (links.clone(), links);
-    let requests = copy(from_caller, to_callee, &pair, &mut requests, |link| link.requests);
-    let replies = copy(from_callee, to_caller, &pair, &mut replies, |link| link.replies);
+    let requests = copy((from_caller, &capture), to_callee, &pair, &mut requests, |link| link.requests);
+    let replies = copy((from_callee, &capture), to_caller, &pair, &mut replies, |link| link.replies);
     // The connection ends when either side closes.
     tokio::select! {
         _ = requests => {}
@@ -148,7 +180,7 @@ async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), li
 type Segment = (Instant, Vec<u8>);
 
 async fn copy(
-    from: OwnedReadHalf,
+    from: (OwnedReadHalf, &Capture),
     to: OwnedWriteHalf,
     pair: &(String, String),
     links: &mut watch::Receiver<Links>,
@@ -162,15 +194,19 @@ async fn copy(
 }
 
 async fn read_segments(
-    mut from: OwnedReadHalf,
+    (mut from, capture): (OwnedReadHalf, &Capture),
     segments: mpsc::Sender<Segment>,
     pair: &(String, String),
     links: watch::Receiver<Links>,
     condition: impl Fn(&Link) -> Condition,
 ) -> io::Result<()> {
+    let ends = (from.local_addr()?, from.peer_addr()?);
     loop {
         let mut segment = Vec::with_capacity(SEGMENT_BYTES_MAX);
         let len = from.read_buf(&mut segment).await?;
+        if let Some(streams) = capture.lock().unwrap().as_mut() {
+            streams.entry(ends).or_default().extend(&segment);
+        }
         let delay = match links.borrow().get(pair).map(&condition) {
             Some(Condition::Delayed(time)) => time,
             _ => Duration::ZERO,

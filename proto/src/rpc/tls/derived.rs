@@ -1,0 +1,80 @@
+//! The CA that every process derives from the cluster key, and the short-lived certificates that it issues.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, PKCS_ED25519,
+};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::sign::CertifiedKey;
+
+use super::{TlsError, dns_name};
+use crate::limits::{CLOCK_SKEW_MAX, TLS_CERTIFICATE_TTL};
+use crate::rpc::Role;
+use crate::rpc::credential::ClusterKey;
+
+/// Changing this label or the CA's name would stop two releases from trusting each other.
+const DERIVATION_LABEL: &str = "the internal TLS certificate authority";
+/// The PKCS #8 encoding of an Ed25519 key is this prefix followed by the seed (RFC 8410).
+const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+/// The start of the year 9000. Dates beyond the year 9999 would make the date library panic.
+const WALL_MS_MAX: u64 = 221_845_392_000_000;
+
+pub(super) struct DerivedCa {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    role: Role,
+    /// This process's certificate and its time of issue in wall-clock ms.
+    issued: Mutex<Option<(Arc<CertifiedKey>, u64)>>,
+}
+
+impl DerivedCa {
+    pub(super) fn new(key: &ClusterKey, role: Role) -> Result<Self, TlsError> {
+        let pkcs8 = PrivatePkcs8KeyDer::from([PKCS8_PREFIX, &key.derive(DERIVATION_LABEL)].concat());
+        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, format!("Haystore cluster {}", key.cluster()));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        Ok(Self { issuer: CertifiedIssuer::self_signed(params, pair)?, role, issued: Mutex::new(None) })
+    }
+
+    pub(super) fn certificate(&self) -> &CertificateDer<'static> {
+        self.issuer.der()
+    }
+
+    /// Returns this process's certificate. Replaces it after half its lifetime, or if the clock has gone back.
+    pub(super) fn current(
+        &self,
+        now_ms: u64,
+        provider: &CryptoProvider,
+    ) -> Result<Arc<CertifiedKey>, TlsError> {
+        let mut issued = self.issued.lock();
+        if let Some((certificate, issued_ms)) = &*issued
+            && let Some(age_ms) = now_ms.checked_sub(*issued_ms)
+            && Duration::from_millis(age_ms) < TLS_CERTIFICATE_TTL / 2
+        {
+            return Ok(certificate.clone());
+        }
+        let certificate = Arc::new(self.issue(now_ms, provider)?);
+        *issued = Some((certificate.clone(), now_ms));
+        Ok(certificate)
+    }
+
+    fn issue(&self, now_ms: u64, provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
+        let (epoch, now) = (rcgen::date_time_ymd(1970, 1, 1), Duration::from_millis(now_ms.min(WALL_MS_MAX)));
+        let mut params = CertificateParams::new([dns_name(self.role).to_owned()])?;
+        params.distinguished_name.push(DnType::CommonName, dns_name(self.role));
+        params.not_before = epoch + now.saturating_sub(CLOCK_SKEW_MAX);
+        params.not_after = epoch + (now + TLS_CERTIFICATE_TTL + CLOCK_SKEW_MAX);
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let pair = KeyPair::generate_for(&PKCS_ED25519)?;
+        let chain = vec![params.signed_by(&pair, &self.issuer)?.into()];
+        Ok(CertifiedKey::from_der(chain, PrivatePkcs8KeyDer::from(pair.serialize_der()).into(), provider)?)
+    }
+}
