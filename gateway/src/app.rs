@@ -115,7 +115,7 @@ impl App {
             uploads: UploadMemory::new(config.ledger(), deps.clock.clone(), buffers.clone(), spill),
             downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone()),
             archives: ArchiveMemory::default(),
-            response_memory: ResponseMemory::new(buffers.clone()),
+            response_memory: ResponseMemory::new(config.response_budget_bytes, buffers.clone()),
             chunk_codec: ChunkCodec::new(&config, buffers.clone()),
             secrets: Secrets::new(config.master_keys.clone(), deps.clock.clone()),
             writer: Writer::new(deps.master.clone(), deps.volumes.clone(), deps.random.clone()),

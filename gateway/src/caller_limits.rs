@@ -14,7 +14,7 @@ use crate::auth::Authenticated;
 use crate::fair_share::{FairLimit, SharePermit, try_acquire};
 use crate::limits::{DOWNLOAD_PIECE_BYTES, WEIGHT_CACHE_TTL, WEIGHT_LOOKUP_TIMEOUT};
 use crate::memory::downloads::attach_guard;
-use crate::memory::responses::{ResponseMemory, ResponseReservation};
+use crate::memory::responses::ResponseReservation;
 use crate::reply::Reply;
 
 impl App {
@@ -101,7 +101,7 @@ impl App {
         if bytes <= DOWNLOAD_PIECE_BYTES || !method.is_safe() {
             return Ok(None);
         }
-        let permits = ResponseMemory::permits_for(bytes);
+        let permits = self.response_memory.permits_for(bytes);
         let share = self.acquire_shares(&self.response_memory.limit, caller, permits).await?;
         self.response_memory.reserve(bytes, share).map(Some)
     }

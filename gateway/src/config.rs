@@ -14,26 +14,32 @@ use hay_common::limits::{
     FREE_SPACE_RESERVE_BYTES, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, HTTP_REQUESTS_MAX,
 };
 use hay_common::random::SharedRandom;
+use hay_common::resources::MemoryLimit;
 use hay_proto::rpc::credential::ClusterKey;
+use hay_tls::ReloadingCertificate;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::encryption::MasterKeys;
 use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
     BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
-    CHUNK_BUDGET_GROWING_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX,
-    SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_WRITES_MAX,
+    CHUNK_BUDGET_GROWING_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, RESPONSE_BUDGET_BYTES, SHUTDOWN_GRACE,
+    SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_WRITES_MAX,
+    TLS_HANDSHAKE_TIMEOUT,
 };
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
 use crate::oidc::OidcConfig;
+use crate::server::tls::Acceptor;
 
 /// Operator settings.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
     /// Whether `/metrics` is served without a token.
     pub metrics_open: bool,
-    /// Whether the gateway may listen on non-loopback addresses despite having no TLS.
+    /// The certificate for HTTPS, which the gateway reloads. With `None`, it serves plain HTTP.
+    pub certificate: Option<Arc<ReloadingCertificate>>,
+    /// Whether the gateway may serve plain HTTP on a non-loopback address.
     pub allow_insecure_http: bool,
     /// External issuers whose tokens are accepted.
     pub oidc: OidcConfig,
@@ -61,6 +67,8 @@ pub struct GatewayConfig {
     pub free_space_reserve_bytes: u64,
     /// Memory budget for download read-ahead, in bytes.
     pub download_budget_bytes: usize,
+    /// Memory budget for large responses that are built in memory, in bytes.
+    pub response_budget_bytes: usize,
     /// Minimum rate of a request body, in bytes per second. Slower bodies are evicted.
     pub body_bytes_per_s_min: u64,
     /// The span of waiting time over which that rate is measured.
@@ -84,6 +92,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             metrics_open: false,
+            certificate: None,
             allow_insecure_http: false,
             oidc: OidcConfig::default(),
             requests_max: HTTP_REQUESTS_MAX,
@@ -96,6 +105,7 @@ impl Default for GatewayConfig {
             spill_bytes_max: SPILL_BYTES_MAX,
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             download_budget_bytes: DOWNLOAD_BUDGET_BYTES,
+            response_budget_bytes: RESPONSE_BUDGET_BYTES,
             body_bytes_per_s_min: BODY_BYTES_PER_S_MIN,
             body_rate_window: BODY_RATE_WINDOW,
             bodies_max: HTTP_BODIES_MAX,
@@ -109,6 +119,21 @@ impl Default for GatewayConfig {
 }
 
 impl GatewayConfig {
+    /// The defaults, with memory budgets that fit `memory`.
+    pub fn within(memory: MemoryLimit) -> Self {
+        Self {
+            chunk_budget_bytes: memory.scale(CHUNK_BUDGET_BYTES),
+            download_budget_bytes: memory.scale(DOWNLOAD_BUDGET_BYTES),
+            response_budget_bytes: memory.scale(RESPONSE_BUDGET_BYTES),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn tls_acceptor(&self) -> Result<Option<Acceptor>, rustls::Error> {
+        let timeout = TLS_HANDSHAKE_TIMEOUT.min(self.header_timeout);
+        self.certificate.clone().map(|certificate| Acceptor::new(certificate, timeout)).transpose()
+    }
+
     pub(crate) fn rate(&self) -> RateLimits {
         RateLimits { bytes_per_s_min: self.body_bytes_per_s_min, window: self.body_rate_window }
     }

@@ -72,9 +72,13 @@ pub enum StartError {
     SpillDir(PathBuf, std::io::Error),
     /// The gateway would serve unencrypted HTTP on a non-loopback address.
     #[error(
-        "{0} is reachable from other machines and the gateway has no TLS; listen on 127.0.0.1, or pass --insecure-no-tls"
+        "{0} is reachable from other machines and the gateway has no TLS certificate; pass --tls-cert and \
+         --tls-key, listen on 127.0.0.1, or pass --insecure-no-tls"
     )]
     InsecureAddress(SocketAddr),
+    /// The TLS library refused its settings.
+    #[error("cannot configure TLS: {0}")]
+    Tls(#[from] rustls::Error),
 }
 
 /// A running gateway.
@@ -86,7 +90,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Serves HTTP on `listener` until `shutdown` is cancelled. The metrics recorder must already be
+    /// Serves HTTP or HTTPS on `listener` until `shutdown` is cancelled. The metrics recorder must already be
     /// installed.
     ///
     /// # Errors
@@ -109,7 +113,9 @@ impl Gateway {
         shutdown: CancellationToken,
     ) -> Result<Self, StartError> {
         let address = listener.local_addr()?;
-        if !address.ip().is_loopback() {
+        let tls = config.tls_acceptor()?;
+        let is_https = tls.is_some();
+        if !is_https && !address.ip().is_loopback() {
             if !config.allow_insecure_http {
                 return Err(StartError::InsecureAddress(address));
             }
@@ -121,11 +127,11 @@ impl Gateway {
         let spill = spill_dir(&config, &deps).await?;
         let app = app::App::new(config, deps, spill, shutdown.clone());
         let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
-        let serving = server::accept::run(Arc::clone(&app), listener, shutdown.clone());
+        let serving = server::accept::run(Arc::clone(&app), listener, tls, shutdown.clone());
         let task = tokio::spawn(async move {
             tokio::join!(serving, jobs);
         });
-        tracing::info!(%address, "gateway listening");
+        tracing::info!(%address, https = is_https, "gateway listening");
         Ok(Self { address, app, shutdown, task })
     }
 
@@ -173,12 +179,21 @@ async fn spill_dir(config: &GatewayConfig, deps: &GatewayDeps) -> Result<Option<
 async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
     let metrics_upkeep = async {
         loop {
+            // For the operations port, which renders the metrics without calling the gateway.
+            routes::health::sample_metrics(&app);
             tokio::time::sleep(METRICS_UPKEEP).await;
             app.deps.metrics.run_upkeep();
         }
     };
+    let certificate_reload = async {
+        match app.config.certificate.clone() {
+            Some(certificate) => certificate.watch().await,
+            None => std::future::pending().await,
+        }
+    };
     tokio::select! {
         () = shutdown.cancelled() => {}
+        () = certificate_reload => {}
         () = metrics_upkeep => {}
         () = app.issuers.refresh_periodically() => {}
         () = encryption::rewrap_periodically(&app) => {}

@@ -37,6 +37,18 @@ pub const TOKEN_BYTES_MAX: usize = 512;
 /// How long a graceful shutdown waits for requests in flight.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
+// ---- HTTPS ----
+
+/// Time from accepting a connection to the end of its TLS handshake.
+pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes that an HTTPS connection may receive besides [`HTTP_SHORT_HEADERS_BYTES`]: a handshake, and one
+/// record, which must arrive completely before the headers in it can be read.
+pub const TLS_HEAD_OVERHEAD_BYTES: usize = 20 * KIB;
+/// Bytes of a plain HTTP request to the HTTPS port that are discarded, so that the client sees the response.
+pub const PLAIN_HTTP_DRAIN_BYTES_MAX: u64 = 64 * MIB as u64;
+/// Time for which such a request is discarded.
+pub const PLAIN_HTTP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
 // ---- gateway buffers ----
 
 /// Percentage of the chunk budget for buffers that grow as data arrives. What no pool takes is divided into
@@ -67,6 +79,9 @@ pub const DOWNLOAD_PREFETCH_CHUNKS_MAX: usize = 64 * 1024;
 pub const RESPONSE_BUDGET_BYTES: usize = 64 * MIB;
 /// A client that reads nothing of a response for this long is disconnected.
 pub const HTTP_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// At shutdown, a connection from another host that was used within this time stays open for as long again, so
+/// that its next response can announce the close.
+pub const HTTP_SHUTDOWN_LINGER: Duration = Duration::from_secs(2);
 /// Bytes of a rejected body that are read and discarded, so that the client sees the response.
 pub const DRAINED_BODY_BYTES_MAX: usize = 64 * MIB;
 /// How long a response waits for the rest of an unneeded body, so that the connection can be reused.

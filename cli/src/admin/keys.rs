@@ -109,8 +109,9 @@ fn deliver_token(
         return Ok(Exit::Ok);
     };
     // Save every gateway's address, since the key works on each of them.
-    let credentials =
-        Credentials { server: context.client.target().servers.join(","), token: token.to_owned() };
+    let target = context.client.target();
+    let ca_file = target.ca_file.as_ref().and_then(|file| std::path::absolute(file).ok());
+    let credentials = Credentials { server: target.servers.join(","), token: token.to_owned(), ca_file };
     let stored = credentials.store(RealDisk::shared().as_ref(), file);
     stored.map_err(|error| CommandError::local(format!("{error}: {recovery_hint}")))?;
     let mut result = json!(response);

@@ -66,8 +66,8 @@ async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, Probe
             .map_err(|error| ProbeError::Permanent(error.into()))?;
         match client.ready().await {
             Ok(()) => {}
-            // Some other service is listening at this address.
-            Err(error @ ApiError::Server { status: 404, .. }) => {
+            // Some other service is listening at this address, or the TLS settings do not fit.
+            Err(error @ (ApiError::Server { status: 404, .. } | ApiError::Tls { .. })) => {
                 return Err(ProbeError::Permanent(error.into()));
             }
             Err(error) => {

@@ -40,7 +40,7 @@ impl InProcess {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
         let credentials =
-            Credentials::for_directory(disk.as_ref(), &directory, &server, false, random.as_ref());
+            Credentials::for_directory(disk.as_ref(), &directory, (&server, None), false, random.as_ref());
         let (credentials, is_new) = credentials.unwrap();
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let env =
@@ -51,7 +51,7 @@ impl InProcess {
         let roles = Roles::start(&args, &directory, env, listener, token).await.unwrap();
         directory.mark_started(disk.as_ref()).unwrap();
         let token = Some(Token::new(&credentials.token));
-        let target = resolve(&Sources { server: Some(server), token, credentials: None }, dir).unwrap();
+        let target = resolve(&Sources { server: Some(server), token, ..Sources::default() }, dir).unwrap();
         let client = Client::new(target, random).unwrap();
         while client.ready().await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;

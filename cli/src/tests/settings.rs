@@ -63,7 +63,7 @@ fn path_index_is_set_in_toml_table() {
     let table = "[storage.path_index]\nmode = \"memory\"\nlayout = \"per_tenant\"\ncache_size_mb = 7";
     let Ok(Command::Filer(FilerCommand::Run(args))) = filer(table) else { panic!("{:?}", filer(table)) };
     assert_eq!((args.path_index_mode, args.path_index_layout), (EngineFlag::Memory, LayoutFlag::PerTenant));
-    assert_eq!(args.cache_size_mb, 7);
+    assert_eq!(args.cache_size_mb, Some(7));
     assert!(filer("storage.path_index.kind = 1").unwrap_err().contains("storage.path_index.kind"));
     assert!(filer("cache-size-mb = 1\nstorage.path_index.cache_size_mb = 2").unwrap_err().contains("twice"));
 }
@@ -132,7 +132,7 @@ fn path_index_is_set_in_block_yaml() {
     let file =
         "storage:\n  path_index:\n    mode: leveldb  # memory | leveldb | rocksdb\n    cache_size_mb: 7\n";
     let args = server("a.yaml", file, &[]);
-    assert_eq!((args.path_index_mode, args.cache_size_mb), (EngineFlag::Leveldb, 7));
+    assert_eq!((args.path_index_mode, args.cache_size_mb), (EngineFlag::Leveldb, Some(7)));
 }
 
 #[test]

@@ -9,10 +9,29 @@ use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::content::VerifyError;
 use super::load::LoadError;
+
+/// Where and how to connect.
+#[derive(Clone)]
+pub struct Address {
+    pub socket: SocketAddr,
+    /// The `Host` header.
+    pub host: String,
+    /// For HTTPS, the TLS settings and the name that the server's certificate must have.
+    pub tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+impl From<SocketAddr> for Address {
+    fn from(socket: SocketAddr) -> Self {
+        Self { socket, host: socket.to_string(), tls: None }
+    }
+}
 
 /// A persistent connection for sequential requests with body type `B`.
 pub struct Connection<B> {
@@ -20,15 +39,21 @@ pub struct Connection<B> {
 }
 
 impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
-    pub async fn open(address: SocketAddr) -> Result<Self, LoadError> {
-        let stream =
-            TcpStream::connect(address).await.map_err(|e| LoadError::Connect(address, e.to_string()))?;
-        stream.set_nodelay(true).map_err(|e| LoadError::Connect(address, e.to_string()))?;
-        let (sender, driver) = Builder::new()
-            .max_buf_size(1 << 20)
-            .handshake(TokioIo::new(stream))
-            .await
-            .map_err(|e| LoadError::Connect(address, e.to_string()))?;
+    pub async fn open(address: &Address) -> Result<Self, LoadError> {
+        let connect = async {
+            let stream = TcpStream::connect(address.socket).await?;
+            stream.set_nodelay(true)?;
+            match &address.tls {
+                Some((tls, name)) => Self::start(Box::pin(tls.connect(name.clone(), stream)).await?).await,
+                None => Self::start(stream).await,
+            }
+        };
+        connect.await.map_err(|error| LoadError::Connect(address.socket, error.to_string()))
+    }
+
+    async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> std::io::Result<Self> {
+        let handshake = Builder::new().max_buf_size(1 << 20).handshake(TokioIo::new(stream));
+        let (sender, driver) = Box::pin(handshake).await.map_err(std::io::Error::other)?;
         tokio::spawn(driver);
         Ok(Self { sender })
     }

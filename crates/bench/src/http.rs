@@ -5,7 +5,6 @@
 //! for comparison.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -17,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
-use super::connection::Connection;
+use super::connection::{Address, Connection};
 use super::content::{Contents, ObjectBody};
 use super::load::{Load, LoadError};
 
@@ -46,7 +45,7 @@ pub enum Operation {
 
 /// A load of requests to one server.
 pub struct HttpLoad {
-    address: SocketAddr,
+    address: Address,
     host: HeaderValue,
     authorization: Option<HeaderValue>,
     directory: String,
@@ -58,7 +57,7 @@ pub struct HttpLoad {
 impl HttpLoad {
     /// Targets Haystore files below `prefix`, which must be percent-encoded and end in a slash.
     pub fn new(
-        address: SocketAddr,
+        address: impl Into<Address>,
         authorization: Option<HeaderValue>,
         prefix: &str,
         contents: Contents,
@@ -70,15 +69,15 @@ impl HttpLoad {
 
     /// Targets any server, below the URL path `directory`, appending `query` to each request.
     pub fn with_base_path(
-        address: SocketAddr,
+        address: impl Into<Address>,
         authorization: Option<HeaderValue>,
         (directory, query): (String, String),
         contents: Contents,
         operation: Operation,
     ) -> Self {
-        // A socket address is always a valid header value.
-        let host =
-            HeaderValue::try_from(address.to_string()).unwrap_or(HeaderValue::from_static("localhost"));
+        let address = address.into();
+        // A parsed host is always a valid header value.
+        let host = HeaderValue::try_from(&address.host).unwrap_or(HeaderValue::from_static("localhost"));
         Self { address, host, authorization, directory, query, contents, operation }
     }
 
@@ -101,7 +100,7 @@ impl Load for HttpLoad {
     type Session = Connection<ObjectBody>;
 
     async fn open(&self) -> Result<Self::Session, LoadError> {
-        Connection::open(self.address).await
+        Connection::open(&self.address).await
     }
 
     async fn execute(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {

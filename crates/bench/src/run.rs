@@ -5,7 +5,6 @@
 //! A *role* is another cluster process, named with `--role`, whose CPU time is included. The *peer* is
 //! another storage system, named with `--peer`, that is measured for comparison.
 
-use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use tokio::runtime::Runtime;
 
 use super::alternate::{Alternation, format_ops_rate};
 use super::baseline::{Baseline, BaselineError};
+use super::connection::Address;
 use super::content::Contents;
 use super::directory::Directory;
 use super::grpc::{CALL_BYTES_MAX, Exchange, GrpcLoad};
@@ -96,7 +96,7 @@ struct Bench<'a> {
     clock: SharedClock,
     runtime: &'a Runtime,
     interrupt: Interrupt,
-    address: SocketAddr,
+    address: Address,
     authorization: HeaderValue,
     contents: Contents,
     seed: u64,
@@ -192,7 +192,7 @@ impl<'a> Bench<'a> {
     fn load(&self, operation: Operation) -> HttpLoad {
         let prefix = self.directory.path().encoded();
         HttpLoad::new(
-            self.address,
+            self.address.clone(),
             Some(self.authorization.clone()),
             &prefix,
             self.contents.clone(),

@@ -2,13 +2,18 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hay_api::ClusterStatus;
 use hay_command::{CommandError, Exit, Output};
 use hay_http_client::Client;
 use hay_http_client::config::Target;
 use http::HeaderValue;
+use reqwest::Url;
 use tokio::runtime::Runtime;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use super::connection::Address;
 
 pub fn authorization(target: &Target) -> Result<HeaderValue, CommandError> {
     HeaderValue::try_from(format!("Bearer {}", target.token.reveal()))
@@ -21,28 +26,42 @@ pub fn dummy_authorization(authorization: &HeaderValue) -> HeaderValue {
     HeaderValue::try_from(filler).unwrap_or(HeaderValue::from_static("x"))
 }
 
-pub fn server_address(target: &Target) -> Result<SocketAddr, CommandError> {
+pub fn server_address(target: &Target) -> Result<Address, CommandError> {
     let [server] = target.servers.as_slice() else {
         return Err(CommandError::usage("`hay bench` measures a single gateway; choose one with --server"));
     };
-    resolve_url(server)
+    let Some(url) = Url::parse(server).ok().filter(|url| url.scheme() == "https") else {
+        return resolve_url(server).map(Address::from);
+    };
+    let config = hay_tls::client_config(target.ca_file.as_deref())
+        .map_err(|error| CommandError::usage(error.to_string()))?;
+    let name = ServerName::try_from(host(&url).to_owned())
+        .map_err(|error| CommandError::usage(format!("{server}: {error}")))?;
+    let tls = Some((Arc::new(config).into(), name));
+    Ok(Address { socket: resolve(&url)?, host: url.authority().to_owned(), tls })
 }
 
 /// Resolves an `http://` URL to a socket address.
 pub fn resolve_url(server: &str) -> Result<SocketAddr, CommandError> {
-    let unusable =
-        || CommandError::usage(format!("`hay bench` needs a server at http://HOST:PORT, not {server}"));
-    let url = reqwest::Url::parse(server).map_err(|_| unusable())?;
-    if url.scheme() != "http" {
-        return Err(unusable());
-    }
-    let host = url.host_str().ok_or_else(unusable)?.trim_matches(['[', ']']).to_owned();
-    let port = url.port_or_known_default().ok_or_else(unusable)?;
-    let mut addresses = (host.as_str(), port).to_socket_addrs().map_err(|error| CommandError {
+    let url = Url::parse(server).ok().filter(|url| url.scheme() == "http");
+    resolve(&url.ok_or_else(|| {
+        CommandError::usage(format!("`hay bench` needs a server at http://HOST:PORT, not {server}"))
+    })?)
+}
+
+fn host(url: &Url) -> &str {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+fn resolve(url: &Url) -> Result<SocketAddr, CommandError> {
+    let unreachable = |cause: &str| CommandError {
         exit: Exit::Unreachable,
-        ..CommandError::local(format!("{host}: {error}"))
-    })?;
-    addresses.next().ok_or_else(unusable)
+        ..CommandError::local(format!("{}: {cause}", host(url)))
+    };
+    let addresses = (host(url), url.port_or_known_default().unwrap_or_default()).to_socket_addrs();
+    let addresses = addresses.map_err(|error| unreachable(&error.to_string()))?;
+    // Servers listen on IPv4 by default, but `localhost` often resolves to IPv6 first.
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| unreachable("the host has no address"))
 }
 
 /// Returns `configured`, or else the directory of the credentials file, which holds the server's data. `flag`

@@ -78,6 +78,7 @@ impl From<ApiError> for CommandError {
     fn from(error: ApiError) -> Self {
         let (exit, code) = match &error {
             ApiError::Connection { .. } => (Exit::Unreachable, "unreachable".to_owned()),
+            ApiError::Tls { .. } => (Exit::Unreachable, "tls".to_owned()),
             ApiError::Server { code: Some(code), .. } => (exit_for(*code), code.to_string()),
             ApiError::Server { status, code: None, .. } => {
                 let exit = match status {

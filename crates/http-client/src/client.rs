@@ -21,6 +21,7 @@ use super::error::ApiError;
 use super::retries::RetryReporter;
 use super::routes;
 use super::servers::Servers;
+use super::tls;
 use crate::config::{Target, is_local, is_plain_http};
 
 /// Maximum size of an error response body.
@@ -67,16 +68,18 @@ impl Client {
     /// Creates a client for `target` without connecting.
     ///
     /// # Errors
-    /// Fails if the machine's TLS configuration is unusable.
+    /// Fails if the CA file is unusable.
     pub fn new(target: Target, random: SharedRandom) -> Result<Self, ApiError> {
         // ring is the only provider, so it does not matter if it is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let http = match http_builder(&target).build() {
-            // Plain HTTP must work on a machine without CA certificates.
-            Err(_) if target.servers.iter().all(|server| is_plain_http(server)) => {
-                http_builder(&target).tls_certs_only([]).build()
-            }
-            built => built,
+        let http = if target.servers.iter().all(|server| is_plain_http(server)) {
+            // Only a proxy can need CA certificates, and plain HTTP must work on a machine without them.
+            http_builder(&target).build().or_else(|_| http_builder(&target).tls_certs_only([]).build())
+        } else {
+            let config = hay_tls::client_config(target.ca_file.as_deref()).map_err(|error| {
+                ApiError::Tls { server: target.servers.join(", "), cause: error.to_string() }
+            })?;
+            http_builder(&target).tls_backend_preconfigured(config).build()
         };
         let http = http.map_err(|error| ApiError::Connection {
             server: target.servers.join(", "),
@@ -152,6 +155,12 @@ impl Client {
         let status = response.status();
         if status.is_success() {
             return Ok(response);
+        }
+        if tls::requires_https(&response) {
+            return Err(ApiError::Tls {
+                server: url.origin().ascii_serialization(),
+                cause: tls::USE_HTTPS.into(),
+            });
         }
         // Fail over on these statuses. A proxy returns 502 or 504 when the server behind it is down.
         if matches!(status.as_u16(), 502..=504) {
@@ -231,7 +240,10 @@ impl Client {
     pub(super) fn transport_error(&self, url: &Url, error: &reqwest::Error) -> ApiError {
         self.inner.servers.fail_over(url);
         let server = url.origin().ascii_serialization();
-        ApiError::Connection { server, cause: root_cause(error), reached: !error.is_connect() }
+        match tls::handshake_failure(error) {
+            Some(cause) => ApiError::Tls { server, cause },
+            None => ApiError::Connection { server, cause: root_cause(error), reached: !error.is_connect() },
+        }
     }
 
     pub(super) async fn body(&self, mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ApiError> {

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 /// Path of the credentials file of a server started in the current directory.
 pub const DEFAULT_CREDENTIALS: &str = "data/credentials.toml";
-/// Size limit for a credentials file, which has two lines.
+/// Size limit for a credentials file, which has two or three lines.
 const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
 
 /// A bearer token. Its `Debug` output is redacted.
@@ -109,29 +109,35 @@ pub struct Sources {
     pub token: Option<Token>,
     /// `--credentials` or `HAY_CREDENTIALS`.
     pub credentials: Option<PathBuf>,
+    /// `--ca-file` or `HAY_CA_FILE`.
+    pub ca_file: Option<PathBuf>,
 }
 
 /// The servers to connect to and the token to use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// URLs of one or more equivalent gateways, as `http://HOST:PORT` without a trailing slash.
+    /// URLs of one or more equivalent gateways, as `http[s]://HOST:PORT` without a trailing slash.
     pub servers: Vec<String>,
     /// The bearer token.
     pub token: Token,
     /// The file that was read, if any.
     pub credentials: Option<PathBuf>,
+    /// PEM certificates that are trusted in addition to the system's.
+    pub ca_file: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
 struct CredentialsFile {
     server: String,
     token: String,
+    /// Relative to the directory of the credentials file.
+    ca_file: Option<PathBuf>,
 }
 
 /// Resolves the servers and token. The default credentials file is relative to `directory`.
 pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigError> {
     if let (Some(server), Some(token)) = (&sources.server, &sources.token) {
-        return target(server, token.clone(), None);
+        return target(server, token.clone(), None, sources.ca_file.clone());
     }
     let (path, explicit) = match &sources.credentials {
         Some(path) => (path.clone(), true),
@@ -145,10 +151,11 @@ pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigErro
         Err(error) => return Err(error),
     };
     let server = sources.server.as_ref().unwrap_or(&file.server);
+    let ca_file = sources.ca_file.clone().or_else(|| Some(path.parent()?.join(file.ca_file.as_ref()?)));
     match &sources.token {
-        Some(token) => target(server, token.clone(), Some(path)),
+        Some(token) => target(server, token.clone(), Some(path), ca_file),
         None if explicit || are_all_in(server, &file.server) => {
-            target(server, Token::new(&file.token), Some(path))
+            target(server, Token::new(&file.token), Some(path), ca_file)
         }
         None => Err(ConfigError::OtherServer { server: server.clone(), file_server: file.server }),
     }
@@ -173,12 +180,17 @@ fn parse_address(address: &str) -> Result<String, ConfigError> {
     Ok(address.to_owned())
 }
 
-fn target(servers: &str, token: Token, credentials: Option<PathBuf>) -> Result<Target, ConfigError> {
+fn target(
+    servers: &str,
+    token: Token,
+    credentials: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
+) -> Result<Target, ConfigError> {
     let servers = addresses(servers).map(parse_address).collect::<Result<_, _>>()?;
     if token.reveal().is_empty() || !token.reveal().bytes().all(|b| b.is_ascii_graphic()) {
         return Err(ConfigError::BadToken);
     }
-    Ok(Target { servers, token, credentials })
+    Ok(Target { servers, token, credentials, ca_file })
 }
 
 fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
@@ -197,9 +209,11 @@ fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
     toml::from_str(&text).map_err(|_| ConfigError::Malformed(path.to_owned()))
 }
 
-/// Whether a server has a loopback address.
+/// Whether a server has a loopback address. A connection to the unspecified address, which the credentials of
+/// `hay server --http 0.0.0.0:8080` name, goes to loopback too.
 pub fn is_local(server: &str) -> bool {
-    reqwest::Url::parse(server).is_ok_and(|url| url.host_str().is_some_and(is_loopback))
+    let is_local_host = |host: &str| is_loopback(host) || matches!(host, "0.0.0.0" | "[::]");
+    reqwest::Url::parse(server).is_ok_and(|url| url.host_str().is_some_and(is_local_host))
 }
 
 /// Whether a server uses unencrypted HTTP.
@@ -254,6 +268,18 @@ mod tests {
     }
 
     #[test]
+    fn ca_file_is_relative_to_the_credentials_and_yields_to_the_flag() {
+        let dir = tempfile::tempdir().unwrap();
+        write(dir.path(), DEFAULT_CREDENTIALS, &format!("{VALID_FILE}ca_file = \"ca.pem\"\n"), 0o600);
+        let ca_file = |sources| resolve(&sources, dir.path()).unwrap().ca_file;
+        assert_eq!(ca_file(Sources::default()), Some(dir.path().join("data/ca.pem")));
+        assert_eq!(
+            ca_file(Sources { ca_file: Some("b.pem".into()), ..Sources::default() }),
+            Some("b.pem".into())
+        );
+    }
+
+    #[test]
     fn file_readable_by_others_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         for mode in [0o644, 0o640, 0o606, 0o660] {
@@ -305,6 +331,7 @@ mod tests {
 
     #[test]
     fn only_plain_http_beyond_loopback_is_exposed() {
+        assert!(!is_exposed("http://0.0.0.0:8080") && !is_exposed("http://[::]:8080"));
         assert!(is_exposed("http://files.example:8080"));
         assert!(is_exposed("http://10.0.0.1"));
         for server in ["http://127.0.0.1:1", "http://localhost", "http://[::1]:1", "https://files.example"] {

@@ -16,6 +16,14 @@ pub enum ApiError {
         /// Whether a connection was established. If not, the request had no effect.
         reached: bool,
     },
+    /// The server's scheme or certificate does not fit the client's settings. The request had no effect.
+    #[error("cannot connect to {server}: {cause}")]
+    Tls {
+        /// The server's address.
+        server: String,
+        /// The mismatch, and what to change.
+        cause: String,
+    },
     /// The server returned an error.
     #[error("{message}")]
     Server {
@@ -111,7 +119,8 @@ impl ApiError {
                 matches!(code.remedy(), Remedy::RetryLater | Remedy::Refresh)
             }
             Self::Server { status, code: None, .. } => matches!(status, 502..=504),
-            Self::InvalidResponse { .. }
+            Self::Tls { .. }
+            | Self::InvalidResponse { .. }
             | Self::Changed { .. }
             | Self::OutcomeUnknown { .. }
             | Self::Cancelled => false,

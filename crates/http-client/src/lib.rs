@@ -65,6 +65,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 mod tiers;
+mod tls;
 mod uploads;
 mod usage;
 mod users;

@@ -71,7 +71,8 @@ pub async fn start_mock(script: Vec<Step>) -> (Client, RequestLog) {
             tokio::spawn(serve_connection(stream, step, task_log.clone()));
         }
     });
-    let target = Target { servers: vec![server], token: Token::new("hay_test"), credentials: None };
+    let target =
+        Target { servers: vec![server], token: Token::new("hay_test"), credentials: None, ca_file: None };
     (Client::new(target, SeededRandom::shared(11)).unwrap(), log)
 }
 

@@ -36,4 +36,6 @@ pub enum Error {
         rfc3339(*not_before_ms)
     )]
     NotYetValid { path: PathBuf, not_before_ms: u64 },
+    #[error("cannot configure TLS: {0}")]
+    Configuration(#[from] rustls::Error),
 }

@@ -1,19 +1,26 @@
-//! Loads and reloads TLS certificates.
+//! Loads, verifies and reloads TLS certificates.
 
+mod client;
 mod error;
 mod inspect;
 mod limits;
 mod pem;
 mod reloading;
+#[cfg(test)]
+mod tests;
 
 use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::CryptoProvider;
 
+pub use client::client_config;
 pub use error::Error;
 pub use inspect::{host_names, is_valid_for};
 pub use pem::read_certificates;
 pub use reloading::{CertificateFiles, ReloadingCertificate};
+
+/// Marks the response of an HTTPS port to plain HTTP. A client could not read a message in response to HEAD.
+pub const HTTPS_REQUIRED_HEADER: &str = "x-haystore-https-required";
 
 /// The cryptography that all TLS connections use.
 pub fn provider() -> Arc<CryptoProvider> {

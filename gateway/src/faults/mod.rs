@@ -4,6 +4,7 @@ mod changes;
 mod compressed;
 mod deleted;
 mod encrypted;
+mod handshakes;
 mod services;
 mod sockets;
 mod staged;

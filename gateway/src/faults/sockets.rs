@@ -23,15 +23,16 @@ pub(super) struct TestServer {
 
 pub(super) async fn server(config: GatewayConfig) -> TestServer {
     let services = FakeServices::default();
+    let tls = config.tls_acceptor().unwrap();
     let app = app_with(&services, config);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let served = tokio::spawn(accept::run(Arc::clone(&app), listener, app.stopping.clone()));
+    let served = tokio::spawn(accept::run(Arc::clone(&app), listener, tls, app.stopping.clone()));
     TestServer { services, app, address, served }
 }
 
 impl TestServer {
-    async fn open(&self, sent: &[u8]) -> TcpStream {
+    pub(super) async fn open(&self, sent: &[u8]) -> TcpStream {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         stream.write_all(sent).await.unwrap();
         stream
@@ -54,7 +55,7 @@ impl TestServer {
     }
 }
 
-async fn read_until_closed(stream: &mut TcpStream) -> String {
+pub(super) async fn read_until_closed(stream: &mut TcpStream) -> String {
     let mut response = Vec::new();
     // A reset also ends the response.
     let _ = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut response)).await.expect("still open");

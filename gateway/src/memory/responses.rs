@@ -10,12 +10,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::gauge::{BufferGauge, GaugeGuard};
 use crate::fair_share::{FairLimit, SharePermit};
-use crate::limits::RESPONSE_BUDGET_BYTES;
 
 /// A gateway's budget for buffered responses.
 pub(crate) struct ResponseMemory {
     /// One permit per KiB.
     budget: Arc<Semaphore>,
+    permits: usize,
     /// Each caller's share of the budget.
     pub(crate) limit: FairLimit,
     gauge: BufferGauge,
@@ -29,15 +29,15 @@ pub(crate) struct ResponseReservation {
 }
 
 impl ResponseMemory {
-    pub(crate) fn new(gauge: BufferGauge) -> Self {
-        let permits = RESPONSE_BUDGET_BYTES / KIB;
+    pub(crate) fn new(budget_bytes: usize, gauge: BufferGauge) -> Self {
+        let permits = budget_bytes / KIB;
         let budget = Arc::new(Semaphore::new(permits));
-        Self { limit: FairLimit::new(&budget, permits), budget, gauge }
+        Self { limit: FairLimit::new(&budget, permits), budget, permits, gauge }
     }
 
     /// The number of permits that a response of `bytes` needs.
-    pub(crate) fn permits_for(bytes: usize) -> usize {
-        bytes.div_ceil(KIB).min(RESPONSE_BUDGET_BYTES / KIB)
+    pub(crate) fn permits_for(&self, bytes: usize) -> usize {
+        bytes.div_ceil(KIB).min(self.permits)
     }
 
     /// Reserves memory for a response that is already counted against its caller's `share`.
@@ -45,7 +45,7 @@ impl ResponseMemory {
     /// # Errors
     /// Returns `overloaded` if the budget is exhausted.
     pub(crate) fn reserve(&self, bytes: usize, share: SharePermit) -> Result<ResponseReservation, Failure> {
-        let permit = Arc::clone(&self.budget).try_acquire_many_owned(Self::permits_for(bytes) as u32);
+        let permit = Arc::clone(&self.budget).try_acquire_many_owned(self.permits_for(bytes) as u32);
         let message = "too many responses are waiting for slow clients; try again later";
         let permit = permit.map_err(|_| Failure::new(ErrorCode::Overloaded, message))?;
         Ok(ResponseReservation { _permit: permit, _share: share, _gauge_guard: self.gauge.hold(bytes) })
@@ -90,7 +90,7 @@ mod tests {
         };
         assert_eq!(error.code, ErrorCode::Overloaded);
         assert!(
-            waiting.len() * page.len() <= RESPONSE_BUDGET_BYTES && waiting.len() > 8,
+            waiting.len() * page.len() <= crate::limits::RESPONSE_BUDGET_BYTES && waiting.len() > 8,
             "{}",
             waiting.len()
         );

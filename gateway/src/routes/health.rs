@@ -117,8 +117,8 @@ pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
     reasons
 }
 
-/// Renders the metrics in the Prometheus text format.
-pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
+/// Updates the metrics that are too costly to update with every request.
+pub(crate) fn sample_metrics(app: &App) {
     gauge!("hay_gateway_buffer_bytes").set((app.buffers.held() + app.partial_headers.held()) as f64);
     gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.partial_headers.peak()) as f64);
     gauge!("hay_gateway_spilled_bytes").set(app.uploads.spilled_bytes() as f64);
@@ -126,6 +126,11 @@ pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
     let in_flight = app.config.requests_max.saturating_sub(app.requests.available_permits());
     let receiving = app.config.bodies_max.saturating_sub(app.bodies.available_permits());
     app.meters.requests.set((in_flight + receiving) as f64);
+}
+
+/// Renders the metrics in the Prometheus text format.
+pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
+    sample_metrics(app);
     let handle = app.deps.metrics.clone();
     let text = tokio::task::spawn_blocking(move || {
         hay_common::process::observe();

@@ -1,23 +1,29 @@
-//! The accept loop: connection limit, timeouts and graceful shutdown.
+//! The accept loop: connection limit, TLS handshakes, timeouts and graceful shutdown.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Version};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
-use super::connection_limit::{ConnectionLimit, ConnectionPermit};
+use super::connection_limit::ConnectionLimit;
 use super::service::serve;
 use super::stall::{MonitoredStream, StallTimer};
+use super::tls::Acceptor;
 use crate::app::App;
 use crate::ingest::body::SHUTDOWN_STALL_TIMEOUT;
 use crate::limits::{
-    HTTP_HEADER_BYTES_MAX, HTTP_WRITE_STALL_TIMEOUT, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX,
+    HTTP_HEADER_BYTES_MAX, HTTP_SHUTDOWN_LINGER, HTTP_WRITE_STALL_TIMEOUT, HTTP2_STREAM_WINDOW_BYTES,
+    HTTP2_STREAMS_MAX,
 };
 
 /// Pause after a failed accept, which usually means that the process is out of file descriptors.
@@ -28,7 +34,12 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves until `shutdown`, then waits up to the grace period for requests in flight.
-pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
+pub(crate) async fn run(
+    app: Arc<App>,
+    listener: TcpListener,
+    tls: Option<Acceptor>,
+    shutdown: CancellationToken,
+) {
     let limit = ConnectionLimit::new(app.config.connections_max);
     let builder = Arc::new(builder(app.config.idle_timeout));
     loop {
@@ -43,14 +54,14 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
                     () = shutdown.cancelled() => break,
                     connection_permit = limit.take(&activity) => connection_permit,
                 };
-                let (task_app, builder) = (Arc::clone(&app), Arc::clone(&builder));
-                app.tasks.spawn(connection(
-                    task_app,
-                    builder,
-                    stream,
-                    (activity, connection_permit),
-                    shutdown.clone(),
-                ));
+                let (task_app, builder, tls) = (Arc::clone(&app), Arc::clone(&builder), tls.clone());
+                let shutdown = shutdown.clone();
+                app.tasks.spawn(async move {
+                    task_app.meters.connections.increment(1.0);
+                    connection(&task_app, &builder, (stream, tls), activity, shutdown).await;
+                    task_app.meters.connections.decrement(1.0);
+                    drop(connection_permit);
+                });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connection");
@@ -107,32 +118,62 @@ fn idleness(app: &App, activity: &Activity) -> Idleness {
 }
 
 async fn connection(
-    app: Arc<App>,
-    builder: Arc<auto::Builder<TokioExecutor>>,
-    stream: TcpStream,
-    (activity, connection_permit): (Arc<Activity>, ConnectionPermit),
+    app: &Arc<App>,
+    builder: &auto::Builder<TokioExecutor>,
+    (stream, tls): (TcpStream, Option<Acceptor>),
+    activity: Arc<Activity>,
     shutdown: CancellationToken,
 ) {
-    app.meters.connections.increment(1.0);
     // Small responses must not wait for the client's TCP acknowledgements.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
+    let is_remote = stream.peer_addr().is_ok_and(|peer| !peer.ip().to_canonical().is_loopback());
     let stall_timer = StallTimer::new(app.deps.clock.clone());
-    let io = TokioIo::new(MonitoredStream::new(stream, stall_timer.clone(), Arc::clone(&activity)));
+    let socket = MonitoredStream::new(stream, stall_timer.clone(), Arc::clone(&activity));
+    let io = match tls {
+        None => Either::Left(socket),
+        Some(tls) => {
+            activity.expect_tls();
+            // A connection in its handshake holds a permit and counts as idle, so it can be evicted.
+            let accepted = tokio::select! {
+                accepted = Box::pin(tls.accept(socket)) => accepted,
+                () = activity.close_requested() => None,
+                () = shutdown.cancelled() => None,
+            };
+            let Some(encrypted) = accepted else { return };
+            Either::Right(encrypted)
+        }
+    };
     let service = service_fn({
-        let (app, activity) = (Arc::clone(&app), Arc::clone(&activity));
+        let (app, activity) = (Arc::clone(app), Arc::clone(&activity));
         // The connection always reserves space for the handler's future. Boxing it keeps idle connections
         // small.
-        move |request| Box::pin(serve(Arc::clone(&app), activity.begin(), request))
+        move |request: Request<_>| {
+            let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
+            Box::pin(serve(Arc::clone(&app), activity.begin(), request).map_ok(move |mut reply| {
+                if is_last {
+                    reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                reply
+            }))
+        }
     });
-    let mut connection = pin!(builder.serve_connection(io, service));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let mut stop = pin!(async {
+        shutdown.cancelled().await;
+        // HTTP/1.1 announces a close only in a response. Closing an idle connection fails a request that is in
+        // transit, so a client that is likely to send one gets the chance.
+        if is_remote && activity.idle_for() < HTTP_SHUTDOWN_LINGER {
+            tokio::time::sleep(HTTP_SHUTDOWN_LINGER).await;
+        }
+    });
     let (mut is_shutting_down, mut is_closing) = (false, false);
     let check_interval = STALL_CHECK_INTERVAL.min(app.config.header_timeout);
     let result = loop {
         tokio::select! {
             result = connection.as_mut() => break result,
-            () = shutdown.cancelled(), if !is_shutting_down => {
+            () = &mut stop, if !is_shutting_down => {
                 is_shutting_down = true;
                 connection.as_mut().graceful_shutdown();
             }
@@ -151,7 +192,7 @@ async fn connection(
                     tracing::info!("closing connection of stalled client");
                     break Ok(());
                 }
-                match idleness(&app, &activity) {
+                match idleness(app, &activity) {
                     Idleness::Active => is_closing = false,
                     // On HTTP/2, send GOAWAY first, because a request may already be in transit.
                     Idleness::TimedOut if !is_closing => {
@@ -166,6 +207,4 @@ async fn connection(
     if let Err(error) = result {
         tracing::debug!(%error, "connection failed");
     }
-    app.meters.connections.decrement(1.0);
-    drop(connection_permit);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use tokio::sync::Notify;
 
-use crate::limits::{HTTP_PARTIAL_HEADERS_BYTES_MAX, HTTP_SHORT_HEADERS_BYTES};
+use crate::limits::{HTTP_PARTIAL_HEADERS_BYTES_MAX, HTTP_SHORT_HEADERS_BYTES, TLS_HEAD_OVERHEAD_BYTES};
 use crate::memory::gauge::BufferGauge;
 
 /// The activity of one connection.
@@ -21,6 +21,8 @@ pub(crate) struct Activity {
     idle_since_ms: AtomicU64,
     /// Bytes read while no request was in flight: the partial headers of the next request.
     head_bytes: AtomicUsize,
+    /// Up to this size, `head_bytes` is exempt from the total budget.
+    short_head_bytes: AtomicUsize,
     /// The total of `head_bytes` over all connections.
     partial_headers: BufferGauge,
     /// Notified when a new connection needs this one's permit.
@@ -37,12 +39,18 @@ impl Activity {
             is_writing: AtomicBool::new(false),
             idle_since_ms: AtomicU64::new(0),
             head_bytes: AtomicUsize::new(0),
+            short_head_bytes: AtomicUsize::new(HTTP_SHORT_HEADERS_BYTES),
             partial_headers,
             close_requested: Notify::new(),
             clock,
         };
         activity.reset_idle_time();
         Arc::new(activity)
+    }
+
+    /// Marks the connection as encrypted. Its handshake then counts as partial headers.
+    pub(crate) fn expect_tls(&self) {
+        self.short_head_bytes.store(HTTP_SHORT_HEADERS_BYTES + TLS_HEAD_OVERHEAD_BYTES, Ordering::Relaxed);
     }
 
     fn now_ms(&self) -> u64 {
@@ -104,7 +112,7 @@ impl Activity {
         // Judge by the size before this read, since one read may hold a whole request with its body.
         let before = self.head_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.partial_headers.charge(bytes);
-        if before > HTTP_SHORT_HEADERS_BYTES
+        if before > self.short_head_bytes.load(Ordering::Relaxed)
             && self.partial_headers.held() > HTTP_PARTIAL_HEADERS_BYTES_MAX as u64
         {
             return Err(io::Error::other("too many connections have incomplete request headers"));
@@ -170,6 +178,11 @@ mod tests {
         new()
             .record_read(HTTP_SHORT_HEADERS_BYTES + 1)
             .expect("a small upload arrives together with its headers");
+        let encrypted = new();
+        encrypted.expect_tls();
+        (0..6).for_each(|_| encrypted.record_read(4_096).expect("a record arrives in several reads"));
+        read_in_two_steps(&encrypted).unwrap_err();
+        drop(encrypted);
         let in_flight = many[0].begin();
         let before = partial_headers.held();
         many[0].record_read(1 << 20).unwrap();

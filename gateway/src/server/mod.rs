@@ -6,3 +6,4 @@ pub(crate) mod connection_limit;
 pub(crate) mod request_id;
 pub(crate) mod service;
 pub(crate) mod stall;
+pub(crate) mod tls;

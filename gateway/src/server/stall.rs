@@ -56,6 +56,14 @@ impl<S> MonitoredStream<S> {
     pub(crate) fn new(inner: S, stall_timer: StallTimer, activity: Arc<Activity>) -> Self {
         Self { inner, stall_timer, activity }
     }
+
+    pub(crate) fn get_ref(&self) -> &S {
+        &self.inner
+    }
+
+    pub(crate) fn into_inner(self) -> S {
+        self.inner
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for MonitoredStream<S> {

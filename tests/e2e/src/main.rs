@@ -56,6 +56,8 @@ mod hostile;
 #[cfg(test)]
 mod http;
 #[cfg(test)]
+mod https;
+#[cfg(test)]
 mod indistinguishable;
 #[cfg(test)]
 mod invitations;

@@ -216,7 +216,7 @@ mod tests {
         ] {
             let parts = vec![Part::whole(target, 1, bytes)];
             let load = Transfers {
-                address,
+                address: address.into(),
                 authorization: authorization.clone(),
                 pattern: &pattern,
                 direction,

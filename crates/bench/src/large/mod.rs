@@ -9,7 +9,6 @@ mod pattern;
 mod report;
 mod transfer;
 
-use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -26,6 +25,7 @@ use tokio::runtime::Runtime;
 
 use super::alternate::Alternation;
 use super::baseline::Baseline;
+use super::connection::Address;
 use super::counters;
 use super::directory::Directory;
 use super::interrupt::Interrupt;
@@ -348,9 +348,9 @@ impl<'a> LargeBench<'a> {
     }
 
     /// Builds a load for the baseline, with a dummy token of the same length.
-    fn load(&self, address: SocketAddr, direction: Direction, parts: Vec<Part>) -> Transfers<'_> {
+    fn load(&self, address: impl Into<Address>, direction: Direction, parts: Vec<Part>) -> Transfers<'_> {
         let authorization = dummy_authorization(&self.authorization);
-        Transfers { address, authorization, pattern: &self.pattern, direction, parts }
+        Transfers { address: address.into(), authorization, pattern: &self.pattern, direction, parts }
     }
 
     /// Transfers each part once. In the result, `ops` counts bytes.

@@ -1,6 +1,5 @@
 //! Uploads and downloads of generated files, divided into requests.
 
-use std::net::SocketAddr;
 use std::ops::Range;
 
 use http::header::{AUTHORIZATION, HOST, RANGE};
@@ -8,7 +7,7 @@ use http::{HeaderValue, Method, Request};
 use serde::Serialize;
 
 use super::pattern::{Pattern, PatternBody};
-use crate::connection::Connection;
+use crate::connection::{Address, Connection};
 use crate::load::{Load, LoadError};
 
 /// Splits `0..bytes` into ranges of length `length`. The last may be shorter.
@@ -49,7 +48,7 @@ pub enum Direction {
 
 /// A load that transfers each part once, with one connection per worker.
 pub struct Transfers<'a> {
-    pub address: SocketAddr,
+    pub address: Address,
     /// The `Authorization` header.
     pub authorization: HeaderValue,
     pub pattern: &'a Pattern,
@@ -65,7 +64,7 @@ impl Transfers<'_> {
 
     fn request(&self, method: Method, part: &Part) -> Result<Request<PatternBody>, LoadError> {
         let mut request = Request::builder().method(method).uri(&part.target);
-        request = request.header(HOST, self.address.to_string()).header(AUTHORIZATION, &self.authorization);
+        request = request.header(HOST, &self.address.host).header(AUTHORIZATION, &self.authorization);
         if part.is_ranged && self.direction == Direction::Down {
             let last = part.range.end.saturating_sub(1);
             request = request.header(RANGE, format!("bytes={}-{last}", part.range.start));
@@ -85,7 +84,7 @@ impl Load for Transfers<'_> {
     type Session = Connection<PatternBody>;
 
     async fn open(&self) -> Result<Self::Session, LoadError> {
-        Connection::open(self.address).await
+        Connection::open(&self.address).await
     }
 
     async fn execute(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {

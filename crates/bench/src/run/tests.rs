@@ -4,6 +4,7 @@
 //! workers repeat. A *role* is another cluster process, named with `--role`, whose CPU time is included.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 
 use clap::{Args, FromArgMatches};
@@ -119,15 +120,21 @@ fn durability_comes_from_filers_or_else_masters() {
 }
 
 #[test]
-fn server_must_be_one_plain_http_url() {
+fn server_must_be_one_url() {
     let target = |server: &str| Target {
         servers: server.split(',').map(str::to_owned).collect(),
         token: Token::new("t"),
         credentials: None,
+        ca_file: None,
     };
-    assert_eq!(server_address(&target("http://127.0.0.1:81")).unwrap(), "127.0.0.1:81".parse().unwrap());
-    assert_eq!(server_address(&target("http://[::1]")).unwrap(), "[::1]:80".parse().unwrap());
-    assert!(server_address(&target("https://127.0.0.1:81")).is_err());
+    for (server, socket, is_https) in [
+        ("http://127.0.0.1:81", "127.0.0.1:81", false),
+        ("http://[::1]", "[::1]:80", false),
+        ("https://[::1]", "[::1]:443", true),
+    ] {
+        let address = server_address(&target(server)).unwrap();
+        assert_eq!((address.socket, address.tls.is_some()), (socket.parse().unwrap(), is_https));
+    }
     assert!(server_address(&target("http://127.0.0.1:81,http://127.0.0.1:82")).is_err());
 }
 

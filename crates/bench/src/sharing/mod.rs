@@ -6,7 +6,6 @@
 
 mod report;
 
-use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,6 +21,7 @@ use http::HeaderValue;
 use tokio::runtime::Runtime;
 
 use super::alternate::{Alternation, format_ops_rate};
+use super::connection::Address;
 use super::content::Contents;
 use super::http::{HttpLoad, Operation, Reads};
 use super::interrupt::Interrupt;
@@ -75,7 +75,7 @@ struct SharingBench<'a> {
     context: &'a Context,
     runtime: Runtime,
     interrupt: Interrupt,
-    address: SocketAddr,
+    address: Address,
     /// Names of the owning tenant and the other tenant.
     owner: String,
     foreign: String,
@@ -145,7 +145,13 @@ impl SharingBench<'_> {
         let header = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
         let header =
             header.map_err(|_| CommandError::local("the server returned a token with invalid characters"))?;
-        Ok(HttpLoad::new(self.address, Some(header), &prefix, Contents::new(self.seed, size), operation))
+        Ok(HttpLoad::new(
+            self.address.clone(),
+            Some(header),
+            &prefix,
+            Contents::new(self.seed, size),
+            operation,
+        ))
     }
 
     fn run_load(
@@ -222,8 +228,8 @@ impl SharingBench<'_> {
         self.store(owner_token, SHARED_DIRECTORY, (self.args.entries.get(), IMPORTED_BYTES))?;
         let foreign_token = self.runtime.block_on(self.new_key(&self.foreign, None))?;
         let [owner_client, foreign_client] = [owner_token, &foreign_token].map(|token| {
-            let servers = self.context.client.target().servers.clone();
-            let target = Target { servers, token: token.clone(), credentials: None };
+            let target =
+                Target { token: token.clone(), credentials: None, ..self.context.client.target().clone() };
             Client::new(target, self.context.client.random().clone())
         });
         let (owner_client, foreign_client) = (owner_client?, foreign_client?);

@@ -91,7 +91,10 @@ impl Admin<'_> {
                 body.extend_from_slice(piece);
                 Ok(())
             };
-            Connection::open(*address).await?.read(request.map_err(LoadError::local)?, collect).await?;
+            Connection::open(&(*address).into())
+                .await?
+                .read(request.map_err(LoadError::local)?, collect)
+                .await?;
             Ok::<_, LoadError>(body)
         };
         match self.runtime.block_on(async { tokio::time::timeout(ADMIN_TIMEOUT, exchange).await }) {

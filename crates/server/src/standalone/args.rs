@@ -10,7 +10,7 @@ use hay_common::units::{parse_duration, parse_size};
 use crate::flags::{
     CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, parse_stage_max,
 };
-use crate::roles::{MasterKeyFlags, OidcFlags, PostgresFlags};
+use crate::roles::{HttpsFlags, MasterKeyFlags, OidcFlags, PostgresFlags};
 use crate::tiers::{TierFlags, TieringFlags, WeightFlags};
 
 /// Flags of `hay server`.
@@ -32,10 +32,17 @@ pub struct Args {
     /// Data directory; created if it does not exist
     #[arg(long, value_name = "DIR", default_value = "./data")]
     pub dir: PathBuf,
-    /// Address to listen on for the HTTP API; port 0 picks a free port. TLS is not supported yet, so keep it
-    /// on loopback
+    /// Address to listen on for the HTTP API; port 0 picks a free port. Without --tls-cert, keep it on
+    /// loopback
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
     pub http: SocketAddr,
+    /// Also serve /healthz, /readyz and /metrics on this address. It has no authentication, so do not expose
+    /// it publicly
+    #[arg(long, value_name = "ADDR")]
+    pub operations: Option<SocketAddr>,
+    /// The certificate for HTTPS.
+    #[command(flatten)]
+    pub https: HttpsFlags,
     /// When to acknowledge writes: `sync` waits for the disk, `async` may lose the last few seconds on power
     /// loss
     #[arg(long, value_enum, default_value = "sync")]
@@ -91,9 +98,9 @@ pub struct Args {
     /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
-    /// Size of the metadata block cache, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 64)]
-    pub cache_size_mb: usize,
+    /// Size of the metadata block cache, in MiB [default: 64, or less under a memory limit below 1GiB]
+    #[arg(long, value_name = "MIB")]
+    pub cache_size_mb: Option<usize>,
     /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,

@@ -19,6 +19,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory};
+use crate::roles::operations;
 use crate::{process, signals};
 
 pub use args::Args;
@@ -33,8 +34,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     args.tiers.resolve(&args.dir, Tier::Hot)?;
     args.tiering.policy()?;
     args.weights.by_tenant()?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let workers = if args.workers == 0 { cores } else { args.workers };
+    let workers = if args.workers == 0 { process::cores() } else { args.workers };
     process::run(args.log_format, workers, serve(args))
 }
 
@@ -52,7 +52,11 @@ async fn serve_until(
     // Bind first, so that a server that cannot listen leaves its data untouched.
     let listener = TcpListener::bind(args.http).await.map_err(|error| bind_error(&args, &error))?;
     let address = listener.local_addr().context("the HTTP listener has no address")?;
-    let server = format!("http://{address}");
+    let (server, ca_file) = args.https.client_settings(address, &clock)?;
+    let operations_port = match args.operations {
+        Some(address) => Some(operations::bind(address).await?),
+        None => None,
+    };
 
     let disk: SharedDisk = RealDisk::shared();
     let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
@@ -63,19 +67,28 @@ async fn serve_until(
         None if directory.is_new() => ClusterKey::load_or_create(disk.as_ref(), &key_path, random.as_ref())?,
         None => anyhow::bail!("{} is missing; restore it from a backup", key_path.display()),
     };
-    let (credentials, is_new) =
-        Credentials::for_directory(disk.as_ref(), &directory, &server, args.new_token, random.as_ref())?;
+    let (credentials, is_new) = Credentials::for_directory(
+        disk.as_ref(),
+        &directory,
+        (&server, ca_file),
+        args.new_token,
+        random.as_ref(),
+    )?;
 
     let metrics =
         PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
-    let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics };
+    let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics: metrics.clone() };
     let token = hay_filer::TokenHash(credentials.token_hash());
     let roles = Roles::start(&args, &directory, env, listener, (token, is_new)).await?;
     directory.mark_started(disk.as_ref())?;
+    let ready = roles.observe();
+    if let Some(listener) = operations_port {
+        operations::serve_on(listener, "server", metrics, ready);
+    }
 
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.
-    let _ = writeln!(out, "listening on http://{address}").and_then(|()| out.flush());
+    let _ = writeln!(out, "listening on {}", args.https.url(address)).and_then(|()| out.flush());
     let signal = tokio::select! {
         signal = stop.wait() => signal,
         cause = roles.exited() => anyhow::bail!("{cause}; check the log, then restart the process to recover"),

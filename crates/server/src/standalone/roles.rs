@@ -101,7 +101,7 @@ impl Roles {
             bootstrap_check: empty_metadata_guard.bootstrap_check(),
             durability: args.durability.into(),
             path_index_mode: mode.unwrap_or_default(),
-            cache_size_mb: args.cache_size_mb,
+            cache_size_mb: crate::process::cache_size_mb(args.cache_size_mb),
             free_space_reserve_bytes: reserve_bytes,
             snapshot_every_entries: args.snapshot_every,
             changes_retention: args.changes_retention,
@@ -158,6 +158,7 @@ impl Roles {
         };
         // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
+            certificate: args.https.certificate(&deps.clock)?,
             allow_insecure_http: true,
             connections_max: open_files::connections(),
             oidc: args.oidc.config()?,
@@ -169,12 +170,22 @@ impl Roles {
             free_space_reserve_bytes: reserve_bytes,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
-            ..GatewayConfig::default()
+            ..GatewayConfig::within(crate::process::memory_limit())
         };
         let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
             .await
             .context("cannot start the gateway")?;
         Ok(Self { gateway, master_client, filer, volumes, master })
+    }
+
+    /// Reports the roles in the metrics until the process exits, and returns their readiness check.
+    pub(super) fn observe(&self) -> crate::roles::operations::Ready {
+        ["master", "volume server", "filer", "gateway"].into_iter().for_each(crate::gauges::publish_role);
+        let (group, filer) = (self.master.group().clone(), self.filer.clone());
+        crate::gauges::watch_group("master", move || group.status());
+        crate::gauges::watch_group("filer", move || filer.group_status());
+        let (master, volumes, filer) = (self.master.clone(), self.volumes.clone(), self.filer.clone());
+        Arc::new(move || master.ready().and_then(|()| volumes.ready()).and_then(|()| filer.ready()))
     }
 
     /// Resolves with a description of the failure when any role stops working.

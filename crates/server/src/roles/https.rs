@@ -1,0 +1,113 @@
+//! The HTTPS flags of `hay gateway` and `hay server`.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context;
+use hay_common::clock::SharedClock;
+use hay_tls::{CertificateFiles, ReloadingCertificate};
+
+/// The certificate of the HTTP port.
+#[derive(Debug, Clone, clap::Args)]
+pub struct HttpsFlags {
+    /// Serve HTTPS with this PEM certificate, followed by any intermediates. It is reloaded when it changes
+    #[arg(long, value_name = "FILE", env = "HAY_TLS_CERT")]
+    pub tls_cert: Option<PathBuf>,
+    /// Private key for --tls-cert, in PEM format and without a passphrase
+    #[arg(long, value_name = "FILE", env = "HAY_TLS_KEY")]
+    pub tls_key: Option<PathBuf>,
+}
+
+impl HttpsFlags {
+    /// Loads the certificate. Returns `None` for plain HTTP.
+    pub fn certificate(&self, clock: &SharedClock) -> anyhow::Result<Option<Arc<ReloadingCertificate>>> {
+        // clap's `requires` would not see values from the configuration file.
+        let files = match (self.tls_cert.clone(), self.tls_key.clone()) {
+            (Some(cert), Some(key)) => CertificateFiles { cert, key },
+            (None, None) => return Ok(None),
+            (Some(_), None) => {
+                anyhow::bail!("--tls-cert also needs --tls-key, the certificate's private key")
+            }
+            (None, Some(_)) => anyhow::bail!("--tls-key also needs --tls-cert, the key's certificate"),
+        };
+        ReloadingCertificate::load(files, "gateway", clock.clone()).map(Some).context("cannot serve HTTPS")
+    }
+
+    /// The URL of the listening address.
+    pub fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}", if self.tls_cert.is_some() { "https" } else { "http" })
+    }
+
+    /// Returns the server URL and the CA file for the credentials of clients on this machine.
+    pub fn client_settings(
+        &self,
+        address: SocketAddr,
+        clock: &SharedClock,
+    ) -> anyhow::Result<(String, Option<PathBuf>)> {
+        let (Some(certificate), Some(file)) = (self.certificate(clock)?, &self.tls_cert) else {
+            return Ok((self.url(address), None));
+        };
+        let names = certificate.current().cert.first().map(hay_tls::host_names).unwrap_or_default();
+        let url = local_url(address, &names).unwrap_or_else(|| {
+            let url = named_url(address, &names).unwrap_or_else(|| self.url(address));
+            tracing::warn!(
+                file = %file.display(),
+                %url,
+                "certificate does not name the listening address; if the URL in credentials.toml does not \
+                 work, set HAY_CREDENTIALS to that file and HAY_SERVER to a URL that the certificate covers"
+            );
+            url
+        });
+        // Symbolic links stay unresolved, so that the path still applies after a renewal.
+        let ca_file =
+            std::path::absolute(file).with_context(|| format!("cannot locate {}", file.display()))?;
+        Ok((url, Some(ca_file)))
+    }
+}
+
+/// A URL that reaches `address` without DNS and whose host is among the certificate's `names`.
+fn local_url(address: SocketAddr, names: &[String]) -> Option<String> {
+    let ip = match address {
+        _ if !address.ip().is_unspecified() => address.ip(),
+        SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    };
+    let is_named = |host: &str| names.iter().any(|name| name.eq_ignore_ascii_case(host));
+    if is_named(&ip.to_string()) {
+        return Some(format!("https://{}", SocketAddr::new(ip, address.port())));
+    }
+    let is_localhost = ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST;
+    (is_localhost && is_named("localhost")).then(|| format!("https://localhost:{}", address.port()))
+}
+
+/// The URL with the first of `names` that is neither a wildcard nor an IPv6 address.
+fn named_url(address: SocketAddr, names: &[String]) -> Option<String> {
+    let name = names.iter().find(|name| !name.contains(['*', ':']))?;
+    Some(format!("https://{name}:{}", address.port()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_url_uses_a_host_that_the_certificate_names() {
+        for (address, names, expected) in [
+            ("127.0.0.1:1", "a.example localhost 127.0.0.1", Some("https://127.0.0.1:1")),
+            ("0.0.0.0:1", "a.example 127.0.0.1", Some("https://127.0.0.1:1")),
+            ("[::]:1", "::1", Some("https://[::1]:1")),
+            ("0.0.0.0:1", "a.example LocalHost", Some("https://localhost:1")),
+            ("10.0.0.1:1", "localhost 10.0.0.1", Some("https://10.0.0.1:1")),
+            ("10.0.0.1:1", "*.example a.example localhost", Some("https://a.example:1")),
+            ("127.0.0.1:1", "*.example", None),
+        ] {
+            let (address, names) = (address.parse().unwrap(), names.split(' ').map(str::to_owned));
+            let names: Vec<String> = names.collect();
+            assert_eq!(
+                local_url(address, &names).or_else(|| named_url(address, &names)).as_deref(),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The TLS handshake of an HTTPS connection.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_tls::{HTTPS_REQUIRED_HEADER, ReloadingCertificate};
+use rustls::ServerConfig;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::stall::MonitoredStream;
+use crate::limits::{PLAIN_HTTP_DRAIN_BYTES_MAX, PLAIN_HTTP_DRAIN_TIMEOUT};
+
+/// The first byte of a TLS handshake. No HTTP request starts with it.
+const HANDSHAKE_RECORD: u8 = 0x16;
+const PLAIN_HTTP_MESSAGE: &str = "This port serves only HTTPS; use https:// in the URL.\n";
+
+/// The monitor lies below TLS, so that it sees handshake bytes and every blocked write.
+type Socket = MonitoredStream<TcpStream>;
+
+/// Performs the server's side of handshakes.
+#[derive(Clone)]
+pub(crate) struct Acceptor {
+    tls: TlsAcceptor,
+    timeout: Duration,
+    failures: metrics::Counter,
+}
+
+impl Acceptor {
+    /// Offers TLS 1.3 and 1.2, with HTTP/2 and HTTP/1.1.
+    pub(crate) fn new(
+        certificate: Arc<ReloadingCertificate>,
+        timeout: Duration,
+    ) -> Result<Self, rustls::Error> {
+        let mut config = ServerConfig::builder_with_provider(hay_tls::provider())
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(certificate);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        let failures = metrics::counter!("hay_tls_handshake_failures_total", "port" => "http");
+        Ok(Self { tls: Arc::new(config).into(), timeout, failures })
+    }
+
+    /// Returns `None` if the handshake fails or times out.
+    pub(crate) async fn accept(&self, socket: Socket) -> Option<Box<TlsStream<Socket>>> {
+        let peer = socket.get_ref().peer_addr().map(|peer| peer.to_string()).unwrap_or_default();
+        let result = tokio::time::timeout(self.timeout, self.handshake(socket)).await;
+        result.unwrap_or_else(|elapsed| Err(elapsed.into())).unwrap_or_else(|error| {
+            self.failures.increment(1);
+            tracing::debug!(%peer, %error, "TLS handshake failed");
+            None
+        })
+    }
+
+    async fn handshake(&self, socket: Socket) -> io::Result<Option<Box<TlsStream<Socket>>>> {
+        let mut first = [0];
+        // A TCP health check closes or resets the connection without sending anything. That is no failure.
+        if socket.get_ref().peek(&mut first).await.unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+        if first != [HANDSHAKE_RECORD] {
+            refuse_plain_http(socket.into_inner()).await?;
+            return Err(io::Error::other("the client sent plain HTTP"));
+        }
+        Ok(Some(Box::new(self.tls.accept(socket).await?)))
+    }
+}
+
+async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
+    let response = format!(
+        "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\n\
+         {HTTPS_REQUIRED_HEADER}: true\r\nconnection: close\r\n\r\n{PLAIN_HTTP_MESSAGE}",
+        PLAIN_HTTP_MESSAGE.len()
+    );
+    stream.write_all(response.as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing with unread data would reset the connection, and the client could lose the response.
+    let (mut request, mut sink) = (stream.take(PLAIN_HTTP_DRAIN_BYTES_MAX), tokio::io::sink());
+    let _ = tokio::time::timeout(PLAIN_HTTP_DRAIN_TIMEOUT, tokio::io::copy(&mut request, &mut sink)).await;
+    Ok(())
+}
