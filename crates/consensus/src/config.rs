@@ -45,8 +45,8 @@ pub struct GroupConfig {
     pub snapshot_every_bytes: u64,
     /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// Lower bound of the election timeout. Each member needs its own range, because openraft draws the
-    /// timeout once per process and equal draws tie forever.
+    /// Lower bound of the election timeout. Each member has its own range, so that members rarely campaign at
+    /// the same time.
     pub election_min: Duration,
     /// Exclusive upper bound of the election timeout.
     pub election_max: Duration,
@@ -71,7 +71,7 @@ impl GroupConfig {
             .with_slot(slot)
     }
 
-    /// Sets the election timeout range for position `slot`. Consecutive ranges are more than one tick apart.
+    /// Sets the election timeout range for position `slot`. Consecutive ranges do not overlap.
     pub fn with_slot(self, slot: usize) -> Self {
         // With a 200 ms heartbeat: 600–700, 850–950, 1100–1200 ms, and so on. The ranges repeat after
         // `ELECTION_SLOTS`.

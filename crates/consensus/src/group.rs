@@ -1,6 +1,7 @@
 //! The public handle to a Raft group.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -54,6 +55,10 @@ pub(crate) struct Inner {
     pub(crate) reads: Mutex<Option<mpsc::Sender<WaitingRead>>>,
     pub(crate) batch_delay: Arc<BatchDelay>,
     pub(crate) proposer: Mutex<Option<JoinHandle<()>>>,
+    /// Closes when the proposer has answered its last command.
+    pub(crate) proposer_running: watch::Receiver<()>,
+    /// Whether this member has given up its leadership in [`Group::hand_over`].
+    pub(crate) has_resigned: AtomicBool,
     pub(crate) tasks: Vec<JoinHandle<()>>,
     pub(crate) lock: Mutex<Option<Box<dyn DirLock>>>,
 }
@@ -73,7 +78,10 @@ impl Group {
             let reason = self.stop_reason().unwrap_or_else(|| "it was shut down".to_owned());
             ProposeError::Stopped { group: group(), reason }
         };
-        let Some(queue) = self.inner.proposals.lock().clone() else { return Err(stopped()) };
+        let Some(queue) = self.inner.proposals.lock().clone() else {
+            let not_leader = ProposeError::NotLeader { group: group(), leader: self.other_leader() };
+            return Err(if self.has_resigned() { not_leader } else { stopped() });
+        };
         if self.inner.log.shared.disk_space.is_full() {
             return Err(ProposeError::Full(group()));
         }
@@ -108,13 +116,28 @@ impl Group {
             // applied.
             return Ok(());
         }
+        if self.has_resigned() {
+            return Err(ReadError::NotLeader { group: group(), leader: self.other_leader() });
+        }
         let Some(queue) = self.inner.reads.lock().clone() else { return Err(stopped()) };
         let (reply, response) = oneshot::channel();
         queue.try_send(reply).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded(group()),
             mpsc::error::TrySendError::Closed(_) => stopped(),
         })?;
-        response.await.map_err(|_| stopped())?
+        response.await.map_err(|_| stopped())?.map_err(|error| match error {
+            // openraft may name a leader that has long been silent.
+            ReadError::NotLeader { group, .. } => ReadError::NotLeader { group, leader: self.other_leader() },
+            other => other,
+        })
+    }
+
+    fn has_resigned(&self) -> bool {
+        self.inner.has_resigned.load(Ordering::Acquire)
+    }
+
+    fn other_leader(&self) -> Option<Leader> {
+        self.leader().filter(|leader| leader.member != self.inner.member)
     }
 
     fn is_only_voter_and_leader(&self) -> bool {
@@ -135,12 +158,12 @@ impl Group {
         self.inner.ready.clone()
     }
 
-    /// The current leader, if known.
+    /// The current leader, unless it has been silent for an election timeout.
     pub fn leader(&self) -> Option<Leader> {
         let metrics = self.inner.raft.server_metrics();
         let current = metrics.borrow();
-        let node = current.current_leader.and_then(|id| current.membership_config.membership().get_node(&id));
-        Leader::of(current.current_leader, node)
+        let leader = self.inner.network.election.live_leader(self.inner.member, current.current_leader);
+        Leader::of(leader, leader.and_then(|id| current.membership_config.membership().get_node(&id)))
     }
 
     /// The leader's address, if known.

@@ -56,6 +56,12 @@ pub const READ_CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 pub const RAFT_BACKOFF_FIRST: Duration = Duration::from_millis(25);
 /// Maximum retry delay for an unreachable member.
 pub const RAFT_BACKOFF_MAX: Duration = Duration::from_millis(400);
+/// Timeout of a pre-vote call, which waits for no disk write of its own.
+pub const RAFT_PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long a stopping leader tries to have a successor elected.
+pub const RAFT_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping leader waits for one follower to catch up, and then for its consent to take over.
+pub const RAFT_TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval at which a new member polls its peers until it belongs to a group.
 pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a new member's call to a peer.

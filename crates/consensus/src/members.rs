@@ -1,6 +1,7 @@
 //! Membership changes. Only the leader can make them, and each is a log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
@@ -9,6 +10,7 @@ use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RAFT_PROMOTE_LAG_MAX};
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 
+use crate::election::ElectionFlags;
 use crate::error::{Leader, MembersError};
 use crate::limits::RAFT_MEMBERS_MAX;
 use crate::network::Contacts;
@@ -28,6 +30,7 @@ pub(crate) struct Members {
     pub(crate) contacts: Contacts,
     pub(crate) clock: SharedClock,
     pub(crate) election_max: Duration,
+    pub(crate) election: Arc<ElectionFlags>,
 }
 
 /// This member's view of the current membership.
@@ -43,7 +46,7 @@ impl Members {
         let nodes: BTreeMap<u64, String> =
             current.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
         if !current.state.is_leader() {
-            let leader = current.current_leader;
+            let leader = self.election.live_leader(self.member, current.current_leader);
             let node = leader.and_then(|id| nodes.get(&id)).map(BasicNode::new);
             let leader = Leader::of(leader, node.as_ref());
             return Err(MembersError::NotLeader { group: self.group.clone(), leader });

@@ -38,6 +38,11 @@ pub struct MemoryNetwork {
 struct Inner {
     groups: HashMap<String, Group>,
     cut: HashSet<(String, String)>,
+    /// Addresses that receive responses but no calls.
+    unreachable: HashSet<String>,
+    /// Addresses whose members lack the pre-vote and leadership transfer calls.
+    older_release: HashSet<String>,
+    calls_from: HashMap<String, u64>,
     faults: NetworkFaults,
     snapshots_sent: u64,
 }
@@ -71,9 +76,26 @@ impl MemoryNetwork {
         }
     }
 
+    /// Drops all calls to `address` until `heal` is called. Its own calls are still answered.
+    pub fn drop_calls_to(&self, address: &str) {
+        self.inner.lock().unreachable.insert(address.to_owned());
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
-        self.inner.lock().cut.clear();
+        let mut inner = self.inner.lock();
+        inner.cut.clear();
+        inner.unreachable.clear();
+    }
+
+    /// Makes the member at `address` reject the calls that older releases do not have.
+    pub fn run_older_release(&self, address: &str) {
+        self.inner.lock().older_release.insert(address.to_owned());
+    }
+
+    /// Number of calls that the member at `address` has started.
+    pub fn calls_from(&self, address: &str) -> u64 {
+        self.inner.lock().calls_from.get(address).copied().unwrap_or(0)
     }
 
     /// Sets the faults to inject.
@@ -129,8 +151,16 @@ impl Transport for MemoryTransport {
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let (network, from, to) = (self.network.clone(), self.address.clone(), address.to_owned());
         let delivery = async move {
+            *network.inner.lock().calls_from.entry(from.clone()).or_default() += 1;
             network.transit(&from, &to).await;
+            if network.inner.lock().unreachable.contains(&to) {
+                std::future::pending::<()>().await;
+            }
             let group = network.group_at(&to)?;
+            let is_new_call = matches!(kind, CallKind::PreVote | CallKind::TakeOver);
+            if is_new_call && network.inner.lock().older_release.contains(&to) {
+                return Err(TransportError::Unsupported);
+            }
             // A delivered message is processed even if the sender stops waiting.
             if network.occurs_per_mille(network.inner.lock().faults.duplicated_per_mille) {
                 let (group, envelope, network) = (group.clone(), envelope.clone(), network.clone());

@@ -21,11 +21,13 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::candidacy::{hide_log_position, is_blocked};
+use crate::election::ElectionFlags;
 use crate::error::Malformed;
 use crate::group_id::{GroupIdStore, PeerState};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX};
@@ -62,6 +64,7 @@ pub(crate) struct Network {
     pub(crate) contacts: Contacts,
     /// Notified when a candidate with a shorter log refuses its vote to this member; see [`is_blocked`].
     pub(crate) blocked: Arc<Notify>,
+    pub(crate) election: Arc<ElectionFlags>,
 }
 
 impl Network {
@@ -97,6 +100,48 @@ impl Network {
     pub(crate) async fn describe(&self, address: &str, to: Option<MemberId>) -> Result<PeerState, String> {
         let reply = self.call(address, CallKind::Describe, to, Bytes::new()).await?;
         wire::decode(&reply).map_err(|e| e.to_string())
+    }
+
+    /// Sends a request that openraft does not know to a member, and records whether it answered.
+    pub(crate) async fn request<T: DeserializeOwned>(
+        &self,
+        member: u64,
+        address: &str,
+        kind: CallKind,
+        request: &(impl Serialize + Sync),
+        timeout: Duration,
+    ) -> Result<T, TransportError> {
+        let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
+        let envelope = self.envelope(Some(MemberId(member)), wire::encode(request).map_err(malformed)?);
+        let response =
+            tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
+        let response = response.unwrap_or(Err(TransportError::TimedOut));
+        let error = response.as_ref().err().filter(|error| **error != TransportError::Unsupported);
+        self.record_result(member, address, error);
+        wire::decode(&response?).map_err(malformed)
+    }
+
+    /// Records the result of a call. A rejection is logged once, when it first occurs. An unresponsive peer
+    /// is not logged here; its own log has the cause.
+    fn record_result(&self, member: u64, address: &str, error: Option<&TransportError>) {
+        let mut contacts = self.contacts.lock();
+        let contact = contacts.entry(member).or_insert(Contact { last_contact: None, problem: None });
+        match error {
+            None => *contact = Contact { last_contact: Some(self.clock.monotonic()), problem: None },
+            Some(error) => {
+                let problem = error.to_string();
+                if matches!(error, TransportError::Refused(_)) && contact.problem.as_ref() != Some(&problem) {
+                    tracing::warn!(
+                        group = self.group,
+                        member,
+                        address,
+                        problem,
+                        "request rejected by member"
+                    );
+                }
+                contact.problem = Some(problem);
+            }
+        }
     }
 
     /// Capped exponential backoff with jitter, so that members that failed together do not retry together.
@@ -179,28 +224,8 @@ impl PeerClient {
         response.map_err(|e| CallError::Unreachable(Unreachable::new(&e)))
     }
 
-    /// Records the result of a call. A rejection is logged once, when it first occurs. An unresponsive peer
-    /// is not logged here; its own log has the cause.
     fn record_result(&self, error: Option<&TransportError>) {
-        let mut contacts = self.network.contacts.lock();
-        let contact = contacts.entry(self.target).or_insert(Contact { last_contact: None, problem: None });
-        match error {
-            None => *contact = Contact { last_contact: Some(self.network.clock.monotonic()), problem: None },
-            Some(error) => {
-                let problem = error.to_string();
-                if matches!(error, TransportError::Refused(_)) && contact.problem.as_ref() != Some(&problem) {
-                    let (group, member) = (&self.network.group, self.target);
-                    tracing::warn!(
-                        group,
-                        member,
-                        address = self.address,
-                        problem,
-                        "request rejected by member"
-                    );
-                }
-                contact.problem = Some(problem);
-            }
-        }
+        self.network.record_result(self.target, &self.address, error);
     }
 
     async fn send_snapshot(

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::RPC_STREAM_DEPTH;
+use openraft::raft::AppendEntriesResponse;
 use openraft::storage::Snapshot;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -16,10 +18,11 @@ use crate::limits::{
     RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_KEEPALIVE, RAFT_SNAPSHOT_STALL_TIMEOUT,
 };
 use crate::members::Members;
+use crate::pre_vote::VoterState;
 use crate::snapshot::{SnapshotDir, Snapshots};
 use crate::transfer::{self, ReceivedSnapshot};
 use crate::transport::{Acks, CallKind, Envelope, IncomingParts, SnapshotAck, SnapshotPart, TransportError};
-use crate::types::Raft;
+use crate::types::{Raft, Vote};
 use crate::wire::{self, JoinRequest, SnapshotHeader};
 
 /// Handles the messages sent to one member.
@@ -117,8 +120,17 @@ impl Receiver {
                 let raft = self.raft.clone();
                 let work = async move { raft.append_entries(request).await };
                 let response = run_to_completion((guard, permit), work).await?;
-                Ok(wire::encode(&response.map_err(|e| Rejection::Stopped(e.to_string()))?)?)
+                let response = response.map_err(|e| Rejection::Stopped(e.to_string()))?;
+                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                    self.members.election.hears_leader.store(true, Ordering::Relaxed);
+                }
+                Ok(wire::encode(&response)?)
             }
+            CallKind::PreVote => {
+                let state = self.voter_state(&envelope).await?;
+                Ok(wire::encode(&state.grants(wire::decode(&envelope.body)?, self.members.election_max))?)
+            }
+            CallKind::TakeOver => Ok(wire::encode(&self.take_over(&envelope).await?)?),
             CallKind::Vote => {
                 let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode(&envelope.body)?;
@@ -131,13 +143,33 @@ impl Receiver {
         }
     }
 
+    /// Checks the sender's group id, and reads this member's state.
+    async fn voter_state(&self, envelope: &Envelope) -> Result<VoterState, Rejection> {
+        let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
+        let permit = Permits::acquire(&self.permits.others, Rejection::Backlogged)?;
+        let raft = self.raft.clone();
+        let state = run_to_completion((guard, permit), async move { VoterState::read(&raft).await }).await?;
+        state.map_err(|e| Rejection::Stopped(e.to_string()))
+    }
+
+    /// Campaigns without a pre-vote, if the sender is still this member's leader. Returns whether it did.
+    async fn take_over(&self, envelope: &Envelope) -> Result<bool, Rejection> {
+        let leaders_vote: Vote = wire::decode(&envelope.body)?;
+        if self.voter_state(envelope).await?.vote != leaders_vote || !self.members.election.may_campaign() {
+            return Ok(false);
+        }
+        tracing::info!(group = self.group, from = %envelope.from, "taking over leadership");
+        self.raft.trigger().elect().await.map_err(|e| Rejection::Stopped(e.to_string()))?;
+        Ok(true)
+    }
+
     fn describe(&self) -> PeerState {
         let metrics = self.raft.server_metrics();
         let current = metrics.borrow();
         let members = current.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone()));
         let members: std::collections::BTreeMap<u64, String> = members.collect();
-        let leader =
-            current.current_leader.and_then(|id| members.get(&id).map(|address| (id, address.clone())));
+        let leader = self.members.election.live_leader(self.member, current.current_leader);
+        let leader = leader.and_then(|id| members.get(&id).map(|address| (id, address.clone())));
         PeerState {
             member: self.member.0,
             address: self.address.clone(),

@@ -24,6 +24,7 @@ use crate::bootstrap::Bootstrapper;
 use crate::candidacy::restart_blocked_elections;
 use crate::compaction::LogCompactor;
 use crate::config::GroupConfig;
+use crate::election::{ElectionFlags, ElectionTimer, connect_to_members};
 use crate::error::StartError;
 use crate::group::{Group, Inner, stop_threads, sync_periodically};
 use crate::group_id::{BootstrapRecord, GroupId, GroupIdStore};
@@ -75,7 +76,7 @@ async fn start_raft(
     machine: Box<dyn StateMachine>,
     deps: &GroupDeps,
 ) -> Result<Components, StartError> {
-    let raft_config = raft_config(config)?;
+    let raft_config = Arc::new(raft_config(config)?);
     let opened = {
         let (config, disk, random) = (config.clone(), deps.disk.clone(), deps.random.clone());
         let blocking_disk = disk.clone();
@@ -85,7 +86,8 @@ async fn start_raft(
     let Opened { lock, log, applier, member, group_id_store, snapshots, is_new } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
     let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
-    let raft_config = Arc::new(openraft::Config { enable_elect: !has_state_without_group_id, ..raft_config });
+    let election =
+        ElectionFlags { awaits_group: has_state_without_group_id.into(), ..ElectionFlags::default() };
     let (group_id_store, contacts) = (Arc::new(group_id_store), Contacts::default());
     let network = Network {
         cluster: config.cluster,
@@ -97,6 +99,7 @@ async fn start_raft(
         clock: deps.clock.clone(),
         contacts: contacts.clone(),
         blocked: Arc::default(),
+        election: Arc::new(election),
     };
     let store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
     let raft = match snapshot_purged_entries(&log, &snapshots, &applier).await {
@@ -353,6 +356,7 @@ fn assemble(
         contacts: contacts.clone(),
         clock: network.clock.clone(),
         election_max: config.election_max,
+        election: network.election.clone(),
     };
     let batch_delay = Arc::new(BatchDelay::new());
     let proposer = Proposer {
@@ -393,10 +397,20 @@ fn assemble(
         snapshots,
         permits: Permits::default(),
     };
-    let proposer = tokio::spawn(proposer.run(proposal_queue));
+    let election_timer = ElectionTimer {
+        raft: raft.clone(),
+        network: network.clone(),
+        heartbeat: config.heartbeat,
+        election_min: config.election_min,
+        election_max: config.election_max,
+    };
+    let (running, proposer_running) = watch::channel(());
+    let proposer = tokio::spawn(proposer.run(proposal_queue).map(move |()| drop(running)));
     let mut tasks = vec![
         tokio::spawn(confirm_reads(name.clone(), raft.clone(), ready.clone(), read_queue)),
         tokio::spawn(leadership.watch()),
+        tokio::spawn(election_timer.run()),
+        tokio::spawn(connect_to_members(raft.clone(), network.clone())),
         tokio::spawn(restart_blocked_elections(name.clone(), raft.clone(), network.blocked.clone())),
         tokio::spawn(compactor.watch()),
     ];
@@ -421,6 +435,8 @@ fn assemble(
         batch_delay,
         reads: Mutex::new(Some(reads)),
         proposer: Mutex::new(Some(proposer)),
+        proposer_running,
+        has_resigned: false.into(),
         tasks,
         lock: Mutex::new(Some(lock)),
     };
@@ -441,6 +457,8 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_every_entries),
         // Disable openraft's own purging. `LogCompactor` decides what to purge.
         max_in_snapshot_log_to_keep: u64::MAX,
+        // `ElectionTimer` starts the elections.
+        enable_elect: false,
         ..openraft::Config::default()
     };
     raft.validate().map_err(|e| StartError::Config(format!("group {}: {e}", config.name)))

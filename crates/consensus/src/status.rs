@@ -129,7 +129,7 @@ impl Group {
         GroupStatus {
             member: inner.member,
             leading: inner.ready.borrow().is_some(),
-            leader: current.current_leader.map(MemberId),
+            leader: leader.as_ref().map(|leader| leader.member),
             leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
             group_id: inner.receiver.group_id_store.id(),
             bootstrap_wait: inner.wait_reason.borrow().clone(),

@@ -20,6 +20,10 @@ pub enum CallKind {
     Append,
     /// A candidate's vote request.
     Vote,
+    /// Asks whether the receiver would vote for the sender.
+    PreVote,
+    /// A stopping leader asks the receiver to campaign immediately.
+    TakeOver,
     /// Asks for the receiver's id and bootstrap state.
     Describe,
     /// Asks the receiver to promise to join the group that is being bootstrapped.
@@ -101,6 +105,9 @@ pub enum TransportError {
     /// The request arrived and was rejected.
     #[error("{0}")]
     Refused(Failure),
+    /// The receiver runs a release that does not have this call.
+    #[error("the member does not support this call; upgrade it")]
+    Unsupported,
 }
 
 impl From<Failure> for TransportError {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use hay_common::ids::MemberId;
@@ -124,7 +125,7 @@ impl Bootstrapper {
         let bootstrap = BootstrapRecord { id: GroupId(self.random.u128()), members };
         let mut record = self.group_id_store.lock().await;
         self.group_id_store.persist(&mut record, bootstrap).await?;
-        self.raft.runtime_config().elect(true);
+        self.network.election.awaits_group.store(false, Ordering::Relaxed);
         Ok(())
     }
 

@@ -89,6 +89,17 @@ impl Raft for RaftEndpoint {
         self.call(CallKind::Vote, request).await
     }
 
+    async fn pre_vote(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+        self.call(CallKind::PreVote, request).await
+    }
+
+    async fn take_over(
+        &self,
+        request: Request<v1::RaftEnvelope>,
+    ) -> Result<Response<v1::RaftAnswer>, Status> {
+        self.call(CallKind::TakeOver, request).await
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::RaftSnapshotPart>>,

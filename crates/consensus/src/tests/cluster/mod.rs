@@ -8,6 +8,7 @@
 mod bootstrap;
 mod checker;
 mod disks;
+mod elections;
 mod failover;
 mod forced_recovery;
 mod grpc;
