@@ -1,16 +1,55 @@
 # Prometheus alerting rules. The `read` annotation of each alert names its runbook.
-# Scrape the --operations ports as job `haystore`; docs/operations/kubernetes.md has an example.
+# Scrape the --operations ports as job `haystore`, and tell clusters apart by the label `namespace`; see
+# docs/operations/monitoring.md. The Helm chart installs the same rules, limited to its namespace.
 groups:
   - name: haystore
     rules:
+      # The clusters that should be running. A pod without an address has no `up` series, so the rules for
+      # absent processes compare with this. A cluster that was removed is forgotten after a day.
+      - record: haystore:cluster
+        expr: group by (namespace) (last_over_time(hay_role_info[1d]))
+      - alert: HaystoreMetricsAbsent
+        expr: absent(hay_role_info)
+        for: 10m
+        annotations: {summary: "Prometheus receives no metrics from Haystore", read: "docs/operations/monitoring.md#scraping"}
       - alert: HaystorePartDoesNotAnswer
         expr: up{job="haystore"} == 0
         for: 5m
         annotations: {summary: "{{ $labels.instance }} is down or unreachable", read: "docs/operations/troubleshooting.md#find-the-cause"}
-      - alert: HaystoreNoFilerLeads
-        expr: (max(hay_filer_contents_owned) or vector(0)) == 0
+      - alert: HaystoreRoleAbsent
+        expr: |
+          (
+            label_replace(haystore:cluster, "role", "master", "", "")
+            or label_replace(haystore:cluster, "role", "volume-server", "", "")
+            or label_replace(haystore:cluster, "role", "filer", "", "")
+            or label_replace(haystore:cluster, "role", "gateway", "", "")
+          ) unless on (namespace, role) hay_role_info
+        for: 5m
+        annotations: {summary: "No {{ $labels.role }} is running", read: "docs/operations/troubleshooting.md#find-the-cause"}
+      - alert: HaystoreMembersAbsent
+        expr: max by (namespace, group) (hay_raft_voters) - sum by (namespace, group) (hay_raft_is_voter) > 0
+        for: 10m
+        annotations: {summary: "{{ $value }} voting members of the {{ $labels.group }} group are not running", read: "docs/operations/masters-and-filers.md#replace-a-member"}
+      - alert: HaystoreNoMasterLeads
+        expr: haystore:cluster unless on (namespace) hay_leader{role="master"} == 1
         for: 3m
-        annotations: {summary: "The filers have no leader, so reads and writes fail (also fires while the cluster is empty)", read: "docs/operations/masters-and-filers.md#no-quorum"}
+        annotations: {summary: "The masters have no leader, so no volumes are created or repaired", read: "docs/operations/masters-and-filers.md#no-quorum"}
+      - alert: HaystoreNoFilerLeads
+        expr: haystore:cluster unless on (namespace) hay_leader{role="filer"} == 1
+        for: 3m
+        annotations: {summary: "The filers have no leader, so reads and writes fail", read: "docs/operations/masters-and-filers.md#no-quorum"}
+      - alert: HaystoreFrequentElections
+        expr: max by (namespace, group) (hay_raft_term) - max by (namespace, group) (hay_raft_term offset 15m) > 20
+        for: 5m
+        annotations: {summary: "The {{ $labels.group }} group held {{ $value }} elections in 15 minutes; check its network and disks", read: "docs/operations/troubleshooting.md#find-the-cause"}
+      - alert: HaystoreVolumeServersDown
+        expr: max by (namespace) (hay_master_volume_servers{state="down"}) > 0
+        for: 10m
+        annotations: {summary: "{{ $value }} volume servers are down", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
+      - alert: HaystoreVolumesUnreadable
+        expr: max by (namespace) (hay_master_volumes_unreadable) > 0
+        for: 5m
+        annotations: {summary: "{{ $value }} volumes have no intact replica, so some files cannot be read", read: "docs/operations/volume-servers.md#a-volume-has-no-intact-replica"}
       - alert: HaystoreVolumesLackCopies
         expr: hay_master_volumes_under_replicated > 0
         for: 15m
@@ -24,7 +63,7 @@ groups:
         for: 1m
         annotations: {summary: "Filer {{ $labels.instance }} refuses writes: its free disk space is below the reserve", read: "docs/operations/space.md#a-filer-is-full"}
       - alert: HaystoreRequestsFail
-        expr: sum(rate(hay_http_requests_total{status="5xx"}[2m])) > 0
+        expr: sum by (namespace) (rate(hay_http_requests_total{status="5xx"}[2m])) > 0
         for: 5m
         annotations: {summary: "Requests are failing with 5xx errors; check for full disks and unreachable processes", read: "docs/operations/troubleshooting.md#find-the-cause"}
       - alert: HaystoreDiskFails
@@ -50,3 +89,22 @@ groups:
         expr: increase(hay_rpc_auth_failures_total[15m]) > 0
         for: 15m
         annotations: {summary: "Calls to {{ $labels.instance }} fail authentication: wrong cluster key or clock skew", read: "docs/operations/troubleshooting.md#authentication-failures-between-processes"}
+      - alert: HaystoreJobFails
+        expr: hay_jobs_failing > 0
+        for: 30m
+        annotations: {summary: "The background job {{ $labels.name }} keeps failing on {{ $labels.instance }}", read: "docs/operations/monitoring.md#background-jobs"}
+      # The second condition exempts clusters that take no backups.
+      - alert: HaystoreBackupOld
+        expr: |
+          time() - max by (namespace) (hay_filer_backup_timestamp_seconds) > 36 * 3600
+          and max by (namespace) (max_over_time(hay_filer_backup_timestamp_seconds[7d])) > 0
+        for: 30m
+        annotations: {summary: "No metadata backup from the last 36 hours exists", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+      - alert: HaystoreCertificateExpires
+        expr: hay_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 15m
+        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 7 days left", read: "docs/operations/monitoring.md#certificates"}
+      - alert: HaystoreCertificateReloadFails
+        expr: rate(hay_tls_reload_failures_total[5m]) > 0
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }} cannot load its new {{ $labels.certificate }} certificate and still uses the old one", read: "docs/operations/monitoring.md#certificates"}

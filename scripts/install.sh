@@ -28,7 +28,8 @@ mkdir -p "$share/bash-completion/completions" "$share/zsh/vendor-completions" "$
 "$hay" completions fish >"$share/fish/vendor_completions.d/hay.fish"
 
 install -D -m 644 -t "$share/doc/haystore" "$source/README.md" "$source/LICENSE"
-install -D -m 644 -t "$share/doc/haystore/examples" "$source"/deploy/*.toml "$source/deploy/alerts.yaml"
+install -D -m 644 -t "$share/doc/haystore/examples" "$source"/deploy/*.toml "$source/deploy/alerts.yaml" \
+    "$source/deploy/helm/haystore/files/dashboard.json"
 install -D -m 644 "$source/deploy/systemd/haystore.default" "$share/doc/haystore/examples/haystore.default"
 install -D -m 644 "$source/deploy/systemd/haystore.sysusers" "$root/lib/sysusers.d/haystore.conf"
 mkdir -p "$root/lib/systemd/system"

@@ -156,12 +156,20 @@ impl JobBoard {
 }
 
 async fn repeat<J: Job>(mut job: J, progress: Progress, clock: SharedClock) {
+    // The label is not `job`, which Prometheus sets itself.
+    let runs_total = metrics::counter!("hay_job_runs_total", "name" => J::NAME);
+    let failures_total = metrics::counter!("hay_job_failures_total", "name" => J::NAME);
+    // A count instead of a flag, because each tier directory of a process runs its own jobs.
+    let failing = metrics::gauge!("hay_jobs_failing", "name" => J::NAME);
     let mut failures = 0u32;
     loop {
         progress.set_state(BackgroundJobState::Busy);
         let next = match job.run(&progress).await.map_err(|error| error.to_string()) {
             Ok(next) => next,
             Err(error) => {
+                runs_total.increment(1);
+                failures_total.increment(1);
+                failing.increment(u8::from(failures == 0));
                 failures = failures.saturating_add(1);
                 // A lasting fault is logged once. `hay job list` shows it until it ends.
                 if progress.record_failure(&error) {
@@ -173,8 +181,10 @@ async fn repeat<J: Job>(mut job: J, progress: Progress, clock: SharedClock) {
         };
         if failures > 0 {
             tracing::info!(job = J::NAME, failures, "background job recovered");
+            failing.decrement(1);
             failures = 0;
         }
+        runs_total.increment(u64::from(!matches!(next, Next::Standby(_))));
         progress.record_success(next, clock.wall_ms());
         match next {
             Next::Continue => tokio::task::yield_now().await,

@@ -1,10 +1,14 @@
-//! Metric descriptions and the list of background jobs.
+//! Metric descriptions, the metrics behind the alerts, and the list of background jobs.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use hay_common::metric_catalog::{DEPRECATED_NAMES, help_texts};
 
-use crate::harness::{Cluster, START_TIMEOUT, Topology, eventually, exclusive_permit, hay, shared_server};
+use crate::harness::{
+    Cluster, Metrics, RawConnection, START_TIMEOUT, Server, StartOptions, Topology, cluster_permit,
+    eventually, exclusive_permit, free_address, hay, shared_server,
+};
 use crate::rules::product_code;
 
 #[test]
@@ -33,6 +37,85 @@ fn scraped_metrics_have_help_texts_and_deprecated_names() {
     for name in ["hay_http_requests_in_flight", "hay_http_requests_in_work"] {
         assert!(text.lines().any(|line| line.starts_with(name)), "{name} is missing:\n{text}");
     }
+}
+
+/// Fetches the metrics of an operations port, without a token.
+fn scrape(address: SocketAddr) -> String {
+    RawConnection::exchange(address, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap().text()
+}
+
+/// Waits until each of `samples` is a line in the metrics of one of the operations ports.
+fn wait_for_samples(addresses: &[SocketAddr], samples: &[&str]) {
+    eventually("the samples appear", START_TIMEOUT, || {
+        let text: String = addresses.iter().copied().map(scrape).collect();
+        let missing = samples.iter().find(|sample| !text.lines().any(|line| line == **sample));
+        missing.map_or(Ok(()), |sample| Err(format!("{sample} is missing:\n{text}")))
+    });
+}
+
+#[test]
+fn single_server_reports_roles_leaders_and_backups_on_its_operations_port() {
+    let address = free_address();
+    let args = vec![format!("--operations={address}")];
+    let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
+    wait_for_samples(
+        &[address],
+        &[
+            r#"hay_role_info{role="volume-server"} 1"#,
+            r#"hay_role_info{role="gateway"} 1"#,
+            r#"hay_leader{role="master"} 1"#,
+            r#"hay_leader{role="filer"} 1"#,
+            r#"hay_jobs_failing{name="planner"} 0"#,
+            "hay_filer_backup_timestamp_seconds 0",
+            "hay_gateway_spills_total 0",
+            "hay_rpc_auth_failures_total 0",
+        ],
+    );
+    let credentials = server.credentials();
+    let environment = [("HAY_CREDENTIALS", credentials.to_str().unwrap()), ("HAY_SERVER", &server.url())];
+    hay(&["filer", "backup", "--into-volumes"], &environment).ok();
+    eventually("the backup and the capacity are reported", START_TIMEOUT, || {
+        let metrics = Metrics::parse(&scrape(address));
+        let values =
+            ["hay_filer_backup_timestamp_seconds", "hay_tier_capacity_bytes"].map(|name| metrics.sum(name));
+        if values.iter().all(|value| *value > 0.0) { Ok(()) } else { Err(format!("{values:?}")) }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_show_a_dead_volume_server_and_a_lost_quorum() {
+    let _permit = cluster_permit().await;
+    let topology = Topology { masters: 3, filers: 1, gateways: 1, on_postgres: true, ..Topology::FILERS };
+    let mut cluster = Cluster::start(topology).await;
+    let (names, filer) = (cluster.names("master"), cluster.names("filer").remove(0));
+    let masters: Vec<_> = names.iter().map(|name| cluster.process(name).operations_address).collect();
+    let filer = cluster.process(&filer).operations_address;
+    wait_for_samples(&[filer], &[r#"hay_role_info{role="filer"} 1"#, r#"hay_leader{role="filer"} 1"#]);
+    assert!(!scrape(filer).contains("hay_raft_voters"), "filers on PostgreSQL need no quorum");
+
+    cluster.process("volume-server-1").kill();
+    wait_for_samples(
+        &masters,
+        &[r#"hay_leader{role="master"} 1"#, r#"hay_master_volume_servers{state="down"} 1"#],
+    );
+
+    // The leader is the survivor that could wrongly go on reporting itself as one.
+    let leads = |address: &SocketAddr| Metrics::parse(&scrape(*address)).sum("hay_leader") > 0.0;
+    let leader = eventually("a master leads", START_TIMEOUT, || {
+        masters.iter().position(leads).ok_or_else(|| "no leader".to_owned())
+    });
+    for name in names.iter().filter(|name| **name != names[leader]) {
+        cluster.process(name).kill();
+    }
+    wait_for_samples(
+        &[masters[leader]],
+        &[
+            r#"hay_leader{role="master"} 0"#,
+            r#"hay_raft_voters{group="master"} 3"#,
+            r#"hay_raft_is_voter{group="master"} 1"#,
+            r#"hay_master_volume_servers{state="down"} 0"#,
+        ],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

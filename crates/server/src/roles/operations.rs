@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use hay_common::limits::HTTP_HEADER_TIMEOUT;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -35,6 +35,18 @@ pub async fn serve(
     metrics: PrometheusHandle,
     ready: Ready,
 ) -> anyhow::Result<()> {
+    serve_with_read_check(flags, role, metrics, ready.clone(), ready).await
+}
+
+/// Like [`serve`], with a separate check for `/readyz?for=reads`.
+pub async fn serve_with_read_check(
+    flags: &ProcessFlags,
+    role: &'static str,
+    metrics: PrometheusHandle,
+    ready: Ready,
+    ready_to_read: Ready,
+) -> anyhow::Result<()> {
+    crate::gauges::publish_role(role);
     let upkeep = metrics.clone();
     tokio::spawn(async move {
         loop {
@@ -43,13 +55,17 @@ pub async fn serve(
         }
     });
     let Some(address) = flags.operations else { return Ok(()) };
-    let listener = bind(address).await?;
-    let handler = Handler { role, metrics, ready };
-    tokio::spawn(accept(listener, handler));
+    tokio::spawn(accept(bind(address).await?, Handler { role, metrics, ready, ready_to_read }));
     Ok(())
 }
 
-async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
+/// Serves HTTP on `listener` until the process exits.
+pub fn serve_on(listener: TcpListener, role: &'static str, metrics: PrometheusHandle, ready: Ready) {
+    tokio::spawn(accept(listener, Handler { role, metrics, ready_to_read: ready.clone(), ready }));
+}
+
+/// Opens the operations port.
+pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     if !address.ip().is_loopback() {
         tracing::warn!(%address, "operations port is exposed without authentication or TLS");
     }
@@ -63,6 +79,7 @@ struct Handler {
     role: &'static str,
     metrics: PrometheusHandle,
     ready: Ready,
+    ready_to_read: Ready,
 }
 
 async fn accept(listener: TcpListener, handler: Handler) {
@@ -89,7 +106,7 @@ async fn accept(listener: TcpListener, handler: Handler) {
 async fn handle_connection(stream: TcpStream, handler: Handler) {
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
-        async move { Ok::<_, Infallible>(handler.handle(request.method(), request.uri().path()).await) }
+        async move { Ok::<_, Infallible>(handler.handle(request.method(), request.uri()).await) }
     });
     // One request per connection, so that idle clients cannot hold permits.
     let connection = hyper::server::conn::http1::Builder::new()
@@ -103,10 +120,13 @@ async fn handle_connection(stream: TcpStream, handler: Handler) {
 }
 
 impl Handler {
-    async fn handle(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
-        match (method, path) {
+    async fn handle(&self, method: &Method, uri: &Uri) -> Response<Full<Bytes>> {
+        match (method, uri.path()) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n".into()),
-            (&Method::GET | &Method::HEAD, "/readyz") => self.readiness(),
+            (&Method::GET | &Method::HEAD, "/readyz") => match uri.query() {
+                Some("for=reads") => self.readiness(&self.ready_to_read),
+                _ => self.readiness(&self.ready),
+            },
             (&Method::GET | &Method::HEAD, "/metrics") => self.render_metrics().await,
             _ => text(
                 StatusCode::NOT_FOUND,
@@ -115,8 +135,8 @@ impl Handler {
         }
     }
 
-    fn readiness(&self) -> Response<Full<Bytes>> {
-        let reason = (self.ready)().err();
+    fn readiness(&self, check: &Ready) -> Response<Full<Bytes>> {
+        let reason = check().err();
         let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let not_ready: Vec<_> = reason.iter().map(|reason| (self.role, reason)).collect();
         let body = serde_json::json!({ "ready": reason.is_none(), "not_ready": not_ready }).to_string();

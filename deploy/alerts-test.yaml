@@ -1,0 +1,256 @@
+# Tests of alerts.yaml; scripts/check-alerts.sh runs them. Samples are a minute apart. `stale` ends a series, as
+# Prometheus does when a target disappears. Most tests list every alert that has fired so far.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: An empty single server is healthy, and so is a cluster whose filers use PostgreSQL
+    interval: 1m
+    input_series:
+      - &healthy0 {series: 'hay_role_info{role="master"}', values: 1x480}
+      - &healthy1 {series: 'hay_role_info{role="volume-server"}', values: 1x480}
+      - &healthy2 {series: 'hay_role_info{role="filer"}', values: 1x480}
+      - &healthy3 {series: 'hay_role_info{role="gateway"}', values: 1x480}
+      - &healthy4 {series: 'hay_leader{role="master"}', values: 1x480}
+      - &healthy5 {series: 'hay_leader{role="filer"}', values: 1x480}
+      - {series: 'up{job="haystore"}', values: 1x60}
+      - {series: 'hay_filer_contents_owned', values: 0x60}
+      # Filers on PostgreSQL have a leader but no Raft metrics, so one of them may leave.
+      - {series: 'hay_role_info{instance="filer-1", role="filer"}', values: 1x9 stale}
+      - {series: 'hay_leader{instance="filer-1", role="filer"}', values: 0x9 stale}
+    promql_expr_test:
+      - expr: &fired group without (alertstate, job) (last_over_time(ALERTS{alertstate="firing"}[7d]))
+        eval_time: 1h
+        exp_samples: []
+
+  - name: Two of three masters and both gateways lose their addresses, beside a healthy cluster
+    interval: 1m
+    input_series:
+      - {series: 'hay_role_info{namespace="b", role="master"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="volume-server"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="filer"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="gateway"}', values: 1x60}
+      - {series: 'hay_leader{namespace="b", role="master"}', values: 1x60}
+      - {series: 'hay_leader{namespace="b", role="filer"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="a", instance="master-0", role="master"}', values: 1x60}
+      - {series: 'hay_raft_voters{namespace="a", instance="master-0", group="master"}', values: 3x60}
+      - {series: 'hay_raft_is_voter{namespace="a", instance="master-0", group="master"}', values: 1x60}
+      - {series: 'hay_leader{namespace="a", instance="master-0", role="master"}', values: 1x9 0x50}
+      - {series: 'hay_role_info{namespace="a", instance="master-1", role="master"}', values: 1x9 stale}
+      - {series: 'hay_raft_voters{namespace="a", instance="master-1", group="master"}', values: 3x9 stale}
+      - {series: 'hay_raft_is_voter{namespace="a", instance="master-1", group="master"}', values: 1x9 stale}
+      - {series: 'hay_leader{namespace="a", instance="master-1", role="master"}', values: 0x9 stale}
+      - {series: 'hay_role_info{namespace="a", instance="master-2", role="master"}', values: 1x9 stale}
+      - {series: 'hay_raft_voters{namespace="a", instance="master-2", group="master"}', values: 3x9 stale}
+      - {series: 'hay_raft_is_voter{namespace="a", instance="master-2", group="master"}', values: 1x9 stale}
+      - {series: 'hay_leader{namespace="a", instance="master-2", role="master"}', values: 0x9 stale}
+      - {series: 'hay_role_info{namespace="a", instance="gateway-0", role="gateway"}', values: 1x9 stale}
+      - {series: 'hay_role_info{namespace="a", instance="gateway-1", role="gateway"}', values: 1x9 stale}
+      - {series: 'hay_role_info{namespace="a", instance="volume-server-0", role="volume-server"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="a", instance="filer-0", role="filer"}', values: 1x60}
+      - {series: 'hay_leader{namespace="a", instance="filer-0", role="filer"}', values: 1x60}
+      - {series: 'up{namespace="a", instance="master-0", job="haystore"}', values: 1x60}
+      - {series: 'up{namespace="a", instance="master-1", job="haystore"}', values: 1x9 stale}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 12m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="HaystoreNoMasterLeads", namespace="a"}', value: 1}
+      - expr: *fired
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="HaystoreNoMasterLeads", namespace="a"}', value: 1}
+          - {labels: '{alertname="HaystoreRoleAbsent", namespace="a", role="gateway"}', value: 1}
+          - {labels: '{alertname="HaystoreMembersAbsent", namespace="a", group="master"}', value: 1}
+    alert_rule_test:
+      - alertname: HaystoreMembersAbsent
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {namespace: a, group: master}
+            exp_annotations:
+              summary: 2 voting members of the master group are not running
+              read: docs/operations/masters-and-filers.md#replace-a-member
+
+  - name: A whole cluster disappears, beside a healthy one
+    interval: 1m
+    input_series:
+      - {series: 'hay_role_info{namespace="b", role="master"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="volume-server"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="filer"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="b", role="gateway"}', values: 1x60}
+      - {series: 'hay_leader{namespace="b", role="master"}', values: 1x60}
+      - {series: 'hay_leader{namespace="b", role="filer"}', values: 1x60}
+      - {series: 'hay_role_info{namespace="a", role="master"}', values: 1x9 stale}
+      - {series: 'hay_role_info{namespace="a", role="volume-server"}', values: 1x9 stale}
+      - {series: 'hay_role_info{namespace="a", role="filer"}', values: 1x9 stale}
+      - {series: 'hay_role_info{namespace="a", role="gateway"}', values: 1x9 stale}
+      - {series: 'hay_leader{namespace="a", role="master"}', values: 1x9 stale}
+      - {series: 'hay_leader{namespace="a", role="filer"}', values: 1x9 stale}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HaystoreNoMasterLeads", namespace="a"}', value: 1}
+          - {labels: '{alertname="HaystoreNoFilerLeads", namespace="a"}', value: 1}
+          - {labels: '{alertname="HaystoreRoleAbsent", namespace="a", role="master"}', value: 1}
+          - {labels: '{alertname="HaystoreRoleAbsent", namespace="a", role="volume-server"}', value: 1}
+          - {labels: '{alertname="HaystoreRoleAbsent", namespace="a", role="filer"}', value: 1}
+          - {labels: '{alertname="HaystoreRoleAbsent", namespace="a", role="gateway"}', value: 1}
+
+  - name: A rolling restart takes each pod away for two minutes
+    interval: 1m
+    input_series:
+      - {series: 'hay_role_info{instance="master-0", role="master"}', values: 1x13 stale _ 1x60}
+      - {series: 'hay_raft_voters{instance="master-0", group="master"}', values: 3x13 stale _ 3x60}
+      - {series: 'hay_raft_is_voter{instance="master-0", group="master"}', values: 1x13 stale _ 1x60}
+      - {series: 'hay_leader{instance="master-0", role="master"}', values: 1x13 stale _ 0x60}
+      - {series: 'hay_role_info{instance="master-1", role="master"}', values: 1x11 stale _ 1x60}
+      - {series: 'hay_raft_voters{instance="master-1", group="master"}', values: 3x11 stale _ 3x60}
+      - {series: 'hay_raft_is_voter{instance="master-1", group="master"}', values: 1x11 stale _ 1x60}
+      - {series: 'hay_leader{instance="master-1", role="master"}', values: 0x11 stale _ 0 1x60}
+      - {series: 'hay_role_info{instance="master-2", role="master"}', values: 1x9 stale _ 1x60}
+      - {series: 'hay_raft_voters{instance="master-2", group="master"}', values: 3x9 stale _ 3x60}
+      - {series: 'hay_raft_is_voter{instance="master-2", group="master"}', values: 1x9 stale _ 1x60}
+      - {series: 'hay_leader{instance="master-2", role="master"}', values: 0x9 stale _ 0x60}
+      - {series: 'hay_role_info{role="volume-server"}', values: 1x9 stale _ 1x60}
+      - {series: 'hay_role_info{role="filer"}', values: 1x9 stale _ 1x60}
+      - {series: 'hay_role_info{role="gateway"}', values: 1x9 stale _ 1x60}
+      - {series: 'hay_leader{role="filer"}', values: 1x9 stale _ 1x60}
+      - {series: 'up{job="haystore"}', values: 1x9 stale 0 1x60}
+      - {series: 'hay_raft_term{group="master"}', values: 5x14 7x60}
+      - {series: 'hay_master_volume_servers{state="down"}', values: 0x9 1x7 0x60}
+      - {series: 'hay_master_volumes_under_replicated', values: 0x9 4x7 0x60}
+      - {series: 'hay_master_volumes_unreadable', values: 0x9 1 1 0x60}
+      - {series: 'hay_http_requests_total{status="5xx"}', values: 0x10 3x60}
+      - {series: 'hay_rpc_auth_failures_total', values: 2x9 stale _ 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: []
+
+  - name: A filer that lost its disk runs again, but does not vote
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_raft_voters{group="filer"}', values: 3x60}
+      - {series: 'hay_raft_is_voter{instance="filer-0", group="filer"}', values: 1x60}
+      - {series: 'hay_raft_is_voter{instance="filer-1", group="filer"}', values: 1x60}
+      - {series: 'hay_raft_is_voter{instance="filer-2", group="filer"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 9m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HaystoreMembersAbsent", group="filer"}', value: 1}
+
+  - name: Nothing is scraped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="other"}', values: 1x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 9m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
+
+  - name: Backups stop after the first minute, and each later attempt is released when it fails
+    interval: 1m
+    input_series:
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="never"}', values: 0x2300}
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="kept"}', values: 60x1439 86400 60x1500}
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="expired"}', values: 60x2160 0x800}
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="daily"}', values: 60x1439 86400x1500}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 36h
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
+      - expr: *fired
+        eval_time: 37h
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
+          - {labels: '{alertname="HaystoreBackupOld", namespace="kept"}', value: 1}
+          - {labels: '{alertname="HaystoreBackupOld", namespace="expired"}', value: 1}
+
+  - name: Certificates
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_tls_certificate_expiry_timestamp_seconds{certificate="gateway"}', values: 608400x90}
+      - {series: 'hay_tls_certificate_expiry_timestamp_seconds{certificate="internal"}', values: 2592000x90}
+      # A brief failure, as during a renewal, and a lasting one.
+      - {series: 'hay_tls_reload_failures_total{certificate="gateway"}', values: 0x9 2x80}
+      - {series: 'hay_tls_reload_failures_total{certificate="internal"}', values: 0x60 60+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: []
+      - expr: *fired
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="HaystoreCertificateExpires", certificate="gateway"}', value: 1}
+          - {labels: '{alertname="HaystoreCertificateReloadFails", certificate="internal"}', value: 1}
+
+  - name: Each remaining fault starts after an hour
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'up{job="haystore"}', values: 1x59 0x400}
+      - {series: 'hay_raft_term{group="master"}', values: 5x59 5+5x400}
+      - {series: 'hay_master_volume_servers{state="down"}', values: 0x59 1x400}
+      - {series: 'hay_master_volumes_unreadable', values: 0x59 1x400}
+      - {series: 'hay_master_volumes_under_replicated', values: 0x59 1x400}
+      - {series: 'hay_master_volumes_divergent', values: 0x59 1x400}
+      - {series: 'hay_filer_storage_full', values: 0x59 1x400}
+      - {series: 'hay_http_requests_total{namespace="a", status="5xx"}', values: 0x59 1+1x400}
+      - {series: 'hay_volume_failed_total', values: 0x59 1x400}
+      - {series: 'hay_volume_damaged_needles', values: 0x59 1x400}
+      - {series: 'hay_filer_gc_blocked', values: 0x59 1x400}
+      - {series: 'hay_filer_staged_bytes', values: 1000000x59 40000000x400}
+      - {series: 'hay_gateway_master_keys_unusable', values: 0x59 1x400}
+      - {series: 'hay_rpc_auth_failures_total', values: 0x59 1+1x400}
+      - {series: 'hay_jobs_failing{name="packing"}', values: 0x59 1x400}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 7h
+        exp_samples:
+          - {labels: '{alertname="HaystorePartDoesNotAnswer"}', value: 1}
+          - {labels: '{alertname="HaystoreFrequentElections", group="master"}', value: 1}
+          - {labels: '{alertname="HaystoreVolumeServersDown"}', value: 1}
+          - {labels: '{alertname="HaystoreVolumesUnreadable"}', value: 1}
+          - {labels: '{alertname="HaystoreVolumesLackCopies"}', value: 1}
+          - {labels: '{alertname="HaystoreCopiesDiffer"}', value: 1}
+          - {labels: '{alertname="HaystoreFilerIsFull"}', value: 1}
+          - {labels: '{alertname="HaystoreRequestsFail", namespace="a"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskFails"}', value: 1}
+          - {labels: '{alertname="HaystoreDamageStays"}', value: 1}
+          - {labels: '{alertname="HaystoreRoomDoesNotComeBack"}', value: 1}
+          - {labels: '{alertname="HaystoreSmallFilesWait"}', value: 1}
+          - {labels: '{alertname="HaystoreMasterKeyUnusable"}', value: 1}
+          - {labels: '{alertname="HaystoreStrangersCall"}', value: 1}
+          - {labels: '{alertname="HaystoreJobFails", name="packing"}', value: 1}
