@@ -11,7 +11,7 @@ CARGO = cargo --locked
 INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package image check test test-interop soak setup setup-tests setup-interop lint lint-scripts fmt deny
+.PHONY: help run cluster build install package image check test test-interop test-kubernetes soak setup setup-tests setup-interop lint lint-scripts fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -47,6 +47,13 @@ test-interop: setup-tests setup-interop ## Test against MinIO, Vault, Helm and p
 	@$(INTEROP) bash scripts/test.sh interop
 	@sh scripts/check-chart.sh
 
+test-kubernetes: setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
+	@sh scripts/setup-kubernetes.sh
+	@mkdir -p target/kubernetes
+	@sh scripts/image.sh --base debootstrap --binary '$(or $(HAY_BINARY),target/release/hay)' \
+		--tag haystore:test --archive target/kubernetes/image.tar
+	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
+
 soak: setup-tests setup-interop build ## Run the tests at full size, and print their timing statistics
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
@@ -67,7 +74,7 @@ lint: lint-scripts ## Run rustfmt, clippy, shellcheck and ruff
 	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
-	shellcheck .ci/run scripts/*.sh deploy/debian/post* deploy/debian/prerm
+	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
 	.cache/python/bin/ruff check --no-cache --quiet tests
 
 fmt: ## Format the Rust code

@@ -26,6 +26,7 @@ pub mod metric_catalog;
 pub mod model;
 pub mod process;
 pub mod random;
+pub mod resources;
 pub mod retry;
 pub mod space;
 pub mod staged;

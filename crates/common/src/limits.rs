@@ -49,6 +49,8 @@ pub const HTTP_CONNECTIONS_MAX: usize = 10_000;
 pub const HTTP_REQUESTS_MAX: usize = 2_048;
 /// Time limit for receiving a request's headers.
 pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Under a lower memory limit, buffers and caches are smaller than their defaults.
+pub const FULL_SIZE_MEMORY_BYTES: u64 = GIB;
 /// A gateway's total memory budget for upload buffers.
 pub const CHUNK_BUDGET_BYTES: usize = 128 * MIB;
 /// Maximum size of an archive's report of skipped files.

@@ -8,7 +8,7 @@ use anyhow::Context;
 use hay_common::limits::OPEN_FILES_TARGET;
 use hay_common::resources::MemoryLimit;
 use hay_common::telemetry::{self, LogFormat};
-use hay_filer::CACHE_SIZE_MB_DEFAULT;
+use hay_filer::server::CACHE_SIZE_MB_DEFAULT;
 use hay_proto::rpc::RequestContext;
 
 use crate::flags::LogFormatFlag;
