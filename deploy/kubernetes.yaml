@@ -131,7 +131,7 @@ spec:
             - {"mountPath":"/tmp","name":"tmp"}
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /healthz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: "/healthz", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
       volumes:
         - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
@@ -192,7 +192,7 @@ spec:
             - {"mountPath":"/tmp","name":"tmp"}
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: "/readyz", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
       volumes:
         - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
         - {"emptyDir":{},"name":"tmp"}
@@ -255,7 +255,7 @@ spec:
             - {"mountPath":"/tmp","name":"tmp"}
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: 7100}, initialDelaySeconds: 0, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: "/readyz", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
       volumes:
         - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
         - {"emptyDir":{},"name":"tmp"}
@@ -321,7 +321,7 @@ spec:
             - {"mountPath":"/tmp","name":"tmp"}
           startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /healthz, port: 7100}, initialDelaySeconds: 35, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+          readinessProbe: {httpGet: {path: "/readyz?for=reads", port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
       volumes:
         - {"name":"cluster-key","secret":{"defaultMode":288,"items":[{"key":"cluster.key","path":"cluster.key"}],"secretName":"cluster-key"}}
         - {"emptyDir":{},"name":"tmp"}

@@ -60,9 +60,6 @@ volumeServer:
   replicas: 3
   # The hot tier.
   storage: {size: 100Gi, className: ""}
-  # Rollouts and drains wait this long after a server starts, so that other pods learn its new address. It must
-  # exceed the time for which the cluster's DNS caches records.
-  readyAfterSeconds: 35
   zones:
     # Kubernetes 1.35 and later copy a node's zone label to its pods, which needs no setting. For earlier
     # versions, this reads the label at each install and upgrade. It needs permission to list nodes.

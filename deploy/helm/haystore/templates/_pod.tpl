@@ -28,7 +28,7 @@ imagePullSecrets:
 
 {{/*
 The pod template of a server. Takes (list $ SETTINGS CONTAINER). Besides the lists of _container.tpl, CONTAINER
-has `readiness` (that probe's path and delay) and may have `init` (an init container).
+has `readiness` (that probe's path) and may have `init` (an init container).
 */}}
 {{- define "haystore.pod" -}}
 {{- $root := first . }}
@@ -91,7 +91,7 @@ spec:
       {{- /* Recovery after a crash can take hours, and /healthz answers only afterwards. */}}
       startupProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 3600}
       livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
-      readinessProbe: {httpGet: {path: {{ $c.readiness.path }}, port: 7100}, initialDelaySeconds: {{ $c.readiness.delay | default 0 }}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
+      readinessProbe: {httpGet: {path: {{ quote $c.readiness }}, port: 7100}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 5}
       {{- end }}
       {{- if eq $c.role "gateway" }}
       {{- /* Keeps accepting connections until every node has removed the pod from the Service. */}}

@@ -2,16 +2,16 @@
 {{- define "haystore.restoreScript" -}}
 set -e
 if [ "$POD" != filer-0 ] || [ -e /data/filer ]; then exit 0; fi
-rm -rf /data/found
-"$@" --to=/data/found
-hay filer restore --from=/data/found --dir=/data {{- range .restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
-rm -r /data/found
+rm -rf /tmp/found
+"$@" --to=/tmp/found
+hay filer restore --from=/tmp/found --dir=/data {{- range .restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
+rm -r /tmp/found
 {{- end }}
 
 {{- if eq .Values.mode "cluster" }}
 {{- $settings := .Values.filer }}
 {{- $masters := print "--masters=" (include "haystore.masters" .) }}
-{{- $c := dict "role" "filer" "readiness" (dict "path" "/readyz") }}
+{{- $c := dict "role" "filer" "readiness" "/readyz" }}
 {{- include "haystore.clusterRole" (list . $c 7003) }}
 {{- include "haystore.add" (list $c "command" $masters (print "--gateway=" (include "haystore.url" .))) }}
 {{- if not .Values.postgresql.existingSecret }}
@@ -28,6 +28,7 @@ rm -r /data/found
 {{- include "haystore.add" (concat (list $init "command") $settings.restore.findArgs) }}
 {{- include "haystore.setEnvFromPod" (list $init "POD" "metadata.name") }}
 {{- include "haystore.add" (list $init "mounts" (dict "name" "data" "mountPath" "/data")) }}
+{{- include "haystore.mountScratch" (list $init "tmp") }}
 {{- /* An encrypted backup needs the gateways' master key. */}}
 {{- include "haystore.withExtras" (list .Values.gateway $init) }}
 {{- $_ := set $c "init" $init }}

@@ -17,7 +17,7 @@ spec:
   ports: [{name: http, port: {{ $settings.service.port }}, targetPort: 8080}]
 {{- if $isCluster }}
 {{- /* The probe is not /readyz, which fails on all gateways together while the filers elect a leader. */}}
-{{- $c := dict "role" "gateway" "readiness" (dict "path" "/healthz") }}
+{{- $c := dict "role" "gateway" "readiness" "/healthz" }}
 {{- include "haystore.clusterRole" (list . $c 8080) }}
 {{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) (print "--filers=" (include "haystore.filers" .)) "--spill-dir=/spill") }}
 {{- include "haystore.mountScratch" (list $c "spill") }}

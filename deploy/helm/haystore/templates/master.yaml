@@ -1,5 +1,5 @@
 {{- if eq .Values.mode "cluster" }}
-{{- $c := dict "role" "master" "readiness" (dict "path" "/readyz") }}
+{{- $c := dict "role" "master" "readiness" "/readyz" }}
 {{- include "haystore.clusterRole" (list . $c 7001) }}
 {{- include "haystore.add" (list $c "command" (print "--peers=" (include "haystore.masters" .)) (print "--replicas=" .Values.replicas)) }}
 {{- include "haystore.statefulSet" (list . .Values.master $c) }}

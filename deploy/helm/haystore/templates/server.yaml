@@ -1,20 +1,22 @@
 {{- /*
 `hay server` reads its key and token from its data directory. Before the first start, this puts the Secret's key
 and the token derived from it there, so that the Secret and the backup job work as they do in a cluster.
+The `format` file comes last, and marks the directory as one whose first start has not completed.
 */}}
 {{- define "haystore.seedScript" -}}
 set -e
-if [ -e /data/cluster.key ]; then exit 0; fi
+if [ -e /data/format ]; then exit 0; fi
 umask 077
 token=$(hay cluster first-token /cluster-key/cluster.key)
 printf 'server = "http://127.0.0.1:8080"\ntoken = "%s"\n' "$token" >/data/credentials.toml
-cat /cluster-key/cluster.key >/data/cluster.key.new
-sync /data/credentials.toml /data/cluster.key.new
-mv /data/cluster.key.new /data/cluster.key
+cat /cluster-key/cluster.key >/data/cluster.key
+echo '1 starting' >/data/format.new
+sync /data/credentials.toml /data/cluster.key /data/format.new /data
+mv /data/format.new /data/format
 {{- end }}
 
 {{- if eq .Values.mode "single" }}
-{{- $c := dict "role" "server" "readiness" (dict "path" "/healthz") }}
+{{- $c := dict "role" "server" "readiness" "/healthz" }}
 {{- include "haystore.add" (list $c "command" "hay" "server" "--dir=/data" "--http=0.0.0.0:8080" "--operations=0.0.0.0:7100") }}
 {{- include "haystore.add" (list $c "ports" (dict "name" "http" "containerPort" 8080) (dict "name" "operations" "containerPort" 7100)) }}
 {{- include "haystore.withHttps" (list . $c) }}

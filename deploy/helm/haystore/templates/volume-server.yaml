@@ -3,10 +3,9 @@
 {{- $zoneLabel := "topology.kubernetes.io/zone" }}
 {{- /*
 All zones share one StatefulSet, so a rollout never stops two replicas of a volume together.
-The probe is not /readyz, which fails on a full server and would block drains and rollouts. Its delay takes
-the place of minReadySeconds, which drains ignore.
+The probe ignores a full disk, which would otherwise block drains and rollouts.
 */}}
-{{- $c := dict "role" "volume-server" "readiness" (dict "path" "/healthz" "delay" $settings.readyAfterSeconds) }}
+{{- $c := dict "role" "volume-server" "readiness" "/readyz?for=reads" }}
 {{- if $settings.zones.readNodeLabels }}
 {{- $script := `[ -n "$HAY_ZONE" ] || HAY_ZONE=$(cat "/zones/$NODE") || echo "the zone of node $NODE is unknown; run helm upgrade and restart this pod" >&2; exec "$@"` }}
 {{- include "haystore.add" (list $c "command" "sh" "-c" $script "sh") }}
