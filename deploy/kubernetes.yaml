@@ -55,7 +55,7 @@ metadata:
 spec:
   type: ClusterIP
   selector: {app: haystore, role: gateway}
-  ports: [{name: http, port: 8080, targetPort: 8080}]
+  ports: [{port: 8080, targetPort: 8080}]
 ---
 apiVersion: v1
 kind: Service

@@ -15,11 +15,14 @@ need() {
     shift
     "$@" >/dev/null 2>&1 || packages="$packages $package"
 }
+need buildah command -v buildah
 need catatonit command -v catatonit
 need conntrack command -v conntrack
+need debootstrap command -v debootstrap
 need iproute2 command -v ip
 need iptables command -v iptables
 need mount command -v mount
+need openssl command -v openssl
 need python3 command -v python3
 need runc command -v runc
 need tcpdump command -v tcpdump

@@ -13,8 +13,11 @@ metadata:
 spec:
   type: {{ $settings.service.type }}
   selector: {{ include "haystore.selector" (ternary "gateway" "server" $isCluster) }}
-  {{- /* The target is a number, because the pods of earlier manifests have no named ports. */}}
-  ports: [{name: http, port: {{ $settings.service.port }}, targetPort: 8080}]
+  {{- /*
+  The ports are unnamed, as in earlier manifests. While a port is being renamed, kube-proxy finds no endpoints
+  for it and refuses connections.
+  */}}
+  ports: [{port: {{ $settings.service.port }}, targetPort: 8080}]
 {{- if $isCluster }}
 {{- /* The probe is not /readyz, which fails on all gateways together while the filers elect a leader. */}}
 {{- $c := dict "role" "gateway" "readiness" "/healthz" }}

@@ -22,5 +22,5 @@ spec:
   rules:
     - host: {{ quote $ingress.host }}
       http:
-        paths: [{path: /, pathType: Prefix, backend: {service: {name: gateway, port: {name: http}}}}]
+        paths: [{path: /, pathType: Prefix, backend: {service: {name: gateway, port: {number: {{ .Values.gateway.service.port }}}}}}]
 {{- end }}

@@ -1,0 +1,200 @@
+"""The scenarios, in the order in which they run on one release. Each starts and ends with a healthy cluster."""
+
+import json
+import time
+from dataclasses import dataclass
+
+from capture import capture
+from load import MARKER, SIZE_WEIGHTS, Client, File, Ledger, Load, verify
+from release import TIMEOUT_SECONDS, CommandError, Release, is_ready, wait_for
+
+# After a node dies, requests to a live gateway must succeed again within this time.
+RECOVERY_SECONDS_MAX = 10
+# A rollout of three members replaces the leader at most three times, and a vote may be split.
+ELECTIONS_PER_ROLLOUT_MAX = 6
+
+
+@dataclass
+class Context:
+    release: Release
+    ledger: Ledger
+
+    def load(self, ip: str = "", writes: bool = True) -> Load:
+        return Load(self.release.endpoint(ip), self.ledger, writes)
+
+
+def report(text: str) -> None:
+    print(f"    {text}", flush=True)
+
+
+def assert_no_failures(load: Load, started_after: float = 0) -> None:
+    failures = load.failures(started_after)
+    assert load.requests, "the load sent no request"
+    assert not failures, "\n".join([f"{len(failures)} requests failed:", *map(str, failures[:20])])
+
+
+def count_secrets_in_traffic(context: Context) -> tuple[int, int]:
+    """Writes and reads a file of each size, and returns how often content and token appear on the gRPC ports."""
+    endpoint = context.release.endpoint()
+    client = Client(endpoint, keep_alive=False)
+    with capture(context.release.cluster) as packets:
+        for size in SIZE_WEIGHTS:
+            file = File(f"captured-{time.time_ns()}", size)
+            assert client.write(file, context.ledger) == client.read(file, context.ledger) == ""
+        # tcpdump receives packets in batches, at least once a second.
+        time.sleep(2)
+    assert len(packets) > 3 * sum(SIZE_WEIGHTS), f"the capture has only {len(packets)} bytes"
+    contents, tokens = packets.count(MARKER), packets.count(endpoint.token.encode())
+    report(f"{len(packets) >> 20} MiB captured: stored content {contents} times, the token {tokens} times")
+    return contents, tokens
+
+
+def install(context: Context) -> None:
+    """Installs without internal TLS, which shows that a capture does find what `upgrade` must hide."""
+    release = context.release
+    release.create_namespace()
+    release.install("internalTls.mode=off")
+    assert all(count_secrets_in_traffic(context))
+    zones = {server["node"]: server["zone"] for server in release.get("cluster/status")["nodes"]}
+    assert sorted(zones.values()) == ["zone-a", "zone-b", "zone-c"], zones
+    volumes = release.get("volumes")["volumes"]
+    assert {len({zones[member["node"]] for member in volume["members"]}) for volume in volumes} == {2}, volumes
+
+
+def upgrade(context: Context) -> None:
+    """Two upgrades, each of which restarts every pod, move the cluster to TLS."""
+    release = context.release
+    key = release.cluster_key()
+    for mode in ("auto", "required"):
+        before, old_pods = release.get("cluster/status"), {pod["metadata"]["uid"] for pod in release.pods()}
+        with context.load() as load:
+            release.upgrade(f"internalTls.mode={mode}")
+            release.wait_until_healthy()
+        after = release.get("cluster/status")
+        terms = {role: after[role]["raft_term"] - before[role]["raft_term"] for role in ("master", "filer")}
+        report(f"to {mode}: {load}; Raft terms rose by {terms}")
+        assert_no_failures(load)
+        assert max(terms.values()) <= ELECTIONS_PER_ROLLOUT_MAX
+        assert not old_pods & {pod["metadata"]["uid"] for pod in release.pods()}
+    assert release.cluster_key() == key, "the cluster key changed"
+    assert count_secrets_in_traffic(context) == (0, 0)
+
+
+def drain(context: Context) -> None:
+    release = context.release
+    node = release.leader_node("filer")
+    with context.load() as load:
+        release.kubectl("drain", node, "--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={TIMEOUT_SECONDS}s")
+        assert node not in {pod["spec"].get("nodeName") for pod in release.pods()}
+        time.sleep(15)
+        release.kubectl("uncordon", node)
+        release.wait_until_healthy()
+    report(str(load))
+    assert_no_failures(load)
+
+
+def node_off(context: Context) -> None:
+    for role in ("filer", "master"):
+        switch_off(context, context.release.leader_node(role), f"the {role} leader")
+
+
+def switch_off(context: Context, node: str, reason: str) -> None:
+    release = context.release
+    live_gateway = next(pod for pod in release.pods("gateway") if pod["spec"]["nodeName"] != node)
+    on_node = [f"--field-selector=spec.nodeName={node},status.phase=Running", "--all-namespaces", "--output=name"]
+    report(f"{node} has {reason}, and runs {release.kubectl('get', 'pods', *on_node).replace('pod/', '').split()}")
+    with context.load(live_gateway["status"]["podIP"]) as direct, context.load() as through_service:
+        time.sleep(3)
+        died = time.monotonic()
+        release.cluster.switch_off(node)
+        wait_for("Kubernetes to notice", lambda: not any(is_ready(pod) for pod in pods_on(release, node)))
+        noticed = time.monotonic() - died
+        time.sleep(5)
+        release.cluster.switch_on(node)
+        release.wait_until_healthy()
+    report(f"a live gateway: {direct}")
+    report(f"the Service: {through_service}; Kubernetes noticed after {noticed:.0f} s")
+    assert_no_failures(direct, started_after=died + RECOVERY_SECONDS_MAX)
+    assert direct.longest_stall_seconds() < RECOVERY_SECONDS_MAX
+
+
+def pods_on(release: Release, node: str) -> list[dict]:
+    return [pod for pod in release.pods() if pod["spec"].get("nodeName") == node]
+
+
+def delete_all_pods(context: Context) -> None:
+    with context.load() as load:
+        time.sleep(3)
+        context.release.kubectl("delete", "pods", "--selector=app=haystore", "--grace-period=1")
+        context.release.wait_until_healthy()
+        healthy = time.monotonic()
+        time.sleep(5)
+    report(str(load))
+    assert_no_failures(load, started_after=healthy)
+
+
+def scale_out(context: Context) -> None:
+    release = context.release
+    with context.load() as load:
+        node = release.cluster.add_node()
+        release.upgrade("volumeServer.replicas=4", "gateway.replicas=3")
+        release.wait_until_healthy()
+        (server,) = (server for server in release.get("cluster/status")["nodes"] if server["rack"] == node)
+        assert server["alive"] and server["zone"] == "zone-a", server
+        release.hay("volume", "create", "--count=8")
+        members = [member["node"] for volume in release.get("volumes")["volumes"] for member in volume["members"]]
+        assert server["node"] in members, "the new server got no volume"
+        time.sleep(5)
+    report(str(load))
+    assert_no_failures(load)
+
+
+def restore(context: Context) -> None:
+    """Destroys all filers' disks. The load only reads, because a backup cannot hold later writes."""
+    release = context.release
+    with context.load(writes=False) as load:
+        release.kubectl("create", "job", "backup-now", "--from=cronjob/backup")
+        release.kubectl("wait", "job/backup-now", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
+        release.upgrade("filer.restore.enabled=true")
+        release.kubectl("delete", "pvc,pod", "--selector=app=haystore,role=filer")
+        for address in ("filer-1.filer:7003", "filer-2.filer:7003"):
+            wait_for(f"{address} to catch up", lambda address=address: release.hay("cluster", "add-filer", address))
+        release.upgrade("filer.restore.enabled=false")
+        release.wait_until_healthy()
+    report(str(load))
+    with context.load() as load:
+        time.sleep(5)
+    assert_no_failures(load)
+    assert [member["voter"] for member in release.get("cluster/status")["filers"]] == [True] * 3
+
+
+def reinstall(context: Context) -> None:
+    """The key and the data survive `helm uninstall`."""
+    release = context.release
+    key, values = release.cluster_key(), json.loads(release.helm("get", "values", "haystore", "--output=json"))
+    release.helm("uninstall", "haystore")
+    wait_for("the pods to end", lambda: not release.pods())
+    release.install(f"volumeServer.replicas={values['volumeServer']['replicas']}")
+    assert release.cluster_key() == key, "the cluster key changed"
+
+
+def single_pod(context: Context) -> None:
+    release = Release(context.release.cluster, "single", "single", context.release.image_tag, https=False)
+    single = Context(release, Ledger())
+    release.create_namespace()
+    try:
+        release.install()
+        with single.load() as load:
+            release.kubectl("create", "job", "backup-now", "--from=cronjob/backup")
+            release.kubectl("wait", "job/backup-now", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
+            time.sleep(3)
+        assert_no_failures(load)
+        release.kubectl("delete", "pod", "server-0")
+        release.wait_until_healthy()
+        verify(release.endpoint(), single.ledger)
+    except (AssertionError, CommandError):
+        release.save_logs()
+        raise
+
+
+SCENARIOS = [install, upgrade, drain, node_off, delete_all_pods, scale_out, restore, reinstall, single_pod]
