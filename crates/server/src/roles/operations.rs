@@ -166,3 +166,27 @@ fn reply(status: StatusCode, kind: &'static str, body: String) -> Response<Full<
     reply.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
     reply
 }
+
+#[cfg(test)]
+mod tests {
+    use metrics_exporter_prometheus::PrometheusBuilder;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn full_server_is_ready_only_for_reads() {
+        let handler = Handler {
+            role: "volume server",
+            metrics: PrometheusBuilder::new().build_recorder().handle(),
+            ready: Arc::new(|| Err("the disk is full".to_owned())),
+            ready_to_read: Arc::new(|| Ok(())),
+        };
+        for (path, status) in [("/readyz", 503), ("/readyz?for=reads", 200), ("/readyz?for=writes", 503)] {
+            assert_eq!(
+                handler.handle(&Method::GET, &Uri::from_static(path)).await.status(),
+                status,
+                "{path}"
+            );
+        }
+    }
+}
