@@ -14,7 +14,11 @@ pub fn publish_role(role: &str) {
     // Prometheus sees no increase in a counter that first appears with the value 1.
     let rare_events: &[&'static str] = match role {
         "master" => &["hay_master_moves_committed_total", "hay_master_moves_failed_total"],
-        "volume server" => &["hay_volume_replica_failures_total", "hay_volume_compactions_failed_total"],
+        "volume server" => &[
+            "hay_volume_replica_failures_total",
+            "hay_volume_compactions_failed_total",
+            "hay_volume_fill_bytes_total",
+        ],
         _ => &[],
     };
     for name in rare_events.iter().chain(&["hay_rpc_auth_failures_total"]) {
