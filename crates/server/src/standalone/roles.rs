@@ -1,4 +1,4 @@
-//! Starts the four roles in one process, connected by direct calls. Only the HTTP port is opened.
+//! Starts the four roles in one process, connected by direct calls. No gRPC port is opened.
 
 use std::sync::Arc;
 
