@@ -110,15 +110,28 @@ impl ReloadingCertificate {
     /// # Errors
     /// Fails like [`Self::load`], and keeps the previous certificate.
     pub fn reload(&self) -> Result<bool, Error> {
-        self.replace(&Contents::read(&self.files)?)
+        self.reload_checked(|_| Ok(()))
     }
 
-    fn replace(&self, contents: &Contents) -> Result<bool, Error> {
+    /// Like [`Self::reload`], but a new certificate must also pass `check`.
+    pub fn reload_checked<E: From<Error>>(
+        &self,
+        check: impl FnOnce(&CertifiedKey) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        self.replace(&Contents::read(&self.files)?, check)
+    }
+
+    fn replace<E: From<Error>>(
+        &self,
+        contents: &Contents,
+        check: impl FnOnce(&CertifiedKey) -> Result<(), E>,
+    ) -> Result<bool, E> {
         let (loaded, now_s) = (self.loaded.load(), self.clock.wall_ms() / 1000);
         if loaded.fingerprint == contents.fingerprint() && now_s <= loaded.not_after_s {
             return Ok(false);
         }
         let new = contents.validate(&self.files, now_s)?;
+        check(&new.key)?;
         let expires = rfc3339(new.not_after_s * 1000);
         self.loaded.store(Arc::new(new));
         self.publish_expiry();
@@ -155,7 +168,7 @@ impl ReloadingCertificate {
     fn poll(&self) -> Option<Failure> {
         let contents = Contents::read(&self.files);
         let fingerprint = contents.as_ref().ok().map(Contents::fingerprint);
-        let error = contents.and_then(|contents| self.replace(&contents)).err()?;
+        let error = contents.and_then(|contents| self.replace(&contents, |_| Ok(()))).err()?;
         Some(Failure { fingerprint, error: error.to_string() })
     }
 }
