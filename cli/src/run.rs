@@ -313,6 +313,9 @@ fn context(global: &Global, out: Output) -> Result<Context, CommandError> {
     for server in target.servers.iter().filter(|server| config::is_exposed(server)) {
         out.note(format_args!("hay: warning: the token is sent to {server} without TLS"));
     }
+    if let Some(problem) = &target.ca_file_problem {
+        out.note(format_args!("hay: warning: ignoring ca_file in the credentials file: {problem}"));
+    }
     // On a terminal, the note replaces a progress bar, which is then redrawn below it.
     let clear_line = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
     let client = Client::new(target, random()?)?

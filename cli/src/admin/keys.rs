@@ -114,6 +114,14 @@ fn deliver_token(
     let credentials = Credentials { server: target.servers.join(","), token: token.to_owned(), ca_file };
     let stored = credentials.store(RealDisk::shared().as_ref(), file);
     stored.map_err(|error| CommandError::local(format!("{error}: {recovery_hint}")))?;
+    if let Some(ca_file) = &credentials.ca_file {
+        context.out.note(format_args!(
+            "hay: on another machine, also copy {} and adjust ca_file in {}, unless that machine already trusts \
+             the server's certificate",
+            ca_file.display(),
+            file.display()
+        ));
+    }
     let mut result = json!(response);
     if let Some(fields) = result.as_object_mut() {
         fields.remove("token");

@@ -74,7 +74,8 @@ impl Idempotency {
     /// Returns the error to report when giving up. If an append may have taken effect, the user must be
     /// warned: rerunning the command would use a new key and append twice.
     pub fn final_error(&self, error: ApiError) -> ApiError {
-        match self.may_have_applied.load(Ordering::Relaxed) && error.is_transient() {
+        let is_unanswered = error.is_transient() || matches!(error, ApiError::Tls { .. });
+        match self.may_have_applied.load(Ordering::Relaxed) && is_unanswered {
             true => ApiError::OutcomeUnknown { cause: error.to_string() },
             false => error,
         }

@@ -152,15 +152,13 @@ impl Client {
     pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response, ApiError> {
         let (request, url) = self.with_url(request)?;
         let response = request.send().await.map_err(|error| self.transport_error(&url, &error))?;
+        if tls::requires_https(&response) {
+            return Err(self.tls_error(&url, tls::USE_HTTPS.into()));
+        }
+        self.inner.servers.accept(&url);
         let status = response.status();
         if status.is_success() {
             return Ok(response);
-        }
-        if tls::requires_https(&response) {
-            return Err(ApiError::Tls {
-                server: url.origin().ascii_serialization(),
-                cause: tls::USE_HTTPS.into(),
-            });
         }
         // Fail over on these statuses. A proxy returns 502 or 504 when the server behind it is down.
         if matches!(status.as_u16(), 502..=504) {
@@ -238,11 +236,21 @@ impl Client {
 
     /// Like `connection_error`, for a connection that broke or could not be established.
     pub(super) fn transport_error(&self, url: &Url, error: &reqwest::Error) -> ApiError {
+        if let Some(cause) = tls::handshake_failure(error) {
+            return self.tls_error(url, cause);
+        }
         self.inner.servers.fail_over(url);
         let server = url.origin().ascii_serialization();
-        match tls::handshake_failure(error) {
-            Some(cause) => ApiError::Tls { server, cause },
-            None => ApiError::Connection { server, cause: root_cause(error), reached: !error.is_connect() },
+        ApiError::Connection { server, cause: root_cause(error), reached: !error.is_connect() }
+    }
+
+    /// Returns the error for a refused scheme or certificate. It is transient while another server may work.
+    fn tls_error(&self, url: &Url, cause: String) -> ApiError {
+        let server = url.origin().ascii_serialization();
+        if self.inner.servers.refuse(url) {
+            ApiError::Connection { server, cause, reached: false }
+        } else {
+            ApiError::Tls { server, cause }
         }
     }
 

@@ -124,6 +124,8 @@ pub struct Target {
     pub credentials: Option<PathBuf>,
     /// PEM certificates that are trusted in addition to the system's.
     pub ca_file: Option<PathBuf>,
+    /// Why the credentials file's `ca_file` was ignored, if it was.
+    pub ca_file_problem: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -151,14 +153,21 @@ pub fn resolve(sources: &Sources, directory: &Path) -> Result<Target, ConfigErro
         Err(error) => return Err(error),
     };
     let server = sources.server.as_ref().unwrap_or(&file.server);
-    let ca_file = sources.ca_file.clone().or_else(|| Some(path.parent()?.join(file.ca_file.as_ref()?)));
-    match &sources.token {
-        Some(token) => target(server, token.clone(), Some(path), ca_file),
-        None if explicit || are_all_in(server, &file.server) => {
-            target(server, Token::new(&file.token), Some(path), ca_file)
+    let token = match &sources.token {
+        Some(token) => token.clone(),
+        None if explicit || are_all_in(server, &file.server) => Token::new(&file.token),
+        None => return Err(ConfigError::OtherServer { server: server.clone(), file_server: file.server }),
+    };
+    let listed_ca_file = path.parent().zip(file.ca_file).map(|(dir, name)| dir.join(name));
+    let mut target = target(server, token, Some(path), sources.ca_file.clone())?;
+    if let Some(ca_file) = listed_ca_file.filter(|_| target.ca_file.is_none()) {
+        // The credentials may have been copied from another machine, and the system's CAs may suffice.
+        match hay_tls::check_ca_file(&ca_file) {
+            Ok(()) => target.ca_file = Some(ca_file),
+            Err(error) => target.ca_file_problem = Some(error.to_string()),
         }
-        None => Err(ConfigError::OtherServer { server: server.clone(), file_server: file.server }),
     }
+    Ok(target)
 }
 
 /// Splits a comma-separated list of addresses.
@@ -190,7 +199,7 @@ fn target(
     if token.reveal().is_empty() || !token.reveal().bytes().all(|b| b.is_ascii_graphic()) {
         return Err(ConfigError::BadToken);
     }
-    Ok(Target { servers, token, credentials, ca_file })
+    Ok(Target { servers, token, credentials, ca_file, ca_file_problem: None })
 }
 
 fn read_credentials(path: &Path) -> Result<CredentialsFile, ConfigError> {
@@ -268,15 +277,15 @@ mod tests {
     }
 
     #[test]
-    fn ca_file_is_relative_to_the_credentials_and_yields_to_the_flag() {
+    fn unusable_ca_file_is_ignored_only_if_the_credentials_name_it() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), DEFAULT_CREDENTIALS, &format!("{VALID_FILE}ca_file = \"ca.pem\"\n"), 0o600);
-        let ca_file = |sources| resolve(&sources, dir.path()).unwrap().ca_file;
-        assert_eq!(ca_file(Sources::default()), Some(dir.path().join("data/ca.pem")));
-        assert_eq!(
-            ca_file(Sources { ca_file: Some("b.pem".into()), ..Sources::default() }),
-            Some("b.pem".into())
-        );
+        let target = resolve(&Sources::default(), dir.path()).unwrap();
+        assert_eq!(target.ca_file, None);
+        assert!(target.ca_file_problem.unwrap().contains("data/ca.pem"));
+        let target =
+            resolve(&Sources { ca_file: Some("b.pem".into()), ..Sources::default() }, dir.path()).unwrap();
+        assert_eq!((target.ca_file, target.ca_file_problem), (Some("b.pem".into()), None));
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub enum ApiError {
         /// Whether a connection was established. If not, the request had no effect.
         reached: bool,
     },
-    /// The server's scheme or certificate does not fit the client's settings. The request had no effect.
+    /// No server's scheme and certificate fit the client's settings. This attempt had no effect.
     #[error("cannot connect to {server}: {cause}")]
     Tls {
         /// The server's address.

@@ -71,8 +71,13 @@ pub async fn start_mock(script: Vec<Step>) -> (Client, RequestLog) {
             tokio::spawn(serve_connection(stream, step, task_log.clone()));
         }
     });
-    let target =
-        Target { servers: vec![server], token: Token::new("hay_test"), credentials: None, ca_file: None };
+    let target = Target {
+        servers: vec![server],
+        token: Token::new("hay_test"),
+        credentials: None,
+        ca_file: None,
+        ca_file_problem: None,
+    };
     (Client::new(target, SeededRandom::shared(11)).unwrap(), log)
 }
 

@@ -1,19 +1,23 @@
 //! Failover between equivalent gateways. Requests go to one server until it fails.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use reqwest::Url;
 
-/// A non-empty list of server URLs, as `http://HOST:PORT` without a trailing slash.
+/// A non-empty list of server URLs, as `http[s]://HOST:PORT` without a trailing slash.
 pub(super) struct Servers {
     addresses: Vec<String>,
     /// Index of the server in use, taken modulo the list's length.
     current: AtomicUsize,
+    /// Indexes of the servers whose scheme or certificate was refused at the latest attempt.
+    refused: Mutex<HashSet<usize>>,
 }
 
 impl Servers {
     pub(super) fn new(addresses: Vec<String>) -> Self {
-        Self { addresses, current: AtomicUsize::new(0) }
+        Self { addresses, current: AtomicUsize::new(0), refused: Mutex::default() }
     }
 
     /// The server to send requests to.
@@ -24,18 +28,48 @@ impl Servers {
 
     /// Fails over from the server of a failed request to the next one, unless another request already has.
     pub(super) fn fail_over(&self, request: &Url) {
-        let is_failed =
-            |address: &String| Url::parse(address).is_ok_and(|url| url.origin() == request.origin());
-        if let Some(at) = self.addresses.iter().position(is_failed) {
+        if let Some(at) = self.position(request) {
             let next = (at + 1) % self.addresses.len().max(1);
             let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
         }
+    }
+
+    /// Fails over from a server whose scheme or certificate was refused. Returns whether a server remains that
+    /// has not been refused.
+    pub(super) fn refuse(&self, request: &Url) -> bool {
+        self.fail_over(request);
+        let Some(at) = self.position(request) else { return false };
+        let mut refused = self.refused.lock();
+        refused.insert(at);
+        refused.len() < self.addresses.len()
+    }
+
+    /// Records that a server responded, so an earlier refusal no longer applies.
+    pub(super) fn accept(&self, request: &Url) {
+        self.refused.lock().retain(|at| Some(*at) != self.position(request));
+    }
+
+    fn position(&self, request: &Url) -> Option<usize> {
+        self.addresses
+            .iter()
+            .position(|address| Url::parse(address).is_ok_and(|url| url.origin() == request.origin()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_is_final_only_while_all_servers_are_refused() {
+        let servers = Servers::new(vec!["https://a".to_owned(), "https://b".to_owned()]);
+        let [a, b] = ["https://a/x", "https://b/x"].map(|text| Url::parse(text).unwrap());
+        assert!(servers.refuse(&a) && servers.refuse(&a));
+        assert_eq!(servers.current(), "https://b");
+        assert!(!servers.refuse(&b));
+        servers.accept(&a);
+        assert!(servers.refuse(&b));
+    }
 
     #[test]
     fn concurrent_failures_fail_over_once() {

@@ -27,6 +27,11 @@ pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
+/// Checks that [`client_config`] can use the file.
+pub fn check_ca_file(path: &Path) -> Result<(), Error> {
+    Verifier::new(Some(path)).map(drop)
+}
+
 /// The usual verification, except that a certificate listed in the CA file needs no issuer. Otherwise a
 /// self-signed certificate from `openssl req -x509` would be refused, because it is marked as a CA.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::CryptoProvider;
 
-pub use client::client_config;
+pub use client::{check_ca_file, client_config};
 pub use error::Error;
 pub use inspect::{host_names, is_valid_for};
 pub use pem::read_certificates;

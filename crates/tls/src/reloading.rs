@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -96,6 +97,9 @@ impl ReloadingCertificate {
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Error> {
         let loaded = Contents::read(&files)?.validate(&files, clock.wall_ms() / 1000)?;
+        if files.key.metadata().is_ok_and(|metadata| metadata.mode() & 0o004 != 0) {
+            tracing::warn!(file = %files.key.display(), "all users can read the private key; run `chmod o-r` on it");
+        }
         let certificate = Self { files, label, clock, loaded: ArcSwap::from_pointee(loaded) };
         certificate.publish_expiry();
         Ok(Arc::new(certificate))

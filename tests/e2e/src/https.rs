@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -140,8 +141,10 @@ fn https_existing_store_serves_the_cli_with_a_self_signed_certificate() {
     let listing = hay(&["ls", "/"], &[("HAY_SERVER", &url), ("HAY_TOKEN", &token), ("HAY_CA_FILE", &ca)]);
     assert!(listing.ok().text().contains("large"));
     let saved = server.path("saved.toml");
-    server.hay(&["key", "create", "default", "laptop", "--save", &saved]).ok();
+    assert!(server.hay(&["key", "create", "default", "laptop", "--save", &saved]).ok().stderr.contains(&ca));
     hay(&["stat", "/large", "--credentials", &saved], &OFFLINE_ENV).ok();
+    fs::write(&saved, server.read("saved.toml").replace("tls.crt", "gone.crt")).unwrap();
+    hay(&["stat", "/large", "--credentials", &saved], &[]).assert_fails_with(&["gone.crt", "not trusted"]);
     let (other, missing) = (server.path("other.crt"), server.path("missing.crt"));
     assert_refused(&["ls", "/", "--server", &url], &["not trusted (self-signed)", "--ca-file"]);
     assert_refused(&["wait", "--server", &url, "--ca-file", &other], &["not trusted", "--ca-file"]);
@@ -155,6 +158,11 @@ fn https_existing_store_serves_the_cli_with_a_self_signed_certificate() {
     for command in [&["ls", "/"][..], &["stat", "/large"], &["put", &large, "/again"], &["wait"]] {
         assert_refused(&[command, &["--server", &plain]].concat(), &["use https://"]);
     }
+
+    server.hay(&["stat", "/large", "--server", &format!("{by_name},{plain},{url}")]).ok();
+    let all_refused = server.hay(&["ls", "/", "--server", &format!("{plain},{by_name}")]);
+    assert_eq!(all_refused.stderr.matches("cannot ").count(), 2, "{}", all_refused.stderr);
+    assert!(!server.read("log").contains("can read the private key"));
 
     stalled.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(stalled.read(&mut [0]).unwrap(), 0, "the server must close a stalled handshake");
@@ -172,7 +180,9 @@ async fn https_negotiates_the_protocol_and_reloads_its_certificate() {
     valid_until(dir.path(), "next", 2201);
     valid_until(dir.path(), "expired", 2020);
     fs::copy(dir.path().join("tls.crt"), dir.path().join("first.crt")).unwrap();
+    fs::set_permissions(dir.path().join("tls.key"), fs::Permissions::from_mode(0o644)).unwrap();
     let server = HttpsServer::start(dir);
+    assert_eq!(server.read("log").matches("can read the private key").count(), 1);
     let (url, token) = (server.url("/api/nfs/files/file"), server.token());
     let http2 = server.client("first.crt").build().unwrap();
     let http1 = server.client("first.crt").http1_only().tls_version_max(reqwest::tls::Version::TLS_1_2);
@@ -207,6 +217,14 @@ async fn https_negotiates_the_protocol_and_reloads_its_certificate() {
     tokio::time::timeout(TIMEOUT, repeated_failures).await.unwrap();
     assert_eq!(server.read("log").matches("tls.crt expired at 2020-01-01").count(), 1);
     list_trusting("first.crt").ok();
+
+    fs::write(server.path("tls.crt"), "corrupt").unwrap();
+    let system = [
+        ("SSL_CERT_FILE", server.path("first.crt")),
+        ("HAY_CREDENTIALS", server.path("data/credentials.toml")),
+    ];
+    let listing = hay(&["ls", "/"], &system.each_ref().map(|(name, value)| (*name, value.as_str()))).ok();
+    assert!(listing.stderr.contains("ignoring ca_file"), "{}", listing.stderr);
 
     install("next");
     eventually("the new certificate is served", TIMEOUT, || {

@@ -126,6 +126,7 @@ fn server_must_be_one_url() {
         token: Token::new("t"),
         credentials: None,
         ca_file: None,
+        ca_file_problem: None,
     };
     for (server, socket, is_https) in [
         ("http://127.0.0.1:81", "127.0.0.1:81", false),

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use hay_common::clock::SharedClock;
@@ -17,11 +17,16 @@ pub struct HttpsFlags {
     /// Private key for --tls-cert, in PEM format and without a passphrase
     #[arg(long, value_name = "FILE", env = "HAY_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
+    #[arg(skip)]
+    loaded: OnceLock<Arc<ReloadingCertificate>>,
 }
 
 impl HttpsFlags {
-    /// Loads the certificate. Returns `None` for plain HTTP.
+    /// Loads the certificate on the first call. Returns `None` for plain HTTP.
     pub fn certificate(&self, clock: &SharedClock) -> anyhow::Result<Option<Arc<ReloadingCertificate>>> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(Some(Arc::clone(loaded)));
+        }
         // clap's `requires` would not see values from the configuration file.
         let files = match (self.tls_cert.clone(), self.tls_key.clone()) {
             (Some(cert), Some(key)) => CertificateFiles { cert, key },
@@ -31,7 +36,9 @@ impl HttpsFlags {
             }
             (None, Some(_)) => anyhow::bail!("--tls-key also needs --tls-cert, the key's certificate"),
         };
-        ReloadingCertificate::load(files, "gateway", clock.clone()).map(Some).context("cannot serve HTTPS")
+        let loaded =
+            ReloadingCertificate::load(files, "gateway", clock.clone()).context("cannot serve HTTPS")?;
+        Ok(Some(Arc::clone(self.loaded.get_or_init(|| loaded))))
     }
 
     /// The URL of the listening address.
