@@ -84,7 +84,7 @@ class Release:
         self.wait_until_healthy()
 
     def upgrade(self, *settings: str) -> None:
-        self.helm("upgrade", "haystore", str(CHART), "--reuse-values", *(f"--set={setting}" for setting in settings))
+        self.helm("upgrade", "haystore", str(CHART), "--reset-then-reuse-values", *(f"--set={s}" for s in settings))
 
     def wait_for_rollout(self) -> None:
         for workload in self.kubectl("get", "statefulset,deployment", "--output=name").split():

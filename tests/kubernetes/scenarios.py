@@ -1,5 +1,6 @@
 """The scenarios, in the order in which they run on one release. Each starts and ends with a healthy cluster."""
 
+import hashlib
 import json
 import time
 from dataclasses import dataclass
@@ -44,8 +45,10 @@ def count_secrets_in_traffic(context: Context) -> tuple[int, int]:
         # tcpdump receives packets in batches, at least once a second.
         time.sleep(2)
     assert len(packets) > 3 * sum(SIZE_WEIGHTS), f"the capture has only {len(packets)} bytes"
-    contents, tokens = packets.count(MARKER), packets.count(endpoint.token.encode())
-    report(f"{len(packets) >> 20} MiB captured: stored content {contents} times, the token {tokens} times")
+    token = endpoint.token.encode()
+    # Gateways pass on the token's hash.
+    contents, tokens = packets.count(MARKER), packets.count(token) + packets.count(hashlib.sha256(token).digest())
+    report(f"{len(packets) >> 20} MiB captured: stored content {contents} times, the token or its hash {tokens} times")
     return contents, tokens
 
 

@@ -23,7 +23,7 @@ pub enum FilerCommand {
     /// `hay filer restore`.
     Restore(RestoreArgs),
     /// `hay filer find-backup`.
-    FindBackup(FindBackupArgs),
+    FindBackup(Box<FindBackupArgs>),
     /// `hay filer restored`.
     Restored(RestoredArgs),
     /// `hay filer shared-content`.
@@ -37,7 +37,9 @@ impl FromArgMatches for FilerCommand {
             Some(("convert", flags)) => ConvertArgs::from_arg_matches(flags).map(Self::Convert),
             Some(("backup", flags)) => BackupArgs::from_arg_matches(flags).map(Self::Backup),
             Some(("restore", flags)) => RestoreArgs::from_arg_matches(flags).map(Self::Restore),
-            Some(("find-backup", flags)) => FindBackupArgs::from_arg_matches(flags).map(Self::FindBackup),
+            Some(("find-backup", flags)) => {
+                FindBackupArgs::from_arg_matches(flags).map(|args| Self::FindBackup(Box::new(args)))
+            }
             Some(("restored", flags)) => RestoredArgs::from_arg_matches(flags).map(Self::Restored),
             Some(("shared-content", flags)) => {
                 SharedContentArgs::from_arg_matches(flags).map(Self::SharedContent)

@@ -62,6 +62,11 @@ impl InternalTlsFlags {
             InternalTlsFlag::Required => TlsMode::Required,
             InternalTlsFlag::Off => TlsMode::Off,
         };
+        if mode == TlsMode::Off && matches!(authority, Authority::Operator { .. }) {
+            bail!(
+                "--internal-tls off conflicts with --internal-tls-cert, which refuses plaintext; remove one"
+            );
+        }
         Ok(TlsSettings { mode, allow_remote_plaintext: insecure_no_tls, authority })
     }
 }

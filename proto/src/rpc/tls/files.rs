@@ -40,7 +40,7 @@ impl OperatorFiles {
         };
         let certificate = certificate.map(load).transpose()?;
         let files = Self { ca, certificate, role, clock, current: Mutex::default() };
-        files.adopt()?;
+        files.adopt(files.read_roots()?)?;
         Ok(files)
     }
 
@@ -50,18 +50,26 @@ impl OperatorFiles {
 
     /// Rereads all files. What is invalid stays as it was.
     pub(super) fn reload(&self) -> Result<(), TlsError> {
-        let reloaded = self.certificate.as_ref().map(|(_, certificate)| certificate.reload()).transpose();
-        let adopted = self.adopt();
-        reloaded?;
+        let roots = self.read_roots()?;
+        let reloaded = self
+            .certificate
+            .as_ref()
+            .map(|(path, certificate)| certificate.reload_checked(|new| self.verify(new, path, &roots)));
+        let adopted = self.adopt(roots);
+        reloaded.transpose()?;
         adopted
     }
 
-    /// Reads the CA bundle, and starts using it and the loaded certificate if they fit together.
-    fn adopt(&self) -> Result<(), TlsError> {
+    fn read_roots(&self) -> Result<RootCertStore, TlsError> {
         let mut roots = RootCertStore::empty();
         for root in hay_tls::read_certificates(&self.ca)? {
             roots.add(root).map_err(|cause| TlsError::InvalidCa { path: self.ca.clone(), cause })?;
         }
+        Ok(roots)
+    }
+
+    /// Starts using `roots` and the loaded certificate, if they fit together.
+    fn adopt(&self, roots: RootCertStore) -> Result<(), TlsError> {
         let mut certificate = None;
         if let Some((path, loaded)) = &self.certificate {
             self.verify(certificate.insert(loaded.current()), path, &roots)?;

@@ -87,7 +87,7 @@ pub enum TlsError {
     WrongRole { path: PathBuf, role: Role },
     #[error(
         "the certificate {path} does not verify against the CA {ca} ({cause}); have that CA issue it for both \
-         server and client authentication, and append any intermediate certificates"
+         server and client authentication, with basicConstraints=CA:FALSE, and append any intermediate certificates"
     )]
     Untrusted { path: PathBuf, ca: PathBuf, cause: rustls::Error },
     #[error("cannot issue a certificate from the cluster key: {0}")]
@@ -150,7 +150,9 @@ impl InternalTls {
 
     /// Whether plaintext is permitted on a port that listens on `address`, or to a peer at `address`.
     pub fn permits_plaintext(&self, address: IpAddr) -> bool {
+        // Plaintext would let any holder of the cluster key bypass the roles that an operator's CA grants.
         self.mode != TlsMode::Required
+            && self.trusts_derived
             && (self.allow_remote_plaintext || address.to_canonical().is_loopback())
     }
 

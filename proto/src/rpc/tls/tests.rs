@@ -185,10 +185,15 @@ async fn files_reload_unless_they_are_unusable() {
         write_files(server_dir.path(), trusted, issuer, role, &[]);
         server.files.as_ref().unwrap().reload()
     };
+    assert!(!server.permits_plaintext([127, 0, 0, 1].into()));
     assert!(refusal_text(handshake(&new_client, &server).await).contains("does not trust the CA"));
 
     assert!(matches!(reload(&[&old], &old, Role::Master), Err(TlsError::WrongRole { .. })));
     assert!(matches!(reload(&[&old], &new, Role::Filer), Err(TlsError::Untrusted { .. })));
+    // The rejected certificate was not loaded, so it stays out of use when its CA becomes trusted.
+    std::fs::write(server_dir.path().join("ca.crt"), old.pem() + &new.pem()).unwrap();
+    std::fs::write(server_dir.path().join("tls.key"), "").unwrap();
+    assert!(matches!(server.files.as_ref().unwrap().reload(), Err(TlsError::File(_))));
     assert!(matches!(reload(&[], &old, Role::Filer), Err(TlsError::File(_))));
     handshake(&old_client, &server).await.unwrap();
 
