@@ -82,7 +82,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
             offline::restore(&args, out, &random()?, &SystemClock::shared())
         }
         Command::Filer(FilerCommand::FindBackup(args)) => {
-            block_on(offline::find_backup(args, out, random()?))
+            block_on(offline::find_backup(*args, out, random()?))
         }
         Command::Filer(FilerCommand::Restored(args)) => {
             offline::restored(&args, out, random()?, SystemClock::shared())
