@@ -1,10 +1,8 @@
 //! Resolves elections in which two candidates repeatedly block each other.
 
-use std::sync::Arc;
-
 use openraft::raft::{VoteRequest, VoteResponse};
-use tokio::sync::Notify;
 
+use crate::network::Network;
 use crate::types::Raft;
 
 /// Whether the vote was refused by another candidate with a shorter log, such as a member that has just
@@ -26,12 +24,18 @@ pub(crate) fn hide_log_position(response: VoteResponse<u64>) -> VoteResponse<u64
     VoteResponse { last_log_id, ..response }
 }
 
-/// Campaigns again immediately whenever `blocked` is notified. The new election uses a later term, in which
+/// Campaigns again immediately whenever this member is blocked. The new election uses a later term, in which
 /// the other candidate has not voted yet.
-pub(crate) async fn restart_blocked_elections(group: String, raft: Raft, blocked: Arc<Notify>) {
+pub(crate) async fn restart_blocked_elections(raft: Raft, network: Network) {
     loop {
-        blocked.notified().await;
-        tracing::info!(group, "restarting election, blocked by a candidate with a shorter log");
+        network.blocked.notified().await;
+        if !network.election.may_campaign() {
+            continue;
+        }
+        tracing::info!(
+            group = network.group,
+            "restarting election, blocked by a candidate with a shorter log"
+        );
         if raft.trigger().elect().await.is_err() {
             return;
         }

@@ -4,6 +4,7 @@
 //! followers refuse to vote until their leader lease ends, so this works only if two votes are a quorum.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::group::Group;
 use crate::limits::{RAFT_HAND_OVER_TIMEOUT, RAFT_TAKE_OVER_TIMEOUT};
@@ -15,6 +16,10 @@ impl Group {
     /// finishes the queued commands, refuses further requests with `NotLeader`, and has a successor elected.
     /// Call this while the other members can still reach this one.
     pub async fn hand_over(&self) {
+        self.hand_over_within(RAFT_HAND_OVER_TIMEOUT, RAFT_TAKE_OVER_TIMEOUT).await;
+    }
+
+    pub(crate) async fn hand_over_within(&self, timeout: Duration, step_timeout: Duration) {
         let inner = &self.inner;
         inner.network.election.is_stopping.store(true, Ordering::Relaxed);
         if !self.leads_other_voters() {
@@ -26,7 +31,7 @@ impl Group {
             tokio::time::sleep(lease.saturating_sub(state.vote_age)).await;
         }
         inner.has_resigned.store(true, Ordering::Release);
-        let is_elected = tokio::time::timeout(RAFT_HAND_OVER_TIMEOUT, self.elect_successor()).await;
+        let is_elected = tokio::time::timeout(timeout, self.elect_successor(step_timeout)).await;
         if is_elected == Ok(true) {
             tracing::info!(group = inner.name, leader = self.leader_address(), "handed over leadership");
         } else {
@@ -42,7 +47,7 @@ impl Group {
         current.state.is_leader() && current.membership_config.voter_ids().any(|id| id != current.id)
     }
 
-    async fn elect_successor(&self) -> bool {
+    async fn elect_successor(&self, step_timeout: Duration) -> bool {
         let inner = &self.inner;
         // The log must stop growing, or this member would refuse its vote to the successor.
         drop(inner.proposals.lock().take());
@@ -54,14 +59,10 @@ impl Group {
                 let matched = current.replication.as_ref().and_then(|matched| *matched.get(&id)?);
                 matched.map(|log| log.index) == current.last_log_index
             });
-            if !tokio::time::timeout(RAFT_TAKE_OVER_TIMEOUT, has_whole_log)
-                .await
-                .is_ok_and(|seen| seen.is_ok())
-            {
+            if !tokio::time::timeout(step_timeout, has_whole_log).await.is_ok_and(|seen| seen.is_ok()) {
                 continue;
             }
-            let accepted =
-                inner.network.request(id, &address, CallKind::TakeOver, &vote, RAFT_TAKE_OVER_TIMEOUT);
+            let accepted = inner.network.request(id, &address, CallKind::TakeOver, &vote, step_timeout);
             if accepted.await == Ok(true) {
                 let elected =
                     metrics.wait_for(|current| current.current_leader.is_some_and(|id| id != current.id));

@@ -66,7 +66,7 @@ pub const RAFT_TAKE_OVER_TIMEOUT: Duration = Duration::from_millis(400);
 pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a new member's call to a peer.
 pub const BOOTSTRAP_CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Consecutive unanswered calls after which the connection is replaced.
+/// Consecutive failed calls after which the connection is replaced.
 pub const RAFT_REDIAL_AFTER: u32 = 5;
 /// A snapshot transfer is aborted after this long without progress.
 pub const RAFT_SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -411,7 +411,7 @@ fn assemble(
         tokio::spawn(leadership.watch()),
         tokio::spawn(election_timer.run()),
         tokio::spawn(connect_to_members(raft.clone(), network.clone())),
-        tokio::spawn(restart_blocked_elections(name.clone(), raft.clone(), network.blocked.clone())),
+        tokio::spawn(restart_blocked_elections(raft.clone(), network.clone())),
         tokio::spawn(compactor.watch()),
     ];
     tasks.extend(bootstrapper.map(|bootstrapper| tokio::spawn(bootstrapper.run())));

@@ -16,8 +16,9 @@ use super::convert::{decode_ack, decode_error, encode_envelope, encode_part};
 use crate::limits::{RAFT_MEMBERS_MAX, RAFT_REDIAL_AFTER};
 use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
 
-/// Sends a group's messages over gRPC. Connections are opened on first use and reused. An unresponsive
-/// connection is replaced, because TCP can take minutes to notice that the peer is back.
+/// Sends a group's messages over gRPC. Connections are opened on first use and reused. A connection on which
+/// calls keep failing is replaced: TCP can take minutes to notice that the peer is back, and a stale DNS record
+/// can have led to another process.
 pub struct GrpcTransport {
     credentials: Credentials,
     /// Replaces the connections that `credentials` would open.
@@ -33,8 +34,8 @@ struct Peers(Mutex<HashMap<String, Connection>>);
 
 struct Connection {
     service: DynRaft,
-    /// Number of consecutive calls that got no response.
-    unanswered: u32,
+    /// Number of consecutive calls that failed.
+    failures: u32,
 }
 
 impl GrpcTransport {
@@ -63,22 +64,22 @@ impl GrpcTransport {
             peers.clear();
         }
         let service = remote_raft(channels, self.credentials.clone());
-        peers.insert(address.to_owned(), Connection { service: service.clone(), unanswered: 0 });
+        peers.insert(address.to_owned(), Connection { service: service.clone(), failures: 0 });
         Ok(service)
     }
 }
 
-/// Drop guard that counts a call as unanswered unless `answered` is set. It is needed because openraft drops
+/// Drop guard that counts a call as failed unless `succeeded` is set. It is needed because openraft drops
 /// calls that take too long.
 struct CallGuard {
     peers: Arc<Peers>,
     address: String,
-    answered: bool,
+    succeeded: bool,
 }
 
 impl CallGuard {
-    fn answered(&mut self, response: &Result<Bytes, TransportError>) {
-        self.answered = !matches!(response, Err(TransportError::TimedOut));
+    fn record(&mut self, response: &Result<Bytes, TransportError>) {
+        self.succeeded = response.is_ok();
     }
 }
 
@@ -86,8 +87,8 @@ impl Drop for CallGuard {
     fn drop(&mut self) {
         let mut peers = self.peers.0.lock();
         let Some(connection) = peers.get_mut(&self.address) else { return };
-        connection.unanswered = if self.answered { 0 } else { connection.unanswered + 1 };
-        if connection.unanswered >= RAFT_REDIAL_AFTER {
+        connection.failures = if self.succeeded { 0 } else { connection.failures + 1 };
+        if connection.failures >= RAFT_REDIAL_AFTER {
             peers.remove(&self.address);
         }
     }
@@ -105,7 +106,8 @@ impl Transport for GrpcTransport {
             Ok(service) => service,
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };
-        let mut guard = CallGuard { peers: self.peers.clone(), address: address.to_owned(), answered: false };
+        let mut guard =
+            CallGuard { peers: self.peers.clone(), address: address.to_owned(), succeeded: false };
         async move {
             let mut request = Request::new(encode_envelope(envelope));
             set_timeout(&mut request, timeout);
@@ -120,7 +122,7 @@ impl Transport for GrpcTransport {
             };
             let response =
                 response.map(|response| response.into_inner().body).map_err(|status| decode_error(&status));
-            guard.answered(&response);
+            guard.record(&response);
             response
         }
         .boxed()

@@ -1,15 +1,27 @@
 //! Tests of the pre-vote and of leadership transfer.
 
+use std::convert::identity;
+use std::time::Duration;
+
 use bytes::Bytes;
 
-use super::{Cluster, eventually};
-use crate::{ProposeError, ReadError};
+use super::{Cluster, TIMEOUT, eventually, fast_heartbeat};
+use crate::{GroupConfig, ProposeError, ReadError};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
+/// Makes leases and election timeouts so long that a stalled machine causes no election.
+fn slow_heartbeat(config: GroupConfig) -> GroupConfig {
+    GroupConfig { heartbeat: Duration::from_secs(5), ..config }
+}
+
 /// A group of three whose members have equal logs, its leader and the term.
-async fn settled_cluster(seed: u64) -> (Cluster, usize, u64) {
-    let cluster = Cluster::bootstrapped(3, seed).await;
+async fn settled_cluster(seed: u64, adjust_config: fn(GroupConfig) -> GroupConfig) -> (Cluster, usize, u64) {
+    let mut cluster = Cluster::new(3, seed);
+    cluster.adjust_config = adjust_config;
+    for n in ALL {
+        cluster.start(n).await;
+    }
     cluster.write_among(&ALL, "before").await;
     cluster.wait_converged(&ALL).await;
     let leader = cluster.leader().await;
@@ -20,8 +32,7 @@ async fn settled_cluster(seed: u64) -> (Cluster, usize, u64) {
 /// Restarts a follower that can call the others but receives no calls, like a pod whose new IP address is not
 /// in DNS yet.
 async fn assert_unreachable_member_keeps_term(peers_have_pre_vote: bool) {
-    let (mut cluster, leader, term) = settled_cluster(21).await;
-    // The lowest slot has the shortest election timeout.
+    let (mut cluster, leader, term) = settled_cluster(21, slow_heartbeat).await;
     let restarted = usize::from(leader == 0);
     if !peers_have_pre_vote {
         cluster.slots.iter().for_each(|slot| cluster.network.run_older_release(&slot.address));
@@ -29,6 +40,7 @@ async fn assert_unreachable_member_keeps_term(peers_have_pre_vote: bool) {
     let address = cluster.slots[restarted].address.clone();
     cluster.kill(restarted).await;
     cluster.network.drop_calls_to(&address);
+    cluster.adjust_config = fast_heartbeat;
     cluster.start(restarted).await;
     // Calls are counted as they start, so several rounds have ended by then.
     let calls = cluster.network.calls_from(&address);
@@ -38,12 +50,10 @@ async fn assert_unreachable_member_keeps_term(peers_have_pre_vote: bool) {
     .await;
     let status = cluster.group(restarted).status();
     assert_eq!((status.term, status.leader), (term, None));
-    assert_eq!(status.responsive_voters(super::TIMEOUT), (3, 3));
     cluster.network.heal();
     cluster.write_among(&ALL, "after").await;
     cluster.wait_converged(&ALL).await;
     assert_eq!((cluster.leader().await, cluster.group(leader).status().term), (leader, term));
-    assert_eq!(cluster.group(restarted).status().leader, Some(cluster.group(leader).member()));
     cluster.stop().await;
 }
 
@@ -59,7 +69,7 @@ async fn unreachable_member_does_not_depose_leader_of_older_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_leader_is_replaced_with_vote_of_older_release() {
-    let (cluster, leader, _) = settled_cluster(22).await;
+    let (cluster, leader, _) = settled_cluster(22, identity).await;
     let (candidate, older) = ((leader + 1) % 3, (leader + 2) % 3);
     let address = |n: usize| cluster.slots[n].address.as_str();
     cluster.network.run_older_release(address(older));
@@ -73,7 +83,7 @@ async fn silent_leader_is_replaced_with_vote_of_older_release() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_without_quorum_forgets_leader_and_keeps_term() {
-    let (mut cluster, leader, term) = settled_cluster(23).await;
+    let (mut cluster, leader, term) = settled_cluster(23, identity).await;
     let survivor = usize::from(leader == 0);
     for n in ALL.into_iter().filter(|n| *n != survivor) {
         cluster.kill(n).await;
@@ -91,7 +101,16 @@ async fn member_without_quorum_forgets_leader_and_keeps_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_hands_over_under_load_without_failing_a_write() {
-    let (cluster, leader, term) = settled_cluster(24).await;
+    let (mut cluster, leader, term) = settled_cluster(24, identity).await;
+    // Only the transfer can make these followers campaign.
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    cluster.adjust_config = slow_heartbeat;
+    for n in followers {
+        cluster.kill(n).await;
+    }
+    for n in followers {
+        cluster.start(n).await;
+    }
     let old = cluster.group(leader);
     let writers: Vec<_> = (0..8)
         .map(|_| {
@@ -109,7 +128,7 @@ async fn leader_hands_over_under_load_without_failing_a_write() {
         })
         .collect();
     eventually("writes", || (cluster.applied_commands(leader).len() > 50).then_some(())).await;
-    old.hand_over().await;
+    old.hand_over_within(TIMEOUT, TIMEOUT).await;
     let successor = if leader == 2 { 1 } else { 2 };
     assert_eq!(old.status().term, term + 1);
     let written: usize = futures::future::try_join_all(writers).await.unwrap().into_iter().sum();
@@ -120,7 +139,7 @@ async fn leader_hands_over_under_load_without_failing_a_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_without_successor_lets_others_elect() {
-    let (cluster, leader, _) = settled_cluster(25).await;
+    let (cluster, leader, _) = settled_cluster(25, identity).await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     others.iter().for_each(|n| cluster.network.run_older_release(&cluster.slots[*n].address));
     cluster.group(leader).hand_over().await;

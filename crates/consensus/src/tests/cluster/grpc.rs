@@ -154,6 +154,31 @@ async fn bootstrap_failover_and_snapshots_work_over_grpc() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connection_to_wrong_member_is_replaced() {
+    /// What the host name resolves to.
+    static RESOLVED: parking_lot::Mutex<String> = parking_lot::Mutex::new(String::new());
+    let dir = fast_dir();
+    let (mut listeners, _) = listeners(2).await;
+    let wrong = serve(&dir, 0, listeners.remove(0), &[]).await;
+    let right = serve(&dir, 1, listeners.remove(0), &[]).await;
+    let credentials = credentials(&key(1), Role::Master, &SystemClock::shared());
+    let transport = GrpcTransport::with_dialer(credentials, |_| transport::Channels::lazy(&RESOLVED.lock()));
+    let envelope = wrong.group.inner.network.envelope(Some(right.group.member()), Bytes::new());
+    let envelope = Envelope { from: MemberId(5), ..envelope };
+    let call = || transport.call("master-1:7001", CallKind::Describe, envelope.clone(), super::TIMEOUT);
+    RESOLVED.lock().clone_from(&wrong.address);
+    for _ in 0..crate::limits::RAFT_REDIAL_AFTER {
+        let error = call().await.unwrap_err();
+        assert!(matches!(error, TransportError::Refused(_)), "{error}");
+        RESOLVED.lock().clone_from(&right.address);
+    }
+    call().await.unwrap();
+    drop(transport);
+    wrong.stop().await;
+    right.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_roles_and_clusters_are_rejected() {
     let dir = fast_dir();
     let (mut listeners, _) = listeners(1).await;
