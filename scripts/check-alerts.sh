@@ -69,5 +69,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="HaystorePartDoesNotAnswer", namespace="ours"}', value: 1}
           - {labels: '{alertname="HaystoreMetricsAbsent", namespace="ours"}', value: 1}
+  - name: Backups never work
+    interval: 5m
+    input_series:
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="ours"}', values: 0x450 135000x10}
+      - {series: 'hay_filer_backup_timestamp_seconds{namespace="theirs"}', values: 0x460}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="HaystoreBackupMissing", alertstate="firing"}', eval_time: 35h}
+      - expr: count by (namespace) (ALERTS{alertname="HaystoreBackupMissing", alertstate="firing"})
+        eval_time: 37h
+        exp_samples: [{labels: '{namespace="ours"}', value: 1}]
+      - {expr: 'ALERTS{alertname="HaystoreBackupMissing"}', eval_time: 38h}
 END
 promtool test rules "$work/test.yaml"

@@ -83,6 +83,8 @@ if [ "$base" = debootstrap ]; then
 else
     kind=${CONTAINER_ENGINE:-$(command -v podman || command -v buildah || command -v docker)} \
         || fail "no container engine was found: install podman, buildah or docker"
+    # Docker's legacy builder also runs the stages that the target does not use.
+    export DOCKER_BUILDKIT=1
     engine() { "$kind" "$@"; }
 fi
 

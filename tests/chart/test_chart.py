@@ -1,12 +1,17 @@
 """Renders the Helm chart and checks the result. Run by scripts/check-chart.sh, with `helm` and `hay` on the PATH."""
 
 import base64
+import contextlib
 import functools
 import json
 import os
+import re
+import socket
 import subprocess
 import tempfile
+import time
 import unittest
+from http.client import HTTPConnection
 from pathlib import Path
 
 import api_server
@@ -90,10 +95,24 @@ def claim(name: str) -> Object:
     return {"kind": "PersistentVolumeClaim", "metadata": {"name": name}}
 
 
+def stateful_sets(*arguments: str) -> list[Object]:
+    return [item for item in render(*arguments).values() if item["kind"] == "StatefulSet"]
+
+
 def key_secret(release: str | None) -> Object:
     annotations = {"meta.helm.sh/release-name": release} if release else {}
     metadata = {"name": "cluster-key", "annotations": annotations}
     return {"kind": "Secret", "metadata": metadata, "data": {"cluster.key": "b2xk"}}
+
+
+def wait_for_metric(address: str, pattern: str) -> None:
+    for _ in range(600):
+        with contextlib.suppress(OSError), contextlib.closing(HTTPConnection(address, timeout=5)) as connection:
+            connection.request("GET", "/metrics")
+            if re.search(pattern, connection.getresponse().read().decode(), re.MULTILINE):
+                return
+        time.sleep(0.05)
+    raise AssertionError(f"{address} has no metric that matches {pattern}")
 
 
 class Rendering(unittest.TestCase):
@@ -154,6 +173,39 @@ class Rendering(unittest.TestCase):
         self.assertEqual([each for each in container["env"] if each["name"] == variable["name"]], [variable])
         self.assertEqual(workload["spec"]["template"]["metadata"]["annotations"]["on"], text)
 
+    def test_missing_backups_raise_an_alert_only_if_they_are_scheduled(self) -> None:
+        rules = "monitoring.rules.enabled=true"
+        self.assertIn("HaystoreBackupMissing", template(rules))
+        self.assertNotIn("HaystoreBackupMissing", template(rules, "backup.enabled=false"))
+
+    def test_the_restore_is_skipped_only_if_another_filer_has_the_metadata(self) -> None:
+        script = pod(render("filer.restore.enabled=true")["StatefulSet/filer"])["initContainers"][0]["command"][2]
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.assertEqual(run("hay", "cluster", "new-key", f"{root}/key").returncode, 0)
+
+        def free_address() -> str:
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                return f"127.0.0.1:{listener.getsockname()[1]}"
+
+        def start(role: str, listen: str, *flags: str) -> None:
+            command = ("hay", role, f"--dir={root}/{listen}", f"--cluster-key={root}/key", f"--listen={listen}", *flags)
+            process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            self.addCleanup(self.enterContext(process).kill)
+
+        master, absent = free_address(), free_address()
+        start("master", master)
+        # A filer alone forms a group. One whose peers are absent stays empty.
+        for is_member in True, False:
+            listen, operations = free_address(), free_address()
+            peers = ["--begin-empty"] if is_member else [f"--peers={absent},{listen},{free_address()}"]
+            start("filer", listen, f"--masters={master}", f"--operations={operations}", *peers)
+            wait_for_metric(operations, "^hay_raft_is_voter.* 1$" if is_member else "^(hay|process)_")
+            local = script.replace("/data", f"{root}/data").replace("/tmp/found", f"{root}/found")
+            local = local.replace("filer-1.filer:7100", absent).replace("filer-2.filer:7100", operations)
+            # In place of find-backup, a command that ends the script with status 7.
+            result = run("sh", "-c", local, "sh", "sh", "-c", "exit 7", env={"POD": "filer-0"})
+            self.assertEqual((result.returncode, "Skipping" in result.stdout), (0 if is_member else 7, is_member))
+
     def test_invalid_values_are_refused_by_name(self) -> None:
         for values, field in [
             ("replcas=2", "replcas"),
@@ -164,6 +216,7 @@ class Rendering(unittest.TestCase):
             ("filer.storage.size=10GB", "filer.storage.size"),
             ("internalTls.mode=on", "internalTls.mode"),
             ("internalTls.caMigrationStep=1", "internalTls.caMigrationStep"),
+            ("internalTls.mode=off,internalTls.secretPrefix=tls", "internalTls.mode"),
             ("backup.schedule=daily-ish", "backup.schedule"),
             ("ingress.enabled=true", "ingress.host"),
             ("tiers.cold.url=s3://archive", "tiers.cold.existingSecret"),
@@ -219,7 +272,7 @@ class InCluster(unittest.TestCase):
             render_in_cluster([claim("data-filer-1")])
 
     def test_unsafe_upgrades_are_refused_by_name(self) -> None:
-        running = [item for item in render().values() if item["kind"] == "StatefulSet"]
+        running = stateful_sets()
         running += [key_secret("haystore"), claim("data-master-2"), claim("data-volume-server-2")]
         for values, field in [
             ("master.replicas=1,allowMembershipChange=true", "master.replicas"),
@@ -233,6 +286,38 @@ class InCluster(unittest.TestCase):
                 render_in_cluster(running, values)
         allowed = "volumeServer.replicas=4,filer.replicas=5,allowMembershipChange=true,filer.storage.size=20480Mi"
         self.assertEqual(render_in_cluster(running, allowed)["StatefulSet/volume-server"]["spec"]["replicas"], 4)
+
+    def test_another_secret_must_hold_the_running_key(self) -> None:
+        copy = {**key_secret(None), "metadata": {"name": "copy"}}
+        other = {"kind": "Secret", "metadata": {"name": "other"}, "data": {"cluster.key": "bmV3"}}
+        existing = [key_secret("haystore"), copy, other, claim("data-master-0")]
+        objects = render_in_cluster(existing + stateful_sets(), "clusterKey.existingSecret=copy")
+        self.assertIn("StatefulSet/master", objects)
+        for old, new in ("", "other"), ("", "absent"), ("other", ""):
+            running = existing + stateful_sets(f"clusterKey.existingSecret={old}")
+            with self.subTest(old=old, new=new), self.assertRaisesRegex(Refused, "does not hold the key"):
+                render_in_cluster(running, f"clusterKey.existingSecret={new}")
+
+    def test_internal_tls_changes_one_step_at_a_time(self) -> None:
+        off, auto, required = (f"internalTls.mode={mode}" for mode in ("off", "auto", "required"))
+        one, two, own = (f"internalTls.secretPrefix=tls,internalTls.caMigrationStep={step}" for step in (1, 2, 0))
+        for first, second, field in [
+            (off, auto, None),
+            (auto, required, None),
+            (required, one, None),
+            (one, two, None),
+            (two, own, None),
+            (own, f"{own},master.maintenance=true", None),
+            (off, required, "mode"),
+            (f"{off},{two}", f"{auto},{own}", "mode"),
+            (required, two, "caMigrationStep"),
+            (required, own, "caMigrationStep"),
+            (one, own, "caMigrationStep"),
+        ]:
+            for old, new in (first, second), (second, first):
+                refusal = self.assertRaisesRegex(Refused, f"internalTls.{field}: ")
+                with self.subTest(old=old, new=new), refusal if field else contextlib.nullcontext():
+                    self.assertIn("StatefulSet/master", render_in_cluster(stateful_sets(old), new))
 
     def test_a_volume_server_learns_the_zone_of_its_node(self) -> None:
         nodes = [{"kind": "Node", "metadata": {"name": "a", "labels": {ZONE: "east"}}}]

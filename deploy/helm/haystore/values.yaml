@@ -78,7 +78,7 @@ filer:
   storage: {size: 20Gi, className: ""}
   maintenance: false
   restore:
-    # If filer-0 starts with an empty disk, it first restores the newest backup in the volumes.
+    # If filer-0 starts with an empty disk and no other filer has the metadata, it restores the newest backup.
     enabled: false
     # Flags for `hay filer find-backup` and for `hay filer restore`.
     findArgs: []

@@ -28,6 +28,12 @@
 {{- if and $v.internalTls.caMigrationStep (not (include "haystore.tlsSecretPrefix" .)) }}
   {{- fail "internalTls.caMigrationStep: needs internalTls.secretPrefix or internalTls.issuer.name" }}
 {{- end }}
+{{- /* 0 is the cluster key's CA, 1 and 2 are the migration steps, and 3 is the operator's CA alone. */}}
+{{- $caStage := 0 }}
+{{- if include "haystore.tlsSecretPrefix" . }}{{ $caStage = int $v.internalTls.caMigrationStep | default 3 }}{{ end }}
+{{- if and (eq $caStage 3) (eq $v.internalTls.mode "off") }}
+  {{- fail "internalTls.mode: cannot be off with your own CA, whose pods refuse plaintext; use required" }}
+{{- end }}
 {{- if and $v.ingress.enabled (not $v.ingress.host) }}
   {{- fail "ingress.host: must be set if ingress.enabled is true" }}
 {{- end }}
@@ -66,6 +72,37 @@
 
 {{- range $role, $field := $fields }}
   {{- with lookup "apps/v1" "StatefulSet" $.Release.Namespace $role }}
+    {{- $pod := .spec.template.spec }}
+    {{- $keySecret := $v.clusterKey.existingSecret | default "cluster-key" }}
+    {{- range $pod.volumes }}
+      {{- $mounted := dig "secret" "secretName" $keySecret . }}
+      {{- if and (eq .name "cluster-key") (ne $mounted $keySecret) }}
+        {{- $old := lookup "v1" "Secret" $.Release.Namespace $mounted | dig "data" "cluster.key" "" | b64dec | trim }}
+        {{- $new := lookup "v1" "Secret" $.Release.Namespace $keySecret | dig "data" "cluster.key" "" | b64dec | trim }}
+        {{- if and $old (ne $old $new) }}
+          {{- fail (printf "clusterKey.existingSecret: the Secret %s does not hold the key of the Secret %s, which the disks need; keep the previous value, or copy the key" $keySecret $mounted) }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+    {{- /* Old and new pods must be able to connect during the rollout. Pods in maintenance have no such flags. */}}
+    {{- $container := first $pod.containers }}
+    {{- $flags := concat ($container.command | default list) ($container.args | default list) }}
+    {{- if and $isCluster (not (has "sleep" $flags)) }}
+      {{- $oldStage := 0 }}
+      {{- if has "--internal-tls-cert=/internal-tls/tls.crt" $flags }}
+        {{- $oldStage = has "--internal-tls-trust-both" $flags | ternary 2 3 }}
+      {{- else if has "--internal-tls-ca=/internal-tls/ca.crt" $flags }}
+        {{- $oldStage = 1 }}
+      {{- end }}
+      {{- if gt (max (sub $caStage $oldStage) (sub $oldStage $caStage)) 1 }}
+        {{- fail "internalTls.caMigrationStep: this upgrade skips a step, so old and new pods would not trust each other; upgrade with 1, 2, then 0 to move to your CA, or with 2, 1, then without the CA to move back" }}
+      {{- end }}
+      {{- $wasRequired := or (has "--internal-tls=required" $flags) (eq $oldStage 3) }}
+      {{- $isRequired := or (eq $v.internalTls.mode "required") (eq $caStage 3) }}
+      {{- if or (and $wasRequired (eq $v.internalTls.mode "off")) (and $isRequired (has "--internal-tls=off" $flags)) }}
+        {{- fail "internalTls.mode: pods that connect in plaintext cannot reach pods that refuse it; first upgrade with only this value changed, to auto" }}
+      {{- end }}
+    {{- end }}
     {{- $disks := include "haystore.disks" (list $ $role) | fromJson }}
     {{- $running := int .spec.replicas }}
     {{- $isRaft := and $disks (has $role (list "master" "filer")) }}

@@ -1,10 +1,20 @@
-{{- /* Restores a backup on filer-0 if its disk is empty. The arguments are the find-backup command. */}}
+{{- /*
+Restores a backup on filer-0 if its disk is empty and no other filer belongs to a Raft group. The script's
+arguments are the find-backup command.
+*/}}
 {{- define "haystore.restoreScript" -}}
 set -e
 if [ "$POD" != filer-0 ] || [ -e /data/filer ]; then exit 0; fi
+for peer in {{ include "haystore.addresses" (list "filer" .replicas 7100) | splitList "," | rest | join " " }}; do
+  if timeout 10 bash -c 'exec 3<>"/dev/tcp/${0%:*}/${0#*:}" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$peer" |
+    grep -q '^hay_raft_is_voter.* 1$'; then
+    echo "Skipping the restore, because ${peer%:*} still has the metadata. Unset filer.restore.enabled."
+    exit 0
+  fi
+done
 rm -rf /tmp/found
 "$@" --to=/tmp/found
-hay filer restore --from=/tmp/found --dir=/data {{- range .restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
+hay filer restore --from=/tmp/found --dir=/data {{- range .restore.restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
 rm -r /tmp/found
 {{- end }}
 
@@ -23,7 +33,7 @@ rm -r /tmp/found
 {{- include "haystore.withGatewayCa" (list . $c) }}
 {{- if $settings.restore.enabled }}
 {{- $init := dict "name" "restore" "role" "filer" }}
-{{- include "haystore.add" (list $init "command" "sh" "-c" (include "haystore.restoreScript" $settings.restore) "sh" "hay" "filer" "find-backup" $masters) }}
+{{- include "haystore.add" (list $init "command" "sh" "-c" (include "haystore.restoreScript" $settings) "sh" "hay" "filer" "find-backup" $masters) }}
 {{- include "haystore.withClusterAccess" (list . $init) }}
 {{- include "haystore.add" (concat (list $init "command") $settings.restore.findArgs) }}
 {{- include "haystore.setEnvFromPod" (list $init "POD" "metadata.name") }}

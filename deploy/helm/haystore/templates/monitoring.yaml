@@ -34,6 +34,13 @@ spec:
 {{- if .enabled }}
 {{- /* Every selector gets this namespace. Otherwise each release would also alert on all the others. */}}
 {{- $rules := $.Files.Get "files/alerts.yaml" | fromYaml }}
+{{- if $.Values.backup.enabled }}
+{{- /* alerts.yaml cannot tell a cluster that takes no backups from one whose backups never work. */}}
+{{- $notes := dict "summary" "No scheduled metadata backup has succeeded" "read" "docs/operations/kubernetes.md#back-up" }}
+{{- $expr := "max by (namespace) (max_over_time(hay_filer_backup_timestamp_seconds[7d])) == 0" }}
+{{- $group := last $rules.groups }}
+{{- $_ := set $group "rules" (append $group.rules (dict "alert" "HaystoreBackupMissing" "expr" $expr "for" "36h" "annotations" $notes)) }}
+{{- end }}
 {{- $selector := `\b(up|hay_\w+|haystore:\w+)\b(?:\{([^}]*)\})?` }}
 {{- $limited := printf `${1}{namespace=%q,${2}}` $.Release.Namespace }}
 {{- range $rules.groups }}
