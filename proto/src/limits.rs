@@ -69,7 +69,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub const DIAL_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// An unreachable peer is probed this many times after a caller last wanted a connection to it.
 pub const DIAL_IDLE_PROBES_MAX: u32 = 40;
-/// Maximum peers whose addresses a process remembers. A full cache is cleared.
+/// Maximum peers whose addresses a process remembers. A full cache keeps only the listed masters and filers.
 pub const DIAL_TARGETS_MAX: usize = 8_192;
 /// Maximum DNS lookups in flight for one name.
 pub const DNS_LOOKUPS_PER_NAME_MAX: usize = 16;

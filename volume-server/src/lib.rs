@@ -26,6 +26,7 @@ mod store_jobs;
 mod tiers;
 
 pub use config::VolumeServerConfig;
+pub use limits::INDEX_CACHE_BYTES;
 pub use maintenance::{Maintenance, TaskError, TaskKind, TaskState, TaskStatus};
 pub use server::{Deps, StartError, VolumeServer};
 pub use tiers::{Promoted, TierRole};

@@ -302,3 +302,8 @@ pub const COMPOSED_PARTS_MAX: usize = 256;
 pub const TENANT_WEIGHT_MAX: u32 = 64;
 /// Maximum value of `promote_reads`. The per-needle read counters saturate at about four times this.
 pub const PROMOTE_READS_MAX: u32 = 1_000;
+
+// ---- logging ----
+
+/// Minimum time between two lines from one log statement of openraft.
+pub const RAFT_LOG_LINE_INTERVAL: Duration = Duration::from_secs(10);

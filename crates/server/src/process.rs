@@ -10,6 +10,7 @@ use hay_common::resources::MemoryLimit;
 use hay_common::telemetry::{self, LogFormat};
 use hay_filer::server::CACHE_SIZE_MB_DEFAULT;
 use hay_proto::rpc::RequestContext;
+use hay_volume_server::INDEX_CACHE_BYTES;
 
 use crate::flags::LogFormatFlag;
 use crate::open_files;
@@ -36,6 +37,11 @@ pub fn cores() -> usize {
 /// The size of the metadata block cache in MiB: `configured`, or else the default for the memory limit.
 pub fn cache_size_mb(configured: Option<usize>) -> usize {
     configured.unwrap_or_else(|| memory_limit().scale(CACHE_SIZE_MB_DEFAULT))
+}
+
+/// The size of an on-disk needle index's cache: `configured_mb`, or else the default for the memory limit.
+pub fn index_cache_bytes(configured_mb: Option<u32>) -> usize {
+    configured_mb.map_or_else(|| memory_limit().scale(INDEX_CACHE_BYTES), |mb| (mb as usize) << 20)
 }
 
 /// Runs `serve` on `workers` threads.

@@ -10,6 +10,7 @@ mod names;
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -38,12 +39,24 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Resolves `address` in the background, so that a first connection to it succeeds even if DNS is down by
-/// then.
-pub fn prefetch(address: &str) {
+/// Records that `address` is listed as a master or filer. It is resolved in the background, so that a first
+/// connection to it succeeds even if DNS is down by then.
+pub fn add_member(address: &str) {
     if address.parse::<SocketAddr>().is_err() {
-        drop(target(address).name.look_up());
+        let target = target(address);
+        target.is_member.store(true, Ordering::Relaxed);
+        drop(target.name.look_up());
     }
+}
+
+/// Whether `address` is a name that was passed to [`add_member`].
+pub(super) fn is_member(address: &str) -> bool {
+    TARGETS.lock().get(address).is_some_and(|target| target.is_member.load(Ordering::Relaxed))
+}
+
+/// Stops falling back on `wrong` for `address`, because another process answered there.
+pub fn forget(address: &str, wrong: SocketAddr) {
+    target(address).name.forget(&[wrong]);
 }
 
 /// Sets the options of an internal connection, dialled or accepted. The kernel closes the connection when the
@@ -78,7 +91,7 @@ fn target(address: &str) -> Arc<Target> {
         return target.clone();
     }
     if targets.len() >= DIAL_TARGETS_MAX {
-        targets.clear();
+        targets.retain(|_, target| target.is_member.load(Ordering::Relaxed));
     }
     let target = Target::new(address, Arc::new(|address| Ok(address.to_socket_addrs()?.collect())));
     targets.insert(address.to_owned(), target.clone());
@@ -88,6 +101,7 @@ fn target(address: &str) -> Arc<Target> {
 /// One `HOST:PORT`, and whether it is known to be unreachable.
 struct Target {
     name: Arc<Name>,
+    is_member: AtomicBool,
     /// Set while the background probe runs.
     outage: Mutex<Option<Outage>>,
 }
@@ -101,7 +115,11 @@ struct Outage {
 
 impl Target {
     fn new(address: &str, resolver: Resolver) -> Arc<Self> {
-        Arc::new(Self { name: Name::new(address, resolver), outage: Mutex::new(None) })
+        Arc::new(Self {
+            name: Name::new(address, resolver),
+            is_member: AtomicBool::new(false),
+            outage: Mutex::new(None),
+        })
     }
 
     async fn connect(self: Arc<Self>) -> io::Result<TcpStream> {

@@ -304,7 +304,8 @@ impl Replication {
     /// Checks that this server may store an append forwarded by `from`.
     pub fn may_accept_forwarded(&self, id: VolumeId, from: NodeId) -> Result<(), AppendError> {
         let state = self.store.state(id).ok_or(AppendError::NoVolume(id))?;
-        if !state.members.contains(&from) {
+        // An outdated address can lead a server to itself, which must not count as a second replica.
+        if from == self.store.node() || !state.members.contains(&from) {
             return Err(AppendError::Unconfirmed(id));
         }
         match self.existing_entry(id) {

@@ -68,7 +68,7 @@ impl Members {
         let member = |address: &String| check_address(address).map(|()| (address.clone(), None));
         let configured = addresses.iter().map(member).collect::<Result<_, AddressError>>()?;
         // A follower is first dialled when the leader's host fails, which may take a name server with it.
-        addresses.iter().for_each(|address| dial::prefetch(address));
+        addresses.iter().for_each(|address| dial::add_member(address));
         Ok(Self { configured, may_dial: true })
     }
 

@@ -31,11 +31,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Returns the connections that complete their handshake on `listener`, which is bound to `ip`. Handshakes
-    /// count towards [`RPC_CONNECTIONS_MAX`], and further connections wait in the kernel's queue. Cancelling
-    /// `stop` closes the port, and cancelling `abort_token` aborts all accepted connections.
+    /// Returns the connections that complete their handshake on `listener`, which is bound to `ip` and
+    /// advertised as `address`. Handshakes count towards [`RPC_CONNECTIONS_MAX`], and further connections wait
+    /// in the kernel's queue. Cancelling `stop` closes the port, and cancelling `abort_token` aborts all accepted
+    /// connections.
     pub fn incoming(
-        (listener, ip): (TcpListener, IpAddr),
+        (listener, ip, address): (TcpListener, IpAddr, String),
         tls: Arc<InternalTls>,
         stop: CancellationToken,
         abort_token: CancellationToken,
@@ -56,10 +57,10 @@ impl Connection {
                     }
                 };
                 while handshakes.try_join_next().is_some() {}
-                let (tls, sender) = (tls.clone(), sender.clone());
+                let (tls, sender, address) = (tls.clone(), sender.clone(), address.clone());
                 let abort_token = Box::pin(abort_token.clone().cancelled_owned());
                 handshakes.spawn(async move {
-                    let accepted = tls.accept(socket, ip).await?;
+                    let accepted = tls.accept(socket, ip, &address).await?;
                     sender.send(Ok(Self { accepted, abort_token, _permit: permit })).await.ok()
                 });
             }

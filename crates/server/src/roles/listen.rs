@@ -82,8 +82,12 @@ impl Port {
     /// Starts serving `services` in a background task.
     pub fn serve(self, services: Router) -> Serving {
         let (stop, abort_token) = (CancellationToken::new(), CancellationToken::new());
-        let incoming =
-            Connection::incoming((self.listener, self.ip), self.tls, stop.clone(), abort_token.clone());
+        let incoming = Connection::incoming(
+            (self.listener, self.ip, self.address),
+            self.tls,
+            stop.clone(),
+            abort_token.clone(),
+        );
         let stopped = stop.clone().cancelled_owned();
         let exited = CancellationToken::new();
         let exit_guard = exited.clone().drop_guard();

@@ -67,9 +67,9 @@ pub struct VolumeServerArgs {
     /// Where to keep the needle index; an on-disk index saves memory
     #[arg(long, value_enum, default_value = "memory", env = "HAY_NEEDLE_INDEX")]
     pub needle_index: IndexFlag,
-    /// Block cache size of an on-disk needle index, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..), env = "HAY_INDEX_CACHE_MB")]
-    pub index_cache_mb: u32,
+    /// Block cache size of an on-disk needle index, in MiB [default: 4, or less under a memory limit below 1GiB]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..), env = "HAY_INDEX_CACHE_MB")]
+    pub index_cache_mb: Option<u32>,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
@@ -196,7 +196,7 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
         trim: crate::allocator::trim,
         scrub_every: args.scrub_every,
         needle_index: args.needle_index.into(),
-        index_cache_bytes: (args.index_cache_mb as usize) << 20,
+        index_cache_bytes: crate::process::index_cache_bytes(args.index_cache_mb),
         compact_garbage_percent: args.compact_garbage,
         maintenance_bytes_per_s: args.background_rate,
         memory: crate::process::memory_limit(),

@@ -86,9 +86,9 @@ pub struct Args {
     /// Where to keep the needle index, which locates stored chunks; an on-disk index saves memory
     #[arg(long, value_enum, default_value = "memory")]
     pub needle_index: IndexFlag,
-    /// Block cache size of an on-disk needle index, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
-    pub index_cache_mb: u32,
+    /// Block cache size of an on-disk needle index, in MiB [default: 4, or less under a memory limit below 1GiB]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
+    pub index_cache_mb: Option<u32>,
     /// Whether to compress new contents. Compressed data stays readable with either setting
     #[arg(long, value_enum, default_value = "auto")]
     pub compress: CompressFlag,

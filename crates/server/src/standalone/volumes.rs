@@ -21,7 +21,7 @@ pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
         scrub_every: args.scrub_every,
         maintenance_bytes_per_s: args.background_rate,
         needle_index: args.needle_index.into(),
-        index_cache_bytes: (args.index_cache_mb as usize) << 20,
+        index_cache_bytes: crate::process::index_cache_bytes(args.index_cache_mb),
         memory: crate::process::memory_limit(),
         ..StoreConfig::new(&args.dir, env.key.cluster())
     };

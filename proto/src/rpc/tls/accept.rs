@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use tokio::io::BufReader;
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::roles::callers;
-use super::{ALPN_HTTP2, CertifiedRoles, InternalTls, Socket, TlsError, certificate_problem};
+use super::{
+    ALPN_ADDRESS_THEN_HTTP2, ALPN_HTTP2, CertifiedRoles, InternalTls, Socket, TlsError, certificate_problem,
+};
 use crate::limits::{TLS_HANDSHAKE_TIMEOUT, TLS_READ_BUFFER_BYTES};
 use crate::rpc::dial;
 use crate::rpc::guard::count_auth_failure;
@@ -64,11 +66,13 @@ impl InternalTls {
         failure_counter().increment(0);
     }
 
-    /// Runs the handshake on `socket`, which a port on the address `listen` has accepted. Takes at most
-    /// [`TLS_HANDSHAKE_TIMEOUT`]. A failure is counted and logged, and closes the socket.
-    pub async fn accept(&self, socket: TcpStream, listen: IpAddr) -> Option<Accepted> {
+    /// Runs the handshake on `socket`, which a port on the address `listen` has accepted. `advertised` is the
+    /// port's advertised address. Takes at most [`TLS_HANDSHAKE_TIMEOUT`]. A failure is counted and logged, and
+    /// closes the socket.
+    pub async fn accept(&self, socket: TcpStream, listen: IpAddr, advertised: &str) -> Option<Accepted> {
         let peer = socket.peer_addr().ok()?;
-        let reason = match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, self.negotiate(socket, listen)).await {
+        let negotiated = self.negotiate(socket, listen, advertised);
+        let reason = match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, negotiated).await {
             Ok(Ok(accepted)) => return accepted,
             Ok(Err(Failure::Unauthenticated(reason))) => {
                 count_auth_failure();
@@ -85,7 +89,12 @@ impl InternalTls {
     }
 
     /// Returns `None` if the peer closes the connection without sending anything, as a port probe does.
-    async fn negotiate(&self, socket: TcpStream, listen: IpAddr) -> Result<Option<Accepted>, Failure> {
+    async fn negotiate(
+        &self,
+        socket: TcpStream,
+        listen: IpAddr,
+        advertised: &str,
+    ) -> Result<Option<Accepted>, Failure> {
         let mut first = [0];
         if !matches!(socket.peek(&mut first).await, Ok(1)) {
             return Ok(None);
@@ -102,12 +111,17 @@ impl InternalTls {
             return Ok(Some(Accepted { socket: Box::new(socket), roles: None, _plaintext: count }));
         }
         let acceptor = TlsAcceptor::from(Arc::new(self.server_config().map_err(io::Error::other)?));
-        let stream = acceptor.accept(BufReader::with_capacity(TLS_READ_BUFFER_BYTES, socket)).await?;
+        let mut stream = acceptor.accept(BufReader::with_capacity(TLS_READ_BUFFER_BYTES, socket)).await?;
         let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let roles = leaf.map(CertifiedRoles::of);
         if !roles.is_some_and(|roles| callers(self.role).iter().any(|role| roles.contains(*role))) {
             let reason = format!("the peer's certificate names no role that may call a {}", self.role);
             return Err(Failure::Unauthenticated(reason));
+        }
+        if stream.get_ref().1.alpn_protocol() == Some(ALPN_ADDRESS_THEN_HTTP2) {
+            let length = u16::try_from(advertised.len()).map_err(io::Error::other)?;
+            stream.write_all(&[&length.to_be_bytes(), advertised.as_bytes()].concat()).await?;
+            stream.flush().await?;
         }
         Ok(Some(Accepted { socket: Box::new(stream), roles, _plaintext: None }))
     }
@@ -119,7 +133,7 @@ impl InternalTls {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(certificate);
-        config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
+        config.alpn_protocols = vec![ALPN_ADDRESS_THEN_HTTP2.to_vec(), ALPN_HTTP2.to_vec()];
         // Connections are long-lived, and a resumed session would skip the certificate checks.
         config.send_tls13_tickets = 0;
         Ok(config)

@@ -36,6 +36,9 @@ use crate::limits::TLS_FAILURE_LOG_INTERVAL;
 
 /// The ALPN name of HTTP/2, which gRPC requires over TLS.
 const ALPN_HTTP2: &[u8] = b"h2";
+/// The ALPN name of HTTP/2 after the server's advertised address, which is preceded by its length in two bytes.
+/// Certificates name only roles, so this is how a client tells the servers of one role apart.
+const ALPN_ADDRESS_THEN_HTTP2: &[u8] = b"hay-address-h2";
 
 /// A connection's byte stream, with or without TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -37,15 +37,54 @@ async fn listen() -> (TcpListener, String) {
 /// Connects `client` to `server`, and returns the roles that the server saw.
 async fn handshake(client: &InternalTls, server: &InternalTls) -> io::Result<Option<CertifiedRoles>> {
     let (listener, address) = listen().await;
+    handshake_at(client, &address, server, &listener, "server.test:1").await
+}
+
+/// Like [`handshake`], where `address` leads to `listener` and the server advertises `advertised`.
+async fn handshake_at(
+    client: &InternalTls,
+    address: &str,
+    server: &InternalTls,
+    listener: &TcpListener,
+    advertised: &str,
+) -> io::Result<Option<CertifiedRoles>> {
     let accept = async {
         let (socket, peer) = listener.accept().await.unwrap();
-        let mut accepted = server.accept(socket, peer.ip()).await?;
+        let mut accepted = server.accept(socket, peer.ip(), advertised).await?;
         accepted.socket.write_all(b"settings").await.unwrap();
         accepted.socket.flush().await.unwrap();
         Some(accepted)
     };
-    let (connected, accepted) = tokio::join!(client.connect(&address, server.role), accept);
-    connected.map(|_| accepted.unwrap().roles)
+    let (connected, accepted) = tokio::join!(client.connect(address, server.role), accept);
+    let mut first = [0; 8];
+    connected?.read_exact(&mut first).await.unwrap();
+    assert_eq!(&first, b"settings");
+    Ok(accepted.unwrap().roles)
+}
+
+#[tokio::test]
+async fn name_that_leads_to_another_server_is_refused() {
+    let client = with_clock(Role::Gateway, ManualClock::at(NOW_MS));
+    let (listener, literal) = listen().await;
+    let name = literal.replace("127.0.0.1", "localhost");
+    let (member, unlisted) = ("localhost:1", "localhost:2");
+    crate::rpc::dial::add_member(member);
+    for (role, address, advertised, is_refused) in [
+        (Role::VolumeServer, &name, unlisted, true),
+        (Role::VolumeServer, &name, name.as_str(), false),
+        (Role::VolumeServer, &literal, unlisted, false),
+        (Role::Filer, &name, member, true),
+        (Role::Filer, &name, name.as_str(), false),
+        // The name is an alias.
+        (Role::Filer, &name, unlisted, false),
+    ] {
+        let server = with_clock(role, ManualClock::at(NOW_MS));
+        let result = handshake_at(&client, address, &server, &listener, advertised).await;
+        assert_eq!(result.is_err(), is_refused, "{role} {advertised} at {address}: {result:?}");
+        if let Err(error) = result {
+            assert!(error.to_string().contains(&format!("leads to the {role} {advertised}")), "{error}");
+        }
+    }
 }
 
 fn refusal_text(result: io::Result<Option<CertifiedRoles>>) -> String {

@@ -301,3 +301,11 @@ async fn replica_sealed_first_is_not_reported_as_failed() {
         assert!(!cluster.has(1, 2));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_refuses_appends_forwarded_by_itself() {
+    let cluster = TestCluster::new(2, SizeClass::Small).await;
+    let server = cluster.server_core(0);
+    let accepts = |n: usize| server.replication.may_accept_forwarded(VOLUME, cluster.servers[n].node).is_ok();
+    assert_eq!([0, 1].map(accepts), [false, true]);
+}
