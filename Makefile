@@ -47,7 +47,7 @@ test-interop: setup-tests setup-interop ## Test against MinIO, Vault, Helm and p
 	@$(INTEROP) bash scripts/test.sh interop
 	@sh scripts/check-chart.sh
 
-test-kubernetes: setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
+test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh
 	@mkdir -p target/kubernetes
 	@sh scripts/image.sh --base debootstrap --binary '$(or $(HAY_BINARY),target/release/hay)' \

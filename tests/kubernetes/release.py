@@ -36,7 +36,8 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
 class Release:
     def __init__(self, cluster: Cluster, namespace: str, preset: str, image_tag: str, https: bool) -> None:
         self.cluster, self.namespace, self.preset, self.image_tag = cluster, namespace, preset, image_tag
-        self.certificate = cluster.directory / "logs" / f"{namespace}.crt" if https else None
+        self.logs = cluster.directory / "logs"
+        self.certificate = self.logs / f"{namespace}.crt" if https else None
         self.server_name = f"gateway.{namespace}.svc"
         self.admin_pod = "server-0" if preset == "single" else "filer-0"
 
@@ -67,13 +68,25 @@ class Release:
         self.kubectl("create", "namespace", self.namespace)
         self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
         if self.certificate:
-            key = self.certificate.with_suffix(".key")
-            request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=gateway"
-            name = f"subjectAltName=DNS:{self.server_name}"
-            self.run("openssl", *request.split(), "-addext", name, "-keyout", str(key), "-out", str(self.certificate))
-            entries = {"tls.crt": self.certificate, "ca.crt": self.certificate, "tls.key": key}
-            self.kubectl("create", "secret", "generic", "https", *(f"--from-file={n}={f}" for n, f in entries.items()))
-            key.unlink()
+            self.create_certificate("https", self.server_name, self.certificate)
+
+    def create_certificate(self, secret: str, name: str, file: Path, ca: Path | None = None) -> None:
+        """Stores a certificate for `name` in a Secret. Without `ca`, it is self-signed, and can serve as a CA."""
+        key = file.with_suffix(".key")
+        argv = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name}".split()
+        argv += ["-addext", f"subjectAltName=DNS:{name}", "-keyout", str(key), "-out", str(file)]
+        if ca:
+            argv += ["-CA", str(ca), "-CAkey", str(ca.with_suffix(".key")), "-addext", "basicConstraints=CA:FALSE"]
+        self.run("openssl", *argv)
+        entries = {"tls.crt": file, "tls.key": key, "ca.crt": ca or file}
+        self.kubectl("create", "secret", "generic", secret, *(f"--from-file={n}={f}" for n, f in entries.items()))
+
+    def create_secret(self, secret: str, entries: dict[str, str]) -> None:
+        self.kubectl("create", "secret", "generic", secret, *(f"--from-literal={n}={v}" for n, v in entries.items()))
+
+    def take_backup(self) -> None:
+        self.kubectl("create", "job", "backup-now", "--from=cronjob/backup")
+        self.kubectl("wait", "job/backup-now", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
 
     def install(self, *settings: str) -> None:
         settings += (f"image.tag={self.image_tag}", "image.pullPolicy=Never")
@@ -120,7 +133,7 @@ class Release:
         return self.kubectl("get", "pod", address.partition(".")[0], "--output=jsonpath={.spec.nodeName}")
 
     def save_logs(self) -> None:
-        directory = self.cluster.directory / "logs" / self.namespace
+        directory = self.logs / self.namespace
         directory.mkdir(exist_ok=True)
         commands = {"pods": ["describe", "pods"], "events": ["events"]}
         for pod in self.kubectl("get", "pods", "--output=name").split():

@@ -3,11 +3,14 @@
 import hashlib
 import json
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
+import external
 from capture import capture
 from load import MARKER, SIZE_WEIGHTS, Client, File, Ledger, Load, verify
-from release import TIMEOUT_SECONDS, CommandError, Release, is_ready, wait_for
+from release import TIMEOUT_SECONDS, Release, is_ready, wait_for
 
 # After a node dies, requests to a live gateway must succeed again within this time.
 RECOVERY_SECONDS_MAX = 10
@@ -152,12 +155,47 @@ def scale_out(context: Context) -> None:
     assert_no_failures(load)
 
 
+def replace_node(context: Context) -> None:
+    """Loses a node with its disks, and follows the guide."""
+    release = context.release
+    node = release.leader_node("master")
+    lost = {pod["metadata"]["name"]: pod["metadata"]["labels"]["role"] for pod in pods_on(release, node)}
+    before = release.get("cluster/status")
+    with context.load() as load:
+        release.cluster.switch_off(node)
+        release.cluster.add_node()
+        release.kubectl("delete", "node", node)
+        release.upgrade()
+        for pod, role in lost.items():
+            if role != "gateway":
+                release.kubectl("delete", "pvc", f"data-{pod}", "--wait=false")
+            release.kubectl("delete", "pod", pod, "--force", "--ignore-not-found")
+        release.admin_pod = next(f"filer-{n}" for n in range(3) if f"filer-{n}" not in lost)
+        wait_for("the repairs to start", lambda: release.hay("volume", "repair", "--all", "--yes"))
+        for pod, role in lost.items():
+            if role in ("master", "filer"):
+                swap_member(release, pod, role, before)
+        release.wait_until_healthy()
+    release.admin_pod = "filer-0"
+    report(f"lost {sorted(lost)}: {load}")
+    assert release.get("cluster/status")["volumes"]["lacking_copies"] == 0
+
+
+def swap_member(release: Release, pod: str, role: str, before: dict) -> None:
+    def ids(status: dict) -> set[str]:
+        return {member["id"] for member in status[f"{role}s"] or [] if member["address"].startswith(f"{pod}.")}
+
+    wait_for(f"{pod} to join", lambda: ids(release.get("cluster/status")) - ids(before))
+    (old,), (new,) = ids(before), ids(release.get("cluster/status")) - ids(before)
+    wait_for(f"{pod} to catch up", lambda: release.hay("cluster", f"add-{role}", new))
+    release.hay("cluster", f"remove-{role}", old, "--yes")
+
+
 def restore(context: Context) -> None:
     """Destroys all filers' disks. The load only reads, because a backup cannot hold later writes."""
     release = context.release
     with context.load(writes=False) as load:
-        release.kubectl("create", "job", "backup-now", "--from=cronjob/backup")
-        release.kubectl("wait", "job/backup-now", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
+        release.take_backup()
         release.upgrade("filer.restore.enabled=true")
         release.kubectl("delete", "pvc,pod", "--selector=app=haystore,role=filer")
         for address in ("filer-1.filer:7003", "filer-2.filer:7003"):
@@ -181,23 +219,73 @@ def reinstall(context: Context) -> None:
     assert release.cluster_key() == key, "the cluster key changed"
 
 
-def single_pod(context: Context) -> None:
-    release = Release(context.release.cluster, "single", "single", context.release.image_tag, https=False)
-    single = Context(release, Ledger())
+@contextmanager
+def other_release(context: Context, namespace: str, preset: str) -> Iterator[Context]:
+    release = Release(context.release.cluster, namespace, preset, context.release.image_tag, https=False)
+    other = Context(release, Ledger())
     release.create_namespace()
     try:
-        release.install()
-        with single.load() as load:
-            release.kubectl("create", "job", "backup-now", "--from=cronjob/backup")
-            release.kubectl("wait", "job/backup-now", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
-            time.sleep(3)
-        assert_no_failures(load)
-        release.kubectl("delete", "pod", "server-0")
-        release.wait_until_healthy()
-        verify(release.endpoint(), single.ledger)
-    except (AssertionError, CommandError):
+        yield other
+        verify(release.endpoint(), other.ledger)
+    finally:
         release.save_logs()
-        raise
+    release.helm("uninstall", "haystore")
 
 
-SCENARIOS = [install, upgrade, drain, node_off, delete_all_pods, scale_out, restore, reinstall, single_pod]
+def single_pod(context: Context) -> None:
+    with other_release(context, "single", "single") as single:
+        single.release.install()
+        with single.load() as load:
+            single.release.take_backup()
+        assert_no_failures(load)
+        single.release.kubectl("delete", "pod", "server-0")
+        single.release.wait_until_healthy()
+
+
+def external_services(context: Context) -> None:
+    """A release with PostgreSQL, a warm and a cold tier, and an operator's CA."""
+    logs = context.release.logs
+    with (
+        external.postgresql(logs) as url,
+        external.minio(logs) as credentials,
+        other_release(context, "external", "ha") as other,
+    ):
+        release = other.release
+        release.create_secret("database", {"url": url})
+        release.create_secret("bucket", credentials)
+        release.create_certificate("ca", "ca", logs / "ca.crt")
+        for role in ("master", "volume-server", "filer", "gateway"):
+            release.create_certificate(f"own-{role}", f"{role}.haystore.internal", logs / f"{role}.crt", logs / "ca.crt")
+        release.install(
+            "postgresql.existingSecret=database",
+            "filer.extraArgs={--insecure-no-tls}",
+            "internalTls.secretPrefix=own",
+            "tiers.warm.enabled=true",
+            f"tiers.cold.url=s3://{external.BUCKET}/haystore",
+            f"tiers.cold.endpoint={external.MINIO_ENDPOINT}",
+            "tiers.cold.existingSecret=bucket",
+        )
+        with other.load() as load:
+            wait_for("some writes", lambda: len(other.ledger.files) > 50)
+            used = [volume["id"] for volume in release.get("volumes")["volumes"] if volume["needles"]]
+            for volume, tier in zip(used[:2], ("warm", "cold"), strict=True):
+                release.hay("volume", "move", str(volume), f"--to={tier}", "--wait")
+                assert release.get(f"volumes/{volume}")["tier"] == tier
+            release.take_backup()
+        report(str(load))
+        assert_no_failures(load)
+
+
+SCENARIOS = [
+    install,
+    upgrade,
+    drain,
+    node_off,
+    delete_all_pods,
+    scale_out,
+    replace_node,
+    restore,
+    reinstall,
+    single_pod,
+    external_services,
+]
