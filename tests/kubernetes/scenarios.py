@@ -176,9 +176,9 @@ def replace_node(context: Context) -> None:
             if role in ("master", "filer"):
                 swap_member(release, pod, role, before)
         release.wait_until_healthy()
+        wait_for("the repairs to finish", lambda: release.get("cluster/status")["volumes"]["lacking_copies"] == 0)
     release.admin_pod = "filer-0"
     report(f"lost {sorted(lost)}: {load}")
-    assert release.get("cluster/status")["volumes"]["lacking_copies"] == 0
 
 
 def swap_member(release: Release, pod: str, role: str, before: dict) -> None:
