@@ -197,7 +197,9 @@ def restore(context: Context) -> None:
     with context.load(writes=False) as load:
         release.take_backup()
         release.upgrade("filer.restore.enabled=true")
-        release.kubectl("delete", "pvc,pod", "--selector=app=haystore,role=filer")
+        release.kubectl("scale", "statefulset/filer", "--replicas=0")
+        release.kubectl("delete", "pvc,pod", "--selector=app=haystore,role=filer", "--ignore-not-found")
+        release.kubectl("scale", "statefulset/filer", "--replicas=3")
         for address in ("filer-1.filer:7003", "filer-2.filer:7003"):
             wait_for(f"{address} to catch up", lambda address=address: release.hay("cluster", "add-filer", address))
         release.upgrade("filer.restore.enabled=false")
