@@ -99,7 +99,7 @@ async fn metrics_show_a_dead_volume_server_and_a_lost_quorum() {
         &[r#"hay_leader{role="master"} 1"#, r#"hay_master_volume_servers{state="down"} 1"#],
     );
 
-    // The leader is the survivor that could wrongly go on reporting itself as one.
+    // Keep only the leader: without a quorum, it must stop reporting that it leads.
     let leads = |address: &SocketAddr| Metrics::parse(&scrape(*address)).sum("hay_leader") > 0.0;
     let leader = eventually("a master leads", START_TIMEOUT, || {
         masters.iter().position(leads).ok_or_else(|| "no leader".to_owned())
