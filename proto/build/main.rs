@@ -6,10 +6,11 @@ mod bindings;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "haystore/v1/types.proto",
     "haystore/v1/carried.proto",
     "haystore/v1/tiers.proto",
+    "haystore/v1/maintenance.proto",
     "haystore/v1/volume.proto",
     "haystore/v1/filer.proto",
     "haystore/v1/master.proto",

@@ -25,6 +25,7 @@ mod files;
 mod jobs;
 mod keys;
 mod lookup;
+mod maintenance;
 mod namespaces;
 mod permissions;
 mod policies;
@@ -38,6 +39,7 @@ mod usage;
 
 pub use caller::decode_caller;
 pub use encryption::{chunking, codec, encryption};
+pub use maintenance::replica_count;
 pub use tiers::job_action;
 
 /// An invalid field in an incoming message.

@@ -21,6 +21,7 @@ pub mod identity;
 pub mod ids;
 pub mod jobs;
 pub mod limits;
+pub mod maintenance;
 pub mod manifest;
 pub mod metric_catalog;
 pub mod model;

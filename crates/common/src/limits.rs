@@ -217,6 +217,10 @@ pub const RAFT_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum replicas of a volume.
 pub const REPLICAS_MAX: usize = 16;
+/// Maximum length of a maintenance window, so that a forgotten one does not prevent repair for long.
+pub const MAINTENANCE_WINDOW_MAX: Duration = Duration::from_hours(24);
+/// Maximum number of volume ids in one request to change the replica count.
+pub const REPLICA_CHANGE_VOLUMES_MAX: usize = 1_000;
 /// A replica counts as failed if it does not sync a batch of small needles within this time.
 pub const REPLICATE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a writer waits for a volume server to answer a small append. Longer than the server waits for its

@@ -390,6 +390,8 @@ impl Filer {
         v1::FilerStatusReply {
             cluster: self.config.cluster.to_wire(),
             raft_term: group.term,
+            metadata_warnings: group.integrity.warnings.clone(),
+            metadata_scrubbed_ms: group.integrity.last_scrub_ms,
             raft_applied: group.applied.map_or(0, |position| position.index),
             log_time_ms: totals.log_ms,
             tenants: totals
@@ -419,6 +421,8 @@ impl Filer {
             dedup_across_tenants: self.core.dedup_across_tenants,
             background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
             filers_problem: self.core.backend.problem().unwrap_or_default(),
+            metadata_warnings: Vec::new(),
+            metadata_scrubbed_ms: None,
             filers: encode_members(group),
         }
     }

@@ -529,49 +529,30 @@ impl Master for FakeServices {
     ) -> RpcResult<v1::ClusterStatusReply> {
         unimplemented_call()
     }
-
-    async fn repair_volume(
-        &self,
-        _: Request<v1::RepairVolumeRequest>,
-    ) -> Result<Response<v1::RepairVolumeReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn repair_volume(&self, _: Request<v1::RepairVolumeRequest>) -> RpcResult<v1::RepairVolumeReply> {
+        unimplemented_call()
     }
-
     async fn change_masters(
         &self,
         _: Request<v1::ChangeMembersRequest>,
-    ) -> Result<Response<v1::ChangeMembersReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    ) -> RpcResult<v1::ChangeMembersReply> {
+        unimplemented_call()
     }
-
-    async fn forget_server(
-        &self,
-        _: Request<v1::ForgetServerRequest>,
-    ) -> Result<Response<v1::ForgetServerReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn forget_server(&self, _: Request<v1::ForgetServerRequest>) -> RpcResult<v1::ForgetServerReply> {
+        unimplemented_call()
     }
-
-    async fn adopt_volumes(
-        &self,
-        _: Request<v1::AdoptVolumesRequest>,
-    ) -> Result<Response<v1::AdoptVolumesReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn adopt_volumes(&self, _: Request<v1::AdoptVolumesRequest>) -> RpcResult<v1::AdoptVolumesReply> {
+        unimplemented_call()
     }
-
     async fn create_volumes(
         &self,
         _: Request<v1::CreateVolumesRequest>,
-    ) -> Result<Response<v1::CreateVolumesReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    ) -> RpcResult<v1::CreateVolumesReply> {
+        unimplemented_call()
     }
-
-    async fn seal_volume(
-        &self,
-        _: Request<v1::SealVolumeRequest>,
-    ) -> Result<Response<v1::SealVolumeReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn seal_volume(&self, _: Request<v1::SealVolumeRequest>) -> RpcResult<v1::SealVolumeReply> {
+        unimplemented_call()
     }
-
     async fn move_volume(&self, _: Request<v1::MoveVolumeRequest>) -> RpcResult<v1::Job> {
         unimplemented_call()
     }
@@ -582,6 +563,27 @@ impl Master for FakeServices {
         unimplemented_call()
     }
     async fn tier_status(&self, _: Request<v1::TierStatusRequest>) -> RpcResult<v1::TierStatusReply> {
+        unimplemented_call()
+    }
+    async fn drain_server(&self, _: Request<v1::DrainServerRequest>) -> RpcResult<v1::Drain> {
+        unimplemented_call()
+    }
+    async fn set_maintenance_window(
+        &self,
+        _: Request<v1::SetMaintenanceWindowRequest>,
+    ) -> RpcResult<v1::MaintenanceWindow> {
+        unimplemented_call()
+    }
+    async fn balance_volumes(&self, _: Request<v1::BalanceVolumesRequest>) -> RpcResult<v1::Balance> {
+        unimplemented_call()
+    }
+    async fn set_replicas(&self, _: Request<v1::SetReplicasRequest>) -> RpcResult<v1::ReplicaChange> {
+        unimplemented_call()
+    }
+    async fn get_maintenance_status(
+        &self,
+        _: Request<v1::MaintenanceStatusRequest>,
+    ) -> RpcResult<v1::MaintenanceStatus> {
         unimplemented_call()
     }
 }

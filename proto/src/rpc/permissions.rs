@@ -75,7 +75,12 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::MasterMoveVolume
         | Rpc::MasterListJobs
         | Rpc::MasterChangeJob
-        | Rpc::MasterTierStatus => &[Gateway, Admin],
+        | Rpc::MasterTierStatus
+        | Rpc::MasterDrainServer
+        | Rpc::MasterSetMaintenanceWindow
+        | Rpc::MasterBalanceVolumes
+        | Rpc::MasterSetReplicas
+        | Rpc::MasterGetMaintenanceStatus => &[Gateway, Admin],
 
         // The receiver also checks that the caller has the role of the named group.
         Rpc::RaftAppendEntries
@@ -85,6 +90,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::RaftInstallSnapshot
         | Rpc::RaftDescribe
         | Rpc::RaftPromise
+        | Rpc::RaftRejoin
+        | Rpc::RaftScrub
         | Rpc::RaftJoin => &[Master, Filer],
     }
 }
@@ -137,6 +144,8 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::RaftTakeOver
         | Rpc::RaftDescribe
         | Rpc::RaftPromise
+        | Rpc::RaftRejoin
+        | Rpc::RaftScrub
         | Rpc::RaftJoin
         | Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters
@@ -147,7 +156,12 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::MasterMoveVolume
         | Rpc::MasterListJobs
         | Rpc::MasterChangeJob
-        | Rpc::MasterTierStatus => Lifetime::Call,
+        | Rpc::MasterTierStatus
+        | Rpc::MasterDrainServer
+        | Rpc::MasterSetMaintenanceWindow
+        | Rpc::MasterBalanceVolumes
+        | Rpc::MasterSetReplicas
+        | Rpc::MasterGetMaintenanceStatus => Lifetime::Call,
     }
 }
 

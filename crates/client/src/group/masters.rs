@@ -8,10 +8,12 @@ use hay_common::random::SharedRandom;
 use hay_proto::rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest,
-    ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply,
-    ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest,
-    MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest, SealVolumeReply, SealVolumeRequest,
+    AdoptVolumesReply, AdoptVolumesRequest, Balance, BalanceVolumesRequest, ChangeJobRequest,
+    ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply,
+    CreateVolumesRequest, Drain, DrainServerRequest, ForgetServerReply, ForgetServerRequest,
+    HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest, MaintenanceStatus,
+    MaintenanceStatusRequest, MaintenanceWindow, MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest,
+    ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -159,5 +161,44 @@ impl Master for Masters {
     ) -> Result<Response<TierStatusReply>, Status> {
         let next_request = request_factory(request);
         self.0.call_round(|master| master.tier_status(next_request())).await
+    }
+
+    async fn drain_server(&self, request: Request<DrainServerRequest>) -> Result<Response<Drain>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.drain_server(next_request())).await
+    }
+
+    async fn set_maintenance_window(
+        &self,
+        request: Request<SetMaintenanceWindowRequest>,
+    ) -> Result<Response<MaintenanceWindow>, Status> {
+        let next_request = request_factory(request);
+        self.0
+            .call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.set_maintenance_window(next_request()))
+            .await
+    }
+
+    async fn balance_volumes(
+        &self,
+        request: Request<BalanceVolumesRequest>,
+    ) -> Result<Response<Balance>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.balance_volumes(next_request())).await
+    }
+
+    async fn set_replicas(
+        &self,
+        request: Request<SetReplicasRequest>,
+    ) -> Result<Response<ReplicaChange>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.set_replicas(next_request())).await
+    }
+
+    async fn get_maintenance_status(
+        &self,
+        request: Request<MaintenanceStatusRequest>,
+    ) -> Result<Response<MaintenanceStatus>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.get_maintenance_status(next_request())).await
     }
 }

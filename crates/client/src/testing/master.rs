@@ -305,4 +305,39 @@ impl Master for FakeMaster {
     ) -> Result<Response<hay_proto::v1::TierStatusReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
+
+    async fn drain_server(
+        &self,
+        _: Request<hay_proto::v1::DrainServerRequest>,
+    ) -> Result<Response<hay_proto::v1::Drain>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn set_maintenance_window(
+        &self,
+        _: Request<hay_proto::v1::SetMaintenanceWindowRequest>,
+    ) -> Result<Response<hay_proto::v1::MaintenanceWindow>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn balance_volumes(
+        &self,
+        _: Request<hay_proto::v1::BalanceVolumesRequest>,
+    ) -> Result<Response<hay_proto::v1::Balance>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn set_replicas(
+        &self,
+        _: Request<hay_proto::v1::SetReplicasRequest>,
+    ) -> Result<Response<hay_proto::v1::ReplicaChange>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn get_maintenance_status(
+        &self,
+        _: Request<hay_proto::v1::MaintenanceStatusRequest>,
+    ) -> Result<Response<hay_proto::v1::MaintenanceStatus>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
 }

@@ -159,6 +159,41 @@ impl Master for FakeService {
     ) -> Result<Response<crate::v1::TierStatusReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
+
+    async fn drain_server(
+        &self,
+        _: Request<crate::v1::DrainServerRequest>,
+    ) -> Result<Response<crate::v1::Drain>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn set_maintenance_window(
+        &self,
+        _: Request<crate::v1::SetMaintenanceWindowRequest>,
+    ) -> Result<Response<crate::v1::MaintenanceWindow>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn balance_volumes(
+        &self,
+        _: Request<crate::v1::BalanceVolumesRequest>,
+    ) -> Result<Response<crate::v1::Balance>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn set_replicas(
+        &self,
+        _: Request<crate::v1::SetReplicasRequest>,
+    ) -> Result<Response<crate::v1::ReplicaChange>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn get_maintenance_status(
+        &self,
+        _: Request<crate::v1::MaintenanceStatusRequest>,
+    ) -> Result<Response<crate::v1::MaintenanceStatus>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
 }
 
 fixture!(

@@ -7,10 +7,12 @@ use hay_master::MasterCore;
 use hay_proto::rpc::BoxStream;
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest,
-    ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, ForgetServerReply,
-    ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest,
-    MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest, SealVolumeReply, SealVolumeRequest,
+    AdoptVolumesReply, AdoptVolumesRequest, Balance, BalanceVolumesRequest, ChangeJobRequest,
+    ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply,
+    CreateVolumesRequest, Drain, DrainServerRequest, ForgetServerReply, ForgetServerRequest,
+    HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest, MaintenanceStatus,
+    MaintenanceStatusRequest, MaintenanceWindow, MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest,
+    ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -146,5 +148,37 @@ impl Master for RecordingMaster {
         request: Request<TierStatusRequest>,
     ) -> Result<Response<TierStatusReply>, Status> {
         Master::tier_status(self.inner.as_ref(), request).await
+    }
+
+    async fn drain_server(&self, request: Request<DrainServerRequest>) -> Result<Response<Drain>, Status> {
+        Master::drain_server(self.inner.as_ref(), request).await
+    }
+
+    async fn set_maintenance_window(
+        &self,
+        request: Request<SetMaintenanceWindowRequest>,
+    ) -> Result<Response<MaintenanceWindow>, Status> {
+        Master::set_maintenance_window(self.inner.as_ref(), request).await
+    }
+
+    async fn balance_volumes(
+        &self,
+        request: Request<BalanceVolumesRequest>,
+    ) -> Result<Response<Balance>, Status> {
+        Master::balance_volumes(self.inner.as_ref(), request).await
+    }
+
+    async fn set_replicas(
+        &self,
+        request: Request<SetReplicasRequest>,
+    ) -> Result<Response<ReplicaChange>, Status> {
+        Master::set_replicas(self.inner.as_ref(), request).await
+    }
+
+    async fn get_maintenance_status(
+        &self,
+        request: Request<MaintenanceStatusRequest>,
+    ) -> Result<Response<MaintenanceStatus>, Status> {
+        Master::get_maintenance_status(self.inner.as_ref(), request).await
     }
 }

@@ -191,4 +191,36 @@ impl Master for TestMaster {
     ) -> Result<Response<v1::TierStatusReply>, Status> {
         Err(Status::unimplemented("not used in these tests"))
     }
+
+    async fn drain_server(&self, _: Request<v1::DrainServerRequest>) -> Result<Response<v1::Drain>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
+    async fn set_maintenance_window(
+        &self,
+        _: Request<v1::SetMaintenanceWindowRequest>,
+    ) -> Result<Response<v1::MaintenanceWindow>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
+    async fn balance_volumes(
+        &self,
+        _: Request<v1::BalanceVolumesRequest>,
+    ) -> Result<Response<v1::Balance>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
+    async fn set_replicas(
+        &self,
+        _: Request<v1::SetReplicasRequest>,
+    ) -> Result<Response<v1::ReplicaChange>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
+    async fn get_maintenance_status(
+        &self,
+        _: Request<v1::MaintenanceStatusRequest>,
+    ) -> Result<Response<v1::MaintenanceStatus>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
 }

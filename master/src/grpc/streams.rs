@@ -1,0 +1,110 @@
+//! The long-lived streams: heartbeats with their commands, and changes to the volume map.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use hay_common::error::{ErrorCode, Failure};
+use hay_proto::v1;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use super::convert::{decode_report, encode_command, encode_page};
+use crate::core::MasterCore;
+use crate::heartbeat::Session;
+use crate::live::ServerCommand;
+
+/// Processes reports until the stream ends, an error occurs or the master shuts down.
+pub(super) async fn process_reports(
+    core: Arc<MasterCore>,
+    mut session: Session,
+    mut reports: Streaming<v1::HeartbeatReport>,
+    failures: mpsc::Sender<Status>,
+) {
+    let mut closing = core.closing.subscribe();
+    let mut leading = core.group.leading();
+    loop {
+        let report = tokio::select! {
+            report = reports.message() => report,
+            _ = closing.wait_for(|closing| *closing) => return,
+            // The client has dropped the command stream.
+            () = failures.closed() => return,
+            _ = leading.wait_for(Option::is_none) => Err(core.to_error_status(Failure::new(ErrorCode::NotLeader, "this master is no longer the leader"))),
+        };
+        let processed = match report {
+            Ok(None) => return,
+            Ok(Some(report)) => match decode_report(report) {
+                Ok((cluster, report)) => {
+                    session.handle_report(cluster, report).await.map_err(|e| core.to_error_status(e.into()))
+                }
+                Err(error) => Err(error.into()),
+            },
+            Err(status) => Err(status),
+        };
+        if let Err(status) = processed {
+            tracing::info!(reason = status.message(), "heartbeat stream closed");
+            // The command stream may already be closed.
+            let _ = failures.try_send(status);
+            return;
+        }
+    }
+}
+
+/// The stream of commands to a volume server. It ends when `process_reports` fails or the master shuts down.
+pub(super) fn command_stream(
+    core: &MasterCore,
+    commands: mpsc::Receiver<ServerCommand>,
+    failed: mpsc::Receiver<Status>,
+) -> impl futures::Stream<Item = Result<v1::HeartbeatCommand, Status>> + Send + use<> {
+    let lease_key = Bytes::copy_from_slice(&core.key.public().0);
+    let parts = (commands, Some(failed), core.closing.subscribe());
+    futures::stream::unfold(parts, move |(mut commands, failed, mut closing)| {
+        let lease_key = lease_key.clone();
+        async move {
+            let mut failed = failed?;
+            let next = tokio::select! {
+                biased;
+                _ = closing.wait_for(|closing| *closing) => return None,
+                status = failed.recv() => Err(status),
+                server_command = commands.recv() => Ok(server_command),
+            };
+            match next {
+                Ok(Some(server_command)) => {
+                    Some((Ok(encode_command(server_command, lease_key)), (commands, Some(failed), closing)))
+                }
+                // `process_reports` has ended, either with an error or because the server closed its side.
+                Ok(None) => {
+                    let status = failed.recv().await?;
+                    Some((Err(status), (commands, None, closing)))
+                }
+                Err(status) => status.map(|status| (Err(status), (commands, None, closing))),
+            }
+        }
+    })
+}
+
+/// Streams map changes after version `from` while this master is the leader.
+pub(super) fn changes(
+    core: Arc<MasterCore>,
+    from: u64,
+) -> impl futures::Stream<Item = Result<v1::VolumeMapReply, Status>> + Send {
+    let (version, closing) = (core.shared.version.clone(), core.closing.subscribe());
+    let parts = (core, version, closing, from);
+    let pages = futures::stream::unfold(parts, |(core, mut version, mut closing, mut from)| async move {
+        let mut leading = core.group.leading();
+        loop {
+            tokio::select! {
+                _ = closing.wait_for(|closing| *closing) => return None,
+                _ = leading.wait_for(Option::is_none) => return None,
+                reached = version.wait_for(|version| *version > from) => if reached.is_err() { return None },
+            }
+            let page = core.changes(from);
+            // Advance even if the page is empty, or the loop would see the same change forever.
+            from = page.version;
+            if !page.volumes.is_empty() {
+                return Some((page, (core, version, closing, from)));
+            }
+        }
+    });
+    pages.map(|page| Ok(encode_page(page)))
+}
