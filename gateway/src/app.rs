@@ -8,6 +8,7 @@ use hay_client::filer::{Caller, TokenHash, Whoami};
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;
+use hay_jobs::JobBoard;
 use hay_proto::rpc::secrets::SecretCipher;
 use http::HeaderMap;
 use tokio::sync::Semaphore;
@@ -90,6 +91,7 @@ pub(crate) struct App {
     pub(crate) key_secret_cipher: SecretCipher,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
+    pub(crate) jobs: JobBoard,
     /// Cancelled when shutdown begins.
     pub(crate) stopping: CancellationToken,
     /// Connection and upload tasks, which shutdown waits for.
@@ -137,6 +139,7 @@ impl App {
             key_secret_cipher: deps.key.cipher("secrets of keys"),
             gear_table: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
             readiness: tokio::sync::Mutex::new(None),
+            jobs: JobBoard::new(deps.clock.clone()),
             stopping,
             tasks: TaskTracker::new(),
             config,

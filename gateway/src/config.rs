@@ -19,6 +19,7 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_tls::ReloadingCertificate;
 use metrics_exporter_prometheus::PrometheusHandle;
 
+use crate::backup_schedule::BackupSchedule;
 use crate::encryption::MasterKeys;
 use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
@@ -86,6 +87,8 @@ pub struct GatewayConfig {
     pub tenant_weights: Vec<(String, u32)>,
     /// The weight of tenants that `tenant_weights` does not list.
     pub default_weight: u32,
+    /// When to store metadata backups in the volumes. With `None`, this gateway takes none by itself.
+    pub backups: Option<BackupSchedule>,
 }
 
 impl Default for GatewayConfig {
@@ -114,6 +117,7 @@ impl Default for GatewayConfig {
             shutdown_grace: SHUTDOWN_GRACE,
             tenant_weights: Vec::new(),
             default_weight: 1,
+            backups: None,
         }
     }
 }

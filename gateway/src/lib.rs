@@ -8,6 +8,7 @@
 mod app;
 mod archive;
 mod auth;
+mod backup_schedule;
 mod caller_limits;
 mod chunk_codec;
 mod compose;
@@ -48,8 +49,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use backup_schedule::ScheduledBackups;
 use memory::spill::SpillDir;
 
+pub use backup_schedule::{BackupSchedule, BackupScheduleError};
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
@@ -191,8 +194,17 @@ async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
             None => std::future::pending().await,
         }
     };
+    // The job stops when this function drops it.
+    let (_running, stop) = tokio::sync::watch::channel(false);
+    let backups = async {
+        match app.config.backups {
+            Some(schedule) => app.jobs.run(ScheduledBackups::new(Arc::clone(&app), schedule), stop).await,
+            None => std::future::pending().await,
+        }
+    };
     tokio::select! {
         () = shutdown.cancelled() => {}
+        () = backups => {}
         () = certificate_reload => {}
         () = metrics_upkeep => {}
         () = app.issuers.refresh_periodically() => {}

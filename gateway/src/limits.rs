@@ -254,3 +254,20 @@ pub const FILE_TIER_VOLUMES_MAX: usize = 256;
 pub const JOB_STATUS_CALLS_MAX: usize = 32;
 /// How long a listing of background jobs waits for one volume server.
 pub const JOB_STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+// ---- status and scheduled backups ----
+
+/// How long the cluster status waits for the masters and filers. It allows for one election.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+/// Shortest interval between scheduled backups.
+pub const BACKUP_EVERY_MIN: Duration = Duration::from_secs(1);
+/// Number of intervals for which a scheduled backup is kept by default.
+pub const BACKUPS_KEPT_DEFAULT: u32 = 7;
+/// Most scheduled backups kept at once. The filers retain 64, which leaves some for operators.
+pub const BACKUPS_KEPT_MAX: u32 = 48;
+/// Longest pause between two checks whether a backup is due, and before a failed one is repeated.
+pub const BACKUP_CHECK_EVERY_MAX: Duration = Duration::from_secs(600);
+/// Longest time for which a scheduled backup waits for another client's backup.
+pub const BACKUP_YIELD_MAX: Duration = Duration::from_secs(6 * 3600);
+/// Interval at which a gateway checks whether the filer has exported a backup.
+pub const BACKUP_EXPORT_POLL: Duration = Duration::from_millis(200);

@@ -48,3 +48,18 @@ pub struct StoredBackupPart {
     /// parts of a backup.
     pub master_key: Option<String>,
 }
+
+/// The age of the metadata backups, and the schedule of the gateway that served the request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupStatus {
+    /// Number of retained backups.
+    pub retained: u32,
+    /// Seconds since the newest one was taken, or null if there is none.
+    pub newest_age_s: Option<u64>,
+    /// Seconds between scheduled backups, or null without a schedule.
+    pub every_s: Option<u64>,
+    /// Whether the schedule has not produced a backup for two intervals, or its first one has failed.
+    pub overdue: bool,
+    /// Why the last scheduled backup failed, if it did.
+    pub problem: Option<String>,
+}

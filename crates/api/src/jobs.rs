@@ -13,7 +13,7 @@ pub struct BackgroundJobs {
 /// The background jobs of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerJobs {
-    /// `master`, `filer` or `volume`.
+    /// `master`, `filer`, `volume` or `gateway`.
     pub role: String,
     /// Null for a master or filer if its group has no known leader, or if it has no address.
     pub address: Option<String>,

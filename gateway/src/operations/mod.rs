@@ -4,6 +4,7 @@
 //! and byte streams, and return domain values and errors. They handle no headers, queries or status codes.
 //! A path is relative to the tree that the caller operates on, and must already be valid.
 
+pub(crate) mod backup;
 pub(crate) mod copy;
 pub(crate) mod entries;
 pub(crate) mod read;

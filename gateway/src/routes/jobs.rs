@@ -17,7 +17,9 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/jobs/background", "listBackgroundJobs", AccessLevel::Administrator)
             .handler(handler!(call => list(call)))
             .json_response::<BackgroundJobs>(200)
-            .summary("Lists the background jobs of one master, one filer and every volume server."),
+            .summary(
+                "Lists the background jobs of one master, one filer, every volume server and this gateway.",
+            ),
     ]
 }
 
@@ -31,6 +33,8 @@ async fn list(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> {
         raft_group_jobs("filer", filer.map(|status| (status.filers, status.background_jobs))),
     ];
     servers.extend(futures::stream::iter(calls).buffered(JOB_STATUS_CALLS_MAX).collect::<Vec<_>>().await);
+    let own_jobs = Some(app.jobs.status()).filter(|jobs| !jobs.is_empty());
+    servers.extend(own_jobs.map(|jobs| server_jobs("gateway", None, Ok(jobs))));
     Ok(reply::json(StatusCode::OK, &BackgroundJobs { servers }))
 }
 

@@ -130,3 +130,39 @@ async fn backup_in_volumes_survives_metadata_loss() {
     api.get("after").await.refused(404, "not_found");
     run(&server, &["filer", "backup", "--release", &id, "--yes"]).ok();
 }
+
+#[tokio::test]
+async fn scheduled_backups_are_reported_and_can_be_restored() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let unused_dir = temp_dir.path().join("unused");
+    let too_short =
+        ["server", "--dir", unused_dir.to_str().unwrap(), "--backup-every=1d", "--backup-keep=1h"];
+    hay(&too_short, &[]).assert_fails_with(&["--backup-keep", "twice"]);
+
+    let args = vec!["--backup-every=2s".into(), "--backup-keep=90s".into()];
+    let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
+    let (api, content) = (server.api(), Pattern::new(seed(), 100_000));
+    api.put("file", content.bytes()).await.ok();
+    let list = || run(&server, &["filer", "backup", "--list", "--json"]).ok().json()["backups"].clone();
+    let earlier: Vec<_> = list().as_array().unwrap().iter().map(|backup| backup["id"].clone()).collect();
+    let id = eventually_async("a later backup is in the volumes", GC_TIMEOUT, async || {
+        let backups = list();
+        let mut complete = backups.as_array().unwrap().iter().filter(|backup| backup["in_volumes"] == true);
+        let later = complete.find(|backup| !earlier.contains(&backup["id"])).ok_or(backups.to_string())?;
+        assert!(later["left_s"].as_u64().is_some_and(|left_s| left_s <= 90), "{later}");
+        Ok(later["id"].as_str().unwrap().to_owned())
+    })
+    .await;
+    let backups = api.status().await["backups"].clone();
+    assert!(backups["every_s"] == 2 && backups["newest_age_s"].is_u64(), "{backups}");
+    assert!(run(&server, &["job", "list"]).ok().text().contains("gateway"));
+
+    assert!(server.stop().success());
+    std::fs::remove_dir_all(server.dir().join("filer")).unwrap();
+    let (dir, found) = (server.dir().to_str().unwrap().to_owned(), temp_dir.path().join("found"));
+    let found = found.to_str().unwrap();
+    hay(&["filer", "find-backup", "--dir", &dir, "--backup", &id, "--to", found], &[]).ok();
+    hay(&["filer", "restore", "--from", found, "--dir", &dir, "--allow-expired"], &[]).ok();
+    server.restart();
+    assert!(content.matches(&server.api().get("file").await.ok().body));
+}

@@ -18,6 +18,7 @@ use super::FilerClient;
 use crate::grpc::into_reply;
 use crate::grpc::members;
 use crate::members::{GroupMember, MembersChange, MembersChanged};
+use crate::scrub::{self, MemberScrub};
 
 /// A filer's status and statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +63,10 @@ pub struct FilerStatus {
     pub reconciler: ReconcilerTotals,
     /// Uploads are deduplicated across tenants, which reveals what other tenants store.
     pub dedup_across_tenants: bool,
+    /// Findings about the group's files that do not keep it from working.
+    pub metadata_warnings: Vec<String>,
+    /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.
+    pub metadata_scrubbed_ms: Option<u64>,
 }
 
 impl TryFrom<v1::FilerStatusReply> for FilerStatus {
@@ -90,6 +95,8 @@ impl TryFrom<v1::FilerStatusReply> for FilerStatus {
             merger: status.merger.unwrap_or_default().into(),
             reconciler: status.reconciler.unwrap_or_default().into(),
             dedup_across_tenants: status.dedup_across_tenants,
+            metadata_warnings: status.metadata_warnings,
+            metadata_scrubbed_ms: status.metadata_scrubbed_ms,
             filers: status.filers.into_iter().map(members::member).collect(),
             background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
             filers_problem: (!status.filers_problem.is_empty()).then_some(status.filers_problem),
@@ -127,10 +134,10 @@ impl FilerClient {
     /// the audit log and must be authorised beforehand.
     pub async fn backups(
         &self,
-        caller: Caller,
+        caller: Option<Caller>,
         change: Option<BackupsChange>,
     ) -> Result<Vec<Backup>, Failure> {
-        self.call((Some(caller), change).into(), |filer, request| filer.backups(request)).await
+        self.call((caller, change).into(), |filer, request| filer.backups(request)).await
     }
 
     /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that
@@ -159,6 +166,11 @@ impl FilerClient {
         let v1::BootstrapReply { known: is_administrator } =
             self.call_raw(request, |filer, request| filer.bootstrap(request)).await?;
         Ok(is_administrator)
+    }
+
+    /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
+    pub async fn scrub_filers(&self, start: bool) -> Result<Vec<MemberScrub>, Failure> {
+        scrub::decode(self.0.filer.scrub_filers(Request::new(v1::ScrubMembersRequest { start })).await)
     }
 
     /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.

@@ -15,6 +15,7 @@ use hay_proto::rpc::Role;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use super::backups::BackupFlags;
 use super::flags::{OidcFlags, ProcessFlags};
 use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
@@ -60,6 +61,9 @@ pub struct GatewayArgs {
     /// Stop spilling uploads when the spill directory's disk has less free space than this
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
     pub free_space_reserve: u64,
+    /// The schedule of metadata backups.
+    #[command(flatten)]
+    pub backups: BackupFlags,
     /// OpenID Connect settings.
     #[command(flatten)]
     pub oidc: OidcFlags,
@@ -87,7 +91,7 @@ pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
     let certificate = args.https.certificate(&env.clock)?;
-    let tenant_weights = args.weights.by_tenant()?;
+    let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
     let filer_members = Members::from_addresses(&args.filers).context("--filers")?;
     let listener = TcpListener::bind(args.http)
@@ -131,6 +135,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         lost_master_keys: args.lost_master_keys.clone(),
         spill_dir: args.spill_dir.as_ref().map(|dir| dir.join(SPILL_SUBDIR)),
         free_space_reserve_bytes: args.free_space_reserve,
+        backups,
         tenant_weights,
         default_weight: args.weights.default_weight,
         ..GatewayConfig::within(crate::process::memory_limit())

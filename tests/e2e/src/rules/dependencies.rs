@@ -27,7 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("volume-server", "common jobs blocking bucket kv needle proto client"),
     ("filer", "common jobs blocking kv permissions metadata namespace proto client consensus"),
     ("api", "common"),
-    ("gateway", "common api proto client tls"),
+    ("gateway", "common api jobs proto client tls"),
     ("http-client", "common api tls"),
     ("command", "common http-client"),
     ("server", "common bucket tls proto client consensus master volume-server filer gateway"),
