@@ -2,34 +2,61 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
 use super::display::{comma_separated, optional, optional_size, print, table_of, text};
+use super::health::{backup_line, maintenance_lines, state_lines};
 use super::members::lag;
+use crate::limits::STATUS_OUTAGE_WAIT;
 
-/// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready or some
-/// data is unreadable.
+/// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.
 pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
-    let status = match context.client.cluster_status().await {
-        Ok(status) => status,
-        Err(error @ ApiError::Server { status: 503 | 504, .. }) => {
-            return Err(with_readiness(error, &context).await);
-        }
-        Err(error) => return Err(error.into()),
+    let mut status = tokio::select! {
+        status = context.client.cluster_status() => match status {
+            Err(error @ ApiError::Server { status: 503 | 504, .. }) => {
+                let reason = context.client.ready().await.err().unwrap_or(error);
+                return report_outage(&reason.to_string(), &context);
+            }
+            status => status?,
+        },
+        reason = lasting_outage(&context) => return report_outage(&reason, &context),
     };
+    // An older gateway does not sum up the status.
+    if status.health.is_none() {
+        status.assess();
+    }
     print(context.out, &status, status_text)?;
-    Ok(if status.ready && !status.degraded { Exit::Ok } else { Exit::Failed })
+    Ok(if status.health == Some(api::Health::Critical) { Exit::Failed } else { Exit::Ok })
 }
 
-/// Adds the gateway's public readiness report to `error`. The status needs a filer for authentication, so it
-/// is unavailable when the filers are down.
-async fn with_readiness(error: ApiError, context: &Context) -> CommandError {
-    let readiness = context.client.ready().await.err();
-    let message = readiness.map(|readiness| format!("{error}; {readiness}"));
-    let error = CommandError::from(error);
-    CommandError { message: message.unwrap_or(error.message), ..error }
+/// Resolves with the gateway's public readiness report if that still shows a problem after an election would
+/// have ended. The status itself needs a filer to check the token.
+async fn lasting_outage(context: &Context) -> String {
+    loop {
+        // The report takes up to half of the time if a role does not answer.
+        let readiness = async {
+            tokio::time::sleep(STATUS_OUTAGE_WAIT / 2).await;
+            context.client.ready().await
+        };
+        let (readiness, ()) = tokio::join!(readiness, tokio::time::sleep(STATUS_OUTAGE_WAIT));
+        if let Err(ApiError::Server { status: 503, message, .. }) = readiness {
+            return message;
+        }
+    }
+}
+
+fn report_outage(reason: &str, context: &Context) -> Result<Exit, CommandError> {
+    let (health, reasons) = (api::Health::Critical, [reason.to_owned()]);
+    let message = format!("the full status needs a quorum of filers; {}", escape_controls(reason));
+    let error = serde_json::json!({ "code": ErrorCode::Unavailable.as_str(), "message": message });
+    let report =
+        serde_json::json!({ "health": health, "health_reasons": reasons, "ready": false, "error": error });
+    print(context.out, &report, |_| state_lines(health, &reasons).join("\n"))?;
+    context.out.note(format_args!("hay: {message}"));
+    Ok(Exit::Failed)
 }
 
 fn status_text(status: &api::ClusterStatus) -> String {
@@ -67,13 +94,14 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
     let states = counts.map(|counts| {
         format!("{} writable, {} sealed, {} being created", counts.writable, counts.sealed, counts.creating)
     });
-    let mut lines = vec![
+    let mut lines = state_lines(status.health.unwrap_or(api::Health::Critical), &status.health_reasons);
+    lines.extend(status.maintenance.iter().flat_map(maintenance_lines));
+    lines.extend([
         format!("cluster     {}", optional(status.cluster)),
-        format!("state       {}", readiness(status)),
         format!("durability  {}", optional(status.durability.as_ref())),
         format!("replicas    {}", optional(status.replicas)),
         format!("volumes     {}", optional(states)),
-    ];
+    ]);
     if let Some(api::VolumeCounts {
         under_replicated: Some(count @ 1..),
         under_replicated_sample: sample,
@@ -82,10 +110,9 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
     {
         let ellipsis = if *count as usize > sample.len() { ", …" } else { "" };
         let ids = comma_separated(sample);
-        lines.push(format!(
-            "            {count} under-replicated: {ids}{ellipsis} (run `hay volume repair --all`)"
-        ));
+        lines.push(format!("            {count} under-replicated: {ids}{ellipsis}"));
     }
+    lines.extend(status.backups.as_ref().map(backup_line));
     lines.extend(
         status.warnings.iter().flatten().map(|warning| format!("warning     {}", escape_controls(warning))),
     );
@@ -96,17 +123,6 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         }));
     }
     lines
-}
-
-fn readiness(status: &api::ClusterStatus) -> String {
-    match (status.ready, status.degraded) {
-        (true, false) => "ready".to_owned(),
-        (true, true) => "degraded (some data is unreadable; see the warnings)".to_owned(),
-        (false, _) => {
-            let reason = |role: &api::NotReady| format!("{}: {}", text(&role.role), text(&role.reason));
-            format!("not ready ({})", status.not_ready.iter().map(reason).collect::<Vec<_>>().join("; "))
-        }
-    }
 }
 
 fn member_table(kind: &str, members: &[api::RaftMember]) -> String {
@@ -241,11 +257,10 @@ fn reconciler_lines(filer: &api::FilerStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use hay_common::error::ErrorCode;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::admin::testing::{MockGateway, error_body, merged, parse, uuid};
+    use crate::admin::testing::{merged, parse, uuid};
 
     fn filer(overrides: Value) -> api::FilerStatus {
         parse(merged(json!(api::FilerStatus::default()), overrides))
@@ -262,7 +277,7 @@ mod tests {
             })
         };
         // `degraded` is missing, as in the response of an older server.
-        let status: api::ClusterStatus = parse(json!({
+        let mut status: api::ClusterStatus = parse(json!({
             "cluster": uuid(9), "ready": true, "not_ready": [], "durability": "sync", "replicas": 2,
             "volumes": { "writable": 4, "sealed": 9, "creating": 0, "lacking_copies": 3, "lacking_copies_first": [4, 9] },
             "warnings": ["--replicas differs"],
@@ -274,11 +289,13 @@ mod tests {
             ],
             "gateway": { "version": "0.1.0", "buffer_bytes": 0, "buffer_peak_bytes": 0 },
         }));
+        status.assess();
         let lines = summary(&status);
-        assert_eq!(lines[3], "replicas    2");
-        assert_eq!(lines[5], "            3 under-replicated: 4, 9, … (run `hay volume repair --all`)");
-        assert_eq!(lines[6], "warning     --replicas differs");
-        assert_eq!(lines[7], "warning     filers: f:2 is not responding: connection refused");
+        assert_eq!(lines[0], "state       degraded: 3 volumes are under-replicated");
+        assert_eq!(lines[4], "replicas    2");
+        assert_eq!(lines[6], "            3 under-replicated: 4, 9, …");
+        assert_eq!(lines[7], "warning     --replicas differs");
+        assert_eq!(lines[8], "warning     filers: f:2 is not responding: connection refused");
         assert_eq!(excluded_servers(&status.nodes.unwrap()), ["a:1 gets no new volumes: its disk is full"]);
     }
 
@@ -323,15 +340,5 @@ mod tests {
         let lines = staging_lines(&filer);
         assert!(lines[0].ends_with("staging is disabled"), "{lines:?}");
         assert_eq!(lines[1], "            packing is blocked: all disks are full");
-    }
-
-    #[tokio::test]
-    async fn unavailable_status_falls_back_to_readiness() {
-        let gateway =
-            MockGateway::start([json!({ "ready": false, "not_ready": [["filer", "not responding"]] })]).await;
-        let body = error_body(ErrorCode::Unavailable, "the filer is down").to_string();
-        let message =
-            with_readiness(ApiError::from_body(503, body.as_bytes()), &gateway.context()).await.message;
-        assert!(message.contains("the filer is down") && message.contains("not ready"), "{message}");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
+use hay_common::text::escape_controls;
 use hay_http_client::config::{self, Sources, Target};
 use hay_http_client::{ApiError, Client};
 
@@ -22,14 +23,15 @@ pub async fn wait(
     clock: SharedClock,
 ) -> Result<Exit, CommandError> {
     let started = clock.monotonic();
+    let goal = if args.healthy { "healthy" } else { "ready" };
     loop {
-        let failure = match probe(&sources, &random).await {
+        let failure = match probe(&sources, &random, args.healthy).await {
             Ok(server) => {
                 let seconds = (clock.monotonic() - started).as_secs_f64();
                 if out.json() {
                     out.value(&serde_json::json!({ "ready": true, "server": server, "seconds": seconds }))?;
                 } else {
-                    out.line(format_args!("{server} is ready"))?;
+                    out.line(format_args!("{server} is {goal}"))?;
                 }
                 return Ok(Exit::Ok);
             }
@@ -41,7 +43,7 @@ pub async fn wait(
                 .about(&format!("process {pid} has exited")));
         }
         if clock.monotonic() - started >= args.timeout {
-            return Err(failure.about(&format!("not ready after {:.0?}", args.timeout)));
+            return Err(failure.about(&format!("not {goal} after {:.0?}", args.timeout)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -52,7 +54,7 @@ enum ProbeError {
     Permanent(CommandError),
 }
 
-async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, ProbeError> {
+async fn probe(sources: &Sources, random: &SharedRandom, healthy: bool) -> Result<String, ProbeError> {
     let target = match config::resolve(sources, Path::new(".")) {
         Ok(target) => target,
         Err(error) if error.may_clear_after_startup() => {
@@ -65,6 +67,7 @@ async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, Probe
         let client = Client::new(single_server, random.clone())
             .map_err(|error| ProbeError::Permanent(error.into()))?;
         match client.ready().await {
+            Ok(()) if healthy => check_health(&client).await?,
             Ok(()) => {}
             // Some other service is listening at this address, or the TLS settings do not fit.
             Err(error @ (ApiError::Server { status: 404, .. } | ApiError::Tls { .. })) => {
@@ -76,6 +79,22 @@ async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, Probe
         }
     }
     Ok(target.servers.join(", "))
+}
+
+async fn check_health(client: &Client) -> Result<(), ProbeError> {
+    let mut status = client.cluster_status().await.map_err(|error| match error.is_transient() {
+        true => ProbeError::Transient(error.into()),
+        false => ProbeError::Permanent(error.into()),
+    })?;
+    // An older gateway does not sum up the status.
+    if status.health.is_none() {
+        status.assess();
+    }
+    if status.health_reasons.is_empty() {
+        return Ok(());
+    }
+    let message = escape_controls(&status.health_reasons.join("; "));
+    Err(ProbeError::Transient(CommandError { exit: Exit::Failed, code: "unhealthy".into(), message }))
 }
 
 /// Whether a process exists and is not a zombie.
@@ -110,7 +129,7 @@ mod tests {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id();
         child.wait().unwrap();
-        let args = WaitArgs { timeout: Duration::from_secs(600), pid: Some(pid) };
+        let args = WaitArgs { timeout: Duration::from_secs(600), pid: Some(pid), healthy: false };
         let dir = tempfile::tempdir().unwrap();
         let sources = Sources { credentials: Some(dir.path().join("none")), ..Sources::default() };
         let failure = wait(args, sources, SeededRandom::shared(1), Output::new(false), SystemClock::shared())

@@ -3,11 +3,14 @@
 //! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
+use hay_common::maintenance::MaintenanceStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backups::BackupStatus;
 use crate::cluster::RaftMember;
 use crate::consistency::OrphanCount;
+use crate::health::Health;
 use crate::tenants::TenantUsage;
 
 /// Whether every server role (master, filer, volume server) is ready.
@@ -29,10 +32,16 @@ pub struct NotReady {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
 pub struct ClusterStatus {
+    /// The overall state. Older gateways omit it.
+    pub health: Option<Health>,
+    /// Why the cluster is not healthy, most severe first.
+    #[serde(default)]
+    pub health_reasons: Vec<String>,
     pub cluster: Option<ClusterId>,
     pub ready: bool,
     pub not_ready: Vec<NotReady>,
     /// Some stored data is unreadable, although the cluster may be ready. `warnings` gives the causes.
+    /// `health` is then `critical`.
     #[serde(default)]
     pub degraded: bool,
     pub warnings: Option<Vec<String>>,
@@ -47,6 +56,9 @@ pub struct ClusterStatus {
     pub master: Option<MasterStatus>,
     pub filer: Option<FilerStatus>,
     pub gateway: GatewayStatus,
+    /// The progress of repairs, drains and rebalancing.
+    pub maintenance: Option<MaintenanceStatus>,
+    pub backups: Option<BackupStatus>,
 }
 
 /// The status of the gateway that served the request.
@@ -67,6 +79,8 @@ pub struct MasterStatus {
     pub raft_applied: u64,
     pub durability: String,
     pub problem: Option<String>,
+    /// When this server last scrubbed its metadata, in Unix milliseconds.
+    pub scrubbed_ms: Option<u64>,
 }
 
 /// Volume counts by state.
@@ -140,6 +154,8 @@ pub struct FilerStatus {
     pub merger: MergerStatus,
     pub reconciler: ReconcilerStatus,
     pub problem: Option<String>,
+    /// When this server last scrubbed its metadata, in Unix milliseconds.
+    pub scrubbed_ms: Option<u64>,
 }
 
 /// Small contents that are staged: held in the filer's metadata until they are moved to a volume.

@@ -11,9 +11,16 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use metrics::gauge;
 
-use super::secrets::UnusableKeys;
+use super::secrets::{Secrets, UnusableKeys};
 use crate::app::App;
 use crate::limits::MASTER_KEYS_CHECK_INTERVAL;
+
+impl Secrets {
+    /// The result of the last check.
+    pub(crate) fn last_unusable(&self) -> UnusableKeys {
+        self.unusable.lock().clone()
+    }
+}
 
 /// Background job that checks the master keys at startup and then periodically.
 pub(crate) async fn monitor(app: &App) {
@@ -27,7 +34,7 @@ pub(crate) async fn monitor(app: &App) {
 /// result if the filer cannot list the secrets.
 pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
     let Ok(samples) = one_secret_per_master_key(app).await else {
-        return app.secrets.unusable.lock().clone();
+        return app.secrets.last_unusable();
     };
     let probes = samples.values().filter(|secret| !app.config.lost_master_keys.contains(&secret.master)).map(
         |secret| async move { Some((secret.master.clone(), app.secrets.probe(secret).await.err()?.message)) },

@@ -12,6 +12,7 @@ pub(crate) fn master_status_json(status: &ClusterStatus) -> api::MasterStatus {
         raft_applied: status.raft_applied,
         durability: status.durability.clone(),
         problem: status.masters_problem.clone(),
+        scrubbed_ms: status.metadata_scrubbed_ms,
     }
 }
 
@@ -66,6 +67,7 @@ pub(crate) fn filer_status_json(filer: &FilerStatus) -> api::FilerStatus {
         merger: merger_status_json(&filer.merger),
         reconciler: reconciler_status_json(filer.reconciler),
         problem: filer.filers_problem.clone(),
+        scrubbed_ms: filer.metadata_scrubbed_ms,
     }
 }
 

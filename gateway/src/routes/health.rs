@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use hay_api as api;
 use hay_common::error::ErrorCode;
 use http::header::CONTENT_TYPE;
@@ -88,7 +90,6 @@ async fn cached_reasons(app: &App) -> Vec<(String, String)> {
 
 /// Returns each role that is not ready, with the reason.
 pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
-    let mut reasons = Vec::new();
     let filer = async {
         match app.deps.filer.status().await {
             Ok(status) => status.not_ready.map_or(Ok(()), Err),
@@ -102,19 +103,16 @@ pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
             Err(failure) => Err(failure.message),
         }
     };
-    let mut record = |role: &str, result: Result<Result<(), String>, _>| match result {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => reasons.push((role.to_owned(), reason)),
-        Err(tokio::time::error::Elapsed { .. }) => {
-            reasons.push((role.to_owned(), "not responding".to_owned()))
-        }
-    };
-    record("filer", tokio::time::timeout(READINESS_TIMEOUT, filer).await);
-    record("master", tokio::time::timeout(READINESS_TIMEOUT, master).await);
-    for (role, check) in &app.deps.ready {
-        record(role, tokio::time::timeout(READINESS_TIMEOUT, check()).await);
-    }
-    reasons
+    let checks = [("filer", filer.boxed()), ("master", master.boxed())].into_iter();
+    let checks = checks.chain(app.deps.ready.iter().map(|(role, check)| (role.as_str(), check())));
+    let reasons: Vec<_> = checks.map(|(role, check)| not_ready_reason(role, check)).collect();
+    join_all(reasons).await.into_iter().flatten().collect()
+}
+
+async fn not_ready_reason(role: &str, check: BoxFuture<'_, Result<(), String>>) -> Option<(String, String)> {
+    let result = tokio::time::timeout(READINESS_TIMEOUT, check).await;
+    let reason = result.unwrap_or_else(|_| Err("not responding".to_owned())).err()?;
+    Some((role.to_owned(), reason))
 }
 
 /// Updates the metrics that are too costly to update with every request.

@@ -1,16 +1,19 @@
 //! The cluster status route. If a role is unreachable, the response names it and still reports the others.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hay_api as api;
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::health::not_ready_reasons;
 use super::table::{AccessLevel, Operation, handler};
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::backup_schedule::backup_status;
 use crate::encryption::unusable_keys;
+use crate::limits::STATUS_TIMEOUT;
 use crate::reply::cluster::raft_member_json;
 use crate::reply::status::{filer_status_json, master_status_json, volume_counts_json, volume_server_json};
 use crate::reply::tenant::soft_limit_warnings;
@@ -34,10 +37,20 @@ const CROSS_TENANT_DEDUP_WARNING: &str = "the filer runs with --dedup-across-ten
                               whether another tenant stores the same file";
 
 pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
-    app.administrator(caller).await?;
-    let (cluster, filer, unusable_master_keys) =
-        tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status(), unusable_keys(app));
-    let mut not_ready = not_ready_reasons(app).await;
+    let started = app.deps.clock.monotonic();
+    within(STATUS_TIMEOUT, "filer", app.administrator(caller)).await?;
+    // A slow authorisation, as during an election, must not make the other roles look unresponsive.
+    let elapsed = app.deps.clock.monotonic().saturating_sub(started);
+    let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
+    let (cluster, filer, maintenance, backups, unusable_master_keys, mut not_ready) = tokio::join!(
+        within(time, "master", app.deps.master.cluster_status()),
+        within(time, "filer", app.deps.filer.status()),
+        within(time, "master", app.deps.master.maintenance_status()),
+        within(time, "filer", app.deps.filer.backups(None, None)),
+        tokio::time::timeout(time, unusable_keys(app)),
+        not_ready_reasons(app),
+    );
+    let unusable_master_keys = unusable_master_keys.unwrap_or_else(|_| app.secrets.last_unusable());
     add_failed_role(&mut not_ready, "master", cluster.as_ref().err());
     add_failed_role(&mut not_ready, "filer", filer.as_ref().err());
     let not_ready: Vec<api::NotReady> =
@@ -57,7 +70,17 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         warnings.get_or_insert_default().push(warning);
     }
     let (cluster, filer) = (cluster.as_ref(), filer.as_ref());
-    let status = api::ClusterStatus {
+    let of_masters = cluster.into_iter().flat_map(|status| &status.metadata_warnings);
+    let of_filers = filer.into_iter().flat_map(|status| &status.metadata_warnings);
+    let of_masters = of_masters.map(|warning| format!("masters: {warning}"));
+    for warning in of_masters.chain(of_filers.map(|warning| format!("filers: {warning}"))) {
+        warnings.get_or_insert_default().push(warning);
+    }
+    let mut status = api::ClusterStatus {
+        health: None,
+        health_reasons: Vec::new(),
+        maintenance: maintenance.ok(),
+        backups: backups.ok().map(|retained| backup_status(app, &retained)),
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
@@ -78,7 +101,19 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
             buffer_peak_bytes: app.buffers.peak(),
         },
     };
+    status.assess();
     Ok(reply::json(StatusCode::OK, &status))
+}
+
+/// Limits a call to a group that may have no quorum. Its client would retry for much longer.
+async fn within<T>(
+    time: Duration,
+    role: &str,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::time::timeout(time, call).await.unwrap_or_else(|_| {
+        Err(Failure::new(ErrorCode::Unavailable, format!("the {role} does not answer; see /readyz")))
+    })
 }
 
 /// Adds a role whose status call failed, unless the readiness check already reported it.

@@ -17,6 +17,7 @@ use crate::master::types::{
     VolumeMember, VolumePage, WriteLease,
 };
 use crate::members::{MembersChange, MembersChanged};
+use crate::scrub::{self, MemberScrub};
 
 pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Result<WriteLease, Failure> {
     let request = v1::LeaseWriteRequest { avoid: avoid.into_iter().map(|volume| volume.0).collect() };
@@ -153,6 +154,10 @@ pub(crate) async fn seal_volume(
     Ok(volume(sealed)?)
 }
 
+pub(crate) async fn scrub_masters(master: &DynMaster, start: bool) -> Result<Vec<MemberScrub>, Failure> {
+    scrub::decode(master.scrub_masters(Request::new(v1::ScrubMembersRequest { start })).await)
+}
+
 pub(crate) async fn change_masters(
     master: &DynMaster,
     name: &str,
@@ -255,6 +260,8 @@ fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError>
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
+        metadata_warnings: status.metadata_warnings,
+        metadata_scrubbed_ms: status.metadata_scrubbed_ms,
     })
 }
 

@@ -220,4 +220,8 @@ pub struct ClusterStatus {
     pub degraded: bool,
     /// Volume servers hold needles in volumes that are not in the map.
     pub unmapped_data: bool,
+    /// Findings about the group's files that do not keep it from working.
+    pub metadata_warnings: Vec<String>,
+    /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.
+    pub metadata_scrubbed_ms: Option<u64>,
 }

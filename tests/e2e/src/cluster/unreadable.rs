@@ -25,7 +25,7 @@ async fn cluster_loss_of_only_replica_degrades_status() {
     });
     let status = admin(&cluster, &["cluster", "status"]);
     assert_eq!(status.code, Some(1));
-    for words in ["state       degraded", "no intact replica is available"] {
+    for words in ["state       critical", "no intact replica is available"] {
         assert!(status.text().contains(words), "{}", status.text());
     }
     admin(&cluster, &["volume", "repair", "--all", "--yes"]).assert_fails_with(&["restart one first"]);

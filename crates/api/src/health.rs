@@ -1,0 +1,115 @@
+//! Sums up the status of the cluster.
+
+use hay_common::units::{format_duration, pluralize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::status::ClusterStatus;
+
+/// The overall state of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Health {
+    Healthy,
+    /// All requests work, but the cluster tolerates fewer failures than it should.
+    Degraded,
+    /// Requests fail, or some data is unreadable.
+    Critical,
+}
+
+impl Health {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// Sets `health` and `health_reasons` from the other fields.
+    pub fn assess(&mut self) {
+        let (critical, degraded) = (self.critical_reasons(), self.degraded_reasons());
+        self.health = Some(match (critical.is_empty(), degraded.is_empty()) {
+            (false, _) => Health::Critical,
+            (true, false) => Health::Degraded,
+            (true, true) => Health::Healthy,
+        });
+        self.health_reasons = [critical, degraded].concat();
+    }
+
+    fn critical_reasons(&self) -> Vec<String> {
+        let not_ready = self.not_ready.iter().map(|role| format!("{} not ready: {}", role.role, role.reason));
+        let unreadable = self.degraded.then(|| "some data is unreadable; see the warnings".to_owned());
+        not_ready.chain(unreadable).collect()
+    }
+
+    fn degraded_reasons(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if let Some(count @ 1..) = self.volumes.as_ref().and_then(|counts| counts.under_replicated) {
+            reasons.push(format!("{} under-replicated", pluralize(count.into(), "volume is", "volumes are")));
+        }
+        for (role, members) in [("master", &self.masters), ("filer", &self.filers)] {
+            let absent = members.iter().flatten().filter(|member| member.voter && member.problem.is_some());
+            reasons.extend(absent.map(|member| format!("{role} {} is not available", member.address)));
+        }
+        if let Some(backups) = self.backups.as_ref().filter(|backups| backups.overdue) {
+            let every = format_duration(backups.every_s.unwrap_or_default().saturating_mul(1_000));
+            reasons.push(format!("the metadata backup that is scheduled every {every} is overdue"));
+        }
+        reasons
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn assess(fields: Value) -> (Health, Vec<String>) {
+        let mut status = json!({
+            "ready": true, "not_ready": [], "gateway": { "version": "", "buffer_bytes": 0, "buffer_peak_bytes": 0 },
+        });
+        status.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        let mut status: ClusterStatus = serde_json::from_value(status).unwrap();
+        status.assess();
+        (status.health.unwrap(), status.health_reasons)
+    }
+
+    fn volumes(under_replicated: u32) -> Value {
+        json!({ "writable": 1, "sealed": 5, "creating": 0, "lacking_copies": under_replicated, "lacking_copies_first": [] })
+    }
+
+    fn absent(voter: bool) -> Value {
+        json!([{ "id": "1", "address": "f:1", "leader": false, "voter": voter, "problem": "refused" }])
+    }
+
+    #[test]
+    fn warnings_and_absent_learners_leave_the_cluster_healthy() {
+        let fields = json!({ "volumes": volumes(0), "warnings": ["a quota"], "filers": absent(false) });
+        assert_eq!(assess(fields), (Health::Healthy, Vec::new()));
+    }
+
+    #[test]
+    fn lost_redundancy_is_degraded() {
+        let backups = json!({ "retained": 0, "every_s": 3600, "overdue": true });
+        for (fields, reason) in [
+            (json!({ "volumes": volumes(2) }), "2 volumes are under-replicated"),
+            (json!({ "filers": absent(true) }), "filer f:1 is not available"),
+            (json!({ "backups": backups }), "the metadata backup that is scheduled every 1 h is overdue"),
+        ] {
+            assert_eq!(assess(fields), (Health::Degraded, vec![reason.to_owned()]));
+        }
+    }
+
+    #[test]
+    fn failing_requests_are_critical_and_come_first() {
+        let not_ready = json!([{ "role": "master", "reason": "no quorum" }]);
+        let (health, reasons) = assess(json!({ "not_ready": not_ready, "volumes": volumes(1) }));
+        assert_eq!(health, Health::Critical);
+        assert_eq!(reasons, ["master not ready: no quorum", "1 volume is under-replicated"]);
+        assert_eq!(assess(json!({ "degraded": true })).0, Health::Critical);
+    }
+}
