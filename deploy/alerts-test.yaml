@@ -184,6 +184,34 @@ tests:
           - {labels: '{alertname="HaystoreBackupOld", namespace="kept"}', value: 1}
           - {labels: '{alertname="HaystoreBackupOld", namespace="expired"}', value: 1}
 
+  - name: Metadata
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      # A filer that is rebuilt within minutes, and a master that stays corrupt.
+      - {series: 'hay_metadata_damaged{group="filer"}', values: 0x9 1x2 0x80}
+      - {series: 'hay_metadata_last_recovery_timestamp_seconds{group="filer"}', values: 0x12 780x80}
+      - {series: 'hay_metadata_damaged{group="master"}', values: 0x59 1x30}
+      - {series: 'hay_gateway_backup_overdue', values: 0x49 1x40}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 9m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetadataRecovered", group="filer"}', value: 1}
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetadataDamaged", group="master"}', value: 1}
+          - {labels: '{alertname="HaystoreScheduledBackupOverdue"}', value: 1}
+
   - name: Certificates
     interval: 1m
     input_series:

@@ -100,6 +100,17 @@ groups:
           and max by (namespace) (max_over_time(hay_filer_backup_timestamp_seconds[7d])) > 0
         for: 30m
         annotations: {summary: "No metadata backup from the last 36 hours exists", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+      - alert: HaystoreScheduledBackupOverdue
+        expr: max by (namespace) (hay_gateway_backup_overdue) > 0
+        for: 30m
+        annotations: {summary: "Scheduled metadata backups are failing", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+      - alert: HaystoreMetadataDamaged
+        expr: hay_metadata_damaged > 0
+        for: 5m
+        annotations: {summary: "The {{ $labels.group }} metadata of {{ $labels.instance }} is corrupt and has not been rebuilt", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
+      - alert: HaystoreMetadataRecovered
+        expr: hay_metadata_last_recovery_timestamp_seconds > 0 and time() - hay_metadata_last_recovery_timestamp_seconds < 3600
+        annotations: {summary: "{{ $labels.instance }} has rebuilt corrupt {{ $labels.group }} metadata; check its disk", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
       - alert: HaystoreCertificateExpires
         expr: hay_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 15m
