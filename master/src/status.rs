@@ -199,13 +199,16 @@ fn no_leader_reason(status: &GroupStatus) -> String {
 fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
     match reason {
         Excluded::Unresponsive => "it is not sending heartbeats".to_owned(),
+        Excluded::Draining if view.state.maintenance.draining.contains(&node) => {
+            "it is being drained".to_owned()
+        }
         Excluded::Draining => {
             "it is a retired directory, and its volumes move to other directories".to_owned()
         }
         Excluded::NoSpace => "its free space is at or near the reserve".to_owned(),
         Excluded::Broken(volumes) => format!(
-            "{volumes} of its volumes have failed because of local faults; check its log and disk, restart \
-             it, and run `hay volume repair` for volumes that are still damaged"
+            "{volumes} of its volumes have failed because of local faults; check its log and disk, and \
+             restart it"
         ),
         Excluded::Suspected => match view.live.last_failure_report(node) {
             Some(report) => {
@@ -231,7 +234,7 @@ fn single_replica_warning(replicas: u8, servers: usize) -> Option<String> {
     (replicas == 1 && servers > 1).then(|| {
         format!(
             "new volumes have only one replica although there are {servers} servers, so a disk failure \
-             loses data; start all masters with --replicas 2"
+             loses data; run `hay volume set-replicas 2 --all`"
         )
     })
 }
@@ -370,7 +373,13 @@ fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> St
     let first: Vec<String> = first_ids.iter().map(ToString::to_string).collect();
     let more = if *count > first.len() { ", …" } else { "" };
     let reason = match view.state.skipped_ids.is_empty() {
-        true => "They were left by cancelled or completed repairs, and are never deleted automatically",
+        true if view.policy.healing.after.is_none() => {
+            "They were left by repairs, and are not deleted while automatic repair is off"
+        }
+        true => {
+            "They were left by repairs, and are deleted automatically once their volumes are healthy. A file \
+             that stays may hold needles that the current replicas lack; check with `hay fsck --cluster`"
+        }
         // Two volumes with the same id may both hold data, and readers can reach only one.
         false => {
             "They were either left by repairs, or are DIFFERENT VOLUMES from earlier masters whose ids were \
@@ -422,6 +431,7 @@ mod tests {
             snapshot: None,
             members: [None, silence[0], silence[1]].into_iter().enumerate().map(member).collect(),
             stopped: None,
+            integrity: hay_consensus::Integrity::default(),
             counters: GroupCounters::default(),
         }
     }
@@ -449,7 +459,7 @@ mod tests {
         ) -> Vec<String> {
             let (live, policy) = (LiveState::default(), Policy::default());
             warnings(
-                &View { state, live: &live, now: Duration::ZERO, policy: &policy },
+                &View { state, live: &live, now: Duration::ZERO, wall_ms: 0, policy: &policy },
                 group,
                 previous_replicas,
                 survey,
@@ -472,7 +482,7 @@ mod tests {
         let found = warnings_for(&state, &full, Some(2), &survey);
         let expected = [
             "the disk is full",
-            "--replicas 2",
+            "set-replicas 2",
             "changed from 2",
             "3 volumes have replicas",
             "starting with: 7",

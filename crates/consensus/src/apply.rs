@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use crate::disk_space::DiskSpace;
+use crate::integrity::Health;
 use crate::limits::{APPLY_BATCH_ENTRIES_MAX, LOG_DISK_FULL_RETRY, SNAPSHOT_DISK_FULL_RETRY};
-use crate::machine::{StateError, StateMachine};
-use crate::snapshot::{PublishError, Published, SnapshotDir, Snapshots};
+use crate::machine::{StateError, StateMachine, describe_chain};
+use crate::snapshot::{IncomingDir, PublishError, Published, SnapshotDir, Snapshots};
 use crate::types::{
     Batch, Entry, LogId, Membership, ProposerLink, Replies, SnapshotMeta, StorageError, Types,
 };
@@ -38,7 +39,10 @@ impl Applied {
     }
 
     pub(crate) fn read(machine: &dyn StateMachine) -> Result<Self, StateError> {
-        let Some(bytes) = machine.applied()? else { return Ok(Self::default()) };
+        machine.applied()?.map_or_else(|| Ok(Self::default()), |bytes| Self::decode(&bytes))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let what = "the applied log position";
         match bytes.split_first() {
             Some((&APPLIED_FORMAT, body)) => postcard::from_bytes(body)
@@ -65,6 +69,10 @@ enum Work {
     Apply(Vec<Entry>, oneshot::Sender<Result<Vec<Replies>, StateError>>),
     Build(oneshot::Sender<Result<Arc<Published>, PublishError<StateError>>>),
     Install(SnapshotMeta, SnapshotDir, oneshot::Sender<Result<(), InstallError>>),
+    /// Writes a snapshot that is not published.
+    Scratch(oneshot::Sender<Result<IncomingDir, StateError>>),
+    /// Takes the snapshot of a clean stop, even if the machine does not want one if the flag is set.
+    Finish(bool),
     Stop,
 }
 
@@ -98,7 +106,7 @@ pub(crate) struct Applier {
 impl Applier {
     /// Starts the apply thread.
     pub(crate) fn start(
-        name: &str,
+        health: Arc<Health>,
         machine: Box<dyn StateMachine>,
         applied: Applied,
         snapshots: Arc<Snapshots>,
@@ -107,10 +115,17 @@ impl Applier {
         let progress = Arc::new(watch::Sender::new(ApplyProgress::At(applied.last)));
         let applied = Arc::new(Mutex::new(applied));
         let (shared, notifier) = (applied.clone(), progress.clone());
-        let mut worker =
-            ApplyWorker { machine, applied: shared, progress: notifier, snapshots: snapshots.clone() };
+        let name = format!("{}-apply", health.group);
+        *health.machine_warnings.lock() = machine.warnings();
+        let mut worker = ApplyWorker {
+            machine,
+            applied: shared,
+            progress: notifier,
+            snapshots: snapshots.clone(),
+            health,
+        };
         let handler = move |work| worker.handle(work);
-        let actor = Actor::spawn(snapshots.disk(), format!("{name}-apply"), || Work::Stop, handler)?;
+        let actor = Actor::spawn(snapshots.disk(), name, || Work::Stop, handler)?;
         Ok(Self { actor, applied, progress, snapshots, disk_space })
     }
 
@@ -119,6 +134,21 @@ impl Applier {
         if self.actor.stop(Work::Stop).is_err() {
             tracing::error!("apply thread panicked");
         }
+    }
+
+    /// Queues the snapshot of a clean stop. `is_required` overrides the machine's preference.
+    pub(crate) fn queue_final_snapshot(&self, is_required: bool) {
+        // The thread has stopped if this is not the first shutdown.
+        let _ = self.actor.send(Work::Finish(is_required));
+    }
+
+    /// Writes a snapshot into a directory that is deleted when it is dropped.
+    pub(crate) async fn scratch_snapshot(&self) -> Result<IncomingDir, StateError> {
+        self.call(Work::Scratch).await.map_err(|error| StateError::Engine(Box::new(error)))?
+    }
+
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        self.applied.lock().last.map(|id| id.index)
     }
 
     /// Subscribes to the apply progress.
@@ -142,22 +172,15 @@ impl Applier {
     }
 }
 
-/// Installs the newest snapshot if it is ahead of `machine`, which happens when the machine is new or has
-/// lost its state.
-pub(crate) fn catch_up(machine: &mut dyn StateMachine, snapshots: &Snapshots) -> Result<Applied, StateError> {
-    let applied = Applied::read(machine)?;
-    match snapshots.current() {
-        Some(snapshot) if snapshot.meta.last_log_id > applied.last => {
-            let applied = applied_at_snapshot(&snapshot.meta);
-            machine.install(&snapshot.state_dir(), applied.encode()?)?;
-            Ok(applied)
-        }
-        _ => Ok(applied),
-    }
-}
-
-fn applied_at_snapshot(meta: &SnapshotMeta) -> Applied {
-    Applied { last: meta.last_log_id, membership: meta.last_membership.clone() }
+/// Replaces the machine's state with `snapshot`, and returns the new position.
+pub(crate) fn install_published(
+    machine: &mut dyn StateMachine,
+    snapshot: &Published,
+) -> Result<Applied, StateError> {
+    let applied =
+        Applied { last: snapshot.meta.last_log_id, membership: snapshot.meta.last_membership.clone() };
+    machine.install(&snapshot.state_dir(), applied.encode()?)?;
+    Ok(applied)
 }
 
 struct ApplyWorker {
@@ -165,6 +188,7 @@ struct ApplyWorker {
     applied: Arc<Mutex<Applied>>,
     progress: Arc<watch::Sender<ApplyProgress>>,
     snapshots: Arc<Snapshots>,
+    health: Arc<Health>,
 }
 
 impl ApplyWorker {
@@ -172,14 +196,46 @@ impl ApplyWorker {
         // The work takes effect even if the caller no longer waits for the reply.
         match work {
             Work::Apply(entries, reply) => {
-                drop(reply.send(self.apply(entries)));
+                let applied = self.apply(entries);
+                drop(reply.send(self.report_damage(applied)));
                 self.machine.after_apply();
             }
             Work::Build(reply) => drop(reply.send(self.build())),
             Work::Install(meta, from, reply) => drop(reply.send(self.install(&meta, &from))),
+            Work::Scratch(reply) => drop(reply.send(self.scratch())),
+            Work::Finish(is_required) => self.finish(is_required),
             Work::Stop => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
+    }
+
+    /// Must be called before Raft learns of an error, so that the damage is known when the group stops.
+    fn report_damage<T>(&self, result: Result<T, StateError>) -> Result<T, StateError> {
+        result.inspect_err(|error| self.health.report_if_corrupt(error))
+    }
+
+    fn scratch(&mut self) -> Result<IncomingDir, StateError> {
+        *self.health.machine_warnings.lock() = self.machine.warnings();
+        let what = format!("cannot write to {}", self.snapshots.dir().display());
+        let dir = self.snapshots.incoming().map_err(|source| StateError::Io { what, source })?;
+        let written = self.machine.snapshot(dir.path());
+        self.report_damage(written).map(|()| dir)
+    }
+
+    fn finish(&mut self, is_required: bool) {
+        let ApplyProgress::At(applied) = *self.progress.borrow() else { return };
+        let is_behind = applied > self.snapshots.current().and_then(|current| current.meta.last_log_id);
+        if is_behind
+            && (is_required || self.machine.wants_final_snapshot())
+            && let Err(error) = self.build()
+        {
+            let error = describe_chain(&error);
+            tracing::warn!(
+                group = self.health.group,
+                error,
+                "final snapshot failed; the log has all entries"
+            );
+        }
     }
 
     /// Applies the entries and returns the replies, grouped by entry.
@@ -215,7 +271,7 @@ impl ApplyWorker {
         if replies.len() != expected {
             let what =
                 format!("the state machine returned {} replies for {expected} commands", replies.len());
-            return Err(StateError::Corrupt(what));
+            return Err(StateError::Engine(what.into()));
         }
         self.set_applied(next);
         let mut replies = replies.into_iter();
@@ -236,7 +292,9 @@ impl ApplyWorker {
         let id = applied.last.map_or_else(|| "0".to_owned(), |id| format!("{}-{}", id.index, id.leader_id));
         let meta =
             SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership, snapshot_id: id };
-        let built = self.snapshots.publish(&meta, |dir| self.machine.snapshot(dir));
+        let built = self.snapshots.publish(&meta, |dir| {
+            self.machine.snapshot(dir).inspect_err(|error| self.health.report_if_corrupt(error))
+        });
         built.inspect_err(|_| self.snapshots.discard())
     }
 
@@ -249,22 +307,15 @@ impl ApplyWorker {
             Some(current) if current.meta == *meta => current,
             Some(_) | None => self.snapshots.adopt(meta, from)?,
         };
-        let applied = applied_at_snapshot(meta);
-        self.machine.install(&stored.state_dir(), applied.encode()?)?;
-        self.set_applied(applied);
+        let installed = install_published(self.machine.as_mut(), &stored);
+        self.set_applied(self.report_damage(installed)?);
         Ok(())
     }
 }
 
 /// Joins the messages of an error and its sources, and logs the result.
 fn log_error_chain(error: &(dyn std::error::Error + 'static)) -> AnyError {
-    let mut message = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        message.push_str(": ");
-        message.push_str(&cause.to_string());
-        source = cause.source();
-    }
+    let message = describe_chain(error);
     tracing::error!(error = %message, "state machine failed, stopping this member");
     AnyError::error(message)
 }

@@ -2,11 +2,13 @@
 //! been written, regardless of the entry count, and purges entries below the snapshot that no member needs
 //! (docs/design/consensus.md).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use openraft::{BasicNode, RaftMetrics};
 
+use crate::integrity::Guardian;
 use crate::limits::{LOG_RETAINED_BYTES_MAX, LOG_RETAINED_ENTRIES_MAX, RAFT_SNAPSHOT_STALL_TIMEOUT};
 use crate::log::LogHandle;
 use crate::members::Members;
@@ -19,6 +21,8 @@ pub(crate) struct LogCompactor {
     pub(crate) raft: Raft,
     pub(crate) members: Members,
     pub(crate) log: LogHandle,
+    /// Holds back the entries that the recovery copy needs.
+    pub(crate) guardian: Arc<Guardian>,
     /// Log bytes between two snapshots.
     pub(crate) snapshot_every_bytes: u64,
     /// Number of entries retained below a snapshot.
@@ -42,6 +46,7 @@ impl LogCompactor {
             let bytes = self.log_bytes();
             if snapshot != last_snapshot {
                 (last_snapshot, bytes_at_snapshot) = (snapshot, bytes);
+                self.guardian.shared.new_snapshot.notify_one();
             } else if bytes - bytes_at_snapshot >= self.snapshot_every_bytes {
                 bytes_at_snapshot = bytes;
                 if let Err(error) = self.raft.trigger().snapshot().await {
@@ -70,6 +75,8 @@ impl LogCompactor {
         let first = current.purged.map_or(0, |purged| purged.index + 1);
         let is_worth_purging = |upto: u64, entries_min: u64| upto + 1 >= first + entries_min;
         let snapshot_bound = current.snapshot?.index.checked_sub(self.retained)?;
+        let snapshot_bound =
+            snapshot_bound.min(self.guardian.shared.keep_from.load(Ordering::Relaxed).checked_sub(1)?);
         if !is_worth_purging(snapshot_bound, self.purge_entries_min) {
             return None;
         }

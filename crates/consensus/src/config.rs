@@ -1,13 +1,14 @@
 //! Configuration of a Raft group.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits::{LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
 use hay_common::model::Durability;
 
 use crate::bootstrap::BootstrapCheck;
+use crate::integrity::IntegrityConfig;
 use crate::limits::SNAPSHOT_EVERY_LOG_BYTES;
 
 /// Number of distinct election timeout ranges.
@@ -18,6 +19,8 @@ const ELECTION_SLOTS: usize = 8;
 pub struct GroupConfig {
     /// The group's directory, created if missing. It must not contain anything else.
     pub dir: PathBuf,
+    /// The directory that holds both `dir` and the state machine's files, if that is not `dir` itself.
+    pub role_dir: Option<PathBuf>,
     /// The cluster that the group belongs to. A directory from another cluster is rejected.
     pub cluster: ClusterId,
     /// This member's id. If `None`, the id stored in the directory is used, or a random one for a new
@@ -43,6 +46,9 @@ pub struct GroupConfig {
     pub snapshot_every_entries: u64,
     /// A snapshot is also taken after this many log bytes, if that comes first.
     pub snapshot_every_bytes: u64,
+    pub integrity: IntegrityConfig,
+    /// Free space that the recovery copy must not use.
+    pub free_space_reserve_bytes: u64,
     /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// Lower bound of the election timeout. Each member has its own range, so that members rarely campaign at
@@ -71,6 +77,10 @@ impl GroupConfig {
             .with_slot(slot)
     }
 
+    pub(crate) fn role_dir(&self) -> &Path {
+        self.role_dir.as_deref().unwrap_or(&self.dir)
+    }
+
     /// Sets the election timeout range for position `slot`. Consecutive ranges do not overlap.
     pub fn with_slot(self, slot: usize) -> Self {
         // With a 200 ms heartbeat: 600–700, 850–950, 1100–1200 ms, and so on. The ranges repeat after
@@ -84,6 +94,7 @@ impl GroupConfig {
     pub fn standalone(name: &str, dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
         Self {
             dir: dir.into(),
+            role_dir: None,
             cluster,
             member: Some(MemberId(1)),
             address: String::new(),
@@ -95,6 +106,8 @@ impl GroupConfig {
             segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
             snapshot_every_bytes: SNAPSHOT_EVERY_LOG_BYTES,
+            integrity: IntegrityConfig::default(),
+            free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             heartbeat: Duration::from_millis(200),
             election_min: Duration::from_millis(650),
             election_max: Duration::from_millis(1_000),

@@ -48,9 +48,10 @@ pub enum StartError {
     },
     /// Stored data is inconsistent in a way that a crash cannot cause.
     #[error(
-        "{path} is corrupt: {what}. Nothing was changed. If the group has other members, remove this member \
-         and let it rejoin with an empty directory; do not restore an older copy, which would lack entries \
-         that it has acknowledged. If it is the only member, restore the directory from a backup", path = path.display()
+        "{path} is corrupt: {what}. Nothing was changed. If the group has other members, start this one with \
+         their addresses in --peers, and it rejoins them; do not restore an older copy, which would lack entries \
+         that it has acknowledged. If it is the only member, run `hay fsck` on its data directory to see what \
+         can be saved, or restore a backup", path = path.display()
     )]
     Corrupt {
         path: PathBuf,
@@ -74,6 +75,24 @@ pub enum StartError {
         /// The error message from openraft.
         what: String,
     },
+}
+
+impl StartError {
+    /// Whether the member's files are damaged beyond local repair.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::State { source: StateError::Corrupt(_), .. })
+    }
+
+    /// Describes such damage, without advice.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Corrupt { path, what } => Some(format!("{} is corrupt: {what}", path.display())),
+            Self::State { source: StateError::Corrupt(what), .. } => {
+                Some(format!("the state is corrupt: {what}"))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Why a proposed command got no reply.

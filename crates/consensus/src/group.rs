@@ -15,7 +15,8 @@ use tokio::task::JoinHandle;
 use crate::apply::{Applier, ApplyProgress};
 use crate::barrier::WaitingRead;
 use crate::error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError};
-use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY};
+use crate::integrity::{Guardian, Health, Part, Response};
+use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY, SNAPSHOT_POLL_INTERVAL};
 use crate::log::{LogHandle, Request};
 use crate::members::Members;
 use crate::network::{Contacts, Network};
@@ -27,8 +28,6 @@ use crate::types::Raft;
 
 /// How long a shutdown waits for queued commands to finish.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(3);
-/// Polling interval while waiting for a snapshot.
-const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Handle to a Raft group. Cheap to clone. Stop the group with [`Group::shutdown`].
 #[derive(Clone)]
@@ -60,6 +59,9 @@ pub(crate) struct Inner {
     /// Whether this member has given up its leadership in [`Group::hand_over`].
     pub(crate) has_resigned: AtomicBool,
     pub(crate) tasks: Vec<JoinHandle<()>>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) guardian: Arc<Guardian>,
+    pub(crate) integrity_tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) lock: Mutex<Option<Box<dyn DirLock>>>,
 }
 
@@ -78,6 +80,14 @@ impl Group {
             let reason = self.stop_reason().unwrap_or_else(|| "it was shut down".to_owned());
             ProposeError::Stopped { group: group(), reason }
         };
+        if let Some(damage) = self.inner.health.damage() {
+            return Err(if damage.response == Response::ReadOnly {
+                let reason = format!("the metadata is damaged: {}", damage.describe());
+                ProposeError::Stopped { group: group(), reason }
+            } else {
+                ProposeError::NotLeader { group: group(), leader: self.other_leader() }
+            });
+        }
         let Some(queue) = self.inner.proposals.lock().clone() else {
             let not_leader = ProposeError::NotLeader { group: group(), leader: self.other_leader() };
             return Err(if self.has_resigned() { not_leader } else { stopped() });
@@ -111,6 +121,9 @@ impl Group {
             let reason = self.stop_reason().unwrap_or_else(|| "it was shut down".to_owned());
             ReadError::Stopped { group: group(), reason }
         };
+        if !self.inner.health.serves_reads() {
+            return Err(ReadError::NotLeader { group: group(), leader: self.other_leader() });
+        }
         if self.is_only_voter_and_leader() {
             // No other member can have committed anything, and replies are sent only after their commands are
             // applied.
@@ -250,7 +263,7 @@ impl Group {
     /// # Errors
     /// See [`Rejection`].
     pub async fn receive(&self, kind: CallKind, envelope: Envelope) -> Result<Bytes, Rejection> {
-        self.inner.receiver.call(kind, envelope).await
+        self.inner.receiver.call(self, kind, envelope).await
     }
 
     /// Receives a snapshot from another member as a stream of parts.
@@ -296,11 +309,15 @@ impl Group {
     }
 
     /// Waits until the group has stopped, for any reason. A stopped group does nothing until the next start.
+    /// If a restart can repair the damage that stopped it, [`Group::wait_damaged`] resolves first.
     pub async fn wait_stopped(&self) {
         // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
         // It closes when openraft stops, even after a panic.
         let mut metrics = self.inner.raft.server_metrics();
         while metrics.changed().await.is_ok() {}
+        if self.inner.health.response().is_some() {
+            self.inner.health.wait_for(|damage| damage.response != Response::Undecided).await;
+        }
     }
 
     /// Finishes queued commands, stops the threads, closes the files and releases the directory lock. Drops
@@ -310,15 +327,28 @@ impl Group {
     /// Fails if the group had already stopped because of an error.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let failed = self.stop_reason();
-        self.stop_tasks().await;
+        self.stop_raft().await;
+        let damaged = self.inner.health.damage().map(|damage| damage.part);
+        // A snapshot of a damaged state could replace an intact one. A damaged log needs the snapshot.
+        if damaged != Some(Part::State) && !self.inner.guardian.is_simulated() {
+            self.inner.applier.queue_final_snapshot(damaged.is_some());
+        }
+        self.close_files().await;
         match failed {
             None => Ok(()),
             Some(what) => Err(ShutdownError { group: self.inner.name.clone(), what }),
         }
     }
 
+    /// Shuts down without a final snapshot.
     pub(crate) async fn stop_tasks(&self) {
+        self.stop_raft().await;
+        self.close_files().await;
+    }
+
+    async fn stop_raft(&self) {
         let inner = &self.inner;
+        inner.integrity_tasks.lock().iter().for_each(JoinHandle::abort);
         inner.log.shared.disk_space.close();
         drop(inner.proposals.lock().take());
         let proposer = inner.proposer.lock().take();
@@ -335,6 +365,11 @@ impl Group {
             tracing::error!(group = inner.name, %error, "Raft shutdown failed");
         }
         inner.tasks.iter().for_each(JoinHandle::abort);
+    }
+
+    async fn close_files(&self) {
+        let inner = &self.inner;
+        inner.health.close().await;
         stop_threads(inner.log.clone(), inner.applier.clone()).await;
         drop(inner.lock.lock().take());
     }

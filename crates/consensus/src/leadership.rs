@@ -1,12 +1,14 @@
 //! Tracks whether this member may serve requests: it must be the leader, have caught up, and be in contact
 //! with a quorum.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::RaftMetrics;
 use tokio::sync::watch;
 
 use crate::error::MembersError;
+use crate::integrity::Health;
 use crate::limits::RAFT_BACKOFF_MAX;
 use crate::members::Members;
 use crate::types::{Batch, Raft};
@@ -16,6 +18,7 @@ pub(crate) struct Leadership {
     pub(crate) group: String,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
+    pub(crate) health: Arc<Health>,
     /// This member's advertised address. Empty if no other member needs to reach it.
     pub(crate) address: String,
     /// The leader stops serving if no quorum has answered for this long.
@@ -38,14 +41,14 @@ impl Leadership {
         let mut metrics = self.raft.metrics();
         let mut caught_up = None;
         loop {
-            let (term, alone, has_quorum, stopped) = {
+            let (term, alone, may_serve, stopped) = {
                 let current = metrics.borrow_and_update();
                 let leader_term = current.state.is_leader().then_some(current.current_term);
                 let alone = current.membership_config.voter_ids().all(|id| id == current.id);
                 (
                     leader_term,
                     alone,
-                    alone || self.has_quorum_contact(&current),
+                    alone || (self.has_quorum_contact(&current) && self.health.serves_reads()),
                     current.running_state.is_err(),
                 )
             };
@@ -60,7 +63,7 @@ impl Leadership {
                     continue;
                 }
             }
-            self.publish(caught_up.filter(|_| term == caught_up && has_quorum));
+            self.publish(caught_up.filter(|_| term == caught_up && may_serve));
             let changed = match tokio::time::timeout(self.quorum_timeout, metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {

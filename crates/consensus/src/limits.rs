@@ -35,6 +35,8 @@ pub const REPLICATION_MESSAGE_BYTES_MAX: usize = 2 * MIB;
 pub const LOG_SEGMENT_BYTES_FIRST: u64 = MIB as u64;
 /// Maximum empty log segments kept for reuse.
 pub const LOG_SEGMENTS_SPARE: usize = 2;
+/// Maximum files kept with bytes that were cut from the log. The oldest is deleted first.
+pub const LOG_CUT_FILES_MAX: usize = 4;
 /// Maximum size of one command.
 pub const COMMAND_BYTES_MAX: usize = 2 * MIB;
 /// Maximum reads waiting for one leadership confirmation. Further reads are rejected as overloaded.
@@ -86,3 +88,49 @@ pub const RAFT_SNAPSHOT_NAME_BYTES_MAX: usize = 1024;
 pub const LOG_DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 /// Interval at which a snapshot is retried while the disk is full.
 pub const SNAPSHOT_DISK_FULL_RETRY: Duration = Duration::from_secs(2);
+/// Polling interval while waiting for a snapshot.
+pub const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+// ---- integrity ----
+
+/// Rate at which the scheduled scrub and the recovery copy read.
+pub const INTEGRITY_BYTES_PER_S: u64 = 64 * MIB as u64;
+/// Delay before a failed recovery copy or a postponed restart is tried again.
+pub const INTEGRITY_RETRY: Duration = Duration::from_secs(60);
+/// Default interval between scrubs.
+pub const SCRUB_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// Delay between a start and an overdue scrub.
+pub const SCRUB_START_DELAY: Duration = Duration::from_secs(300);
+/// Delay before an incomplete scrub is repeated.
+pub const SCRUB_RETRY: Duration = Duration::from_secs(3600);
+/// Largest snapshot that a scrub reads in addition to the state. A larger one is replaced unread.
+pub const SCRUB_SNAPSHOT_BYTES_MAX: u64 = 64 * MIB as u64;
+/// A recovery copy up to this size is renewed at every snapshot.
+pub const RECOVERY_COPY_SMALL_BYTES: u64 = 4 * MIB as u64;
+/// A larger recovery copy is renewed when the log since then exceeds both this and the copy's size.
+pub const RECOVERY_COPY_LOG_BYTES_MIN: u64 = 64 * MIB as u64;
+/// Interval at which a member checks whether it needs a recovery copy, besides after each snapshot.
+pub const RECOVERY_COPY_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum restarts because of damage within [`DAMAGE_RESTART_WINDOW`].
+pub const DAMAGE_RESTARTS_MAX: usize = 5;
+/// The period in which [`DAMAGE_RESTARTS_MAX`] applies.
+pub const DAMAGE_RESTART_WINDOW: Duration = Duration::from_secs(3600);
+/// Maximum length of a stored description of damage or of a repair.
+pub const DAMAGE_TEXT_CHARS_MAX: usize = 1000;
+/// How long a repair is shown as a warning.
+pub const REPAIR_WARNING_FOR: Duration = Duration::from_secs(24 * 3600);
+/// Maximum repairs that a member remembers.
+pub const REPAIRS_KEPT: usize = 4;
+
+// ---- rejoin, and scrubs of other members ----
+
+/// Interval at which a damaged member asks for a quorum.
+pub const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum quarantined directories that a member keeps, and maximum rejoins within [`REJOIN_WINDOW_MS`].
+pub const REJOIN_QUARANTINES_MAX: usize = 2;
+/// The period in which rejoins are counted.
+pub const REJOIN_WINDOW_MS: u64 = 3_600_000;
+/// How long a member waits for its scrub to end before it replies. Must be below [`BOOTSTRAP_CALL_TIMEOUT`].
+pub const MEMBER_SCRUB_REPLY_WAIT: Duration = Duration::from_secs(1);
+/// Interval at which the leader collects the other members' warnings.
+pub const MEMBER_WARNINGS_POLL_INTERVAL: Duration = Duration::from_secs(5);

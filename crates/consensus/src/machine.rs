@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::disk::is_full;
@@ -27,7 +28,8 @@ pub enum StateError {
         #[source]
         source: io::Error,
     },
-    /// The stored state is inconsistent.
+    /// The stored state is damaged. This starts a rebuild, so it must not be used for an error that a rebuilt
+    /// state would have too.
     #[error("{0}")]
     Corrupt(String),
     /// A newer release wrote the stored state.
@@ -48,6 +50,11 @@ pub enum StateError {
 }
 
 impl StateError {
+    /// The message, followed by those of the sources.
+    pub(crate) fn describe(&self) -> String {
+        describe_chain(self)
+    }
+
     /// Whether the disk was full. Storage engines expose only the system's error text, so this matches on it.
     pub(crate) fn is_full(&self) -> bool {
         match self {
@@ -55,6 +62,35 @@ impl StateError {
             Self::Engine(error) => error.to_string().contains("No space left on device"),
             Self::Corrupt(_) | Self::NewerVersion { .. } => false,
         }
+    }
+}
+
+/// Joins the messages of an error and its sources.
+pub(crate) fn describe_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// Verifies snapshots. It is called on any thread, while the state machine works.
+pub trait Verifier: Send + Sync + 'static {
+    /// Reads every row of a directory that [`StateMachine::snapshot`] wrote on any member, checks the
+    /// checksums and changes nothing. Passes the bytes that it reads to `pace`, which may sleep. If `pace`
+    /// returns `false`, it returns at once, and the result is ignored.
+    ///
+    /// # Errors
+    /// [`StateError::Corrupt`] if a file is damaged or missing.
+    fn verify(&self, snapshot_dir: &Path, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), StateError>;
+}
+
+/// Returns the wall-clock time in a command, in ms since the Unix epoch, if it has one.
+pub type CommandTime = fn(&[u8]) -> Option<u64>;
+
+/// The verifier of a state without checksums.
+struct AcceptAll;
+
+impl Verifier for AcceptAll {
+    fn verify(&self, _: &Path, _: &mut dyn FnMut(u64) -> bool) -> Result<(), StateError> {
+        Ok(())
     }
 }
 
@@ -95,4 +131,41 @@ pub trait StateMachine: Send + 'static {
     /// Any error except a full disk stops the group. After a full disk the call is repeated, so a failed
     /// attempt must leave intact what the retry needs.
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError>;
+
+    /// The verifier of this machine's snapshots.
+    fn verifier(&self) -> Arc<dyn Verifier> {
+        Arc::new(AcceptAll)
+    }
+
+    /// Verifies as much of the stored state as a start has time for.
+    ///
+    /// # Errors
+    /// [`StateError::Corrupt`], here or from [`applied`](Self::applied), makes the start rebuild the state.
+    fn check(&self) -> Result<(), StateError> {
+        Ok(())
+    }
+
+    /// Durably moves the state aside and leaves the machine empty. Called only at a start, once a replacement
+    /// is verified.
+    ///
+    /// # Errors
+    /// Any error fails the start.
+    fn quarantine(&mut self) -> Result<(), StateError> {
+        Err(StateError::Engine("this state machine cannot be rebuilt".into()))
+    }
+
+    /// Lasting findings for the status, such as quarantined files. Read at the start and at each scrub.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Dates the commands around a lost log entry in error messages.
+    fn command_time(&self) -> CommandTime {
+        |_| None
+    }
+
+    /// Whether a clean stop takes a snapshot, so that the end of the log is not the only copy of its entries.
+    fn wants_final_snapshot(&self) -> bool {
+        false
+    }
 }

@@ -40,7 +40,7 @@ struct Inner {
     cut: HashSet<(String, String)>,
     /// Addresses that receive responses but no calls.
     unreachable: HashSet<String>,
-    /// Addresses whose members lack the pre-vote and leadership transfer calls.
+    /// Addresses whose members lack the calls that newer releases added.
     older_release: HashSet<String>,
     calls_from: HashMap<String, u64>,
     faults: NetworkFaults,
@@ -157,7 +157,8 @@ impl Transport for MemoryTransport {
                 std::future::pending::<()>().await;
             }
             let group = network.group_at(&to)?;
-            let is_new_call = matches!(kind, CallKind::PreVote | CallKind::TakeOver);
+            let is_new_call =
+                matches!(kind, CallKind::PreVote | CallKind::TakeOver | CallKind::Rejoin | CallKind::Scrub);
             if is_new_call && network.inner.lock().older_release.contains(&to) {
                 return Err(TransportError::Unsupported);
             }

@@ -30,6 +30,7 @@ use crate::candidacy::{hide_log_position, is_blocked};
 use crate::election::ElectionFlags;
 use crate::error::Malformed;
 use crate::group_id::{GroupIdStore, PeerState};
+use crate::integrity::Health;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX};
 use crate::transfer;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
@@ -65,6 +66,7 @@ pub(crate) struct Network {
     /// Notified when a candidate with a shorter log refuses its vote to this member; see [`is_blocked`].
     pub(crate) blocked: Arc<Notify>,
     pub(crate) election: Arc<ElectionFlags>,
+    pub(crate) health: Arc<Health>,
 }
 
 impl Network {
@@ -234,6 +236,11 @@ impl PeerClient {
         snapshot: Snapshot<Types>,
     ) -> Result<SnapshotResponse<u64>, TransportError> {
         let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
+        // Reading the whole snapshot is too expensive to repeat for a member that is down.
+        let described = self.network.describe(&self.address, Some(MemberId(self.target))).await;
+        described.map_err(TransportError::Unreachable)?;
+        // No stall timeout runs yet.
+        transfer::verify_outgoing(&self.network.health, &snapshot.snapshot).await?;
         let header =
             wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
         let begin = self.network.envelope(Some(MemberId(self.target)), header);

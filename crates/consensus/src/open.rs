@@ -1,5 +1,5 @@
 //! Opens a member's directory and checks that its identity, snapshots, log and state are consistent before
-//! Raft starts.
+//! Raft starts. Damage is repaired here if the directory has what that takes.
 
 use std::io;
 use std::path::Path;
@@ -11,15 +11,16 @@ use hay_common::model::Durability;
 use hay_common::random::{Random, SharedRandom};
 use tokio::sync::oneshot;
 
-use crate::apply::{Applied, Applier, catch_up};
+use crate::apply::{Applied, Applier};
 use crate::config::GroupConfig;
 use crate::error::StartError;
 use crate::group_id::GroupIdStore;
-use crate::identity;
+use crate::integrity::{Health, Rebuild};
 use crate::log::{self, LogConfig, LogHandle, Request};
-use crate::machine::{StateError, StateMachine};
+use crate::machine::StateMachine;
 use crate::snapshot::Snapshots;
 use crate::types::LogId;
+use crate::{check, identity};
 
 /// The opened components of a member.
 pub(crate) struct Opened {
@@ -29,6 +30,11 @@ pub(crate) struct Opened {
     pub(crate) member: MemberId,
     pub(crate) group_id_store: GroupIdStore,
     pub(crate) snapshots: Arc<Snapshots>,
+    /// The recovery copy, if any.
+    pub(crate) copies: Arc<Snapshots>,
+    pub(crate) health: Arc<Health>,
+    /// Descriptions of the damage that was repaired.
+    pub(crate) repairs: Vec<String>,
     /// Whether the member has never belonged to a group.
     pub(crate) is_new: bool,
 }
@@ -56,8 +62,9 @@ pub(crate) fn open(
     let member = identity::check(disk.as_ref(), config, || random_member_id(random.as_ref()))?;
 
     let snapshots = Arc::new(Snapshots::open(dir.join("snapshots"), disk.clone())?);
-    let state_failed = |source: StateError| StartError::State { group: config.name.clone(), source };
-    let applied = catch_up(machine.as_mut(), &snapshots).map_err(state_failed)?;
+    let copies = Arc::new(Snapshots::open(dir.join("recovery"), disk.clone())?);
+    let health = Health::open(config, disk.clone(), machine.verifier());
+    let rebuild = Rebuild::plan(&health, machine.as_ref(), &snapshots, &copies)?;
 
     let log_config = LogConfig {
         dir: dir.join("log"),
@@ -66,18 +73,36 @@ pub(crate) fn open(
         segment_bytes: config.segment_bytes,
         durability: config.durability,
         random,
+        applied: rebuild.base(),
+        command_time: machine.command_time(),
     };
     let log = log::open(log_config, disk.clone())?;
     clear_own_leadership(&log, member);
-    let parts = check_consistency(config, &log, &applied, &snapshots).and_then(|is_new| {
+    log.shared.health.get_or_init(|| health.clone());
+    let mut repairs = log.take_repairs();
+    let parts = rebuild.run(config, member, machine.as_mut(), &log).and_then(|(applied, repair)| {
+        let is_new = check_consistency(config, &log, &applied, &snapshots)?;
         finish_purge(&log, applied.last).map_err(io_at("cannot purge the log in", dir))?;
+        repairs.extend(repair);
+        repairs.extend(check::repair_small_files(disk.as_ref(), dir)?);
         let group_id_store = GroupIdStore::open(disk, dir, log.clone())?;
-        Ok((is_new, group_id_store, start_applier(config, machine, applied, snapshots.clone(), &log)?))
+        let disk_space = log.shared.disk_space.clone();
+        let applier = Applier::start(health.clone(), machine, applied, snapshots.clone(), disk_space);
+        Ok((is_new, group_id_store, applier.map_err(io_at("cannot start a thread for", dir))?))
     });
     match parts {
-        Ok((is_new, group_id_store, applier)) => {
-            Ok(Opened { lock, log, applier, member, group_id_store, snapshots, is_new })
-        }
+        Ok((is_new, group_id_store, applier)) => Ok(Opened {
+            lock,
+            log,
+            applier,
+            member,
+            group_id_store,
+            snapshots,
+            copies,
+            health,
+            repairs,
+            is_new,
+        }),
         Err(error) => {
             log.stop();
             Err(error)
@@ -87,7 +112,7 @@ pub(crate) fn open(
 
 /// Picks a random 52-bit id: large enough to avoid collisions, and small enough for any JSON parser. Ids up
 /// to 2^16 are reserved for manual assignment and tests.
-fn random_member_id(random: &dyn Random) -> MemberId {
+pub(crate) fn random_member_id(random: &dyn Random) -> MemberId {
     loop {
         let id = random.u64() >> 12;
         if id > 1 << 16 {
@@ -104,18 +129,6 @@ fn clear_own_leadership(log: &LogHandle, member: MemberId) {
     if let Some(own_vote) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {
         own_vote.committed = false;
     }
-}
-
-fn start_applier(
-    config: &GroupConfig,
-    machine: Box<dyn StateMachine>,
-    applied: Applied,
-    snapshots: Arc<Snapshots>,
-    log: &LogHandle,
-) -> Result<Applier, StartError> {
-    Applier::start(&config.name, machine, applied, snapshots, log.shared.disk_space.clone()).map_err(
-        |source| StartError::Io { what: "cannot start a thread for", path: config.dir.clone(), source },
-    )
 }
 
 /// Purges a log that ends below the applied state, which happens after a crash between storing a received

@@ -4,7 +4,7 @@
 //! snapshots/snap-INDEX-TERM-N/meta     log position and membership (checksummed)
 //!                            /state/   the state machine's files
 //!          /building/                  being built; removed at the next start
-//!          /incoming-N/                being received; removed at the next start
+//!          /incoming-N/                being received or scrubbed; removed at the next start
 //!          /gone-INDEX-TERM-N/         being deleted; removed at the next start
 //! ```
 //! A directory named `snap-…` is always complete: it gets that name as the last step of its creation and
@@ -19,12 +19,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use hay_common::disk::{SharedDisk, is_full};
+use hay_common::disk::{Disk, SharedDisk, is_full};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::checked_file::FileFormat;
 use crate::error::StartError;
+use crate::machine::StateError;
 
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 
@@ -47,6 +48,36 @@ impl Published {
     /// The directory with the state machine's files.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.path.join("state")
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn meta_path(&self) -> PathBuf {
+        self.path.join("meta")
+    }
+
+    /// The index of the last entry that the snapshot contains.
+    pub(crate) fn index(&self) -> Option<u64> {
+        self.meta.last_log_id.map(|id| id.index)
+    }
+
+    /// Checks that the next start can read the metadata file.
+    pub(crate) fn check_meta(&self, disk: &dyn Disk) -> Result<(), StateError> {
+        let read = read_meta(disk, &self.path).map_err(|error| StateError::Engine(Box::new(error)))?;
+        read.map(drop).map_err(StateError::Corrupt)
+    }
+}
+
+/// Reads the metadata of the snapshot in `dir`. The inner error describes damage.
+pub(crate) fn read_meta(disk: &dyn Disk, dir: &Path) -> Result<Result<SnapshotMeta, String>, StartError> {
+    let path = dir.join("meta");
+    match FILE_FORMAT.read(disk, &path) {
+        Ok(Some(MetaFile { meta })) => Ok(Ok(meta)),
+        Ok(None) => Ok(Err(format!("{} is missing", path.display()))),
+        Err(StartError::Corrupt { what, .. }) => Ok(Err(format!("{}: {what}", path.display()))),
+        Err(other) => Err(other),
     }
 }
 
@@ -115,6 +146,8 @@ pub(crate) struct Snapshots {
     disk: SharedDisk,
     current: Mutex<Option<Arc<Published>>>,
     incoming: AtomicU64,
+    /// Snapshots newer than `current` whose metadata was damaged at the start, each with a description.
+    unreadable: Vec<(PathBuf, String)>,
 }
 
 impl Snapshots {
@@ -130,11 +163,12 @@ impl Snapshots {
                 remove(&path).map_err(io)?;
                 continue;
             }
-            let meta_path = path.join("meta");
-            let meta_file: Option<MetaFile> = FILE_FORMAT.read(disk.as_ref(), &meta_path)?;
-            let Some(MetaFile { meta }) = meta_file else {
-                without_meta.push(path);
-                continue;
+            let meta = match read_meta(disk.as_ref(), &path)? {
+                Ok(meta) => meta,
+                Err(cause) => {
+                    without_meta.push((path, cause));
+                    continue;
+                }
             };
             let found = Published { meta, path, superseded: AtomicBool::new(false) };
             let (keep, old) = match newest.take() {
@@ -146,16 +180,34 @@ impl Snapshots {
             }
             newest = Some(keep);
         }
-        for path in without_meta {
+        let mut unreadable = Vec::new();
+        for (path, cause) in without_meta {
             // Older releases deleted snapshots in place. If a newer complete snapshot exists, this is the
             // remainder of such a deletion.
             if newest.as_ref().is_none_or(|newest| position(&newest.path) <= position(&path)) {
-                let what = "the snapshot's metadata file is missing".to_owned();
-                return Err(StartError::Corrupt { path: path.join("meta"), what });
+                unreadable.push((path, cause));
+            } else {
+                retire(&path).map_err(io)?;
             }
-            retire(&path).map_err(io)?;
         }
-        Ok(Self { dir, disk, current: Mutex::new(newest.map(Arc::new)), incoming: AtomicU64::new(0) })
+        let current = Mutex::new(newest.map(Arc::new));
+        Ok(Self { dir, disk, current, incoming: AtomicU64::new(0), unreadable })
+    }
+
+    /// The index and the damage of each snapshot whose metadata was unreadable at the start.
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = (Option<u64>, &str)> {
+        self.unreadable.iter().map(|(path, cause)| (position(path).map(|(index, ..)| index), cause.as_str()))
+    }
+
+    pub(crate) fn remove_unreadable(&self) -> io::Result<()> {
+        self.unreadable.iter().try_for_each(|(path, _)| retire(path))
+    }
+
+    /// Deletes `published` after its last reader, if it is still the current snapshot.
+    pub(crate) fn remove(&self, published: &Arc<Published>) {
+        if self.current.lock().take_if(|current| Arc::ptr_eq(current, published)).is_some() {
+            published.superseded.store(true, Ordering::Release);
+        }
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -275,7 +327,7 @@ fn retire(path: &Path) -> io::Result<()> {
 }
 
 /// Parses the index, term and number from a snapshot's directory name.
-fn position(path: &Path) -> Option<(u64, u64, u64)> {
+pub(crate) fn position(path: &Path) -> Option<(u64, u64, u64)> {
     let mut parts = path.file_name()?.to_str()?.strip_prefix("snap-")?.split('-').map(str::parse);
     Some((parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?))
 }
@@ -353,15 +405,16 @@ mod tests {
     }
 
     #[test]
-    fn newest_snapshot_without_metadata_is_corrupt() {
+    fn newest_snapshot_without_metadata_is_reported_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = open(dir.path()).unwrap();
         let first = publish(&snapshots, 7);
+        let unreadable =
+            || open(dir.path()).unwrap().unreadable().map(|(index, _)| index).collect::<Vec<_>>();
         fs::create_dir(dir.path().join("snap-00000000000000000009-1-0")).unwrap();
-        assert!(matches!(open(dir.path()), Err(StartError::Corrupt { .. })));
-        fs::remove_dir(dir.path().join("snap-00000000000000000009-1-0")).unwrap();
-        fs::remove_file(first.path.join("meta")).unwrap();
-        assert!(matches!(open(dir.path()), Err(StartError::Corrupt { .. })));
+        assert_eq!(unreadable(), [Some(9)]);
+        fs::write(first.meta_path(), b"garbage").unwrap();
+        assert_eq!(unreadable(), [Some(7), Some(9)]);
         assert!(first.state_dir().join("file").exists(), "nothing was changed");
     }
 

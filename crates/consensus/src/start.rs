@@ -28,15 +28,18 @@ use crate::election::{ElectionFlags, ElectionTimer, connect_to_members};
 use crate::error::StartError;
 use crate::group::{Group, Inner, stop_threads, sync_periodically};
 use crate::group_id::{BootstrapRecord, GroupId, GroupIdStore};
+use crate::integrity::{Guardian, GuardianState, explain_failed_start, start_or_rebuild};
 use crate::leadership::Leadership;
 use crate::limits::{LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, RAFT_PEERS_MAX, READS_WAITING_MAX};
 use crate::log::{LogHandle, LogStore};
 use crate::machine::StateMachine;
+use crate::member_scrub::{MemberScrubs, collect_warnings};
 use crate::members::Members;
 use crate::network::{Contacts, Network};
 use crate::open::{Opened, open};
 use crate::proposer::{BatchDelay, ProposalCounters, Proposer};
 use crate::receive::{Permits, Receiver};
+use crate::rejoin::{Marker, read_marker};
 use crate::snapshot::Snapshots;
 use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
 use crate::types::{Raft, StorageError};
@@ -63,11 +66,13 @@ struct Components {
     lock: Box<dyn DirLock>,
     group_id_store: Arc<GroupIdStore>,
     snapshots: Arc<Snapshots>,
+    copies: Arc<Snapshots>,
     network: Network,
     contacts: Contacts,
     is_new: bool,
     /// As in [`Bootstrapper`].
     has_state_without_group_id: bool,
+    rejoin: Option<Marker>,
 }
 
 /// Opens the directory and starts Raft. Does not bootstrap a group.
@@ -79,11 +84,20 @@ async fn start_raft(
     let raft_config = Arc::new(raft_config(config)?);
     let opened = {
         let (config, disk, random) = (config.clone(), deps.disk.clone(), deps.random.clone());
-        let blocking_disk = disk.clone();
-        hay_blocking::blocking(blocking_disk.as_ref(), move || open(&config, machine, disk, random)).await
+        let clock = deps.clock.clone();
+        let opened = hay_blocking::blocking(deps.disk.as_ref(), move || {
+            let rejoin = read_marker(disk.as_ref(), &config)?;
+            let opened = open(&config, machine, disk, random)?;
+            opened
+                .repairs
+                .iter()
+                .for_each(|repair| opened.health.record_repair(clock.wall_ms(), repair.clone()));
+            Ok::<_, StartError>((opened, rejoin))
+        });
+        opened.await
     };
-    let opened = opened.map_err(|e| raft_failed(&config.name, &e))??;
-    let Opened { lock, log, applier, member, group_id_store, snapshots, is_new } = opened;
+    let (opened, rejoin) = opened.map_err(|e| raft_failed(&config.name, &e))??;
+    let Opened { lock, log, applier, member, group_id_store, snapshots, copies, health, is_new, .. } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
     let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
     let election =
@@ -100,6 +114,7 @@ async fn start_raft(
         contacts: contacts.clone(),
         blocked: Arc::default(),
         election: Arc::new(election),
+        health: health.clone(),
     };
     let store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
     let raft = match snapshot_purged_entries(&log, &snapshots, &applier).await {
@@ -115,14 +130,17 @@ async fn start_raft(
             lock,
             group_id_store,
             snapshots,
+            copies,
             network,
             contacts,
             is_new,
             has_state_without_group_id,
+            rejoin,
         }),
         Err(error) => {
+            let error = explain_failed_start(&health, &applier, raft_failed(&config.name, &error)).await;
             stop_threads(log, applier).await;
-            Err(raft_failed(&config.name, &error))
+            Err(error)
         }
     }
 }
@@ -165,7 +183,10 @@ impl Group {
         disk: SharedDisk,
     ) -> BoxFuture<'static, Result<Group, StartError>> {
         // Box the future, so that it is compiled once in this crate instead of in every crate that calls it.
-        Box::pin(Self::start_standalone(config, machine, disk))
+        Box::pin(async move {
+            let start = |machine| Self::start_standalone(config.clone(), machine, disk.clone());
+            start_or_rebuild(&config.dir, machine, start).await
+        })
     }
 
     async fn start_standalone(
@@ -205,7 +226,10 @@ impl Group {
         machine: Box<dyn StateMachine>,
         deps: GroupDeps,
     ) -> BoxFuture<'static, Result<Group, StartError>> {
-        Box::pin(Self::open_member(config, machine, deps))
+        Box::pin(async move {
+            let start = |machine| Self::open_member(config.clone(), machine, deps.clone());
+            start_or_rebuild(&config.dir, machine, start).await
+        })
     }
 
     async fn open_member(
@@ -217,7 +241,9 @@ impl Group {
         let components = start_raft(&config, machine, &deps).await?;
         let peers: Vec<String> =
             config.peers.iter().filter(|peer| **peer != config.address).cloned().collect();
-        let (wait_reason_tx, wait_reason) = watch::channel(None);
+        let rejoin = components.rejoin.clone();
+        let (wait_reason_tx, wait_reason) =
+            watch::channel(rejoin.as_ref().map(|marker| marker.wait_reason("starting")));
         let bootstrapper = Bootstrapper {
             me: components.member,
             address: config.address.clone(),
@@ -228,7 +254,8 @@ impl Group {
             network: components.network.clone(),
             raft: components.raft.clone(),
             random: deps.random.clone(),
-            wait_reason: wait_reason_tx,
+            wait_reason: wait_reason_tx.clone(),
+            rejoin: rejoin.clone(),
             peers,
         };
         let (group_id_store, is_new, has_state_without_group_id) =
@@ -238,6 +265,12 @@ impl Group {
         let needs_group_id = alone && (is_new || group_id_store.id().is_none());
         let bootstrapper = (!alone).then_some(bootstrapper);
         let group = assemble(&config, components, wait_reason, bootstrapper);
+        let warnings =
+            tokio::spawn(collect_warnings(Arc::downgrade(&group.inner), config.role_dir().to_owned()));
+        let rejoin = rejoin.map(|marker| {
+            tokio::spawn(group.clone().complete_rejoin(config.role_dir().to_owned(), marker, wait_reason_tx))
+        });
+        group.inner.integrity_tasks.lock().extend(rejoin.into_iter().chain([warnings]));
         if needs_group_id {
             let members = BTreeMap::from([(group.inner.member.0, config.address.clone())]);
             let bootstrap = BootstrapRecord { id: GroupId(deps.random.u128()), members };
@@ -313,6 +346,7 @@ impl Group {
         match result {
             Ok(()) => Ok(self),
             Err(error) => {
+                let error = explain_failed_start(&self.inner.health, &self.inner.applier, error).await;
                 self.stop_tasks().await;
                 Err(error)
             }
@@ -342,8 +376,20 @@ fn assemble(
     wait_reason: watch::Receiver<Option<String>>,
     bootstrapper: Option<Bootstrapper>,
 ) -> Group {
-    let Components { member, raft, log, applier, lock, group_id_store, snapshots, contacts, network, .. } =
-        components;
+    let is_rejoining = components.rejoin.is_some();
+    let Components {
+        member,
+        raft,
+        log,
+        applier,
+        lock,
+        group_id_store,
+        snapshots,
+        copies,
+        contacts,
+        network,
+        ..
+    } = components;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
     let (ready_tx, ready) = watch::channel(None);
@@ -365,16 +411,32 @@ fn assemble(
         counters: counters.clone(),
         batch_delay: batch_delay.clone(),
     };
+    let (health, retained) = (network.health.clone(), LOG_ENTRIES_KEPT.min(config.snapshot_every_entries));
+    let guardian = Arc::new(Guardian {
+        config: config.integrity,
+        reserve_bytes: config.free_space_reserve_bytes,
+        retained,
+        health: health.clone(),
+        clock: network.clock.clone(),
+        raft: raft.clone(),
+        log: log.clone(),
+        applier: applier.clone(),
+        snapshots: snapshots.clone(),
+        copies,
+        shared: GuardianState::default(),
+    });
     let compactor = LogCompactor {
+        guardian: guardian.clone(),
         group: name.clone(),
         raft: raft.clone(),
         members: members.clone(),
         log: log.clone(),
         snapshot_every_bytes: config.snapshot_every_bytes,
-        retained: LOG_ENTRIES_KEPT.min(config.snapshot_every_entries),
+        retained,
         purge_entries_min: LOG_ENTRIES_PURGED_MIN.min(config.snapshot_every_entries),
     };
     let leadership = Leadership {
+        health: health.clone(),
         group: name.clone(),
         raft: raft.clone(),
         members: members.clone(),
@@ -396,6 +458,9 @@ fn assemble(
         members: members.clone(),
         snapshots,
         permits: Permits::default(),
+        scrubs: MemberScrubs::default(),
+        is_rejoining,
+        health: health.clone(),
     };
     let election_timer = ElectionTimer {
         raft: raft.clone(),
@@ -438,9 +503,14 @@ fn assemble(
         proposer_running,
         has_resigned: false.into(),
         tasks,
+        health,
+        guardian,
+        integrity_tasks: Mutex::default(),
         lock: Mutex::new(Some(lock)),
     };
-    Group { inner: Arc::new(inner) }
+    let group = Group { inner: Arc::new(inner) };
+    *group.inner.integrity_tasks.lock() = group.spawn_integrity_tasks();
+    group
 }
 
 pub(crate) fn raft_failed(group: &str, what: &impl ToString) -> StartError {

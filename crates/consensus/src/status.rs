@@ -7,6 +7,7 @@ use hay_common::ids::MemberId;
 
 use crate::group::Group;
 use crate::group_id::GroupId;
+use crate::integrity::Integrity;
 use crate::machine::Position;
 use crate::types::LogId;
 
@@ -38,6 +39,7 @@ pub struct GroupStatus {
     pub members: Vec<GroupMember>,
     /// The error that stopped the group, if any.
     pub stopped: Option<String>,
+    pub integrity: Integrity,
     /// Totals since startup.
     pub counters: GroupCounters,
 }
@@ -96,7 +98,9 @@ impl GroupStatus {
             || self.disk_full.then(|| "the disk is full; writes resume when space is freed".to_owned());
         let waiting =
             || self.bootstrap_wait.as_ref().map(|reason| format!("not yet a member of a group: {reason}"));
-        stopped.or_else(full).or_else(waiting)
+        let damaged =
+            self.integrity.damage.as_ref().map(|damage| format!("the metadata is damaged: {damage}"));
+        damaged.or(stopped).or_else(full).or_else(waiting)
     }
 
     /// Whether another member is known to be the leader. A leader that has lost its quorum still reports
@@ -128,7 +132,7 @@ impl Group {
         let log = &inner.log.shared;
         GroupStatus {
             member: inner.member,
-            leading: inner.ready.borrow().is_some(),
+            leading: inner.ready.borrow().is_some() && inner.health.serves_reads(),
             leader: leader.as_ref().map(|leader| leader.member),
             leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
             group_id: inner.receiver.group_id_store.id(),
@@ -140,6 +144,7 @@ impl Group {
             snapshot: current.snapshot.map(position),
             members,
             stopped: current.running_state.as_ref().err().map(ToString::to_string),
+            integrity: self.integrity_with_peers(),
             counters: GroupCounters {
                 proposals: inner.counters.proposals.load(Ordering::Relaxed),
                 commands: inner.counters.commands.load(Ordering::Relaxed),

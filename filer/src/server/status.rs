@@ -119,6 +119,7 @@ mod tests {
             snapshot: None,
             members: (1..=3).map(member).collect(),
             stopped: None,
+            integrity: hay_consensus::Integrity::default(),
             counters: GroupCounters::default(),
         }
     }

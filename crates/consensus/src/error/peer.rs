@@ -49,6 +49,14 @@ pub enum Rejection {
     /// This member already belongs to a group.
     #[error("this member already belongs to a group")]
     AlreadyInGroup,
+    /// This member has given up corrupt files, and may only return to its former group.
+    #[error(
+        "this member is rejoining its former group; to bootstrap a new one, start it with an empty directory"
+    )]
+    Rejoining,
+    /// This member could not commit an entry for a member that wants to rejoin.
+    #[error("{0}")]
+    Unconfirmed(String),
     /// The message cannot be decoded.
     #[error("cannot decode the message; check that both servers run compatible releases")]
     Malformed,
@@ -96,6 +104,8 @@ impl From<Rejection> for Failure {
             | Rejection::NotBootstrapped
             | Rejection::WrongGroupId
             | Rejection::AlreadyInGroup
+            | Rejection::Rejoining
+            | Rejection::Unconfirmed(_)
             | Rejection::PeerListMismatch { .. } => ErrorCode::PreconditionFailed,
             Rejection::Malformed => ErrorCode::InvalidArgument,
             Rejection::Busy | Rejection::Backlogged => ErrorCode::Overloaded,

@@ -107,6 +107,8 @@ async fn torn_append_is_dropped_at_any_byte() {
     group.propose(Bytes::from_static(b"the last command")).await.unwrap();
     let (_, after) = last_segment(&intact);
     group.shutdown().await.unwrap();
+    // A crash leaves no mark.
+    fs::remove_file(intact.join("log").join(crate::log::END_MARK_FILE)).unwrap();
     let record_start = before.next_multiple_of(8);
     assert!(after > record_start + 72);
     for (cut, loses_start) in (record_start..after).flat_map(|cut| [(cut, false), (cut, true)]) {
@@ -146,7 +148,7 @@ async fn corruption_in_synced_data_fails_startup() {
     group.propose(Bytes::from_static(b"the last command")).await.unwrap();
     group.shutdown().await.unwrap();
     let bytes = fs::read(&path).unwrap();
-    // Padding has no checksum and holds no data, so damage there goes unnoticed.
+    // Padding holds no data, and a wrong byte in the segment's header is corrected.
     let mut refused = 0;
     for at in (0..before.next_multiple_of(8)).step_by(5) {
         let bad = dir.path().join("bad");
@@ -164,7 +166,7 @@ async fn corruption_in_synced_data_fails_startup() {
             }
             Err(other) => panic!("byte {at}: {other}"),
             Ok((group, journal)) => {
-                assert_eq!(journal.commands().len(), 4, "byte {at}: only padding may be changed unnoticed");
+                assert_eq!(journal.commands().len(), 4, "byte {at}: no entry may be lost");
                 group.shutdown().await.unwrap();
             }
         }

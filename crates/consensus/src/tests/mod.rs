@@ -4,6 +4,7 @@ mod cluster;
 mod crash;
 pub(crate) mod disk;
 mod group;
+mod integrity;
 mod suite;
 
 use std::fs;
@@ -15,7 +16,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
 use parking_lot::Mutex;
 
-use crate::{Group, GroupConfig, StartError, StateError, StateMachine};
+use crate::{Group, GroupConfig, StartError, StateError, StateMachine, Verifier};
 
 pub(crate) const CLUSTER: u128 = 0x1111_2222_3333_4444_5555_6666_7777_8888;
 
@@ -53,7 +54,7 @@ impl StateMachine for Journal {
         let mut replies = Vec::new();
         for command in commands {
             if command == "poison" {
-                return Err(StateError::Corrupt("injected failure".to_owned()));
+                return Err(StateError::Engine("injected failure".into()));
             }
             contents.commands.push(command);
             replies.push(Bytes::from((contents.commands.len() as u64 - 1).to_le_bytes().to_vec()));
@@ -76,6 +77,20 @@ impl StateMachine for Journal {
         contents.commands = lines.into_iter().map(Bytes::from).collect();
         contents.applied = Some(applied);
         Ok(())
+    }
+
+    fn verifier(&self) -> Arc<dyn Verifier> {
+        Arc::new(JournalVerifier)
+    }
+}
+
+struct JournalVerifier;
+
+impl Verifier for JournalVerifier {
+    fn verify(&self, dir: &Path, _: &mut dyn FnMut(u64) -> bool) -> Result<(), StateError> {
+        let bytes = fs::read(dir.join("commands")).unwrap_or_default();
+        let decoded = postcard::from_bytes::<Vec<Vec<u8>>>(&bytes);
+        decoded.map(drop).map_err(|_| StateError::Corrupt("the commands cannot be decoded".to_owned()))
     }
 }
 

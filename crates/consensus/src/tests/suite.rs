@@ -10,7 +10,9 @@ use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::{CLUSTER, Journal};
+use crate::StateMachine;
 use crate::apply::{Applied, Applier};
+use crate::integrity::Health;
 use crate::log::{self, LogConfig, LogHandle, LogStore};
 use crate::snapshot::Snapshots;
 use crate::types::{StorageError, Types};
@@ -38,12 +40,15 @@ impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
             segment_bytes: 512,
             durability: Durability::Sync,
             random: SystemRandom::shared().unwrap(),
+            applied: None,
+            command_time: |_| None,
         };
         let log = log::open(config, RealDisk::shared()).unwrap();
         let snapshots = Snapshots::open(dir.path().join("snapshots"), RealDisk::shared()).unwrap();
         let (journal, disk_space) = (Box::new(Journal::default()), log.shared.disk_space.clone());
+        let health = Health::open(&super::config(dir.path()), RealDisk::shared(), journal.verifier());
         let applier =
-            Applier::start("suite", journal, Applied::default(), Arc::new(snapshots), disk_space).unwrap();
+            Applier::start(health, journal, Applied::default(), Arc::new(snapshots), disk_space).unwrap();
         Ok((Guard(log.clone(), applier.clone(), dir), LogStore { log, progress: None }, applier))
     }
 }

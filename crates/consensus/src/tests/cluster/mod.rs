@@ -7,6 +7,7 @@
 
 mod bootstrap;
 mod checker;
+mod damage;
 mod disks;
 mod elections;
 mod failover;
@@ -14,6 +15,7 @@ mod forced_recovery;
 mod grpc;
 mod histories;
 mod members;
+mod rejoin;
 mod snapshots;
 
 use std::path::Path;
@@ -188,7 +190,16 @@ impl Cluster {
     pub(super) async fn drop_log_tail(&self, n: usize, count: u64) {
         let GroupConfig { dir, cluster, name, segment_bytes, durability, .. } = self.config(n);
         let (dir, random) = (dir.join("log"), self.random.clone());
-        let config = LogConfig { dir, cluster, name, segment_bytes, durability, random };
+        let config = LogConfig {
+            dir,
+            cluster,
+            name,
+            segment_bytes,
+            durability,
+            random,
+            applied: None,
+            command_time: |_| None,
+        };
         let log = log::open(config, RealDisk::shared()).unwrap();
         let first = {
             let index = log.shared.index.lock();
