@@ -50,7 +50,7 @@ pub const ADOPTION_VOLUMES_MAX: usize = 16_384;
 pub const NODE_SUSPECTED_MAX: Duration = Duration::from_secs(30 * 60);
 /// A server with this many failed volumes gets no new ones until it restarts or they are repaired.
 pub const NODE_FAILED_VOLUMES_MAX: usize = 16;
-/// A move's copy is abandoned if the target has not created its file within this time.
+/// A copy is abandoned if the target has not created its file within this time.
 pub const COPY_START_TIMEOUT: Duration = Duration::from_mins(2);
 /// A volume is abandoned if a live server has not created it within this time.
 pub const VOLUME_CREATE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -79,12 +79,40 @@ pub const SURVEY_STEP_VOLUMES: usize = 16 * 1024;
 /// Maximum volumes listed in the cluster status.
 pub const STATUS_VOLUMES_MAX: usize = 16;
 
+// ---- automatic repair ----
+
+/// Default time for which a server must be absent before it is replaced.
+pub const HEAL_AFTER: Duration = Duration::from_mins(10);
+/// The same default for a volume that one more failure would lose.
+pub const HEAL_LAST_COPY_AFTER: Duration = Duration::from_mins(2);
+/// Default rate limit of one repair target.
+pub const HEAL_BYTES_PER_S: u64 = 64 << 20;
+/// Replicas and racks examined in one planning step, during which the leader handles no heartbeats.
+pub const HEAL_STEP_WORK: usize = 64 * 1024;
+/// Pause between planning passes, for each volume that the last pass examined. It limits the planner's share
+/// of a processor when many volumes wait.
+pub const HEAL_PAUSE_PER_VOLUME: Duration = Duration::from_micros(30);
+/// Initial time between two automatic repairs of one volume. It doubles with each repair.
+pub const HEAL_RETRY: Duration = Duration::from_secs(1);
+/// Maximum time between two automatic repairs of one volume.
+pub const HEAL_RETRY_MAX: Duration = Duration::from_mins(5);
+/// The same repair is started at most this many times while the volume's replicas do not change.
+pub const HEAL_ATTEMPTS_MAX: u32 = 3;
+/// Time for which a volume is not repaired automatically after an operator cancelled its repair.
+pub const HEAL_CANCELLED_PAUSE: Duration = Duration::from_hours(1);
+/// Maximum pending releases on one server, above which its other stale files wait.
+pub const STALE_RELEASES_PER_SERVER: usize = 64;
+/// Maximum replaced replicas that the leader remembers as fully copied.
+pub const SUPERSEDED_REPLICAS_MAX: usize = VOLUMES_MAX;
+
 // ---- moves ----
 
 /// Maximum moves in progress.
 pub const MOVES_MAX: usize = 4_096;
 /// Maximum automatic moves in progress among the volumes that share a primary.
 pub const MOVES_PER_SERVER: usize = 4;
+/// Maximum concurrent copies from one server. A target receives one at a time.
+pub const COPIES_PER_SOURCE_MAX: usize = 2;
 /// Initial delay before a failed copy is tried again. It doubles with each failure.
 pub const MOVE_RETRY: Duration = Duration::from_secs(5);
 /// Maximum delay before a failed copy is tried again. Also the time for which a volume is not moved
@@ -99,7 +127,40 @@ pub const HEAT_VOLUME_BYTES_MIN: u64 = 32 << 20;
 pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);
 /// Time limit for asking the other masters whether they support moves.
 pub const VERSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay after that check has failed. Asking an unresponsive master delays the planner's other work.
+pub const VERSION_CHECK_RETRY: Duration = Duration::from_secs(10);
 /// How long the leader remembers that a server finished a release or purge.
 pub const CLEANUP_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum jobs in a listing.
 pub const JOBS_LISTED_MAX: usize = 1_000;
+
+// ---- drains and replica counts ----
+
+/// Maximum volumes of a draining server for which one plan looks for a target.
+pub const DRAIN_SEARCHES_MAX: usize = 256;
+/// Maximum volumes whose replica count one command changes.
+pub const SET_REPLICAS_BATCH_VOLUMES: usize = 8_192;
+/// Maximum volumes with surplus replicas that one plan examines.
+pub const SURPLUS_STEP_VOLUMES: usize = 16 * 1024;
+
+// ---- balancing ----
+
+/// Automatic balancing starts when the utilisation of two servers of a tier differs by more than this.
+pub const BALANCE_START_POINTS: f64 = 0.10;
+/// It also starts when a server holds less than half of its share, and lacks at least this much.
+pub const BALANCE_START_SHORTFALL_BYTES: u64 = 1 << 30;
+/// Automatic balancing stops at this difference in utilisation, or at `BALANCE_AUTO_STOP_SHARE` if that is
+/// smaller. Both are well below the start conditions.
+pub const BALANCE_AUTO_STOP_POINTS: f64 = 0.05;
+/// That difference as a fraction of the tier's mean utilisation.
+pub const BALANCE_AUTO_STOP_SHARE: f64 = 0.10;
+/// Manual balancing ignores differences below this fraction of the tier's mean utilisation.
+pub const BALANCE_MANUAL_STOP_SHARE: f64 = 0.01;
+/// Maximum balance and placement moves in progress from one server, and to one server.
+pub const BALANCE_MOVES_PER_SERVER: usize = 2;
+/// Maximum moves of a volume in one manual balancing, for each of its replicas.
+pub const BALANCE_MOVES_PER_REPLICA_MAX: usize = 2;
+/// Balancing ends without a volume whose failed copy is delayed for longer than this.
+pub const BALANCE_RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Pause after a balance plan, for each replica that it examined.
+pub const BALANCE_PAUSE_PER_REPLICA: Duration = Duration::from_micros(50);

@@ -1,9 +1,10 @@
-//! Starts moves, for operators and for the tier planner, and reports on them.
+//! Starts moves, for operators and for the planners, and reports on them.
 //!
 //! A *move* replaces a volume's replicas one at a time, usually with replicas in another tier. Operators see
 //! each move as a *job*, which is `Releasing` while it deletes the old replicas. `live` is the leader's *soft
 //! state*: what it has learnt from heartbeats in the current Raft term.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
@@ -13,15 +14,20 @@ use metrics::counter;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
-use crate::limits::{JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_TIMEOUT};
+use crate::limits::{
+    JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY,
+    VERSION_CHECK_TIMEOUT,
+};
 use crate::plan::{
-    MoveRejection, Scope, View, describe_job, jobs, plan_tiers, planned_job, pressured, resolve_goal,
-    tier_status,
+    MoveRejection, Scope, View, describe_job, jobs, plan_drain, plan_tiers, planned_job, pressured,
+    resolve_goal, tier_status,
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
-/// The version that this master announces to the others. Version 2 supports moves.
-pub(crate) const STATE_VERSION: u8 = 2;
+/// The version that this master announces to the others. Version 3 supports maintenance commands.
+pub(crate) const STATE_VERSION: u8 = 3;
+/// The first version that supports moves.
+const MOVES_VERSION: u8 = 2;
 
 /// Why a request about moves failed.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +42,8 @@ pub enum MoveError {
     Committed(u64),
     #[error("moves need all masters to be running a release that supports them: {0}")]
     Unsupported(String),
+    #[error("maintenance needs all masters to be running a release that supports it: {0}")]
+    MaintenanceUnsupported(String),
     #[error("the change could not be recorded: {0}; try again")]
     Change(#[from] ChangeError),
 }
@@ -51,6 +59,7 @@ impl From<MoveError> for Failure {
             MoveError::Refused(..)
             | MoveError::Committed(_)
             | MoveError::Unsupported(_)
+            | MoveError::MaintenanceUnsupported(_)
             | MoveError::Change(ChangeError::Refused(Rejection::Limit)) => ErrorCode::PreconditionFailed,
             MoveError::Change(_) => ErrorCode::Unavailable,
         };
@@ -58,7 +67,7 @@ impl From<MoveError> for Failure {
     }
 }
 
-/// When the tier planner last ran in this term.
+/// When the planners of moves last ran in this term.
 #[derive(Default)]
 pub(crate) struct Schedule {
     last_plan: Option<Duration>,
@@ -66,6 +75,8 @@ pub(crate) struct Schedule {
     last_full_plan: Option<Duration>,
     /// If the last full plan left volumes waiting, the number of jobs after it.
     backlog: Option<usize>,
+    /// When the masters last turned out not to support drain and balance moves.
+    last_unsupported: Option<Duration>,
 }
 
 impl MasterCore {
@@ -115,30 +126,40 @@ impl MasterCore {
         if self.shared.state.read().moves.in_use {
             return Ok(());
         }
-        let checked = match tokio::time::timeout(VERSION_CHECK_TIMEOUT, self.group.min_state_version()).await
-        {
-            Ok(Ok(version)) if version >= STATE_VERSION => Ok(()),
-            Ok(Ok(_)) => Err("one is older; upgrade it".to_owned()),
-            Ok(Err(reason)) => Err(reason),
-            Err(_) => Err("one does not respond; see `hay cluster members`".to_owned()),
-        };
-        let checked = checked.map_err(MoveError::Unsupported);
+        let checked = self.check_version(MOVES_VERSION).await.map_err(MoveError::Unsupported);
         self.live.lock().moves.version_problem = checked.as_ref().err().map(ToString::to_string);
         checked
     }
 
+    /// Checks that all masters announce at least the version `required`.
+    pub(crate) async fn check_version(&self, required: u8) -> Result<(), String> {
+        match tokio::time::timeout(VERSION_CHECK_TIMEOUT, self.group.min_state_version()).await {
+            Ok(Ok(version)) if version >= required => Ok(()),
+            Ok(Ok(_)) => Err("one is older; upgrade it".to_owned()),
+            Ok(Err(reason)) => Err(reason),
+            Err(_) => Err("one does not respond; see `hay cluster members`".to_owned()),
+        }
+    }
+
     /// Lists the moves in progress or, with `planned`, those that are due to start.
     pub fn job_list(&self, planned: bool) -> Result<JobList, MoveError> {
-        let mut jobs: Vec<Job> = self.with_view(|view| match planned {
-            false => jobs(view).take(JOBS_LISTED_MAX + 1).collect(),
+        let limit = JOBS_LISTED_MAX + 1;
+        let mut jobs: Vec<Job> = match planned {
+            false => self.with_view(|view| jobs(view).take(limit).collect())?,
             true => {
-                let plan = plan_tiers(view, self.clock.wall_ms(), Scope::All, JOBS_LISTED_MAX + 1);
-                let job = |(id, goal): &(VolumeId, Goal)| {
-                    Some(planned_job(view, *id, view.state.volumes.get(id)?, goal))
-                };
-                plan.moves.iter().filter_map(job).take(JOBS_LISTED_MAX + 1).collect()
+                let is_manual = self.with_view(|view| view.state.maintenance.balancing)?;
+                let balance =
+                    (is_manual || self.policy.auto_balance).then(|| self.preview_balance(is_manual));
+                self.with_view(|view| {
+                    let mut moves = plan_drain(view, limit);
+                    moves.extend(plan_tiers(view, self.clock.wall_ms(), Scope::All, limit).moves);
+                    moves.extend(balance.into_iter().flatten().flat_map(|plan| plan.moves));
+                    let mut listed = BTreeSet::new();
+                    moves.retain(|(id, _)| listed.insert(*id));
+                    planned_jobs(view, &moves).take(limit).collect()
+                })?
             }
-        })?;
+        };
         let more = jobs.len() > JOBS_LISTED_MAX;
         jobs.truncate(JOBS_LISTED_MAX);
         Ok(JobList { jobs, more })
@@ -180,41 +201,62 @@ impl MasterCore {
         self.with_view(tier_status)
     }
 
-    /// Runs the tier planner if it is due, and starts its moves. Returns whether any started.
+    /// Runs the planners of moves if they are due, and starts their moves. Returns whether any started.
     pub(crate) async fn start_due_moves(&self, schedule: &mut Schedule) -> bool {
         let now = self.clock.monotonic();
-        let has_passed =
-            |since: Option<Duration>, time| since.is_none_or(|since| now.saturating_sub(since) >= time);
-        if !has_passed(schedule.last_plan, URGENT_PLAN_EVERY) {
+        if !has_passed(schedule.last_plan, URGENT_PLAN_EVERY, now) {
             return false;
         }
         schedule.last_plan = Some(now);
-        let moves = {
-            let (state, mut live) = (self.shared.state.read(), self.live.lock());
-            let Some(policy) = self.view(&state, &live).tiering() else { return false };
-            live.moves.pressured = pressured(&self.view(&state, &live), &policy);
-            let running = state.moves.jobs.len();
-            let is_full_plan = has_passed(schedule.last_full_plan, policy.check_every)
-                || schedule.backlog.is_some_and(|before| running < before);
-            let scope = if is_full_plan { Scope::All } else { Scope::Urgent };
-            let mut plan =
-                plan_tiers(&self.view(&state, &live), self.clock.wall_ms(), scope, MOVES_PER_SERVER);
-            plan.moves.truncate(MOVES_MAX.saturating_sub(running));
-            if is_full_plan {
-                (schedule.last_full_plan, schedule.backlog) =
-                    (Some(now), plan.more.then_some(running + plan.moves.len()));
+        // Each planner sees the moves that the more urgent ones have started.
+        let drains = self.with_view(|view| {
+            let free = MOVES_MAX.saturating_sub(view.state.moves.jobs.len());
+            plan_drain(view, MOVES_PER_SERVER).into_iter().take(free).collect()
+        });
+        let mut has_started = self.begin_maintenance_moves(drains.unwrap_or_default(), schedule).await;
+        let tier_moves = self.due_tier_moves(schedule, now);
+        if !tier_moves.is_empty() {
+            if self.check_support().await.is_ok() {
+                has_started |= self.begin_moves(tier_moves).await;
+            } else {
+                (schedule.last_plan, schedule.backlog) = (Some(now + VERSION_CHECK_RETRY), None);
             }
-            plan.moves
-        };
-        if moves.is_empty() {
+        }
+        let balance_moves = self.due_balance_moves().await;
+        self.begin_maintenance_moves(balance_moves, schedule).await || has_started
+    }
+
+    fn due_tier_moves(&self, schedule: &mut Schedule, now: Duration) -> Vec<(VolumeId, Goal)> {
+        let (state, mut live) = (self.shared.state.read(), self.live.lock());
+        let Some(policy) = self.view(&state, &live).tiering() else { return Vec::new() };
+        live.moves.pressured = pressured(&self.view(&state, &live), &policy);
+        let running = state.moves.jobs.len();
+        let is_full_plan = has_passed(schedule.last_full_plan, policy.check_every, now)
+            || schedule.backlog.is_some_and(|before| running < before);
+        let scope = if is_full_plan { Scope::All } else { Scope::Urgent };
+        let mut plan = plan_tiers(&self.view(&state, &live), self.clock.wall_ms(), scope, MOVES_PER_SERVER);
+        plan.moves.truncate(MOVES_MAX.saturating_sub(running));
+        if is_full_plan {
+            (schedule.last_full_plan, schedule.backlog) =
+                (Some(now), plan.more.then_some(running + plan.moves.len()));
+        }
+        plan.moves
+    }
+
+    /// Starts drain, placement or balance moves, if all masters support them.
+    async fn begin_maintenance_moves(&self, moves: Vec<(VolumeId, Goal)>, schedule: &mut Schedule) -> bool {
+        let now = self.clock.monotonic();
+        if moves.is_empty() || !has_passed(schedule.last_unsupported, VERSION_CHECK_RETRY, now) {
             return false;
         }
-        if self.check_support().await.is_err() {
-            // Asking an unresponsive master takes time, which would delay the planner's other work.
-            *schedule =
-                Schedule { last_plan: Some(now + 10 * VERSION_CHECK_TIMEOUT), backlog: None, ..*schedule };
+        if self.check_maintenance_support().await.is_err() {
+            schedule.last_unsupported = Some(now);
             return false;
         }
+        self.begin_moves(moves).await
+    }
+
+    async fn begin_moves(&self, moves: Vec<(VolumeId, Goal)>) -> bool {
         for (volume, goal) in moves {
             if let Err(error) = self.begin_move(volume, goal).await {
                 tracing::warn!(%volume, %error, "move not started");
@@ -227,11 +269,19 @@ impl MasterCore {
     /// Logs and counts a step that the leader has recorded.
     pub(crate) fn record_move_step(&self, volume: VolumeId, step: &MoveStep) {
         if let MoveStep::Commit { epoch } = step {
-            self.live.lock().moves.clear(volume);
+            self.live.lock().moves.record_commit(volume);
             counter!("hay_master_moves_committed_total").increment(1);
             tracing::info!(%volume, %epoch, "move committed");
         }
     }
+}
+
+fn has_passed(since: Option<Duration>, time: Duration, now: Duration) -> bool {
+    since.is_none_or(|since| now.saturating_sub(since) >= time)
+}
+
+pub(crate) fn planned_jobs(view: &View<'_>, moves: &[(VolumeId, Goal)]) -> impl Iterator<Item = Job> {
+    moves.iter().filter_map(|(id, goal)| Some(planned_job(view, *id, view.state.volumes.get(id)?, goal)))
 }
 
 fn running_job(view: &View<'_>, id: VolumeId) -> Option<Job> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 
-use crate::limits::{MOVE_RETRY, MOVE_RETRY_MAX};
+use crate::limits::{BALANCE_MOVES_PER_REPLICA_MAX, BALANCE_RETRY_WAIT_MAX, MOVE_RETRY, MOVE_RETRY_MAX};
 
 /// What the leader remembers of recent moves.
 #[derive(Debug, Default)]
@@ -18,9 +18,23 @@ pub struct MoveHistory {
     pub pressured: BTreeSet<NodeId>,
     /// Why no move can start, if some master does not support moves.
     pub version_problem: Option<String>,
+    /// The tiers in which balancing has started and not finished.
+    pub uneven_tiers: BTreeSet<String>,
+    /// No balance plan is made before this time.
+    pub next_balance_plan: Duration,
+    manual_balancing: Option<ManualBalancing>,
     delays: HashMap<VolumeId, Delay>,
     /// The epoch of each volume's latest copy, and when it was first requested.
     copy_requests: HashMap<VolumeId, (Epoch, Duration)>,
+}
+
+/// Bounds manual balancing, which could otherwise follow new writes forever.
+#[derive(Debug)]
+struct ManualBalancing {
+    /// Volumes created later stay where they are.
+    last_volume: VolumeId,
+    /// Committed moves of each volume.
+    moves: HashMap<VolumeId, usize>,
 }
 
 #[derive(Debug)]
@@ -52,6 +66,38 @@ impl MoveHistory {
     pub fn clear(&mut self, volume: VolumeId) {
         self.delays.remove(&volume);
         self.copy_requests.remove(&volume);
+    }
+
+    pub fn record_commit(&mut self, volume: VolumeId) {
+        self.clear(volume);
+        if let Some(balancing) = &mut self.manual_balancing {
+            *balancing.moves.entry(volume).or_default() += 1;
+        }
+    }
+
+    /// Follows the masters' balancing flag. `last_volume` is the newest volume while the flag is set.
+    pub fn track_manual_balancing(&mut self, last_volume: Option<VolumeId>) {
+        let known = self.manual_balancing.take();
+        self.manual_balancing = last_volume
+            .map(|last_volume| known.unwrap_or(ManualBalancing { last_volume, moves: HashMap::new() }));
+    }
+
+    pub fn reset_balancing(&mut self) {
+        self.uneven_tiers.clear();
+        (self.next_balance_plan, self.manual_balancing) = (Duration::ZERO, None);
+    }
+
+    /// Whether manual balancing may still move a volume that has this many replicas.
+    pub fn may_balance(&self, volume: VolumeId, replicas: usize) -> bool {
+        self.manual_balancing.as_ref().is_none_or(|ManualBalancing { last_volume, moves }| {
+            let moved = moves.get(&volume).copied().unwrap_or(0);
+            volume <= *last_volume && moved < replicas * BALANCE_MOVES_PER_REPLICA_MAX
+        })
+    }
+
+    /// Whether the volume's delay is short enough for balancing to wait for it.
+    pub fn retries_soon(&self, volume: VolumeId) -> bool {
+        self.delays.get(&volume).is_some_and(|delay| delay.length <= BALANCE_RETRY_WAIT_MAX)
     }
 
     pub(super) fn record_copy_request(&mut self, volume: VolumeId, epoch: Epoch, now: Duration) {

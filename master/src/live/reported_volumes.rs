@@ -19,10 +19,14 @@ pub struct ReportedVolumes {
     volumes: HashMap<VolumeId, VolumeReport>,
     /// Digest over `volumes`.
     digest: u64,
+    /// Total size of `volumes`.
+    bytes: u64,
     /// Volumes that are unwritable because of a fault on this server.
     failed: BTreeSet<VolumeId>,
     /// Volumes that are healthy and empty.
     empty: BTreeSet<VolumeId>,
+    /// Volumes that are being copied to this server.
+    backfilling: BTreeSet<VolumeId>,
     /// Reports from the previous stream, kept until the new stream's full report is complete.
     previous: HashMap<VolumeId, VolumeReport>,
     /// Volumes that are shorter than previously reported and have not been repaired since.
@@ -35,6 +39,12 @@ impl VolumeReport {
     /// Whether the replica has no known problem.
     pub fn is_healthy(&self) -> bool {
         !self.incomplete && !self.backfilling && !self.needs_rebuild()
+    }
+
+    /// Whether the replica may have lost needles, as after a torn write, but has no other problem and knows of
+    /// no particular loss.
+    pub fn is_only_incomplete(&self) -> bool {
+        self.incomplete && !self.backfilling && !self.needs_rebuild() && self.backfill_problem.is_none()
     }
 
     /// Whether the replica is unwritable or corrupt, so that it must be rebuilt here or on another server.
@@ -69,7 +79,18 @@ impl ReportedVolumes {
     pub fn new(node: NodeId) -> Self {
         let (volumes, previous) = (HashMap::new(), HashMap::new());
         let (failed, empty, rolled_back) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        Self { node, volumes, digest: 0, failed, empty, previous, rolled_back, highest: VolumeId(0) }
+        Self {
+            node,
+            volumes,
+            digest: 0,
+            bytes: 0,
+            failed,
+            empty,
+            backfilling: BTreeSet::new(),
+            previous,
+            rolled_back,
+            highest: VolumeId(0),
+        }
     }
 
     /// Creates the set for a new stream. `before` is the set from the server's previous stream.
@@ -91,11 +112,18 @@ impl ReportedVolumes {
         self.highest = self.highest.max(id);
         let is_own_fault = report.failed_replica.is_none_or(|failed| failed == self.node);
         let has_failed = report.read_only_reason.is_some() && is_own_fault && !report.backfilling;
-        let health =
-            |report: &VolumeReport| (report.is_healthy(), report.has_corrupt_needles(), report.names_digest);
+        let health = |report: &VolumeReport| {
+            (
+                report.is_healthy(),
+                report.is_only_incomplete(),
+                report.has_corrupt_needles(),
+                report.names_digest,
+            )
+        };
         let new_health = health(&report);
         set_membership(&mut self.failed, id, has_failed);
         set_membership(&mut self.empty, id, report.is_empty());
+        set_membership(&mut self.backfilling, id, report.backfilling);
         if let Some(previous) = self.previous.get(&id).filter(|previous| report.has_shrunk(previous))
             && self.rolled_back.insert(id)
         {
@@ -106,7 +134,9 @@ impl ReportedVolumes {
         }
         // The digest is a sum, so that one volume's contribution can be subtracted.
         self.digest = self.digest.wrapping_add(report.digest());
+        self.bytes = self.bytes.wrapping_add(report.size_bytes);
         let before = self.volumes.insert(id, report);
+        self.bytes = self.bytes.wrapping_sub(before.as_ref().map_or(0, |before| before.size_bytes));
         self.digest = self.digest.wrapping_sub(before.as_ref().map_or(0, VolumeReport::digest));
         before.is_none_or(|before| health(&before) != new_health)
     }
@@ -115,8 +145,10 @@ impl ReportedVolumes {
     pub fn remove(&mut self, id: VolumeId) -> bool {
         let Some(before) = self.volumes.remove(&id) else { return false };
         self.digest = self.digest.wrapping_sub(before.digest());
+        self.bytes = self.bytes.wrapping_sub(before.size_bytes);
         self.failed.remove(&id);
         self.empty.remove(&id);
+        self.backfilling.remove(&id);
         self.rolled_back.remove(&id);
         true
     }
@@ -164,6 +196,11 @@ impl ReportedVolumes {
         self.volumes.len()
     }
 
+    /// The total size of the volumes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Digest over all volumes, computed in the same way as on the server.
     pub fn digest(&self) -> u64 {
         self.digest
@@ -172,6 +209,11 @@ impl ReportedVolumes {
     /// Volumes that are unwritable because of a fault on this server.
     pub fn failed(&self) -> impl ExactSizeIterator<Item = VolumeId> {
         self.failed.iter().copied()
+    }
+
+    /// Whether any volume is being copied to this server.
+    pub fn is_backfilling(&self) -> bool {
+        !self.backfilling.is_empty()
     }
 
     /// Volumes that are healthy and empty.
@@ -213,7 +255,7 @@ mod tests {
                 failed_replica: (failed > 0).then(|| NodeId::from_random(failed)),
                 damaged,
                 names_digest: (epoch == 2).then_some(needles),
-                ..replica_report(64)
+                ..replica_report(64 + 100 * needles)
             }
         })
     }
@@ -293,7 +335,9 @@ mod tests {
                     }
                     _ => {
                         let has_changed = before.is_none_or(|before| {
-                            before.is_healthy() != report.is_healthy() || before.names_digest != report.names_digest
+                            before.is_healthy() != report.is_healthy()
+                                || before.is_only_incomplete() != report.is_only_incomplete()
+                                || before.names_digest != report.names_digest
                         });
                         prop_assert_eq!(reported.put(report), has_changed);
                     }
@@ -305,6 +349,7 @@ mod tests {
                 let failed: BTreeSet<VolumeId> = all().filter(is_fault).map(|v| v.id).collect();
                 let empty: BTreeSet<VolumeId> = all().filter(|v| v.is_empty()).map(|v| v.id).collect();
                 prop_assert_eq!(reported.digest(), volumes_digest(all().map(|v| (v.id, v.epoch, v.state))));
+                prop_assert_eq!(reported.bytes(), all().map(|v| v.size_bytes).sum::<u64>());
                 prop_assert_eq!((&reported.failed, &reported.empty), (&failed, &empty));
             }
         }

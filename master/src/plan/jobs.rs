@@ -11,9 +11,10 @@ use hay_common::tiers::{Job, JobState, MoveReason, Tier};
 
 use super::cleanup::{purge_server, release_blocker};
 use super::moves::{
-    Next, available_bytes, best_transfers, busy_targets, bytes_in_tier, copy_blocker, data_bytes,
-    misplaced_members, next_step,
+    Next, available_bytes, best_transfers, bytes_in_tier, copy_blocker, data_bytes, misplaced_members,
+    next_step,
 };
+use super::slots::Slots;
 use super::tiers::tier_label;
 use super::view::View;
 use crate::state::{Goal, Move, Volume};
@@ -129,7 +130,8 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
     } else {
         description.state =
             if volume.state == VolumeState::Sealed { JobState::Waiting } else { JobState::Sealing };
-        description.problem = match next_step(view, (id, volume), &job.goal, &busy_targets(view)) {
+        let busy = Slots::of_repairs(view).with_moves(view);
+        description.problem = match next_step(view, (id, volume), &job.goal, &busy, None) {
             Next::Blocked(reason) => Some(reason),
             Next::Wait(reason) if description.state == JobState::Waiting => Some(reason.to_owned()),
             Next::Wait(_) | Next::Finish | Next::Copy(_) => None,

@@ -8,10 +8,9 @@
 //! copies the needles that it is missing from other replicas. A *release* is the pending deletion of the old
 //! replica on a server that a volume has left. A *purge* is the pending deletion of a volume's objects from
 //! the bucket. A volume is *mixed* if each of its servers may hold needles that no other has. A *draining*
-//! server is a retired directory that is being emptied.
+//! server is being emptied.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::FILL_FAILURES_MAX;
@@ -22,10 +21,11 @@ use super::actions::Plan;
 use super::growth::is_usable;
 use super::placement::{domains, shared_domains};
 use super::replicas::{has_sealed, reports, sources};
+use super::slots::Slots;
 use super::view::View;
 use crate::limits::COPY_START_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
-use crate::state::{Command, Goal, Job, MemberRole, MoveStep, Transfer, Volume};
+use crate::state::{Command, Goal, MemberRole, MoveStep, Transfer, Volume};
 
 /// Upper bound on the bytes that a needle occupies in a file beside its data, or as a stub.
 const NEEDLE_OVERHEAD_BYTES: u64 = 128;
@@ -41,23 +41,64 @@ pub(super) enum Next {
     Blocked(String),
 }
 
-/// Plans the next step of every move.
+/// The order in which moves get servers for their copies. Repairs precede all of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    Drain,
+    Pressure,
+    TierChange,
+    Placement,
+    Balance,
+}
+
+impl Priority {
+    fn of(goal: &Goal) -> Self {
+        match goal.reason {
+            MoveReason::Drain => Self::Drain,
+            MoveReason::Pressure => Self::Pressure,
+            MoveReason::Operator
+            | MoveReason::Misplaced
+            | MoveReason::Idle
+            | MoveReason::Garbage
+            | MoveReason::Popular => Self::TierChange,
+            MoveReason::Placement => Self::Placement,
+            MoveReason::Balance => Self::Balance,
+        }
+    }
+}
+
+/// Whether this is a placement or balance move, which names its source and its target.
+pub fn is_rebalancing(goal: &Goal) -> bool {
+    Priority::of(goal) >= Priority::Placement
+}
+
+/// Plans the next step of every move. A running copy yields its servers to a repair or a drain.
 pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     let mut jobs: Vec<_> = view.state.moves.jobs.iter().collect();
-    jobs.sort_by_key(|(_, job)| (job.goal.reason != MoveReason::Pressure, job.job));
-    let mut busy_servers = busy_targets(view);
+    jobs.sort_by_key(|(_, job)| (Priority::of(&job.goal), job.transfer.is_none(), job.job));
+    // The servers of the repairs and of the moves visited so far, and those of all copies.
+    let mut claimed = Slots::of_repairs(view);
+    let mut busy = claimed.clone().with_moves(view);
     for (id, job) in jobs {
         let Some(volume) = view.state.volumes.get(id).filter(|_| !job.paused) else { continue };
+        let is_drain = Priority::of(&job.goal) == Priority::Drain;
         let step = match job.transfer {
-            Some(transfer) => advance_copy(view, (*id, volume), &job.goal, transfer, plan),
-            None => match next_step(view, (*id, volume), &job.goal, &busy_servers) {
+            Some(transfer) if !claimed.is_free(transfer) && !is_copied(view, *id, volume, transfer) => {
+                Some(MoveStep::Abort { epoch: volume.epoch })
+            }
+            Some(transfer) => {
+                claimed.occupy(transfer);
+                advance_copy(view, (*id, volume), &job.goal, transfer, plan)
+            }
+            None => match next_step(view, (*id, volume), &job.goal, &busy, is_drain.then_some(&claimed)) {
                 Next::Finish => Some(MoveStep::End { job: job.job }),
                 Next::Copy(transfer) => {
-                    busy_servers.insert(transfer.target);
+                    claimed.occupy(transfer);
+                    busy.occupy(transfer);
                     Some(MoveStep::Copy { epoch: volume.epoch, transfer })
                 }
-                // End a blocked automatic move, so that the tier planner can choose again. A move that is
-                // half done waits instead.
+                // End a blocked automatic move, so that its planner can choose again. A move that is half
+                // done waits instead.
                 Next::Blocked(_)
                     if job.goal.reason != MoveReason::Operator && !is_half_done(view, volume, &job.goal) =>
                 {
@@ -70,6 +111,29 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
+/// Whether the target has finished and verified its copy.
+fn is_copied(view: &View<'_>, id: VolumeId, volume: &Volume, transfer: Transfer) -> bool {
+    view.live.report(transfer.target, id, view.now).is_some_and(|copy| has_sealed(copy, volume.epoch))
+}
+
+/// Why a placement or balance move should no longer be made. The cluster may have changed since its plan.
+fn rebalancing_blocker(view: &View<'_>, volume: &Volume, goal: &Goal) -> Option<&'static str> {
+    let (source, target) = goal.source.zip(goal.target).filter(|_| is_rebalancing(goal))?;
+    let before: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
+    let after: Vec<NodeId> = before.iter().map(|node| if *node == source { target } else { *node }).collect();
+    if view.in_maintenance() {
+        Some("a maintenance window is open")
+    } else if before.iter().any(|node| view.is_draining(*node)) {
+        Some("a server of the volume is being drained")
+    } else if misplaced_members(view, volume, goal) != [source] || volume.has_member(target) {
+        Some("the volume's servers have changed")
+    } else if !domains(view, &after).is_at_least(domains(view, &before)) {
+        Some("the volume would be in fewer zones or racks")
+    } else {
+        None
+    }
+}
+
 fn is_half_done(view: &View<'_>, volume: &Volume, goal: &Goal) -> bool {
     goal.tier != volume.class.tier
         && volume.members.iter().any(|member| is_in_tier(view, member.node, &goal.tier))
@@ -79,33 +143,29 @@ pub(super) fn is_in_tier(view: &View<'_>, node: NodeId, tier: &str) -> bool {
     view.state.nodes.get(&node).is_some_and(|info| info.tier == tier)
 }
 
-/// The servers that are receiving a copy. Each takes one at a time.
-pub(super) fn busy_targets(view: &View<'_>) -> BTreeSet<NodeId> {
-    let repairs = view.state.jobs.values().filter_map(|job| match job {
-        Job::Backfill { target, .. } => Some(*target),
-        Job::Seal { .. } => None,
-    });
-    repairs.chain(view.state.moves.jobs.values().filter_map(|job| Some(job.transfer?.target))).collect()
-}
-
 /// The members that must still be replaced.
 pub(super) fn misplaced_members(view: &View<'_>, volume: &Volume, goal: &Goal) -> Vec<NodeId> {
     let must_leave = |node: &NodeId| {
-        !is_in_tier(view, *node, &goal.tier) || view.live.is_draining(*node) || goal.source == Some(*node)
+        !is_in_tier(view, *node, &goal.tier) || view.is_draining(*node) || goal.source == Some(*node)
     };
     let replicas = volume.members.iter().filter(|member| member.role.serves_reads());
     replicas.map(|member| member.node).filter(must_leave).collect()
 }
 
+/// If `busy` leaves no servers free, a move that may interrupt others takes any that are not in `claimed`.
 pub(super) fn next_step(
     view: &View<'_>,
     (id, volume): (VolumeId, &Volume),
     goal: &Goal,
-    busy_servers: &BTreeSet<NodeId>,
+    busy: &Slots,
+    claimed: Option<&Slots>,
 ) -> Next {
     let leaving_members = misplaced_members(view, volume, goal);
     if leaving_members.is_empty() {
         return Next::Finish;
+    }
+    if let Some(reason) = rebalancing_blocker(view, volume, goal) {
+        return Next::Blocked(reason.to_owned());
     }
     if volume
         .members
@@ -137,10 +197,11 @@ pub(super) fn next_step(
     }
     match best_transfers(view, (id, volume), goal, &leaving_members) {
         Err(reason) => Next::Blocked(reason),
-        Ok(found) => match found.into_iter().find(|transfer| !busy_servers.contains(&transfer.target)) {
-            Some(transfer) => Next::Copy(transfer),
-            None => Next::Wait("the target is receiving another volume"),
-        },
+        Ok(found) => {
+            let first_free = |slots: &Slots| found.iter().copied().find(|transfer| slots.is_free(*transfer));
+            let transfer = first_free(busy).or_else(|| first_free(claimed?));
+            transfer.map_or(Next::Wait("its source or target is busy with other copies"), Next::Copy)
+        }
     }
 }
 
@@ -163,16 +224,16 @@ pub(super) fn copy_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Op
     volume.members.iter().filter(|member| member.role.serves_reads()).find_map(|member| {
         let node = member.node;
         let problem = match view.live.report(node, id, view.now) {
-            None => "is unavailable; start that server, or run `hay volume repair`",
+            None => "is unavailable; start that server, or wait for its repair",
             Some(_) if view.live.tiering(node).is_none() => {
                 "is on a server without support for moves; upgrade it"
             }
             // A writable replica that a failed append has stopped is healthy again once it is sealed.
             Some(report) if report.needs_rebuild() && report.failed_replica.is_none() => {
-                "is damaged; run `hay volume repair`"
+                "is damaged and must be repaired first; see `hay cluster status`"
             }
             Some(report) if report.backfilling || view.is_rolled_back(node, id) => {
-                "is incomplete; run `hay volume repair`"
+                "is incomplete and must be repaired first; see `hay cluster status`"
             }
             Some(_) if view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_some()) => {
                 "needs the bucket, which is failing; see `hay tier status`"
@@ -212,11 +273,12 @@ pub(super) fn available_bytes(view: &View<'_>, node: NodeId) -> u64 {
 
 /// The servers of a tier that can receive volumes now.
 pub(super) fn eligible_targets<'a>(view: &'a View<'_>, tier: &'a str) -> impl Iterator<Item = NodeId> + 'a {
-    let can_receive = move |node: &NodeId| {
-        let has_support = view.live.tiering(*node).is_some_and(|tiering| tiering.bucket_problem.is_none());
-        is_in_tier(view, *node, tier) && has_support && is_usable(view, *node)
-    };
-    view.state.nodes.keys().copied().filter(can_receive)
+    view.state.nodes.keys().copied().filter(move |node| can_receive(view, *node, tier))
+}
+
+fn can_receive(view: &View<'_>, node: NodeId, tier: &str) -> bool {
+    let has_support = view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_none());
+    is_in_tier(view, node, tier) && has_support && is_usable(view, node)
 }
 
 /// The best ways to replace one of the members in `leaving_members`. They differ only in the target's free
@@ -232,13 +294,14 @@ pub(super) fn best_transfers(
     let members: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
     let is_eligible = |node: &NodeId| {
         requested_target.is_none_or(|requested_target| requested_target == *node)
+            && can_receive(view, *node, &goal.tier)
             && !volume.has_member(*node)
             && !view.live.holds(*node, id)
             && !view.state.moves.releases.contains_key(&(id, *node))
             && available_bytes(view, *node) >= bytes
     };
     let mut found = Vec::new();
-    for target in eligible_targets(view, &goal.tier).filter(is_eligible) {
+    for target in view.state.nodes.keys().copied().filter(is_eligible) {
         for &source in leaving_members {
             let mut members_after: Vec<NodeId> =
                 members.iter().copied().filter(|node| *node != source).collect();
@@ -300,15 +363,20 @@ fn advance_copy(
             heat.written_ms = 0;
         }
         let bytes_per_s = view.tiering().unwrap_or_default().move_bytes_per_s;
+        // The target reads the data from the first source, which must be the one that `Slots` counts.
+        let mut sources = sources(view, id, volume, target);
+        let uses_bucket = |node| view.state.is_bucket_server(node);
+        sources.sort_by_key(|peer| (uses_bucket(peer.node) != uses_bucket(target), peer.node != source));
         let backfill = ServerCommand::Backfill {
             volume: id,
             epoch,
             class: volume.class.size,
-            sources: sources(view, id, volume, target),
+            sources,
             members: members.map(|member| view.state.peer(member.node)).collect(),
             size_bytes: bytes_in_tier(view, id, volume, &goal.tier),
             mixed: false,
             move_options: Some(MoveOptions { bytes_per_s, heat }),
+            bytes_per_s,
         };
         plan.server_commands.push((target, backfill));
     }

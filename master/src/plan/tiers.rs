@@ -50,6 +50,12 @@ fn usage(view: &View<'_>, node: NodeId) -> (u64, u64) {
     (live_node.total_bytes.saturating_sub(live_node.disk_free_bytes), usable)
 }
 
+/// How much more a directory can store before it must demote volumes.
+pub(super) fn bytes_until_pressure(view: &View<'_>, policy: &TieringPolicy, node: NodeId) -> u64 {
+    let (used, usable) = usage(view, node);
+    (usable / 100 * policy.pressure_percent).saturating_sub(used)
+}
+
 /// The directories that must demote volumes. One enters this set above `pressure_percent` and leaves it at
 /// `relief_percent`.
 pub fn pressured(view: &View<'_>, policy: &TieringPolicy) -> BTreeSet<NodeId> {

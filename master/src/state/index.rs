@@ -35,6 +35,11 @@ impl FailureDomains {
         occupied.zones < self.zones.min(count) || occupied.racks < self.racks.min(count)
     }
 
+    /// Whether these are at least as many zones, and at least as many racks, as `other`.
+    pub fn is_at_least(self, other: Self) -> bool {
+        self.zones >= other.zones && self.racks >= other.racks
+    }
+
     /// Whether there is at most one zone and rack, so that no placement is better than another.
     pub fn is_single(self) -> bool {
         self.zones <= 1 && self.racks <= 1
@@ -66,6 +71,8 @@ pub(super) struct Index {
     pub changes: BTreeMap<u64, VolumeId>,
     /// Volumes that are not sealed. The planner scans only these, plus those with new reports.
     pub open: BTreeSet<VolumeId>,
+    /// Volumes that have more replicas than their replica count.
+    pub surplus: BTreeSet<VolumeId>,
     /// The volumes of each server that is a member of any.
     pub by_server: BTreeMap<NodeId, BTreeSet<VolumeId>>,
     /// Number of volumes with each distribution.
@@ -92,6 +99,9 @@ impl Index {
         if volume.state != VolumeState::Sealed {
             self.open.insert(id);
         }
+        if volume.has_surplus() {
+            self.surplus.insert(id);
+        }
         for member in &volume.members {
             self.by_server.entry(member.node).or_default().insert(id);
         }
@@ -102,6 +112,7 @@ impl Index {
     pub fn remove(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
         self.changes.remove(&volume.changed_version);
         self.open.remove(&id);
+        self.surplus.remove(&id);
         for member in &volume.members {
             if let Some(by_server) = self.by_server.get_mut(&member.node) {
                 by_server.remove(&id);

@@ -1,6 +1,10 @@
 //! The simulated cluster: real masters, volume servers and clients in one thread, on a simulated network
 //! (turmoil), clock and disk. A seed determines every random choice, so the same seed gives the same history.
 //!
+//! In a *manual* run, an operator requests repairs. In an *automatic* run, the masters repair and balance by
+//! themselves, one server joins late, and an operator drains, balances, changes replica counts and moves
+//! volumes between tiers.
+//!
 //! # Fault model
 //!
 //! - **Crashes.** A process is killed and its files keep everything, or its machine loses power and any part
@@ -24,12 +28,14 @@
 //! - Paused processes, since all machines share one monotonic clock.
 //! - Thread interleavings. A volume's background work (checkpoints, preallocation, batching) runs between
 //!   appends.
+//! - The cold tier, deletes and maintenance windows.
 //! - Asynchronous durability, and a needle that is sent twice under one name.
 //!
 //! Unlike a real partition, a broken link refuses new connections immediately.
 //!
-//! The invariants are checked in `cluster/checker.rs`, `cluster/compare.rs`, `cluster/writers.rs` and
-//! `cluster/grants.rs`. `power.rs` tests a single volume server's files on the same simulated disk.
+//! The invariants are checked in `cluster/checker.rs`, `cluster/compare.rs`, `cluster/redundancy.rs`,
+//! `cluster/writers.rs` and `cluster/grants.rs`. `power.rs` tests a single volume server's files on the same
+//! simulated disk.
 
 #[cfg(test)]
 mod clock;

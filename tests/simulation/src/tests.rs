@@ -34,6 +34,20 @@ const CPU_SECONDS_MAX: u64 = 120;
 /// Wall-clock limit that detects a hang.
 const WALL_TIME_MAX: Duration = Duration::from_secs(3_600);
 
+/// What the automatic runs must have completed several times; see `cluster/redundancy.rs`.
+const JOB_KINDS: [&str; 10] = [
+    "automatic_repairs",
+    "drain_moves",
+    "placement_moves",
+    "manual_balance_moves",
+    "automatic_balance_moves",
+    "manual_tier_moves",
+    "automatic_tier_moves",
+    "replicas_raised",
+    "replicas_lowered",
+    "deleted_replicas",
+];
+
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name)
         .ok()
@@ -60,9 +74,10 @@ fn one_seed() {
     let sabotage = std::env::var("HAY_SABOTAGE").ok().map(|name| Sabotage::from_name(&name));
     let outcome = run(seed, sabotage);
     let Counts { kills, kills_during_write, network_faults, wiped, full, stopped } = outcome.counts;
+    let jobs: String = outcome.jobs.iter().map(|(kind, count)| format!(" {kind}={count}")).collect();
     println!(
         "simulated digest={} events={} acknowledged={} reads={} compared={} sealed={} repairs={} fenced={} kills={kills} \
-         kills_during_write={kills_during_write} network_faults={network_faults} wiped={wiped} full={full} stopped={stopped} leader_terms={} ms={}",
+         kills_during_write={kills_during_write} network_faults={network_faults} wiped={wiped} full={full} stopped={stopped} leader_terms={} ms={}{jobs}",
         outcome.digest,
         outcome.events,
         outcome.acknowledged,
@@ -223,6 +238,9 @@ fn faults_lose_no_acknowledged_write_and_writes_resume() {
         for name in ["fenced", "repairs", "kills_during_write", "wiped", "full", "stopped"] {
             assert!(total[name] > rare_faults_min, "{name}: {total:?}");
         }
+        for name in JOB_KINDS {
+            assert!(total.get(name).is_some_and(|jobs| *jobs > count / 8), "{name}: {total:?}");
+        }
     }
 }
 
@@ -269,6 +287,11 @@ fn ignored_fence_is_detected() {
 #[test]
 fn early_acknowledgement_is_detected() {
     assert_detected("early-ack", &[MISSING_NEEDLE]);
+}
+
+#[test]
+fn deletion_after_an_incomplete_copy_is_detected() {
+    assert_detected("short-listing", &["a replica was deleted although"]);
 }
 
 #[test]

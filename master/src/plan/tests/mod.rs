@@ -9,16 +9,21 @@
 //! copies the needles that it is missing from other replicas.
 
 mod adoption;
+mod balance;
 mod compare;
+mod drain;
 mod fencing;
 mod garbage;
 mod growth;
+mod heal;
 mod leftovers;
 mod manual;
 mod mixed;
 mod moves;
 mod removal;
 mod repairs;
+mod replica_count;
+mod scale;
 mod spread;
 mod tiers;
 
@@ -168,7 +173,8 @@ impl World {
     }
 
     fn view(&self) -> View<'_> {
-        View { state: &self.state, live: &self.live, now: self.now, policy: &self.policy }
+        let wall_ms = self.now.as_millis() as u64;
+        View { state: &self.state, live: &self.live, now: self.now, wall_ms, policy: &self.policy }
     }
 
     /// Computes and executes one plan. Returns whether the plan had any actions.

@@ -3,7 +3,8 @@
 //! 1. Writes resume promptly.
 //! 2. Every acknowledged needle can be read with the correct bytes from *every* replica that the map lists as
 //!    complete. This is checked again after a cluster-wide power loss.
-//! 3. Every under-replicated volume can be repaired, and the new replica has all those needles.
+//! 3. Every under-replicated volume can be repaired, and the new replica has all those needles. An automatic run
+//!    needs no command for this; see `redundancy.rs`.
 //! 4. The servers' internal states agree; see `compare.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use hay_common::model::VolumeState;
 use super::clients::Client;
 use super::compare::{self, NeedlesByReplica, complete_members};
 use super::history::Needle;
+use super::redundancy::check_convergence;
 use super::writers::reports_data_loss;
 use super::{Stage, World};
 
@@ -41,6 +43,9 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     check_writes_resume(&world, &client).await;
     world.enter(Stage::Quiet);
     wait_until_settled(&world, &client).await;
+    if world.layout.is_automatic {
+        check_convergence(&world).await;
+    }
     // Reads through the services are expensive, so they are done only after the power loss.
     let all = world.history.acknowledged();
     check_acknowledged(&world, &client, ReadPath::Stores, all, "after everything was healed").await;
@@ -53,12 +58,19 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     compare::check_nothing_lost(&world, &before_power_loss);
     let all = world.history.acknowledged();
     check_acknowledged(&world, &client, ReadPath::Services, all, "after the cluster-wide power loss").await;
-    let repaired = repair_all(&world, &client).await;
     let mut copied = world.history.acknowledged();
-    copied.retain(|needle| repaired.contains(&needle.volume));
-    check_acknowledged(&world, &client, ReadPath::Services, copied, "after the repairs").await;
+    if world.layout.is_automatic {
+        check_convergence(&world).await;
+        check_acknowledged(&world, &client, ReadPath::Stores, copied, "after the repairs").await;
+    } else {
+        let repaired = repair_all(&world, &client).await;
+        copied.retain(|needle| repaired.contains(&needle.volume));
+        check_acknowledged(&world, &client, ReadPath::Services, copied, "after the repairs").await;
+    }
     compare::check_masters_converge(&world).await;
     if let Ok(volumes) = volume_map(&client).await {
+        let sealed = volumes.values().filter(|info| info.state == VolumeState::Sealed);
+        world.history.sealed.store(sealed.count(), Ordering::Relaxed);
         compare::check_replica_contents(&world, &volumes).await;
     }
     world.enter(Stage::Done);
@@ -228,7 +240,8 @@ async fn check_needle(
             Err(failure) => {
                 let VolumeInfo { epoch, state, .. } = info;
                 let reason = format!("{}, {state:?} in epoch {epoch}: {failure}", member.address);
-                return Err(if reports_data_loss(&failure) {
+                let has_moved = compare::has_left(world, member.node, needle.volume);
+                return Err(if reports_data_loss(&failure) && !has_moved {
                     ReadFailure::Definite(reason)
                 } else {
                     ReadFailure::Transient(reason)
@@ -246,13 +259,11 @@ async fn repair_all(world: &World, client: &Client) -> BTreeSet<VolumeId> {
     loop {
         let under_replicated: Vec<VolumeId> = match volume_map(client).await {
             Ok(volumes) => {
-                let is_sealed = |info: &&VolumeInfo| info.state == VolumeState::Sealed;
-                world.history.sealed.store(volumes.values().filter(is_sealed).count(), Ordering::Relaxed);
                 // A volume that is still being created was never leased. It waits for all its servers and
                 // needs no repair.
                 let needs_repair = |info: &&VolumeInfo| {
                     info.state != VolumeState::Creating
-                        && complete_members(world, info).len() < usize::from(world.replica_count)
+                        && complete_members(world, info).len() < usize::from(world.layout.replicas)
                 };
                 let under_replicated: Vec<_> = volumes.values().filter(needs_repair).cloned().collect();
                 for info in &under_replicated {

@@ -15,7 +15,7 @@ use hay_volume_server::store::ReadError;
 use super::World;
 use super::history::{Needle, data};
 
-type Names = BTreeSet<(NeedleKey, Cookie, u32)>;
+pub type Names = BTreeSet<(NeedleKey, Cookie, u32)>;
 
 /// The needle names held, by server and volume.
 pub type NeedlesByReplica = BTreeMap<(NodeId, VolumeId), Names>;
@@ -23,7 +23,7 @@ pub type NeedlesByReplica = BTreeMap<(NodeId, VolumeId), Names>;
 /// Time limit for the masters to converge once the cluster is idle.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn names(server: &VolumeServer, volume: VolumeId) -> Option<Names> {
+pub fn names(server: &VolumeServer, volume: VolumeId) -> Option<Names> {
     let page = server.store().names(volume, 0, usize::MAX).ok()?;
     Some(page.names.into_iter().collect())
 }
@@ -35,6 +35,25 @@ fn server(world: &World, node: NodeId) -> Option<Arc<VolumeServer>> {
 
 fn needles_of_member(world: &World, member: &VolumeMember, volume: VolumeId) -> Option<Names> {
     server(world, member.node).and_then(|server| names(&server, volume))
+}
+
+/// The number of needles in a server's replica, if the server knows of no problem with it.
+pub fn healthy_needle_count(world: &World, node: NodeId, volume: VolumeId) -> Option<u64> {
+    let replica = server(world, node)?.store().infos().into_iter().find(|replica| replica.id == volume)?;
+    let is_healthy =
+        !replica.incomplete && !replica.filling && !replica.damaged && replica.read_only.is_none();
+    is_healthy.then_some(replica.needles)
+}
+
+/// Whether an automatic run has taken the volume off this server, according to the newest map of any master.
+pub fn has_left(world: &World, node: NodeId, volume: VolumeId) -> bool {
+    let states = world.masters.iter().filter_map(|machine| Some(machine.master.lock().as_ref()?.state()));
+    let newest = states.max_by_key(|state| state.read().version).filter(|_| world.layout.is_automatic);
+    newest.is_some_and(|state| {
+        let state = state.read();
+        let mut members = state.volumes.get(&volume).into_iter().flat_map(|volume| &volume.members);
+        !members.any(|member| member.node == node && member.role.serves_reads())
+    })
 }
 
 /// Returns the members that should hold the complete volume. Excludes members under repair and the server
@@ -76,8 +95,8 @@ pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
     let now = all_needles(world);
     for (id, before) in before {
         let lost = now.get(id).map_or(before.len(), |now| before.difference(now).count());
-        if lost > 0 {
-            let (node, volume) = id;
+        let (node, volume) = id;
+        if lost > 0 && !has_left(world, *node, *volume) {
             world.history.violation(format_args!(
                 "{lost} needles of volume {volume} on server {node} were not on its disk"
             ));
@@ -90,13 +109,7 @@ pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
 /// sources (see docs/design/replication.md). A needle that only they hold was never acknowledged, since
 /// acknowledged needles are on every healthy replica.
 pub fn healthy_replica_needles(world: &World, info: &VolumeInfo) -> NeedlesByReplica {
-    let is_healthy = |member: &&VolumeMember| {
-        let infos = server(world, member.node).map(|server| server.store().infos()).unwrap_or_default();
-        let replica = infos.into_iter().find(|replica| replica.id == info.id);
-        replica.is_some_and(|replica| {
-            !replica.incomplete && !replica.filling && !replica.damaged && replica.read_only.is_none()
-        })
-    };
+    let is_healthy = |member: &&VolumeMember| healthy_needle_count(world, member.node, info.id).is_some();
     let with_needles = |member: &VolumeMember| {
         needles_of_member(world, member, info.id).map(|names| ((member.node, info.id), names))
     };
@@ -145,6 +158,7 @@ pub async fn check_replica_contents(world: &World, volumes: &BTreeMap<VolumeId, 
                 let problem = match server.store().read(info.id, key, cookie).await {
                     Ok(needle) if needle.data == data(key, length) => continue,
                     Ok(_) => "wrong bytes".to_owned(),
+                    Err(_) if has_left(world, member.node, info.id) => continue,
                     Err(error) => error.to_string(),
                 };
                 world.history.violation(format_args!(

@@ -1,10 +1,12 @@
 //! Checks every lease that any master grants: within one epoch, a volume must always have the same servers.
+//! Also shrinks the capacity that volume servers report in an automatic run.
 
 use std::sync::Arc;
 
+use futures::TryStreamExt;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_master::MasterCore;
-use hay_proto::rpc::BoxStream;
+use hay_proto::rpc::{BoxStream, in_process};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
     AdoptVolumesReply, AdoptVolumesRequest, Balance, BalanceVolumesRequest, ChangeJobRequest,
@@ -18,6 +20,7 @@ use hay_proto::v1::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::World;
+use super::layout::CAPACITY_BYTES;
 
 /// A master wrapper that records the leases it grants.
 pub struct RecordingMaster {
@@ -57,7 +60,15 @@ impl Master for RecordingMaster {
         &self,
         request: Request<Streaming<HeartbeatReport>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        self.inner.heartbeat(request).await
+        if !self.world.layout.is_automatic {
+            return self.inner.heartbeat(request).await;
+        }
+        let shrink = |report: HeartbeatReport| HeartbeatReport {
+            free_bytes: report.free_bytes.min(CAPACITY_BYTES),
+            total_bytes: CAPACITY_BYTES,
+            ..report
+        };
+        self.inner.heartbeat(request.map(|reports| in_process(reports.map_ok(shrink)))).await
     }
 
     async fn lease_write(&self, request: Request<LeaseWriteRequest>) -> Result<Response<WriteLease>, Status> {
@@ -94,6 +105,13 @@ impl Master for RecordingMaster {
         request: Request<RepairVolumeRequest>,
     ) -> Result<Response<RepairVolumeReply>, Status> {
         self.inner.repair_volume(request).await
+    }
+
+    async fn scrub_masters(
+        &self,
+        request: Request<hay_proto::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        Master::scrub_masters(self.inner.as_ref(), request).await
     }
 
     async fn change_masters(

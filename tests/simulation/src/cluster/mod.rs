@@ -1,4 +1,4 @@
-//! The simulated cluster: three masters, three to five volume servers, writers that also read, and a checker.
+//! The simulated cluster: three masters, three to six volume servers, writers that also read, and a checker.
 
 pub mod checker;
 pub mod clients;
@@ -6,8 +6,11 @@ pub mod compare;
 pub mod faults;
 pub mod grants;
 pub mod history;
+pub mod layout;
 pub mod machine;
+pub mod operator;
 pub mod processes;
+pub mod redundancy;
 pub mod replicas;
 pub mod run;
 pub mod sabotage;
@@ -25,14 +28,12 @@ use rand::{RngExt, SeedableRng};
 use crate::clock::Time;
 use crate::trace::Trace;
 use history::History;
+use layout::Layout;
 use machine::Machine;
 use sabotage::Sabotage;
 
 pub const MASTERS: usize = 3;
 pub const WRITERS: usize = 2;
-
-/// Cluster sizes as (volume servers, replicas per volume). A repeated entry is chosen more often.
-const CLUSTER_SIZES: [(usize, u8); 4] = [(3, 2), (3, 2), (4, 3), (5, 3)];
 
 /// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,8 +61,7 @@ impl Stage {
 /// The state of a run that outlives its processes.
 pub struct World {
     pub seed: u64,
-    /// Number of replicas per volume.
-    pub replica_count: u8,
+    pub layout: Layout,
     pub time: Arc<Time>,
     pub trace: Arc<Trace>,
     pub key: Arc<ClusterKey>,
@@ -81,7 +81,8 @@ impl World {
         let time = Arc::new(Time::default());
         let trace = Trace::new(time.clone());
         let mut rng = StdRng::seed_from_u64(seed);
-        let (server_count, replica_count) = CLUSTER_SIZES[rng.random_range(0..CLUSTER_SIZES.len())];
+        let layout = Layout::new(seed, &mut rng);
+        let server_count = layout.hot_servers + layout.warm_servers;
         let mut machine = |name: String, port| Arc::new(Machine::new(name, port, rng.random(), time.clone()));
         let mut several =
             |name: &str, port, count| (0..count).map(|n| machine(format!("{name}-{n}"), port)).collect();
@@ -95,7 +96,7 @@ impl World {
         let wiped = Mutex::default();
         Arc::new(Self {
             seed,
-            replica_count,
+            layout,
             time,
             trace,
             key,

@@ -7,7 +7,6 @@ use hay_client::Peers;
 use hay_client::group::{Members, masters};
 use hay_common::ids::NodeId;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_master::plan::Policy;
 use hay_master::{Master, MasterConfig, MasterDeps, MasterNetwork};
 use hay_proto::rpc::{
     Credentials, Guard, Peer, Role, remote_volume, serve_master, serve_raft, serve_volume, transport,
@@ -15,12 +14,10 @@ use hay_proto::rpc::{
 use hay_volume_server::store::StoreConfig;
 use hay_volume_server::{Deps, VolumeServer, VolumeServerConfig};
 
+use super::layout::VOLUME_BYTES_MAX;
 use super::machine::{Machine, Process};
-use super::{World, grants, replicas};
+use super::{World, grants, operator, replicas};
 use crate::net;
-
-/// Small, so that volumes grow, get checkpointed and fill up within a minute.
-const VOLUME_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns clients for all volume servers, by address.
 pub fn peers(world: &World, credentials: &Credentials) -> Peers {
@@ -58,7 +55,7 @@ pub async fn master(world: Arc<World>, n: usize) -> turmoil::Result {
 /// Runs volume server `n`.
 pub async fn volume_server(world: Arc<World>, n: usize) -> turmoil::Result {
     let machine = world.servers[n].clone();
-    handle_exit(&machine, run_volume_server(world, &machine).await).await
+    handle_exit(&machine, run_volume_server(world, &machine, n).await).await
 }
 
 async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::Result {
@@ -69,8 +66,8 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
     let election_timeout = Duration::from_millis(600 + 250 * n as u64 + u64::from(random.u32() % 100));
     let config = MasterConfig {
         address: machine.address(),
-        replicas: Some(world.replica_count),
-        policy: Policy { volume_bytes_max: VOLUME_BYTES_MAX, ..Policy::default() },
+        replicas: Some(world.layout.replicas),
+        policy: world.layout.policy(),
         election: Some((election_timeout, election_timeout + Duration::from_millis(1))),
         ..MasterConfig::standalone("/master")
     };
@@ -78,9 +75,12 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
     let peer = Peer { role: Role::Master, node: NodeId::from_random(random.u128()) };
     let credentials = Credentials::new(world.key.clone(), peer, clock.clone());
     let transport = GrpcTransport::with_dialer(credentials, net::dial);
-    let network = MasterNetwork { peers: world.master_addresses(), random, transport };
+    let network = MasterNetwork { peers: world.master_addresses(), random: random.clone(), transport };
     let core = Master::join(config, deps, network).await?;
     *machine.master.lock() = Some(core.clone());
+    if world.layout.is_automatic {
+        tokio::spawn(operator::operate(world.clone(), core.clone(), random.u64()));
+    }
     let endpoint = RaftEndpoint::new();
     endpoint.add(Role::Master, core.group().clone());
     let guard = Arc::new(Guard::new(&world.key, clock));
@@ -101,7 +101,10 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
     }
 }
 
-async fn run_volume_server(world: Arc<World>, machine: &Machine) -> turmoil::Result {
+async fn run_volume_server(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::Result {
+    if let Some(delay) = world.layout.joins_at(n).checked_sub(world.time.now()) {
+        tokio::time::sleep(delay).await;
+    }
     let incoming = net::listen(machine.port).await?;
     let Process { disk, clock, random, stop } = machine.start();
     let store = StoreConfig {
@@ -114,9 +117,9 @@ async fn run_volume_server(world: Arc<World>, machine: &Machine) -> turmoil::Res
     let config = VolumeServerConfig {
         store,
         address: machine.address(),
-        rack: String::new(),
+        rack: world.layout.rack(n).to_owned(),
         zone: String::new(),
-        tier: "hot".to_owned(),
+        tier: world.layout.tier(n).to_owned(),
     };
     let (key, sign_clock) = (world.key.clone(), clock.clone());
     let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, sign_clock);

@@ -128,7 +128,11 @@ impl Volume for InterceptedServer {
         &self,
         request: Request<ListNeedlesRequest>,
     ) -> Result<Response<ListNeedlesReply>, Status> {
-        self.inner.list_needles(request).await
+        let mut reply = self.inner.list_needles(request).await?;
+        if self.world.sabotage == Some(Sabotage::ShortListing) {
+            reply.get_mut().needles.pop();
+        }
+        Ok(reply)
     }
 
     async fn chore(&self, request: Request<ChoreRequest>) -> Result<Response<ChoreReply>, Status> {

@@ -1,6 +1,7 @@
 //! Runs one simulated cluster from a seed, on its own thread.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,6 +13,7 @@ use turmoil::{Builder, Sim};
 
 use super::faults::{Counts, Faults};
 use super::history::History;
+use super::redundancy::Watcher;
 use super::sabotage::Sabotage;
 use super::{Stage, World, checker, processes, writers};
 use crate::clock::EPOCH_MS;
@@ -44,6 +46,8 @@ pub struct Outcome {
     pub compared: usize,
     pub leader_terms: usize,
     pub counts: Counts,
+    /// See [`Watcher::counts`].
+    pub jobs: BTreeMap<&'static str, usize>,
     pub simulated: Duration,
     /// The invariant violations found.
     pub violations: Vec<String>,
@@ -76,6 +80,7 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
     net::set_trace(Some(world.trace.clone()));
     let mut sim = build(&world);
     let mut faults = Faults::new(seed, &world);
+    let mut watcher = Watcher::default();
     while world.stage() != Stage::Done {
         let now = sim.elapsed();
         world.time.set(now);
@@ -94,6 +99,7 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         }
         faults.reap_crashed(&mut sim, &world, now);
         record_leaders(&world);
+        watcher.step(&world, now);
         if PANICKED.get() {
             break;
         }
@@ -123,6 +129,7 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         compared: compared.load(Ordering::Relaxed),
         leader_terms: world.history.leader_terms(),
         counts: faults.counts,
+        jobs: watcher.counts,
         simulated,
         violations: world.history.violations(),
     }
@@ -146,7 +153,7 @@ fn build(world: &Arc<World>) -> Sim<'static> {
         Some(Sabotage::LyingMasters) => {
             world.masters.iter().for_each(|master| master.disk.fake_syncs(FalseSync::Large))
         }
-        Some(Sabotage::IgnoreFence | Sabotage::EarlyAck) | None => {}
+        Some(Sabotage::IgnoreFence | Sabotage::EarlyAck | Sabotage::ShortListing) | None => {}
     }
     for (n, machine) in world.masters.iter().enumerate() {
         let world = world.clone();

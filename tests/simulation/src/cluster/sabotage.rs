@@ -12,14 +12,17 @@ pub enum Sabotage {
     LyingServers,
     /// The masters' disks falsely report syncs.
     LyingMasters,
+    /// A volume server omits a needle when another copies a volume from it.
+    ShortListing,
 }
 
 impl Sabotage {
-    pub const ALL: [(&str, Self); 4] = [
+    pub const ALL: [(&str, Self); 5] = [
         ("ignore-fence", Self::IgnoreFence),
         ("early-ack", Self::EarlyAck),
         ("lying-servers", Self::LyingServers),
         ("lying-masters", Self::LyingMasters),
+        ("short-listing", Self::ShortListing),
     ];
 
     pub fn from_name(name: &str) -> Self {

@@ -26,7 +26,9 @@ pub async fn writer(world: Arc<World>, n: usize) -> turmoil::Result {
         tasks.spawn(write(world.clone(), client.clone()));
     }
     tasks.spawn(read(world.clone(), client.clone()));
-    tasks.spawn(repair(world.clone(), client));
+    if !world.layout.is_automatic {
+        tasks.spawn(repair(world.clone(), client));
+    }
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }

@@ -31,7 +31,7 @@ impl FaultProfile {
             crashable: [all.clone(), all, masters, servers][rng.random_range(0..4)].clone(),
             kills_percent: [10, 40, 70][rng.random_range(0..3)],
             fills_disks: rng.random_bool(0.25),
-            wipes: rng.random_bool(0.25),
+            wipes: rng.random_bool(0.25) && world.layout.replicas_min() > 1,
         }
     }
 }

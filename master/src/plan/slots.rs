@@ -1,0 +1,53 @@
+//! Limits concurrent copies, by repairs and moves together: one for each target server, and
+//! `COPIES_PER_SOURCE_MAX` for each source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hay_common::ids::NodeId;
+
+use super::replicas::sources;
+use super::view::View;
+use crate::limits::COPIES_PER_SOURCE_MAX;
+use crate::state::{Job, Transfer};
+
+/// The servers that a set of copies occupies.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Slots {
+    targets: BTreeSet<NodeId>,
+    sources: BTreeMap<NodeId, usize>,
+}
+
+impl Slots {
+    pub fn of_repairs(view: &View<'_>) -> Self {
+        let mut slots = Self::default();
+        for job in view.state.jobs.values() {
+            let Job::Backfill { volume: id, target, .. } = job else { continue };
+            // A target runs its repairs one at a time, so only the first occupies a source.
+            if slots.targets.insert(*target)
+                && let Some(volume) = view.state.volumes.get(id)
+                && let Some(source) = sources(view, *id, volume, *target).first()
+            {
+                *slots.sources.entry(source.node).or_default() += 1;
+            }
+        }
+        // These servers are between two repairs.
+        slots.targets.extend(&view.live.repairs.reserved);
+        slots
+    }
+
+    /// Adds the running copies of all moves.
+    pub fn with_moves(mut self, view: &View<'_>) -> Self {
+        view.state.moves.jobs.values().filter_map(|job| job.transfer).for_each(|copy| self.occupy(copy));
+        self
+    }
+
+    pub fn is_free(&self, Transfer { source, target }: Transfer) -> bool {
+        !self.targets.contains(&target)
+            && self.sources.get(&source).is_none_or(|copies| *copies < COPIES_PER_SOURCE_MAX)
+    }
+
+    pub fn occupy(&mut self, Transfer { source, target }: Transfer) {
+        self.targets.insert(target);
+        *self.sources.entry(source).or_default() += 1;
+    }
+}

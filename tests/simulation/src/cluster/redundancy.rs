@@ -1,0 +1,175 @@
+//! Checks that deleting a replica never costs an acknowledged needle its redundancy, and that an automatic run
+//! reaches its intended shape with no command. Also counts the jobs that did so.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::model::VolumeState;
+use hay_common::tiers::MoveReason;
+use hay_master::state::{Job, MemberRole, State, Transfer};
+
+use super::World;
+use super::compare::{healthy_needle_count, names};
+use super::machine::Machine;
+
+/// Interval at which the disks are checked for deleted replicas.
+const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Time limit for the masters to finish all repairs and moves once the faults have ended.
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The cluster has converged once nothing has been left to do for this long.
+const CONVERGED_AFTER: Duration = Duration::from_secs(2);
+
+/// Watches the disks and the masters' state from the simulation loop.
+#[derive(Default)]
+pub struct Watcher {
+    next_disk_check: Duration,
+    /// The volumes that had a file on each server's disk at the last check.
+    files: Vec<BTreeSet<VolumeId>>,
+    has_found_loss: bool,
+    /// The highest map version seen.
+    version: u64,
+    copies: BTreeMap<VolumeId, (Transfer, MoveReason)>,
+    repairs: BTreeSet<(VolumeId, NodeId)>,
+    /// Each volume's replica count when it last had exactly that many members.
+    replicas: BTreeMap<VolumeId, u8>,
+    /// The finished jobs of each kind, and the deleted replicas that had acknowledged needles.
+    pub counts: BTreeMap<&'static str, usize>,
+}
+
+fn volume_files(machine: &Machine) -> BTreeSet<VolumeId> {
+    let image = machine.disk.image();
+    let names =
+        image.paths().filter_map(|path| path.to_str()?.strip_prefix("/volumes/")?.strip_suffix(".vol"));
+    names.filter_map(|name| name.parse().ok()).map(VolumeId).collect()
+}
+
+impl Watcher {
+    pub fn step(&mut self, world: &World, now: Duration) {
+        for master in world.masters.iter().filter_map(|machine| machine.master.lock().clone()) {
+            let state = master.state();
+            let state = state.read();
+            if state.version > self.version && world.layout.is_automatic {
+                self.version = state.version;
+                self.count_jobs(&state);
+            }
+        }
+        if now >= self.next_disk_check {
+            self.next_disk_check = now + DISK_CHECK_EVERY;
+            let before =
+                std::mem::replace(&mut self.files, world.servers.iter().map(|s| volume_files(s)).collect());
+            let deleted = before.iter().zip(&self.files).flat_map(|(before, now)| before.difference(now));
+            for volume in deleted.copied().collect::<BTreeSet<_>>() {
+                self.check_remaining_replicas(world, volume);
+            }
+        }
+    }
+
+    fn check_remaining_replicas(&mut self, world: &World, volume: VolumeId) {
+        let mut needles = world.history.acknowledged();
+        needles.retain(|needle| needle.volume == volume);
+        *self.counts.entry("deleted_replicas").or_default() += usize::from(!needles.is_empty());
+        let holders = world.servers.iter().zip(&self.files).filter(|(_, files)| files.contains(&volume));
+        // A file that cannot be listed now, because its server is down, is assumed to be complete.
+        let listings: Vec<_> = holders
+            .map(|(machine, _)| machine.server.lock().as_ref().and_then(|server| names(server, volume)))
+            .collect();
+        let required = world.layout.replicas_min() - usize::from(world.wiped.lock().is_some());
+        for needle in needles {
+            let name = (needle.key, needle.cookie, needle.length);
+            let left = listings
+                .iter()
+                .filter(|names| names.as_ref().is_none_or(|names| names.contains(&name)))
+                .count();
+            if left < required && !std::mem::replace(&mut self.has_found_loss, true) {
+                world.history.violation(format_args!(
+                    "a replica was deleted although only {left} others, not {required}, have {needle:?}"
+                ));
+            }
+        }
+    }
+
+    fn count_jobs(&mut self, state: &State) {
+        let mut count = |kind| *self.counts.entry(kind).or_default() += 1;
+        let is_replica = |id: &VolumeId, node: NodeId| {
+            let mut members = state.volumes.get(id).into_iter().flat_map(|volume| &volume.members);
+            members.any(|member| member.node == node && member.role == MemberRole::Replica)
+        };
+        for (_, (_, reason)) in self.copies.iter().filter(|(id, (copy, _))| is_replica(id, copy.target)) {
+            count(match reason {
+                MoveReason::Drain => "drain_moves",
+                MoveReason::Placement => "placement_moves",
+                MoveReason::Balance if state.maintenance.balancing => "manual_balance_moves",
+                MoveReason::Balance => "automatic_balance_moves",
+                MoveReason::Operator => "manual_tier_moves",
+                _ => "automatic_tier_moves",
+            });
+        }
+        for _ in self.repairs.iter().filter(|(id, target)| is_replica(id, *target)) {
+            count("automatic_repairs");
+        }
+        for (id, volume) in &state.volumes {
+            let wanted = volume.class.replicas;
+            if state.peers(volume).len() == usize::from(wanted)
+                && let Some(before) = self.replicas.insert(*id, wanted).filter(|before| *before != wanted)
+            {
+                count(if before < wanted { "replicas_raised" } else { "replicas_lowered" });
+            }
+        }
+        let copies =
+            state.moves.jobs.iter().filter_map(|(id, job)| Some((*id, (job.transfer?, job.goal.reason))));
+        self.copies = copies.collect();
+        // Copies that only raise the replica count are counted above.
+        let repairs = state.jobs.values().filter_map(|job| match job {
+            Job::Backfill { volume, target, .. } if !state.maintenance.raised.contains(volume) => {
+                Some((*volume, *target))
+            }
+            Job::Backfill { .. } | Job::Seal { .. } => None,
+        });
+        self.repairs = repairs.collect();
+    }
+}
+
+/// Describes something that the masters have yet to do.
+fn unfinished_work(world: &World) -> Option<String> {
+    let mut masters = world.masters.iter().filter_map(|machine| machine.master.lock().clone());
+    let Some(leader) = masters.find(|master| master.is_leader()) else { return Some("no leader".to_owned()) };
+    let (moves, state) = (leader.job_list(false).map(|list| list.jobs).unwrap_or_default(), leader.state());
+    let state = state.read();
+    // A lost disk never acknowledges the deletion of its replicas.
+    let wiped = *world.wiped.lock();
+    let is_releasing = state.moves.releases.keys().any(|(_, node)| Some(*node) != wiped);
+    if !state.jobs.is_empty() || !state.moves.jobs.is_empty() || is_releasing {
+        return Some(format!("jobs {:?}, moves {moves:?}", state.jobs));
+    }
+    for (id, volume) in state.volumes.iter().filter(|(_, volume)| volume.state != VolumeState::Creating) {
+        let counts: Vec<_> =
+            volume.members.iter().map(|member| healthy_needle_count(world, member.node, *id)).collect();
+        // A sole replica has no other from which to learn that it is complete.
+        let is_sole = world.layout.replicas_min() == 1;
+        if counts.len() != usize::from(volume.class.replicas) || counts.contains(&None) && !is_sole {
+            return Some(format!(
+                "volume {id} is {volume:?}, and its healthy replicas have {counts:?} needles"
+            ));
+        }
+        if volume.members.iter().any(|member| state.maintenance.draining.contains(&member.node)) {
+            return Some(format!("volume {id} is on a drained server: {volume:?}"));
+        }
+    }
+    state.maintenance.balancing.then(|| "balancing has not ended".to_owned())
+}
+
+/// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, and
+/// balancing has ended.
+pub async fn check_convergence(world: &World) {
+    let (started, mut last_busy) = (world.time.now(), world.time.now());
+    while world.time.now() - last_busy < CONVERGED_AFTER {
+        if let Some(work) = unfinished_work(world) {
+            last_busy = world.time.now();
+            if last_busy - started > CONVERGE_TIMEOUT {
+                return world.history.violation(format_args!("the cluster did not repair itself: {work}"));
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
