@@ -24,6 +24,16 @@ pub enum StartError {
     Configure(#[from] ChangeError),
 }
 
+impl StartError {
+    /// Describes the damage, if the master's files are damaged beyond local repair.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Group(error) => error.damage(),
+            Self::Configure(_) => None,
+        }
+    }
+}
+
 /// Why a change to the masters' state failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {

@@ -88,6 +88,7 @@ fn with_master_settings(config: &MasterConfig, group: GroupConfig) -> GroupConfi
         snapshot_every_entries,
         election_min,
         election_max,
+        integrity: config.integrity,
         state_version: STATE_VERSION,
         ..group
     }

@@ -13,10 +13,13 @@ use openraft::storage::Snapshot;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::Rejection;
+use crate::group::Group;
 use crate::group_id::{BootstrapRecord, GroupIdGuard, GroupIdStore, PeerState};
+use crate::integrity::Health;
 use crate::limits::{
     RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_KEEPALIVE, RAFT_SNAPSHOT_STALL_TIMEOUT,
 };
+use crate::member_scrub::MemberScrubs;
 use crate::members::Members;
 use crate::pre_vote::VoterState;
 use crate::snapshot::{SnapshotDir, Snapshots};
@@ -39,6 +42,10 @@ pub(crate) struct Receiver {
     pub(crate) members: Members,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) permits: Permits,
+    pub(crate) scrubs: MemberScrubs,
+    /// Whether this member started with a [rejoin](crate::rejoin) marker.
+    pub(crate) is_rejoining: bool,
+    pub(crate) health: Arc<Health>,
 }
 
 /// Concurrency limits for incoming messages, needed because openraft's queue is unbounded. A message holds
@@ -98,7 +105,12 @@ impl Receiver {
         Ok(())
     }
 
-    pub(crate) async fn call(&self, kind: CallKind, envelope: Envelope) -> Result<Bytes, Rejection> {
+    pub(crate) async fn call(
+        &self,
+        group: &Group,
+        kind: CallKind,
+        envelope: Envelope,
+    ) -> Result<Bytes, Rejection> {
         // Answer `Describe` even if the sender has this member's id, so that it can detect the duplicate.
         if kind != CallKind::Describe || envelope.from != self.member {
             self.check(&envelope)?;
@@ -111,6 +123,8 @@ impl Receiver {
                 self.members.handle_join(envelope.from, &request.address).await?;
                 Ok(Bytes::new())
             }
+            CallKind::Rejoin => group.handle_rejoin(&envelope).await.map(|()| Bytes::new()),
+            CallKind::Scrub => group.handle_scrub(&envelope).await,
             CallKind::Append => {
                 let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode_append(envelope.body)?;
@@ -185,6 +199,9 @@ impl Receiver {
     /// Handles a bootstrap promise request. Both the sender and this member must be in the proposed
     /// group.
     async fn promise(&self, envelope: &Envelope) -> Result<Bytes, Rejection> {
+        if self.is_rejoining {
+            return Err(Rejection::Rejoining);
+        }
         let bootstrap: BootstrapRecord = wire::decode(&envelope.body)?;
         let includes = |member: u64| bootstrap.members.contains_key(&member);
         if !includes(envelope.from.0) || !includes(self.member.0) {
@@ -250,6 +267,7 @@ impl Receiver {
             tracing::warn!(group = self.group, from = %envelope.from, %error, "snapshot transfer aborted");
             failed(&error)
         })?;
+        transfer::verify_incoming(&self.health, &received, || report_progress(0)).await?;
         self.install(envelope, header, (received, permit), acks).await
     }
 

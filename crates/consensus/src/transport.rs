@@ -30,6 +30,10 @@ pub enum CallKind {
     Promise,
     /// A new member's request to join the group.
     Join,
+    /// A request to the leader from a member that recovers from corrupt files.
+    Rejoin,
+    /// Starts a scrub of the receiver, or asks for its result or for the receiver's warnings.
+    Scrub,
 }
 
 /// A message body with its sender and intended receiver. Any other receiver rejects it.

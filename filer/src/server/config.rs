@@ -13,8 +13,8 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
-use hay_consensus::BootstrapCheck;
 use hay_consensus::transport::SharedTransport;
+use hay_consensus::{BootstrapCheck, IntegrityConfig};
 use hay_namespace::schema::values::STATE_VERSION;
 
 /// A filer's configuration. [`FilerConfig::new`] supplies the defaults.
@@ -41,6 +41,7 @@ pub struct FilerConfig {
     pub log_segment_bytes: u64,
     /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
+    pub integrity: IntegrityConfig,
     /// Retention of change-feed records, in log time.
     pub changes_retention: Duration,
     /// Retention of audit records, in log time.
@@ -73,6 +74,7 @@ impl FilerConfig {
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             log_segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
+            integrity: IntegrityConfig::default(),
             changes_retention: CHANGES_RETENTION,
             audit_retention: AUDIT_RETENTION,
             usage_retention: USAGE_RETENTION,

@@ -28,6 +28,7 @@ pub mod tls;
 mod token_cache;
 pub mod transport;
 mod unary;
+mod unavailable;
 
 use std::fmt;
 use std::pin::Pin;
@@ -59,6 +60,7 @@ pub use multiplex::use_own_stream;
 pub use sign::{ClientLayer, Credentials, set_timeout};
 pub use status::{CODE_KEY, LEADER_KEY, leader_of, to_failure, to_status, with_leader};
 pub use unary::UnaryChannel;
+pub use unavailable::Unavailable;
 
 /// The stream type that handlers return.
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

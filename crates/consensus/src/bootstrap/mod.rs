@@ -4,7 +4,7 @@
 //! **every** peer must report that it is new and durably promise to join only the group with that id. Every
 //! message carries the group id and is rejected on a mismatch, so two groups can never share a vote. A new
 //! member that finds an existing group joins it as a learner. A member that has a log never changes its group
-//! id.
+//! id, and one that is [rejoining](crate::rejoin) takes no part in a bootstrap.
 //!
 //! A member that has only voted may change it. The candidate that it voted for either has the group's log or
 //! lost it with its directory. In the first case the candidate refuses new promises, so no other group can be

@@ -16,6 +16,7 @@ use crate::error::Rejection;
 use crate::group_id::{BootstrapRecord, GroupId, GroupIdStore, PeerState};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
 use crate::network::Network;
+use crate::rejoin::Marker;
 use crate::transport::CallKind;
 use crate::types::Raft;
 use crate::wire::{self, JoinRequest};
@@ -32,6 +33,8 @@ pub(crate) struct Bootstrapper {
     /// connections before. It does not campaign until it has started a group.
     pub(crate) has_state_without_group_id: bool,
     pub(crate) check: BootstrapCheck,
+    /// Set if this member may only return to its former group.
+    pub(crate) rejoin: Option<Marker>,
     pub(crate) group_id_store: Arc<GroupIdStore>,
     pub(crate) network: Network,
     pub(crate) raft: Raft,
@@ -48,11 +51,16 @@ impl Bootstrapper {
         }
         loop {
             if !self.group_id_store.has_no_log() {
-                self.wait_reason.send_replace(None);
+                // A rejoin continues until the member has replaced its former id.
+                if self.rejoin.is_none() {
+                    self.wait_reason.send_replace(None);
+                }
                 return self.announce_new_address().await;
             }
             if let Some(reason) = self.step().await {
-                self.report_waiting(reason);
+                self.report_waiting(
+                    self.rejoin.as_ref().map(|marker| marker.wait_reason(&reason)).unwrap_or(reason),
+                );
             }
             self.pause().await;
         }
@@ -155,7 +163,18 @@ impl Bootstrapper {
 
     /// Polls the peers once and acts on the result. Returns a human-readable reason if the member must wait.
     async fn step(&self) -> Option<String> {
-        let peers = self.poll_peers().await;
+        let mut peers = self.poll_peers().await;
+        if let Some(marker) = &self.rejoin {
+            // With only such peers, the next step is always to join them.
+            peers.retain(|_, peer| {
+                peer.as_ref().is_some_and(|peer| peer.has_log && peer.group_id == Some(marker.group_id))
+            });
+            if peers.is_empty() {
+                let reason = "no member of its former group responds. Start them; to join another group, start \
+                              this member with an empty directory";
+                return Some(reason.to_owned());
+            }
+        }
         // Every member runs the check, so that each reports the reason. Only the initiator's verdict counts.
         if peers.values().all(|peer| peer.as_ref().is_some_and(|peer| !peer.has_log)) {
             match self.check.run().await {

@@ -132,6 +132,14 @@ impl Raft for RaftEndpoint {
     async fn join(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
         self.call(CallKind::Join, request).await
     }
+
+    async fn rejoin(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+        self.call(CallKind::Rejoin, request).await
+    }
+
+    async fn scrub(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+        self.call(CallKind::Scrub, request).await
+    }
 }
 
 fn forbidden(text: String) -> Status {

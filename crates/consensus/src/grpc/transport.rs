@@ -119,6 +119,8 @@ impl Transport for GrpcTransport {
                 CallKind::Describe => service.describe(request).await,
                 CallKind::Promise => service.promise(request).await,
                 CallKind::Join => service.join(request).await,
+                CallKind::Rejoin => service.rejoin(request).await,
+                CallKind::Scrub => service.scrub(request).await,
             };
             let response =
                 response.map(|response| response.into_inner().body).map_err(|status| decode_error(&status));

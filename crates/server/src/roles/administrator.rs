@@ -47,7 +47,17 @@ impl Administrator {
         renew: bool,
     ) -> Result<Self, DirectoryError> {
         let (disk, path) = (env.disk.as_ref(), directory.join("credentials.toml"));
-        let existing = Credentials::load(disk, &path)?;
+        let existing = match Credentials::load(disk, &path) {
+            // The filer serves without this file, and the token may still be legible in it.
+            Err(error @ DirectoryError::Damaged { .. }) => {
+                let kept = path.with_extension("toml.corrupt");
+                disk.rename(&path, &kept)
+                    .map_err(|source| DirectoryError::Io { path: path.clone(), source })?;
+                tracing::warn!(%error, path = %kept.display(), "credentials file quarantined");
+                None
+            }
+            existing => existing?,
+        };
         let is_written = existing.is_some() || renew;
         let renew = renew && existing.is_none();
         let credentials = match existing {

@@ -1,7 +1,7 @@
 //! `hay filer`.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,16 +10,17 @@ use hay_client::{MasterClient, Peers, Remover, ReplicaReader, VolumeClient, Writ
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use hay_common::units::parse_duration;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig};
+use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig, StartError};
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
 use super::administrator::{Administrator, RegistrationDeps};
 use super::database::PostgresFlags;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
+use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::listen::Port;
 use super::operations;
 use super::reachable::once_reachable;
-use super::start::{Environment, run as run_role, run_until_shutdown};
+use super::start::{Environment, run as run_role, run_member_until_shutdown};
 use crate::directory::{DataDirectory, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, parse_stage_max};
@@ -119,6 +120,9 @@ pub struct FilerArgs {
     /// give it to all filers
     #[arg(long)]
     pub begin_empty: bool,
+    /// Protection of the metadata from corruption.
+    #[command(flatten)]
+    pub integrity: IntegrityFlags,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
@@ -136,18 +140,6 @@ pub fn run(args: FilerArgs) -> anyhow::Result<()> {
     run_role(&flags, Role::Filer, |env| serve(args, env))
 }
 
-/// The readiness of a filer that may still be starting.
-fn readiness(
-    started: &Arc<OnceLock<Arc<Filer>>>,
-    empty_metadata_guard: &EmptyMetadataGuard,
-) -> operations::Ready {
-    let (started, wait_reason) = (started.clone(), empty_metadata_guard.wait_reason.clone());
-    Arc::new(move || match started.get() {
-        Some(filer) => filer.ready(),
-        None => Err(wait_reason.lock().clone().unwrap_or_else(|| "the filer is starting".to_owned())),
-    })
-}
-
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
@@ -162,6 +154,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         port.address
     );
     let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
+    let startup = Startup::new("filer");
     let empty_metadata_guard = EmptyMetadataGuard {
         masters: masters.clone(),
         clock: env.clock.clone(),
@@ -172,12 +165,11 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
             Some(_) => MetadataLocation::Group,
         },
         skip_check: args.begin_empty,
-        wait_reason: Arc::default(),
+        wait_reason: startup.wait_reason.clone(),
     };
     // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
-    let started = Arc::new(OnceLock::new());
-    let ready = once_reachable(&port.address, readiness(&started, &empty_metadata_guard));
-    operations::serve(&args.process, "filer", env.metrics, ready).await?;
+    let ready = once_reachable(&port.address, startup.readiness(Filer::ready));
+    operations::serve(&args.process, "filer", env.metrics.clone(), ready).await?;
     let dir = empty_metadata_guard.check_directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
@@ -195,7 +187,8 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         audit_retention: args.audit_retention,
         usage_retention: args.usage_retention,
         dedup_across_tenants: args.dedup_across_tenants,
-        ..FilerConfig::new(dir, env.key.cluster())
+        integrity: args.integrity.config(),
+        ..FilerConfig::new(&dir, env.key.cluster())
     };
     let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
     let filer = if engine.is_none() {
@@ -205,12 +198,17 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         );
         let database = args.postgres.address(args.process.insecure_no_tls)?;
         empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
-        Filer::on_postgres(config, deps, database)
+        Filer::on_postgres(config, deps, database).await.map_err(anyhow::Error::from)
     } else {
-        let network = FilerNetwork { peers: args.peers, transport: GrpcTransport::shared(signer.clone()) };
-        Filer::join(config, deps, network)
+        let (peers, transport) = (&args.peers, GrpcTransport::shared(signer.clone()));
+        let raft_dir = dir.join("raft");
+        let membership =
+            Membership { role_dir: &dir, raft_dir: &raft_dir, peers, transport: transport.clone() };
+        let network = || FilerNetwork { peers: peers.clone(), transport: transport.clone() };
+        let join = || Filer::join(config.clone(), deps.clone(), network());
+        Box::pin(startup.open((&env, &port), membership, join, StartError::damage)).await
     };
-    let filer = filer.await.context("cannot start the filer")?;
+    let filer = filer.context("cannot start the filer")?;
     let endpoint = RaftEndpoint::new();
     if let Some(group) = filer.group() {
         endpoint.add(Role::Filer, group.clone());
@@ -223,7 +221,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
-    let watched = started.get_or_init(|| filer.clone()).clone();
+    let watched = startup.started.get_or_init(|| filer.clone()).clone();
     crate::gauges::watch_group("filer", move || watched.group_status());
     let address = port.address.clone();
     let services = transport::server()
@@ -240,9 +238,8 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
             () = filer.stopped() => "the filer's Raft log has stopped",
         }
     };
-    run_until_shutdown(env.stop, failure, async {
+    run_member_until_shutdown(env.stop, filer.group(), failure, filer.hand_over(), async {
         registration.abort();
-        filer.hand_over().await;
         serving.stop().await;
         if let Err(error) = filer.shutdown().await {
             tracing::error!(%error, "filer shutdown failed; the next start will recover");

@@ -1,11 +1,13 @@
 //! The gRPC port of a role.
 
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use anyhow::Context;
+use hay_proto::rpc::Unavailable;
 use hay_proto::rpc::tls::{InternalTls, TlsMode};
-use hay_proto::rpc::transport::check_address;
+use hay_proto::rpc::transport::{self, check_address};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -77,6 +79,25 @@ impl Port {
             }
         };
         Ok(Self { listener, ip, tls: tls.clone(), address })
+    }
+
+    /// Answers all calls with `unavailable` until the future is dropped, which closes the connections but leaves
+    /// the port bound. Resolves only on a failure.
+    pub async fn refuse_calls(&self, unavailable: Unavailable) -> anyhow::Error {
+        let duplicate = self.listener.as_fd().try_clone_to_owned();
+        let listener = match duplicate.and_then(|socket| TcpListener::from_std(socket.into())) {
+            Ok(listener) => listener,
+            Err(error) => return anyhow::anyhow!("cannot accept connections on {}: {error}", self.address),
+        };
+        let stop = CancellationToken::new();
+        let _stop_on_drop = stop.clone().drop_guard();
+        let port = (listener, self.ip, self.address.clone());
+        let incoming = Connection::incoming(port, self.tls.clone(), stop.clone(), stop.clone());
+        match transport::server().serve_with_incoming_shutdown(unavailable, incoming, stop.cancelled()).await
+        {
+            Ok(()) => anyhow::anyhow!("the gRPC server has stopped"),
+            Err(error) => anyhow::anyhow!("the gRPC server failed: {error}"),
+        }
     }
 
     /// Starts serving `services` in a background task.

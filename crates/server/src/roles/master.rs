@@ -1,18 +1,19 @@
 //! `hay master`.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use anyhow::Context;
 use hay_consensus::{GrpcTransport, RaftEndpoint};
-use hay_master::{Master, MasterConfig, MasterDeps, MasterNetwork};
+use hay_master::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork, StartError};
 use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 
 use super::flags::{ProcessFlags, ServiceFlags};
+use super::healing::HealingFlags;
+use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::listen::Port;
 use super::operations;
 use super::reachable::once_reachable;
-use super::start::{Environment, run as run_role, run_until_shutdown};
+use super::start::{Environment, run as run_role, run_member_until_shutdown};
 use crate::directory::DataDirectory;
 use crate::tiers::TieringFlags;
 
@@ -29,8 +30,8 @@ Three masters on three machines, tolerating one failure:
       --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001
 
 The group is bootstrapped once, when all --peers are running and none has belonged to a group before.
-Give all masters the same --replicas and tiering settings, because the leader's values apply. By default,
-data is stored on only one server.")]
+Give all masters the same --replicas, repair and tiering settings, because the leader's values apply. By
+default, data is stored on only one server.")]
 pub struct MasterArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7001", env = "HAY_LISTEN")]
@@ -42,12 +43,18 @@ pub struct MasterArgs {
     /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1
     #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub replicas: Option<u8>,
+    /// Protection of the metadata from corruption.
+    #[command(flatten)]
+    pub integrity: IntegrityFlags,
     /// Flags of the roles that serve gRPC.
     #[command(flatten)]
     pub service: ServiceFlags,
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
+    /// Flags for automatic repair and balancing.
+    #[command(flatten)]
+    pub healing: HealingFlags,
     /// Thresholds for moving contents between tiers.
     #[command(flatten)]
     pub tiering: TieringFlags,
@@ -67,32 +74,40 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
         address: port.address.clone(),
         durability: args.service.durability.into(),
         replicas: args.replicas,
+        policy: args.healing.policy(),
         tiering,
+        integrity: args.integrity.config(),
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
-    let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
-    let endpoint = RaftEndpoint::new();
-    let master = if args.peers.is_empty() {
-        Master::start(config, deps).await
-    } else {
-        anyhow::ensure!(
-            args.peers.contains(&port.address),
-            "--peers must name this master too, as {}, its advertised address",
-            port.address
-        );
-        let credentials = env.credentials(Role::Master, env.new_node());
-        let transport = GrpcTransport::shared(credentials);
-        Master::join(config, deps, MasterNetwork { peers: args.peers, random: env.random.clone(), transport })
-            .await
+    let peers = &args.peers;
+    anyhow::ensure!(
+        peers.is_empty() || peers.contains(&port.address),
+        "--peers must name this master too, as {}, its advertised address",
+        port.address
+    );
+    // Answer probes from now on, because a master with corrupt files may wait for its peers indefinitely.
+    let startup = Startup::new("master");
+    let ready = once_reachable(&port.address, startup.readiness(MasterCore::check_health));
+    operations::serve(&args.process, "master", env.metrics.clone(), ready).await?;
+    let transport = GrpcTransport::shared(env.credentials(Role::Master, env.new_node()));
+    let open = || {
+        let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
+        if peers.is_empty() {
+            return Master::start(config.clone(), deps);
+        }
+        let network =
+            MasterNetwork { peers: peers.clone(), random: env.random.clone(), transport: transport.clone() };
+        Master::join(config.clone(), deps, network)
     };
-    let master = master.context("cannot start the master")?;
+    let membership =
+        Membership { role_dir: &config.dir, raft_dir: &config.dir, peers, transport: transport.clone() };
+    let master = Box::pin(startup.open((&env, &port), membership, open, StartError::damage));
+    let master = master.await.context("cannot start the master")?;
+    let endpoint = RaftEndpoint::new();
     endpoint.add(Role::Master, master.group().clone());
     directory.mark_started(env.disk.as_ref())?;
-    let watched = master.group().clone();
+    let watched = startup.started.get_or_init(|| master.clone()).group().clone();
     crate::gauges::watch_group("master", move || watched.status());
-    let ready = master.clone();
-    let ready = once_reachable(&port.address, Arc::new(move || ready.check_health()));
-    operations::serve(&args.process, "master", env.metrics, ready).await?;
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_master(master.clone(), env.guard.clone()))
@@ -107,8 +122,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
             () = group.wait_stopped() => "the master's Raft log has stopped",
         }
     };
-    run_until_shutdown(env.stop, failure, async {
-        master.group().hand_over().await;
+    run_member_until_shutdown(env.stop, Some(&group), failure, group.hand_over(), async {
         master.shutdown().await;
         serving.stop().await;
     })

@@ -5,10 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
+use futures::FutureExt;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::NodeId;
 use hay_common::random::{SharedRandom, SystemRandom};
+use hay_consensus::Group;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::tls::InternalTls;
 use hay_proto::rpc::{Credentials, Guard, Peer, Role};
@@ -16,6 +18,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use super::flags::ProcessFlags;
 use crate::process;
+use crate::restart::{restart, wait_damaged};
 use crate::secret_file::check_private;
 use crate::signals::ShutdownSignals;
 
@@ -88,17 +91,32 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
 /// Waits for a stop signal, then runs `shutdown`. A second signal aborts it. Fails if `failure` resolves
 /// first, with the description of an essential component that has stopped.
 pub async fn run_until_shutdown(
-    mut stop: ShutdownSignals,
+    stop: ShutdownSignals,
     failure: impl Future<Output = &'static str>,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
+    run_member_until_shutdown(stop, None, failure, std::future::ready(()), shutdown).await
+}
+
+/// Like [`run_until_shutdown`], with `hand_over` before `shutdown`. Restarts the process if `group` is damaged,
+/// in which case the group has handed over by itself.
+pub async fn run_member_until_shutdown(
+    mut stop: ShutdownSignals,
+    group: Option<&Group>,
+    failure: impl Future<Output = &'static str>,
+    hand_over: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
     let signal = tokio::select! {
+        // Damage can stop the group, so it takes precedence over `failure`.
+        biased;
         signal = stop.wait() => signal,
+        damage = wait_damaged(group) => return restart(&damage, &mut stop, shutdown).await,
         cause = failure => anyhow::bail!("{cause}; check the log, then restart the process to recover"),
     };
     tracing::info!(signal, "shutting down");
     tokio::select! {
-        () = shutdown => Ok(()),
+        () = hand_over.then(|()| shutdown) => Ok(()),
         signal = stop.wait() => anyhow::bail!("received {signal} again and aborted the shutdown; the next start will recover"),
     }
 }

@@ -19,6 +19,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 use crate::directory::{Credentials, DataDirectory};
+use crate::restart::restart;
 use crate::roles::operations;
 use crate::{process, signals};
 
@@ -34,6 +35,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     args.tiers.resolve(&args.dir, Tier::Hot)?;
     args.tiering.policy()?;
     args.weights.by_tenant()?;
+    args.backups.schedule()?;
     let workers = if args.workers == 0 { process::cores() } else { args.workers };
     process::run(args.log_format, workers, serve(args))
 }
@@ -90,7 +92,9 @@ async fn serve_until(
     // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on {}", args.https.url(address)).and_then(|()| out.flush());
     let signal = tokio::select! {
+        biased;
         signal = stop.wait() => signal,
+        damage = roles.damaged() => return restart(&damage, &mut stop, roles.shutdown()).await,
         cause = roles.exited() => anyhow::bail!("{cause}; check the log, then restart the process to recover"),
     };
     tracing::info!(signal, "shutting down");
