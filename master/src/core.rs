@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use hay_common::clock::SharedClock;
-use hay_common::ids::{Epoch, VolumeId};
+use hay_common::ids::VolumeId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, VolumeState};
 use hay_common::tiers::Tier;
@@ -28,8 +28,8 @@ use crate::limits::{LEASE_GRANT_WAIT, WRITE_LEASE_TTL};
 use crate::live::{LiveState, VolumeReport};
 use crate::machine::SharedState;
 use crate::plan::{
-    Cancelled, HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View,
-    covers_all_size_classes, divergent, select_with_fallback, shortage,
+    HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View, covers_all_size_classes,
+    divergent, select_with_fallback, shortage,
 };
 use crate::state::{Command, Configuration, Member, MemberRole, Outcome, State, Volume};
 
@@ -132,7 +132,7 @@ impl MasterCore {
     }
 
     pub(crate) fn view<'a>(&'a self, state: &'a State, live: &'a LiveState) -> View<'a> {
-        View { state, live, now: self.clock.monotonic(), policy: &self.policy }
+        View { state, live, now: self.clock.monotonic(), wall_ms: self.clock.wall_ms(), policy: &self.policy }
     }
 
     /// The Raft group, for registering with the endpoint and for membership changes.
@@ -140,16 +140,25 @@ impl MasterCore {
         &self.group
     }
 
-    /// Records this master's configured replica count if it differs from the cluster's.
+    /// Records this master's configured replica count if it differs from the cluster's, unless an operator has
+    /// overridden that very count.
     pub(crate) async fn configure(&self) -> Result<(), ChangeError> {
-        let (before, is_new) = {
+        let (before, overridden, is_new) = {
             let state = self.shared.state.read();
-            (state.configuration.replicas, state.nodes.is_empty())
+            (state.configuration.replicas, state.maintenance.overridden_replicas, state.nodes.is_empty())
         };
-        if let Some(replicas) = self.replicas.filter(|replicas| *replicas != before) {
+        if let Some(flag) = self.replicas.filter(|flag| Some(*flag) == overridden && *flag != before) {
+            tracing::info!(
+                flag,
+                replicas = before,
+                "--replicas is overridden by `hay volume set-replicas --all`"
+            );
+        }
+        // A changed flag ends the override even if it equals the cluster's count.
+        if let Some(replicas) = self.replicas.filter(|flag| *flag != overridden.unwrap_or(before)) {
             self.change(&Command::Configure(Configuration { replicas })).await?;
             // A new cluster only has the default, so there is nothing to warn about.
-            if !is_new {
+            if !is_new && replicas != before {
                 tracing::warn!(
                     replicas,
                     before,
@@ -395,23 +404,10 @@ impl MasterCore {
         if dry_run {
             return Ok(plan);
         }
-        for Cancelled { target, reason, .. } in &plan.cancel {
-            tracing::info!(volume = %id, %target, reason, "repair cancelled");
-            self.change(&Command::CancelBackfill { volume: id, target: *target }).await?;
-        }
-        let mut epoch = epoch;
-        for step in plan.steps.iter().filter(|step| !step.running) {
-            let (target, replaces) = (step.target, step.replaces);
-            let command = match step.in_place {
-                true => Command::RepairInPlace { volume: id, epoch, target },
-                false => Command::Backfill { volume: id, epoch, target, replaces },
-            };
-            self.change(&command).await?;
-            // Each step raises the epoch by one. A concurrent change makes the next step fail, and the caller
-            // must then repeat the repair.
-            epoch = Epoch(epoch.0.saturating_add(1));
-        }
-        self.notify();
+        // Automatic repair must not restart what an operator has cancelled.
+        let is_cancelled = plan.steps.is_empty() && !plan.cancel.is_empty();
+        self.live.lock().repairs.set_cancelled(id, is_cancelled, self.clock.monotonic());
+        self.commit_repair(id, epoch, &plan).await?;
         Ok(plan)
     }
 

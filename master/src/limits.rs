@@ -58,6 +58,8 @@ pub const VOLUME_CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Replicas of a sealed volume that differ for this long copy missing needles from each other. A shorter
 /// difference may be a delete in progress.
 pub const REPLICA_CATCH_UP_AFTER: Duration = Duration::from_secs(3600);
+/// That delay for a volume with surplus replicas, none of which is removed until all are equal.
+pub const SURPLUS_CATCH_UP_AFTER: Duration = Duration::from_secs(20);
 /// Replicas that still differ after this long are reported to operators.
 pub const DIVERGENCE_WARN_AFTER: Duration = Duration::from_secs(2 * 3600);
 

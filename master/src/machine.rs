@@ -3,28 +3,33 @@
 //! ```text
 //! magic "hayMastr" 8 | format u32 | CRC32C of the state u32 | state (postcard)
 //! ```
-//! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, and format 4 the moves.
-//! A snapshot uses the oldest format that omits only empty fields, so that older masters can read it.
+//! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, format 4 the moves, and
+//! format 5 the maintenance state. A snapshot uses the oldest format that omits only empty fields, so that
+//! older masters can read it. The checksum does not cover the format, so a new format must not be decodable
+//! as an older one.
 //!
 //! *Skipped ids* are volume ids that earlier, lost masters may have assigned. A volume is *mixed* if each
 //! replica may hold needles that no other has. A *move* replaces a volume's replicas one at a time, usually
 //! with replicas in another tier.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hay_common::disk::{OpenMode, SharedDisk, atomic_publish, read_exact_at};
-use hay_consensus::{StateError, StateMachine};
+use hay_consensus::{StateError, StateMachine, Verifier};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::state::{COMMAND_FORMAT, Command, DecodeError, Moves, State};
+use crate::state::{COMMAND_FORMAT, Command, DecodeError, Maintenance, Moves, State};
 
 const MAGIC: &[u8; 8] = b"hayMastr";
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 const HEADER_BYTES: usize = 16;
 const SNAPSHOT_FILE: &str = "state";
+/// The error number `EIO`, which a bad sector causes.
+const DEVICE_ERROR: i32 = 5;
 
 /// Shared read access to the state. Only the state machine writes it.
 #[derive(Clone)]
@@ -89,12 +94,7 @@ impl StateMachine for Machine {
     }
 
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError> {
-        let path = dir.join(SNAPSHOT_FILE);
-        let io = |source| StateError::Io { what: format!("cannot read {}", path.display()), source };
-        let file = self.disk.open(&path, OpenMode::Read).map_err(io)?;
-        let mut bytes = vec![0; usize::try_from(file.len().map_err(io)?).unwrap_or(usize::MAX)];
-        read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io)?;
-        let mut state = decode(&path, &bytes)?;
+        let (mut state, _) = read_snapshot(&self.disk, dir)?;
         state.rebuild_index();
         let version = state.version;
         *self.state.write() = state;
@@ -102,11 +102,63 @@ impl StateMachine for Machine {
         self.version.send_replace(version);
         Ok(())
     }
+
+    fn verifier(&self) -> Arc<dyn Verifier> {
+        Arc::new(SnapshotVerifier::new(self.disk.clone()))
+    }
+
+    /// The state has no files of its own, so there is nothing to keep.
+    fn quarantine(&mut self) -> Result<(), StateError> {
+        *self.state.write() = State::default();
+        self.applied = None;
+        self.version.send_replace(0);
+        Ok(())
+    }
+
+    fn wants_final_snapshot(&self) -> bool {
+        true
+    }
+}
+
+/// Verifies the snapshots of a master.
+pub struct SnapshotVerifier(SharedDisk);
+
+impl SnapshotVerifier {
+    pub fn new(disk: SharedDisk) -> Self {
+        Self(disk)
+    }
+}
+
+impl Verifier for SnapshotVerifier {
+    fn verify(&self, snapshot_dir: &Path, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), StateError> {
+        // Only decoding finds a corrupt format number.
+        let (_, bytes) = read_snapshot(&self.0, snapshot_dir)?;
+        pace(bytes);
+        Ok(())
+    }
+}
+
+/// Returns the state in a snapshot, and the size of its file.
+fn read_snapshot(disk: &SharedDisk, dir: &Path) -> Result<(State, u64), StateError> {
+    let path = dir.join(SNAPSHOT_FILE);
+    let failed = |source: io::Error| {
+        let what = format!("cannot read {}", path.display());
+        match source.kind() == io::ErrorKind::NotFound || source.raw_os_error() == Some(DEVICE_ERROR) {
+            true => StateError::Corrupt(format!("{what}: {source}")),
+            false => StateError::Io { what, source },
+        }
+    };
+    let file = disk.open(&path, OpenMode::Read).map_err(failed)?;
+    let len = file.len().map_err(failed)?;
+    let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
+    read_exact_at(file.as_ref(), &mut bytes, 0).map_err(failed)?;
+    Ok((decode(&path, &bytes)?, len))
 }
 
 fn oldest_format(state: &State) -> u32 {
     match (state.skipped_ids.is_empty(), state.mixed.is_empty()) {
-        _ if state.moves != Moves::default() => FORMAT,
+        _ if state.maintenance != Maintenance::default() => FORMAT,
+        _ if state.moves != Moves::default() => 4,
         (true, true) => 1,
         (false, true) => 2,
         (_, false) => 3,
@@ -116,9 +168,10 @@ fn oldest_format(state: &State) -> u32 {
 /// The trailing bytes that `format` omits: the encodings of the empty fields added by later formats.
 fn omitted_suffix(format: u32) -> &'static [u8] {
     match format {
-        1 => &[0; 7],
-        2 => &[0; 5],
-        3 => &[0; 4],
+        1 => &[0; 13],
+        2 => &[0; 11],
+        3 => &[0; 10],
+        4 => &[0; 6],
         _ => &[],
     }
 }
@@ -132,6 +185,15 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<State, StateError> {
         return Err(corrupt("has the wrong magic number"));
     }
     if u32_at(8) > FORMAT {
+        let is_in_format = |format| {
+            matches!(
+                postcard::take_from_bytes::<State>(&[body, omitted_suffix(format)].concat()),
+                Ok((_, []))
+            )
+        };
+        if (1..=FORMAT).any(is_in_format) {
+            return Err(corrupt("has a corrupt format number"));
+        }
         let what = path.display().to_string();
         return Err(StateError::NewerVersion { what, found: u32_at(8), known: FORMAT });
     }
@@ -149,8 +211,36 @@ fn decode_error(error: DecodeError) -> StateError {
             found: format.into(),
             known: COMMAND_FORMAT.into(),
         },
+        // The log has its own checksums, so a rebuild would meet the same command.
         DecodeError::Malformed => {
-            StateError::Corrupt("a command in the masters' log cannot be decoded".to_owned())
+            StateError::Engine("a command in the masters' log cannot be decoded".into())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::disk::RealDisk;
+
+    use super::*;
+
+    #[test]
+    fn flipped_byte_is_corruption() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut machine, shared) = Machine::new(RealDisk::shared());
+        shared.state.write().version = 7;
+        machine.snapshot(dir.path()).unwrap();
+        let (path, verifier) = (dir.path().join(SNAPSHOT_FILE), machine.verifier());
+        let verify = || verifier.verify(dir.path(), &mut |_| true);
+        verify().unwrap();
+        let intact = std::fs::read(&path).unwrap();
+        for (at, mask) in (0..intact.len()).flat_map(|at| [1, 2, 4, 0x80, 0xff].map(|mask| (at, mask))) {
+            let mut bytes = intact.clone();
+            bytes[at] ^= mask;
+            std::fs::write(&path, bytes).unwrap();
+            assert!(matches!(verify(), Err(StateError::Corrupt(_))), "byte {at} ^ {mask}: {:?}", verify());
+        }
+        std::fs::remove_file(&path).unwrap();
+        assert!(matches!(verify(), Err(StateError::Corrupt(_))));
     }
 }

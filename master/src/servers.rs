@@ -38,8 +38,8 @@ pub enum ForgetError {
     Alive(NodeId),
     /// The server is still a member of some volumes, so its data may be needed.
     #[error(
-        "volume server {node} still holds replicas of {volumes} volumes; restart it, or run `hay volume \
-         repair --all` first"
+        "volume server {node} still holds replicas of {volumes} volumes; restart it and run `hay cluster \
+         drain`, or wait for repair (see `hay cluster status`)"
     )]
     HasReplicas {
         node: NodeId,
@@ -129,7 +129,7 @@ mod tests {
             Class { size: SizeClass::Small, replicas: 1, tier: String::new(), collection: String::new() };
         state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node(1)] }]));
         let request = |state: &State, name: &str, now| {
-            find_removable(&View { state, live: &live, now, policy: &policy }, name)
+            find_removable(&View { state, live: &live, now, wall_ms: 0, policy: &policy }, name)
         };
         let after_timeout = HEARTBEAT_TIMEOUT;
         assert!(matches!(request(&state, "c:1", after_timeout), Err(ForgetError::Unknown(_))));

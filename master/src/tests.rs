@@ -7,6 +7,7 @@
 
 mod adoption;
 mod jobs;
+mod maintenance;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -98,6 +98,17 @@ mod tests {
     use super::*;
     use crate::admin::testing::{parse, sample_job, unpadded_lines};
 
+    #[test]
+    fn json_reason_has_only_values_that_released_clients_accept() {
+        let job = Job { reason: Some(MoveReason::Drain), ..sample_job(JobState::Copying) };
+        let mut sent = json!(job);
+        assert_eq!((&sent["reason"], &sent["exact_reason"]), (&json!("misplaced"), &json!("drain")));
+        assert_eq!(parse::<Job>(sent.clone()), job);
+        // A released gateway sends only `reason`.
+        sent.as_object_mut().unwrap().remove("exact_reason");
+        assert_eq!(parse::<Job>(sent).reason, Some(MoveReason::Misplaced));
+    }
+
     fn status(automatic: bool) -> TierStatus {
         let hot = TierUsage {
             tier: Tier::Hot,

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::NodeId;
 use hay_common::model::{SizeClass, VolumeState};
 
+use super::drain::must_close;
 use super::view::{FillLevel, View};
 
 /// Numbers of ready volumes and of all active volumes, for one size class on one primary.
@@ -29,10 +30,11 @@ pub(super) struct Census {
 }
 
 impl Census {
-    /// Counts the open volumes. A volume is ready only if `is_available` accepts all of its servers.
+    /// Counts the open volumes. A volume is ready only if `is_available` accepts all of its servers. Volumes
+    /// that must close are left out, so that they get successors.
     pub fn of(view: &View<'_>, is_available: impl Fn(NodeId) -> bool) -> Self {
         let mut census = Self::default();
-        for (id, volume) in view.state.open_volumes() {
+        for (id, volume) in view.state.open_volumes().filter(|(_, volume)| !must_close(view, volume)) {
             let Some(primary) = volume.members.first() else { continue };
             let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
             let fullness = view.fill_level(id, volume);

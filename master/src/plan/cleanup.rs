@@ -54,7 +54,7 @@ pub(super) fn release_blocker(view: &View<'_>, id: VolumeId, node: NodeId) -> Op
         && members.any(|m| m.role.serves_reads() && is_incomplete(m.node) == Some(true))
     {
         return Some(
-            "a replica may lack needles that this old one has; see `hay volume repair` and `hay cluster adopt-volumes`",
+            "a replica may lack needles that this old one has; see `hay cluster status` and `hay cluster adopt-volumes`",
         );
     }
     unhealthy_member_blocker(view, id)

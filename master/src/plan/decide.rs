@@ -17,6 +17,7 @@ use hay_common::model::VolumeState;
 use super::actions::Plan;
 use super::adopt::{empty_duplicates, may_assign_ids, skip_ids};
 use super::compare::still_needs_repair;
+use super::drain::due_to_close;
 use super::garbage::due_for_seal;
 use super::growth::{growth, superseded};
 use super::last_resort::last_resort;
@@ -32,7 +33,8 @@ use crate::state::{Command, Job, MemberRole, Volume};
 pub fn decide(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     plan.commands.extend(skip_ids(view));
-    let due_for_seal = due_for_seal(view);
+    let mut due_for_seal = due_for_seal(view);
+    due_for_seal.extend(due_to_close(view));
     for (id, volume) in view.state.open_volumes() {
         match volume.state {
             VolumeState::Creating => plan_creation(view, id, volume, &mut plan),
@@ -114,7 +116,7 @@ fn cannot_create(view: &View<'_>, id: VolumeId, node: NodeId) -> bool {
     view.live.report(node, id, view.now).is_none() && (!view.live.alive(node, view.now) || is_late)
 }
 
-/// Seals a writable volume if it is full, has too much garbage, or was already sealed by a member. Also seals
+/// Seals a writable volume if it is full, is due for a seal, or was already sealed by a member. Also seals
 /// it if a replica is lost or unwritable (even the only one), or if one of several replicas has lost data,
 /// knowingly or not. Only sealed volumes can be compared and repaired.
 fn plan_writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_due_for_seal: bool, plan: &mut Plan) {
@@ -253,6 +255,7 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         size_bytes,
         mixed,
         move_options: None,
+        bytes_per_s: view.policy.healing.bytes_per_s,
     };
     plan.server_commands.push((target, backfill));
 }

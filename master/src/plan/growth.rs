@@ -194,7 +194,7 @@ pub(super) fn new_volume(view: &View<'_>, size: SizeClass, nodes: Vec<NodeId>) -
 pub enum Excluded {
     /// It is unresponsive or has not finished its full report.
     Unresponsive,
-    /// It is a retired directory that is being emptied.
+    /// It is being drained, or is a retired directory.
     Draining,
     /// Its free space is at or near the reserve.
     NoSpace,
@@ -209,7 +209,7 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     if !view.live.is_responsive(node, view.now) {
         return Some(Excluded::Unresponsive);
     }
-    if view.live.is_draining(node) {
+    if view.is_draining(node) {
         return Some(Excluded::Draining);
     }
     // Do not count volumes that a repair has moved to another server.

@@ -11,6 +11,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
 use super::census::Census;
+use super::drain::must_close;
 use super::growth::{Excluded, candidates_by_tier, excluded, new_volume};
 use super::placement::placement;
 use super::tiers::is_demoting;
@@ -38,6 +39,7 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
             volume.class.size == size
                 && (volume.state == VolumeState::Creating || view.writable(id, volume))
                 && view.fill_level(id, volume) != FillLevel::Full
+                && !must_close(view, volume)
                 && !view.live.is_avoided(id, view.now)
                 && volume.members.iter().all(|member| servers.contains(&member.node))
         };

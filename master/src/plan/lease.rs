@@ -1,8 +1,7 @@
 //! Selects the volumes for a write lease.
 //!
 //! A server is *suspected* if another recently reported that it failed as a replica. A volume is *poorly
-//! spread* if its replicas share a zone or rack unnecessarily. *Demotion* moves volumes to a slower tier. A
-//! *draining* server is a retired directory that is being emptied.
+//! spread* if its replicas share a zone or rack unnecessarily. *Demotion* moves volumes to a slower tier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use hay_common::limits::WRITE_LEASE_VOLUMES_MAX;
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::tiers::Tier as StorageTier;
 
+use super::drain::must_close;
 use super::growth::{Excluded, excluded};
 use super::last_resort::has_some_space;
 use super::placement::{domains_by_tier, is_poorly_spread};
@@ -126,17 +126,15 @@ enum Rank {
     /// Its replicas share a zone or rack unnecessarily, because another server was suspected when it was
     /// created.
     PoorlySpread,
-    /// One of its servers is full, unresponsive or suspected.
+    /// One of its servers is full, unresponsive or suspected, or it is about to be sealed.
     AtRisk,
 }
 
 fn rank(view: &View<'_>, domains: &BTreeMap<&str, FailureDomains>, volume: &Volume) -> Rank {
-    let accepts_appends = |node: NodeId| {
-        view.live.is_healthy(node, view.now) && view.has_space(node) && !view.live.is_draining(node)
-    };
+    let accepts_appends = |node: NodeId| view.live.is_healthy(node, view.now) && view.has_space(node);
     let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
     let available = domains.get(volume.class.tier.as_str());
-    if !nodes.iter().all(|node| accepts_appends(*node)) {
+    if must_close(view, volume) || !nodes.iter().all(|node| accepts_appends(*node)) {
         Rank::AtRisk
     } else if available.is_some_and(|available| is_poorly_spread(view, &nodes, *available)) {
         Rank::PoorlySpread

@@ -178,9 +178,12 @@ impl State {
     /// - A repair target may be complete, and the only replica left, so it becomes an ordinary member.
     /// - A writable volume is sealed, because the lost masters may already have sealed it and changed its
     ///   members.
+    /// - A requested balance ends with its moves. Drains continue, because an operator may be about to
+    ///   remove their servers.
     pub(super) fn force_recovery(&mut self) -> Result<Outcome, Rejection> {
         // The lost masters may have finished or undone any move, so nothing may be deleted for one.
         self.moves = Moves { in_use: self.moves.in_use, ..Moves::default() };
+        self.maintenance.balancing = false;
         let dropped = self.dropped_own_ids();
         self.dropped.extend(dropped);
         self.skip_ids(VolumeId(0))?;

@@ -32,12 +32,14 @@ impl State {
             | Command::AdoptUnreconciled { volume, .. } => Some(volume),
             _ => None,
         };
+        let is_maintenance = command.is_maintenance();
         let result = match command {
             Command::Configure(configuration) => {
                 if configuration.replicas == 0 || usize::from(configuration.replicas) > REPLICAS_MAX {
                     Err(Rejection::Invalid)
                 } else {
                     self.configuration = configuration;
+                    self.maintenance.overridden_replicas = None;
                     Ok(Outcome::Done)
                 }
             }
@@ -74,7 +76,21 @@ impl State {
             Command::MarkReconciled(volumes) => self.mark_reconciled(volumes),
             Command::RemoveLostMember { volume, epoch, node } => self.remove_lost_member(volume, epoch, node),
             Command::Move { volume, step } => self.move_step(volume, step),
+            Command::SetDraining { node, draining } => self.set_draining(node, draining),
+            Command::SetWindow { end_ms } => {
+                self.maintenance.window_end_ms = end_ms;
+                Ok(Outcome::Done)
+            }
+            Command::SetBalancing(balancing) => {
+                self.maintenance.balancing = balancing;
+                Ok(Outcome::Done)
+            }
+            Command::SetDefaultReplicas(replicas) => self.set_default_replicas(replicas),
+            Command::SetReplicas { replicas, volumes } => self.set_replicas(replicas, &volumes),
+            Command::RemoveSurplus { volume, epoch, node } => self.remove_surplus(volume, epoch, node),
+            Command::ReleaseStale { volume, epoch, node } => self.release_stale(volume, epoch, node),
         };
+        self.maintenance.in_use |= is_maintenance && result.is_ok();
         if let Some(volume) = interrupted.filter(|_| result.is_ok()) {
             self.interrupt_transfer(volume);
         }
@@ -118,6 +134,7 @@ impl State {
         }
         self.nodes.remove(&node).ok_or(Rejection::UnknownNode)?;
         self.moves.releases.retain(|(_, former), _| *former != node);
+        self.maintenance.draining.remove(&node);
         Ok(Outcome::Done)
     }
 
@@ -136,6 +153,9 @@ impl State {
             }
             if !nodes.iter().all(|node| self.nodes.contains_key(*node)) {
                 return Err(Rejection::UnknownNode);
+            }
+            if self.is_outdated(&volume.class, &volume.nodes) {
+                return Err(Rejection::Stale);
             }
         }
         let count = u32::try_from(volumes.len()).map_err(|_| Rejection::Limit)?;
@@ -208,6 +228,9 @@ impl State {
         let is_source = |m: &Member| is_source_role(m.role) && m.node != target && Some(m.node) != replaces;
         if volume.members.iter().any(|m| m.role == MemberRole::RepairingInPlace && Some(m.node) == replaces) {
             // The member to replace is a backfill target itself, and that backfill would be orphaned.
+            return Err(Rejection::Stale);
+        }
+        if self.maintenance.draining.contains(&target) && !is_member(target) {
             return Err(Rejection::Stale);
         }
         if replaces.is_some() && self.mixed.contains(&id) {
@@ -337,6 +360,7 @@ impl State {
         if let Some(volume) = self.volumes.remove(&id) {
             self.index.remove(id, &volume, &self.nodes);
             self.mixed.remove(&id);
+            self.maintenance.raised.remove(&id);
             if self.uses_bucket(&volume) {
                 self.schedule_purge(id, volume.epoch);
             }
@@ -353,6 +377,9 @@ impl State {
             self.version += 1;
             volume.changed_version = self.version;
             self.index.add(id, volume, &self.nodes);
+            if volume.replicas().count() >= usize::from(volume.class.replicas) {
+                self.maintenance.raised.remove(&id);
+            }
         }
         if let Some(volume) = self.volumes.get(&id).filter(|volume| used_bucket && !self.uses_bucket(volume))
         {

@@ -19,8 +19,10 @@ use super::model::{Class, Configuration, MoveStep, Node};
 
 /// The format of the original commands, and of outcomes, which never leave the process.
 const FIRST_FORMAT: u8 = 1;
+/// The format of maintenance commands.
+const MAINTENANCE_FORMAT: u8 = 6;
 /// The newest format.
-pub(crate) const FORMAT: u8 = 5;
+pub(crate) const FORMAT: u8 = MAINTENANCE_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,6 +201,22 @@ pub enum Command {
     },
     /// A step of a move. The first one is proposed only when all masters support it.
     Move { volume: VolumeId, step: MoveStep },
+    /// Starts or cancels the drain of a server. This and the following variants are *maintenance commands*.
+    /// The first one is proposed only when all masters support it.
+    SetDraining { node: NodeId, draining: bool },
+    /// Sets the end of the maintenance window, in Unix milliseconds, or ends it.
+    SetWindow { end_ms: Option<u64> },
+    /// Starts or ends a balance that an operator requested.
+    SetBalancing(bool),
+    /// Sets the replica count for new volumes, overriding the masters' current `--replicas`.
+    SetDefaultReplicas(u8),
+    /// Sets the replica count of existing volumes. Their members change later.
+    SetReplicas { replicas: u8, volumes: Vec<VolumeId> },
+    /// Removes a member from a volume that has too many, and schedules the release of its replica. Raises the
+    /// epoch.
+    RemoveSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
+    /// Schedules the release of a file that a non-member holds. Raises the epoch.
+    ReleaseStale { volume: VolumeId, epoch: Epoch, node: NodeId },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -261,16 +279,35 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 impl Command {
-    /// Encodes the command for the log, in the format that introduced it.
-    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
-        let format = match self {
+    /// The format that introduced this command.
+    fn format(&self) -> u8 {
+        match self {
             Self::SkipIds { .. } | Self::Adopt { .. } | Self::ForceRecovery => 2,
             Self::Merge { .. } => 3,
             Self::AdoptUnreconciled { .. } | Self::MarkReconciled(_) | Self::RemoveLostMember { .. } => 4,
-            Self::Move { .. } => FORMAT,
+            Self::Move { step: MoveStep::Begin(goal), .. } if goal.reason.is_maintenance() => {
+                MAINTENANCE_FORMAT
+            }
+            Self::Move { .. } => 5,
+            Self::SetDraining { .. }
+            | Self::SetWindow { .. }
+            | Self::SetBalancing(_)
+            | Self::SetDefaultReplicas(_)
+            | Self::SetReplicas { .. }
+            | Self::RemoveSurplus { .. }
+            | Self::ReleaseStale { .. } => MAINTENANCE_FORMAT,
             _ => FIRST_FORMAT,
-        };
-        encode(format, self)
+        }
+    }
+
+    /// Whether only masters that support maintenance can apply this command.
+    pub fn is_maintenance(&self) -> bool {
+        self.format() == MAINTENANCE_FORMAT
+    }
+
+    /// Encodes the command for the log, in the format that introduced it.
+    pub fn encode(&self) -> Result<Bytes, postcard::Error> {
+        encode(self.format(), self)
     }
 
     /// Decodes a command from the log.

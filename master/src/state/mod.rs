@@ -12,6 +12,7 @@ mod adopt;
 mod apply;
 mod command;
 mod index;
+mod maintenance;
 mod mixed;
 mod model;
 mod moves;
@@ -29,6 +30,7 @@ pub(crate) use command::FORMAT as COMMAND_FORMAT;
 pub use command::{Command, DecodeError, NewVolume, Outcome, Rejection};
 use index::Index;
 pub use index::{FailureDomains, Spread};
+pub use maintenance::Maintenance;
 pub use model::{
     Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, PendingDeletion,
     Transfer, Volume,
@@ -62,6 +64,7 @@ pub struct State {
     /// needles (docs/design/replication.md).
     pub mixed: BTreeSet<VolumeId>,
     pub moves: Moves,
+    pub maintenance: Maintenance,
     /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,
@@ -98,6 +101,16 @@ impl State {
     /// Number of volumes of which a server is a member.
     pub fn volume_count_on(&self, node: NodeId) -> usize {
         self.index.by_server.get(&node).map_or(0, BTreeSet::len)
+    }
+
+    /// The volumes with ids above `after` that have more replicas than their replica count, in id order.
+    pub fn surplus_after(&self, after: VolumeId) -> impl Iterator<Item = VolumeId> {
+        self.index.surplus.range((Bound::Excluded(after), Bound::Unbounded)).copied()
+    }
+
+    /// Number of volumes that have more replicas than their replica count.
+    pub fn surplus_count(&self) -> usize {
+        self.index.surplus.len()
     }
 
     /// Each distribution of members over zones and racks, with the number of volumes that have it.

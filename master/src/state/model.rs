@@ -14,7 +14,8 @@ use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::MoveReason;
 use serde::{Deserialize, Serialize};
 
-/// A volume's attributes. Only the tier changes, when all members have moved.
+/// A volume's attributes. The tier changes when all members have moved, and an operator can change the
+/// replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Class {
     /// The size class of the contents that it stores.
@@ -77,6 +78,16 @@ pub struct Volume {
 impl Volume {
     pub fn has_member(&self, node: NodeId) -> bool {
         self.members.iter().any(|member| member.node == node)
+    }
+
+    /// The members that serve reads, whether or not they are healthy.
+    pub fn replicas(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().filter(|member| member.role.serves_reads()).map(|member| member.node)
+    }
+
+    /// Whether it has more replicas than its replica count.
+    pub fn has_surplus(&self) -> bool {
+        self.replicas().count() > usize::from(self.class.replicas)
     }
 }
 

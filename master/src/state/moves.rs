@@ -89,6 +89,9 @@ impl State {
         if volume.state != VolumeState::Sealed || volume.epoch != epoch || is_busy || has_leftovers {
             return Err(Rejection::Stale);
         }
+        if self.maintenance.draining.contains(&target) {
+            return Err(Rejection::Stale);
+        }
         if !volume.has_member(source) || volume.has_member(target) {
             return Err(Rejection::Invalid);
         }
@@ -128,7 +131,7 @@ impl State {
     }
 
     /// Discards the running copy, if any, in a new epoch.
-    fn abort_transfer(&mut self, id: VolumeId) {
+    pub(super) fn abort_transfer(&mut self, id: VolumeId) {
         if self.moves.jobs.get(&id).is_some_and(|job| job.transfer.is_some()) {
             self.change(id, |volume| volume.epoch = next_epoch(volume.epoch));
             self.interrupt_transfer(id);

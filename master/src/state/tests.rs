@@ -4,6 +4,8 @@
 //! other has. *Skipped ids* are volume ids that earlier, lost masters may have assigned. *Forced recovery*
 //! makes one surviving master the only one after quorum loss.
 
+mod maintenance;
+
 use std::collections::BTreeSet;
 
 use hay_common::disk::RealDisk;
@@ -118,6 +120,15 @@ fn any_command() -> impl Strategy<Value = Command> {
         prop::collection::vec((1u32..4, 0u64..5_000), 0..3).prop_map(|entry| Command::MarkReconciled(
             entry.into_iter().map(|(id, epoch)| (VolumeId(id), Epoch(epoch))).collect()
         )),
+        (0u8..4, any::<bool>()).prop_map(|(n, draining)| Command::SetDraining { node: node(n), draining }),
+        (0u8..3).prop_map(Command::SetDefaultReplicas),
+        (0u8..3, prop::collection::vec((0u32..4).prop_map(VolumeId), 0..3))
+            .prop_map(|(replicas, volumes)| Command::SetReplicas { replicas, volumes }),
+        ((1u32..4).prop_map(VolumeId), (1u64..5).prop_map(Epoch), (0u8..4).prop_map(node), any::<bool>())
+            .prop_map(|(volume, epoch, node, is_member)| match is_member {
+                true => Command::RemoveSurplus { volume, epoch, node },
+                false => Command::ReleaseStale { volume, epoch, node },
+            }),
         (0u8..3).prop_map(|replicas| Command::Configure(Configuration { replicas })),
     ]
 }
@@ -154,6 +165,9 @@ proptest! {
                 prop_assert!(may_leave || old.is_none_or(|old| old.members.iter().all(is_kept_if_readable)), "{:?}", volume);
             }
             prop_assert!(one.mixed.iter().all(|id| one.volumes.contains_key(id)));
+            let lacks_replicas = |volume: &Volume| volume.replicas().count() < usize::from(volume.class.replicas);
+            prop_assert!(one.maintenance.raised.iter().all(|id| one.volumes.get(id).is_some_and(lacks_replicas)));
+            prop_assert!(one.maintenance.draining.iter().all(|node| one.nodes.contains_key(node)));
             // The incrementally maintained indexes match a full rebuild.
             let mut indexed = one.clone();
             indexed.rebuild_index();
@@ -243,7 +257,7 @@ fn golden_bytes_of_commands() {
     );
     let remove_lost_member = Command::RemoveLostMember { volume: VolumeId(7), epoch: Epoch(2), node: target };
     assert_eq!(remove_lost_member.encode().unwrap().as_ref(), [&[4, 21, 7, 2, 16][..], &[9; 16]].concat());
-    assert_eq!(Command::decode(&[6, 0]), Err(DecodeError::NewerVersion(6)));
+    assert_eq!(Command::decode(&[7, 0]), Err(DecodeError::NewerVersion(7)));
     assert_eq!(Command::decode(&[0, 0]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[1, 4, 7, 0xac, 2, 2, 0]), Err(DecodeError::Malformed));
@@ -330,9 +344,8 @@ fn newer_command_is_not_reported_as_corrupt() {
         message.contains("a command in the masters' log") && message.contains("upgrade this server"),
         "{message}"
     );
-    let damaged =
-        error_message(machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new()));
-    assert!(damaged.contains("cannot be decoded"), "{damaged}");
+    let malformed = machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new());
+    assert!(matches!(malformed, Err(StateError::Engine(_))), "a rebuild would not help: {malformed:?}");
 }
 
 #[test]
@@ -343,7 +356,14 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     *shared.state.write() = populated_state();
     machine.snapshot(dir.path()).unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[8] += 4;
+    bytes[8] = 6;
+    std::fs::write(&path, &bytes).unwrap();
+    let flipped = machine.install(dir.path(), bytes::Bytes::new());
+    assert!(matches!(flipped, Err(StateError::Corrupt(_))), "only the format number differs");
+    // A newer format appends a field.
+    bytes.extend([0; 13].into_iter().chain([1]));
+    let checksum = crc32c::crc32c(&bytes[16..]);
+    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     std::fs::write(&path, bytes).unwrap();
     let message = error_message(machine.install(dir.path(), bytes::Bytes::new()));
     assert!(message.contains("upgrade this server"), "{message}");
@@ -364,9 +384,13 @@ fn snapshot_uses_oldest_sufficient_format() {
         nodes: vec![node(1), node(2)],
     };
     let begin = Command::Move { volume: VolumeId(1), step: MoveStep::Begin(goal(None)) };
-    for (format, next) in
-        [(1, Command::ForceRecovery), (2, adopt_unreconciled), (3, begin), (4, Command::ForceRecovery)]
-    {
+    for (format, next) in [
+        (1, Command::ForceRecovery),
+        (2, adopt_unreconciled),
+        (3, begin),
+        (4, Command::SetBalancing(true)),
+        (5, Command::ForceRecovery),
+    ] {
         machine.snapshot(dir.path()).unwrap();
         assert_eq!(std::fs::read(dir.path().join("state")).unwrap()[8..12], [format, 0, 0, 0]);
         let (mut other, copy) = Machine::new(RealDisk::shared());

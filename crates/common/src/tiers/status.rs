@@ -1,7 +1,7 @@
 //! Tiers and moves as operators see them. The HTTP API returns these types as JSON.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Tier;
 use crate::ids::VolumeId;
@@ -17,11 +17,33 @@ pub enum MoveReason {
     Idle,
     Garbage,
     Popular,
+    Drain,
+    Placement,
+    Balance,
 }
 
 impl MoveReason {
-    pub const ALL: [Self; 6] =
-        [Self::Operator, Self::Misplaced, Self::Pressure, Self::Idle, Self::Garbage, Self::Popular];
+    pub const ALL: [Self; 9] = [
+        Self::Operator,
+        Self::Misplaced,
+        Self::Pressure,
+        Self::Idle,
+        Self::Garbage,
+        Self::Popular,
+        Self::Drain,
+        Self::Placement,
+        Self::Balance,
+    ];
+
+    /// Whether releases without drains and balancing reject this reason.
+    pub fn is_maintenance(self) -> bool {
+        matches!(self, Self::Drain | Self::Placement | Self::Balance)
+    }
+
+    /// The nearest reason that every release accepts.
+    pub fn compatible(self) -> Self {
+        if self.is_maintenance() { Self::Misplaced } else { self }
+    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -31,6 +53,9 @@ impl MoveReason {
             Self::Idle => "idle",
             Self::Garbage => "garbage",
             Self::Popular => "popular",
+            Self::Drain => "drain",
+            Self::Placement => "placement",
+            Self::Balance => "balance",
         }
     }
 
@@ -42,7 +67,29 @@ impl MoveReason {
             Self::Idle => "it is rarely read",
             Self::Garbage => "half of its bytes in the bucket are garbage",
             Self::Popular => "it is read often",
+            Self::Drain => "its server is being drained",
+            Self::Placement => "its replicas share a zone or rack",
+            Self::Balance => "its server is fuller than others in the tier",
         }
+    }
+}
+
+// The JSON fields for `Job::reason`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct ReasonFields {
+    /// Like `exact_reason`, but `misplaced` for a drain, placement or balance move.
+    reason: Option<MoveReason>,
+    /// Null while old data is being released.
+    exact_reason: Option<MoveReason>,
+}
+
+impl ReasonFields {
+    fn write<S: Serializer>(reason: &Option<MoveReason>, serializer: S) -> Result<S::Ok, S::Error> {
+        Self { reason: reason.map(MoveReason::compatible), exact_reason: *reason }.serialize(serializer)
+    }
+
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<MoveReason>, D::Error> {
+        Self::deserialize(deserializer).map(|fields| fields.exact_reason.or(fields.reason))
     }
 }
 
@@ -110,7 +157,8 @@ pub struct Job {
     pub to: Tier,
     /// The address of the server that receives the copy or releases its replica.
     pub server: Option<String>,
-    /// Null while old data is being released.
+    #[serde(flatten, serialize_with = "ReasonFields::write", deserialize_with = "ReasonFields::read")]
+    #[schemars(with = "ReasonFields")]
     pub reason: Option<MoveReason>,
     pub state: JobState,
     /// Bytes copied so far, over all replicas.

@@ -1,0 +1,229 @@
+//! Empties the servers that an operator is draining. Each volume moves within its tier, so the old replica
+//! stays a member until its successor has been verified.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::model::{SizeClass, VolumeState};
+use hay_common::tiers::MoveReason;
+
+use super::adopt::is_unknown;
+use super::capacity::{Capacity, Shortfall};
+use super::cleanup::release_blocker;
+use super::growth::{Excluded, excluded};
+use super::jobs::describe_job;
+use super::last_resort::has_some_space;
+use super::moves::{awaits_bucket_check, best_transfers, bytes_in_tier, copy_blocker, is_in_tier};
+use super::placement::domains;
+use super::replica_count::surplus_member;
+use super::view::{FillLevel, View};
+use crate::limits::{DRAIN_SEARCHES_MAX, MOVES_PER_SERVER};
+use crate::live::VolumeReport;
+use crate::state::{Goal, Transfer, Volume};
+
+/// Whether an open volume must be sealed, because a member is draining or its replica count has changed.
+pub(super) fn must_close(view: &View<'_>, volume: &Volume) -> bool {
+    volume.members.len() != usize::from(volume.class.replicas)
+        || volume.members.iter().any(|member| view.is_draining(member.node))
+}
+
+/// The volumes that must close and can be sealed now, because writers have another one of their size class.
+pub(super) fn due_to_close(view: &View<'_>) -> Vec<VolumeId> {
+    let has_successor = |size: &SizeClass| {
+        view.state.open_volumes().any(|(id, volume)| {
+            volume.class.size == *size
+                && !must_close(view, volume)
+                && view.writable(id, volume)
+                && view.fill_level(id, volume) != FillLevel::Full
+                && volume
+                    .replicas()
+                    .all(|node| view.live.is_healthy(node, view.now) && has_some_space(view, node))
+        })
+    };
+    let mut sizes = BTreeMap::new();
+    let due = view.state.open_volumes().filter(|(id, volume)| {
+        must_close(view, volume)
+            && view.writable(*id, volume)
+            && *sizes.entry(volume.class.size).or_insert_with_key(has_successor)
+    });
+    due.map(|(id, _)| id).collect()
+}
+
+/// Checks that the other servers can take over the volumes of `nodes` and of the servers that are already
+/// draining, and can hold new volumes.
+///
+/// # Errors
+/// See [`Shortfall`].
+pub fn check_drain(view: &View<'_>, nodes: &[NodeId]) -> Result<(), Shortfall> {
+    let mut capacity = Capacity::of(view, nodes);
+    let is_in_drained_tier = |node: &&NodeId| {
+        let tier = view.state.nodes.get(node).map(|info| &info.tier);
+        nodes.iter().any(|named| tier.is_some_and(|tier| is_in_tier(view, *named, tier)))
+    };
+    let leaving: BTreeSet<NodeId> =
+        view.state.maintenance.draining.iter().filter(is_in_drained_tier).chain(nodes).copied().collect();
+    for id in leaving.iter().flat_map(|node| view.state.volumes_on(*node)).collect::<BTreeSet<_>>() {
+        let Some(volume) = view.state.volumes.get(&id) else { continue };
+        // An empty volume is dropped.
+        if volume.state == VolumeState::Creating || view.is_empty(id, volume) {
+            continue;
+        }
+        let staying = volume.replicas().filter(|node| !leaving.contains(node)).count();
+        let copies = volume.replicas().count().min(volume.class.replicas.into()).saturating_sub(staying);
+        let bytes = bytes_in_tier(view, id, volume, &volume.class.tier);
+        capacity.reserve((id, volume), volume.class.replicas, copies, bytes)?;
+    }
+    capacity.check_new_volumes(view.state.configuration.replicas)
+}
+
+/// Plans up to `limit` moves off the draining servers, and up to `MOVES_PER_SERVER` for each, including those
+/// in progress.
+pub fn plan_drain(view: &View<'_>, limit: usize) -> Vec<(VolumeId, Goal)> {
+    let (mut outgoing, mut incoming) = (BTreeMap::new(), BTreeMap::new());
+    for job in view.state.moves.jobs.values().filter(|job| !job.paused) {
+        *outgoing.entry(job.goal.source).or_insert(0) += 1;
+        *incoming.entry(job.goal.target).or_insert(0) += 1;
+    }
+    let mut moves = BTreeMap::new();
+    for &source in &view.state.maintenance.draining {
+        let mut free_slots =
+            MOVES_PER_SERVER.saturating_sub(outgoing.get(&Some(source)).copied().unwrap_or(0));
+        if free_slots == 0 || !view.live.is_reporting(source, view.now) {
+            continue;
+        }
+        let volumes = view.state.volumes_on(source).filter_map(|id| Some((id, view.state.volumes.get(&id)?)));
+        let movable = volumes.filter(|(id, volume)| {
+            !view.state.moves.jobs.contains_key(id)
+                && !leaves_without_copy(view, *id, volume)
+                && volume_blocker(view, *id, volume).is_none()
+        });
+        for (id, volume) in movable.take(DRAIN_SEARCHES_MAX) {
+            if free_slots == 0 || moves.len() >= limit {
+                break;
+            }
+            // A volume with two draining members needs only one move.
+            if moves.contains_key(&id) {
+                continue;
+            }
+            let targets =
+                transfers(view, (id, volume), source).unwrap_or_default().into_iter().map(|t| t.target);
+            let Some(target) = targets.min_by_key(|target| incoming.get(&Some(*target)).copied()) else {
+                continue;
+            };
+            *incoming.entry(Some(target)).or_insert(0) += 1;
+            free_slots -= 1;
+            moves.insert(id, Goal { target: Some(target), ..goal(volume, source) });
+        }
+    }
+    moves.into_iter().collect()
+}
+
+fn goal(volume: &Volume, source: NodeId) -> Goal {
+    Goal { tier: volume.class.tier.clone(), source: Some(source), target: None, reason: MoveReason::Drain }
+}
+
+/// Whether the volume is about to be dropped, or to lose a surplus member.
+fn leaves_without_copy(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    volume.state == VolumeState::Sealed && view.is_empty(id, volume) || surplus_member(view, id).is_some()
+}
+
+/// Why a volume cannot start moving, whatever the target.
+fn volume_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<String> {
+    if volume.state != VolumeState::Sealed {
+        return Some("it is sealed as soon as writers have another volume".to_owned());
+    }
+    if awaits_bucket_check(view, id, volume) {
+        return Some("it has not been compared with the bucket yet".to_owned());
+    }
+    view.live.moves.delay_reason(id, view.now).map(str::to_owned).or_else(|| copy_blocker(view, id, volume))
+}
+
+/// The best ways to replace `source`. A worse placement is accepted only if no server that would avoid it is
+/// expected back.
+fn transfers(
+    view: &View<'_>,
+    (id, volume): (VolumeId, &Volume),
+    source: NodeId,
+) -> Result<Vec<Transfer>, String> {
+    let found = best_transfers(view, (id, volume), &goal(volume, source), &[source])?;
+    let spread_with = |target: NodeId| {
+        let members: Vec<NodeId> = volume.replicas().filter(|node| *node != source).chain([target]).collect();
+        domains(view, &members)
+    };
+    let best = found.first().map(|transfer| spread_with(transfer.target));
+    let Some(best) = best.filter(|best| !best.is_at_least(spread_with(source))) else { return Ok(found) };
+    let is_expected_back = |node: NodeId| match excluded(view, node) {
+        _ if view.is_draining(node) || volume.has_member(node) => false,
+        Some(Excluded::Unresponsive) => view.live.alive(node, view.now) || view.in_maintenance(),
+        Some(Excluded::Suspected) => true,
+        Some(_) => false,
+        None => view.state.moves.releases.contains_key(&(id, node)),
+    };
+    let mut servers = view.state.nodes.iter().filter(|(_, info)| info.tier == volume.class.tier);
+    match servers.find(|(node, _)| is_expected_back(**node) && spread_with(**node) > best) {
+        Some((_, info)) => {
+            Err(format!("it waits for {}, to keep its replicas in separate racks", info.address))
+        }
+        None => Ok(found),
+    }
+}
+
+/// The files on a running server that are neither replicas nor being released, and may hold needed data.
+fn stale_files<'a>(view: &'a View<'_>, node: NodeId) -> impl Iterator<Item = VolumeId> + 'a {
+    let is_stale = move |report: &&VolumeReport| match view.state.volumes.get(&report.id) {
+        _ if view.state.moves.releases.contains_key(&(report.id, node)) => false,
+        Some(volume) => !volume.has_member(node),
+        None => is_unknown(view.state, report),
+    };
+    let live_node = view.live.node(node).filter(|_| view.live.is_reporting(node, view.now));
+    live_node
+        .into_iter()
+        .flat_map(|live_node| live_node.volumes.all())
+        .filter(is_stale)
+        .map(|report| report.id)
+}
+
+fn pending_releases<'a>(view: &'a View<'_>, node: NodeId) -> impl Iterator<Item = VolumeId> + 'a {
+    view.state.moves.releases.keys().filter(move |(_, former)| *former == node).map(|(id, _)| *id)
+}
+
+/// The number and total size of the volumes that a server holds, including files that are not deleted yet.
+pub fn holdings(view: &View<'_>, node: NodeId) -> (usize, u64) {
+    let size = |id: VolumeId| match view.live.node(node).and_then(|live_node| live_node.volumes.get(id)) {
+        Some(report) => report.size_bytes,
+        None => view.state.volumes.get(&id).map_or(0, |volume| view.size(id, volume)),
+    };
+    let ids = view.state.volumes_on(node).chain(pending_releases(view, node)).chain(stale_files(view, node));
+    ids.fold((0, 0), |(count, bytes), id| (count + 1, size(id).saturating_add(bytes)))
+}
+
+/// Why a drain is not advancing.
+pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
+    if view.state.volume_count_on(node) > 0 && !view.live.alive(node, view.now) {
+        return Some("the server does not respond; start it, or let repair replace its replicas".to_owned());
+    }
+    if view.state.moves.jobs.values().any(|job| job.transfer.is_some_and(|transfer| transfer.source == node))
+    {
+        return None;
+    }
+    let replica_problem = |id: VolumeId| {
+        let volume = view.state.volumes.get(&id)?;
+        match view.state.moves.jobs.get(&id) {
+            Some(job) if job.paused => Some(format!("its move is paused; run `hay job resume {}`", job.job)),
+            Some(job) => describe_job(view, id, volume, job).problem,
+            None if leaves_without_copy(view, id, volume) => None,
+            None => volume_blocker(view, id, volume).or_else(|| transfers(view, (id, volume), node).err()),
+        }
+    };
+    let named = |id: VolumeId, problem: &str| format!("volume {id}: {problem}");
+    let mut replicas = view.state.volumes_on(node).take(DRAIN_SEARCHES_MAX);
+    replicas
+        .find_map(|id| Some(named(id, &replica_problem(id)?)))
+        .or_else(|| {
+            pending_releases(view, node).find_map(|id| Some(named(id, release_blocker(view, id, node)?)))
+        })
+        .or_else(|| {
+            let problem = "the server has a file that is not one of its replicas; see `hay cluster status`";
+            stale_files(view, node).min().map(|id| named(id, problem))
+        })
+}

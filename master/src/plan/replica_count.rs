@@ -1,0 +1,130 @@
+//! Plans changes of the replica count, and the removal of surplus replicas. Repair adds the missing ones.
+
+use std::cmp::Reverse;
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::limits::{GIB, PROPOSAL_COMMANDS_MAX};
+
+use super::capacity::{Capacity, Shortfall};
+use super::heal::{is_expendable, is_usable_replica};
+use super::moves::{available_bytes, awaits_bucket_check, bytes_in_tier, is_in_tier};
+use super::placement::domains;
+use super::replicas::has_sealed;
+use super::view::View;
+use crate::limits::SURPLUS_STEP_VOLUMES;
+use crate::state::Command;
+
+/// The effect of setting the replica count of some volumes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct CountChange {
+    /// The volumes whose replica count in the map must change.
+    pub to_set: Vec<VolumeId>,
+    /// Number of volumes that do not have this count, or this many replicas, yet.
+    pub pending: usize,
+    pub copy_bytes: u64,
+    pub freed_bytes: u64,
+}
+
+/// Plans to give `replicas` to the volumes in `ids` or, if that is `None`, to all volumes and to new ones.
+///
+/// # Errors
+/// Fails if the servers cannot hold a count that rises. A count that is already set is not checked again.
+pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Result<CountChange, Shortfall> {
+    let mut capacity = Capacity::of(view, &[]);
+    if ids.is_none() && replicas > view.state.configuration.replicas {
+        capacity.check_new_volumes(replicas)?;
+    }
+    let all = view.state.volumes.iter().filter(|_| ids.is_none());
+    let named = ids.into_iter().flatten().filter_map(|id| view.state.volumes.get_key_value(id));
+    let mut change = CountChange::default();
+    for (&id, volume) in all.chain(named) {
+        let (present, wanted) = (volume.replicas().count(), usize::from(replicas));
+        if volume.class.replicas != replicas {
+            change.to_set.push(id);
+        } else if present == wanted {
+            continue;
+        }
+        let bytes =
+            if view.is_empty(id, volume) { 0 } else { bytes_in_tier(view, id, volume, &volume.class.tier) };
+        let copies = wanted.saturating_sub(present);
+        if replicas > volume.class.replicas {
+            capacity.reserve((id, volume), replicas, copies, bytes)?;
+        }
+        change.pending += 1;
+        change.copy_bytes = change.copy_bytes.saturating_add(bytes.saturating_mul(copies as u64));
+        let freed_bytes = bytes.saturating_mul(present.saturating_sub(wanted) as u64);
+        change.freed_bytes = change.freed_bytes.saturating_add(freed_bytes);
+    }
+    Ok(change)
+}
+
+/// Plans the removal of surplus members, for up to `SURPLUS_STEP_VOLUMES` volumes with ids above `after`.
+/// Returns the commands, and the `after` of the next step.
+pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> (Vec<Command>, VolumeId) {
+    // Every plan examines all pending releases, so their number must stay small.
+    let releases = view.state.moves.releases.keys().filter(|(_, node)| view.live.alive(*node, view.now));
+    let commands_max = PROPOSAL_COMMANDS_MAX.saturating_sub(releases.count());
+    let (mut commands, mut last) = (Vec::new(), after);
+    for id in view.state.surplus_after(after).take(SURPLUS_STEP_VOLUMES) {
+        if commands.len() >= commands_max {
+            break;
+        }
+        let removal = surplus_member(view, id).zip(view.state.volumes.get(&id));
+        commands.extend(removal.map(|(node, volume)| Command::RemoveSurplus {
+            volume: id,
+            epoch: volume.epoch,
+            node,
+        }));
+        last = id;
+    }
+    (commands, if view.state.surplus_after(last).next().is_some() { last } else { VolumeId(0) })
+}
+
+/// The member that can leave a volume with too many replicas. Unhealthy members leave first.
+///
+/// Enough healthy replicas must remain, and all of them must hold the same needles, because the master cannot
+/// tell which of two different replicas is right.
+pub(super) fn surplus_member(view: &View<'_>, id: VolumeId) -> Option<NodeId> {
+    let volume = view.state.volumes.get(&id).filter(|volume| volume.has_surplus())?;
+    let report = |node: NodeId| view.live.report(node, id, view.now);
+    // Such a member is about to become usable or dead, and may be the better one to keep.
+    let is_undecided = |node: NodeId| {
+        view.live.alive(node, view.now) && !view.live.is_responsive(node, view.now)
+            || report(node).is_some_and(|report| report.is_healthy() && !has_sealed(report, volume.epoch))
+    };
+    if !view.state.is_settled(id, volume)
+        || awaits_bucket_check(view, id, volume)
+        || volume.replicas().any(is_undecided)
+    {
+        return None;
+    }
+    let mut healthy: Vec<NodeId> =
+        volume.replicas().filter(|node| is_usable_replica(view, id, *node)).collect();
+    let is_complete = |node: &NodeId| report(*node).is_some_and(|report| !report.incomplete);
+    if healthy.iter().any(is_complete) {
+        healthy.retain(is_complete);
+    }
+    let needles =
+        |node: &NodeId| report(*node).and_then(|report| Some((report.names_digest?, report.needles)));
+    let first = needles(healthy.first()?)?;
+    if healthy.iter().any(|node| needles(node) != Some(first)) {
+        return None;
+    }
+    if healthy.len() < volume.members.len() {
+        return volume
+            .replicas()
+            .find(|node| !healthy.contains(node) && is_expendable(view, id, *node, &healthy));
+    }
+    let tier = view.state.moves.jobs.get(&id).map_or(&volume.class.tier, |job| &job.goal.tier);
+    let rank = |node: &NodeId| {
+        let others: Vec<NodeId> = volume.replicas().filter(|other| other != node).collect();
+        let is_misplaced = view.is_draining(*node) || !is_in_tier(view, *node, tier);
+        (is_misplaced, domains(view, &others), Reverse(available_bytes(view, *node) / GIB))
+    };
+    // Break ties differently for each volume, so that equally full servers all give up some.
+    let start = (id.0 as usize).checked_rem(healthy.len())?;
+    healthy.rotate_left(start);
+    let leaving = healthy.iter().copied().max_by_key(rank)?;
+    healthy.retain(|node| *node != leaving);
+    is_expendable(view, id, leaving, &healthy).then_some(leaving)
+}
