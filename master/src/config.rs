@@ -9,6 +9,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_common::tiers::TieringPolicy;
+use hay_consensus::IntegrityConfig;
 use hay_consensus::transport::SharedTransport;
 use hay_proto::rpc::credential::ClusterKey;
 
@@ -31,6 +32,7 @@ pub struct MasterConfig {
     pub tiering: Option<TieringPolicy>,
     /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
+    pub integrity: IntegrityConfig,
     /// Minimum and maximum election timeout. If `None`, the range depends on this master's position in the
     /// peer list.
     pub election: Option<(Duration, Duration)>,
@@ -47,6 +49,7 @@ impl MasterConfig {
             policy: Policy::default(),
             tiering: None,
             snapshot_every_entries: hay_common::limits::SNAPSHOT_EVERY_ENTRIES,
+            integrity: IntegrityConfig::default(),
             election: None,
         }
     }

@@ -6,6 +6,7 @@ use hay_common::tiers::Tier;
 use metrics::gauge;
 
 use crate::core::MasterCore;
+use crate::live::RepairSummary;
 use crate::plan::{Survey, View, tier_status};
 
 /// The space of one tier.
@@ -46,6 +47,13 @@ pub(crate) fn publish_volume_gauges(survey: &Survey) {
     gauge!("hay_master_volumes_under_replicated").set(survey.under_replicated as f64);
     gauge!("hay_master_volumes_divergent").set(survey.divergent as f64);
     gauge!("hay_master_volumes_unreadable").set(survey.unreadable as f64);
+}
+
+/// Publishes the gauges of repairs.
+pub(crate) fn publish_repair_gauges(summary: &RepairSummary) {
+    gauge!("hay_master_repairs", "state" => "running").set(summary.running);
+    gauge!("hay_master_repairs", "state" => "waiting").set(summary.waiting);
+    gauge!("hay_master_repairs", "state" => "held_back").set(summary.held_back);
 }
 
 fn totals(view: &View<'_>) -> Totals {

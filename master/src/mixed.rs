@@ -16,7 +16,7 @@ use crate::error::{ChangeError, RepairError};
 use crate::format::comma_list;
 use crate::limits::{REPLICA_CATCH_UP_AFTER, SURVEY_STEP_VOLUMES};
 use crate::plan::{
-    Cancelled, MemberDigests, MixedScan, Repair, catch_up, plan_member_loss, repair, scan_mixed,
+    Cancelled, Irreparable, MemberDigests, MixedScan, Repair, catch_up, plan_member_loss, repair, scan_mixed,
 };
 use crate::state::{Command, Rejection};
 
@@ -89,9 +89,9 @@ impl MasterCore {
         Ok(())
     }
 
-    /// Repairs a volume without `server`, which an operator has declared permanently lost. For a mixed volume
-    /// this abandons that server's replica, including any needles that only it held. With `dry_run`, only
-    /// returns the plan.
+    /// Repairs a volume without `server`, which an operator has declared permanently lost. For a mixed volume,
+    /// or one that has enough other replicas, this abandons that server's replica, including any needles that
+    /// only it held. With `dry_run`, only returns the plan.
     ///
     /// # Errors
     /// See [`RepairError`].
@@ -114,8 +114,12 @@ impl MasterCore {
             return Ok(Repair { cancel: vec![cancelled], ..Repair::default() });
         }
         let Cancelled { target, reason, .. } = &cancelled;
+        if matches!(command, Command::RemoveSurplus { .. }) && self.check_maintenance_support().await.is_err()
+        {
+            return Err(RepairError::Irreparable(id, Irreparable::Unsupported));
+        }
         self.change(&command).await?;
-        tracing::warn!(volume = %id, %target, reason, "lost replica of a mixed volume abandoned");
+        tracing::warn!(volume = %id, %target, reason, "lost replica abandoned");
         let mut plan = match self.repair(id, repair, false).await {
             Err(RepairError::Irreparable(_, error)) => {
                 // The replica has been abandoned regardless, and the reply must report that.

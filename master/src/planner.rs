@@ -20,10 +20,12 @@ use tokio::sync::watch;
 use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::format::comma_list;
+use crate::heal::HealSchedule;
 use crate::limits::SURVEY_EVERY;
 use crate::mixed::ReconcileState;
 use crate::moves::Schedule;
 use crate::plan::{catch_up, decide};
+use crate::replica_count::SurplusScan;
 use crate::state::{Command, Outcome};
 
 /// Delay after a rejected or failed change, so that a persistent fault does not cause a busy loop.
@@ -75,7 +77,9 @@ struct TermState {
     /// Number of automatic catch-up repairs started for each volume.
     catch_up_attempts: BTreeMap<VolumeId, usize>,
     mixed: ReconcileState,
+    heal: HealSchedule,
     moves: Schedule,
+    surplus: SurplusScan,
 }
 
 impl Job for Planner {
@@ -97,6 +101,8 @@ impl Job for Planner {
             return Ok(Next::Standby(HEARTBEAT_INTERVAL));
         }
         let mut executed = execute_plans(&self.core).await;
+        self.core.heal(&mut self.term_state.heal).await;
+        self.core.remove_surplus(&mut self.term_state.surplus).await;
         if self.core.start_due_moves(&mut self.term_state.moves).await {
             executed = executed.and(execute_plans(&self.core).await);
         }
@@ -155,6 +161,7 @@ impl Planner {
         if term.is_none() {
             // The next leader reports these metrics. Stale values here would never be updated.
             crate::gauges::publish_volume_gauges(&crate::plan::Survey::default());
+            crate::gauges::publish_repair_gauges(&crate::live::RepairSummary::default());
             self.core.publish_server_gauges();
         }
     }
@@ -169,7 +176,7 @@ impl Planner {
     }
 
     /// Advances the survey, the periodic check of all volumes' health, if it is due. Once it is complete,
-    /// starts the repairs that need no operator.
+    /// starts the catch-up repairs that are due.
     async fn survey_if_due(&mut self, now: Duration, progress: &Progress) -> Next {
         if now.saturating_sub(self.last_survey) >= SURVEY_EVERY {
             progress.set_detail("checking volume health");
@@ -262,9 +269,7 @@ fn record_applied(core: &MasterCore, command: &Command, outcome: &Outcome) {
             Command::Backfilled { volume, target, .. } | Command::PartlyBackfilled { volume, target, .. },
             _,
         ) => {
-            core.live.lock().mark_repaired(*target, *volume);
-            let complete = matches!(command, Command::Backfilled { .. });
-            tracing::info!(%volume, %target, complete, "repair finished");
+            core.record_repair(*volume, *target, matches!(command, Command::Backfilled { .. }));
         }
         (Command::Move { volume, step }, _) => core.record_move_step(*volume, step),
         (Command::Opened { volume, .. }, _) => tracing::debug!(%volume, "volume opened for writes"),

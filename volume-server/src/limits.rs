@@ -95,7 +95,7 @@ pub const LIST_PAGE_TIME: Duration = Duration::from_secs(2);
 pub const FILL_BATCH_ITEMS: usize = 64;
 /// Concurrent fills per server. Further ones are skipped until the masters repeat the command.
 pub const CONCURRENT_FILLS_MAX: usize = 1;
-/// The rate limit of a server's fills.
+/// The rate limit of a server's fills, unless the masters send another.
 pub const FILL_BYTES_PER_S: u64 = 64 * MIB as u64;
 /// The maximum retry delay of a failed fill. The delay starts at `COMMAND_RESEND_INTERVAL` and doubles.
 pub const FILL_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);

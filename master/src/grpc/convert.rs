@@ -93,6 +93,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             size_bytes,
             mixed,
             move_options,
+            bytes_per_s,
         } => Command::Fill(v1::FillVolume {
             volume: volume.0,
             epoch: epoch.0,
@@ -102,6 +103,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             size_bytes,
             mixed,
             move_options: move_options.map(Into::into),
+            bytes_per_s,
         }),
         ServerCommand::Seal { volume, epoch } => {
             Command::Seal(v1::SealVolume { volume: volume.0, epoch: epoch.0 })
@@ -236,6 +238,7 @@ pub(super) fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
 pub(super) fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
     let masters_problem = status.group.problem().unwrap_or_default();
     let (raft_term, raft_applied) = (status.group.term, status.group.applied.map_or(0, |at| at.index));
+    let integrity = status.group.integrity.clone();
     let masters = encode_members(status.group);
     let (creating, writable, sealed) = status.volumes;
     v1::ClusterStatusReply {
@@ -262,8 +265,8 @@ pub(super) fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
-        metadata_warnings: Vec::new(),
-        metadata_scrubbed_ms: None,
+        metadata_warnings: integrity.warnings,
+        metadata_scrubbed_ms: integrity.last_scrub_ms,
         background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
     }
 }

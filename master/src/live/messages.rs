@@ -133,6 +133,8 @@ pub enum ServerCommand {
         /// Whether the volume is mixed, so that each replica may hold needles that no other has.
         mixed: bool,
         move_options: Option<MoveOptions>,
+        /// The rate limit of a repair. A move has its own in `move_options`.
+        bytes_per_s: u64,
     },
     /// Delete the replica on a server that has left the volume, once the current members have their replicas.
     Release {

@@ -10,6 +10,7 @@
 mod backoff;
 mod messages;
 mod moves;
+mod repairs;
 mod reported_volumes;
 mod suspicion;
 mod tiering;
@@ -37,6 +38,7 @@ use crate::state::NewVolume;
 
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
+pub use repairs::{RepairHistory, RepairSummary};
 
 /// Placeholder epoch under which sent purge commands are tracked. Under their real epoch they could collide
 /// with a release command for the same volume.
@@ -136,6 +138,7 @@ pub enum ReportOutcome {
 /// The leader's soft state.
 #[derive(Debug, Default)]
 pub struct LiveState {
+    term_start: Duration,
     /// When this term began or the leader last stalled. Heartbeat timeouts start no earlier.
     timeouts_start: Duration,
     nodes: BTreeMap<NodeId, LiveNode>,
@@ -162,12 +165,14 @@ pub struct LiveState {
     /// `take_changed_volumes`.
     changed_volumes: BTreeSet<VolumeId>,
     pub moves: MoveHistory,
+    pub repairs: RepairHistory,
 }
 
 impl LiveState {
     /// Resets the state at the start of a term.
     pub fn reset(&mut self, now: Duration) {
-        *self = Self { timeouts_start: now, last_session: self.last_session, ..Self::default() };
+        *self =
+            Self { term_start: now, timeouts_start: now, last_session: self.last_session, ..Self::default() };
     }
 
     /// Restarts all heartbeat timeouts after the leader itself has stalled, because heartbeats may still be
@@ -446,6 +451,11 @@ impl LiveState {
         now.saturating_sub(last_heartbeat) < HEARTBEAT_TIMEOUT
     }
 
+    /// The time of a server's last heartbeat, or the start of this term if it has sent none.
+    pub fn last_seen(&self, node: NodeId) -> Duration {
+        self.nodes.get(&node).map_or(self.term_start, |live_node| live_node.last_heartbeat)
+    }
+
     /// Whether a server is alive and has sent a complete full report.
     pub fn is_reporting(&self, node: NodeId, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|live_node| live_node.has_full_report) && self.alive(node, now)
@@ -508,7 +518,7 @@ impl LiveState {
             live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
             live_node.sent.insert((*volume, *epoch), now);
         }
-        if let ServerCommand::Backfill { volume, epoch, move_options: Some(_), .. } = &command {
+        if let ServerCommand::Backfill { volume, epoch, .. } = &command {
             self.moves.record_copy_request(*volume, *epoch, now);
         }
         if let ServerCommand::Purge { volume, .. } = &command {

@@ -48,34 +48,34 @@ pub struct StaleReplicas {
     pub bytes: u64,
 }
 
-/// The stale replicas on all reporting servers. They are never deleted automatically, because they may hold
-/// needles that every member has lost (docs/design/replication.md).
+/// The stale replicas on all reporting servers. Automatic repair releases those that are certainly redundant.
 pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
-    let mut found = Vec::new();
-    for (node, live_node) in view.live.nodes().filter(|(node, _)| view.live.is_reporting(*node, view.now)) {
-        // Scan only servers that hold more volumes than the map assigns them, because a server can have
-        // 100,000. A lost volume can mask a stale one in this count until it is repaired.
-        if live_node.volumes.count() <= view.state.volume_count_on(node) {
-            continue;
-        }
-        let is_member = |id: VolumeId| {
-            let volume = view.state.volumes.get(&id);
-            volume.is_some_and(|volume| volume.members.iter().any(|member| member.node == node))
-        };
-        let is_stale = |report: &&VolumeReport| {
-            let has_pending_release = view.state.moves.releases.contains_key(&(report.id, node));
-            !is_member(report.id) && !has_pending_release && !is_unknown(view.state, report)
-        };
-        let mut stale_replicas: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
-        stale_replicas.sort_unstable_by_key(|report| report.id);
-        if !stale_replicas.is_empty() {
-            found.push(StaleReplicas {
-                node,
-                count: stale_replicas.len(),
-                first_ids: stale_replicas.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
-                bytes: stale_replicas.iter().map(|report| report.size_bytes).sum(),
-            });
-        }
+    let on_server = |node: NodeId| {
+        let stale = stale_reports(view, node).filter(|stale| !stale.is_empty())?;
+        Some(StaleReplicas {
+            node,
+            count: stale.len(),
+            first_ids: stale.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
+            bytes: stale.iter().map(|report| report.size_bytes).sum(),
+        })
+    };
+    view.live.nodes().filter_map(|(node, _)| on_server(node)).collect()
+}
+
+/// One server's stale replicas in id order, or `None` if it was not scanned.
+pub(super) fn stale_reports<'a>(view: &View<'a>, node: NodeId) -> Option<Vec<&'a VolumeReport>> {
+    let live_node = view.live.node(node).filter(|_| view.live.is_reporting(node, view.now))?;
+    // Scan only servers that hold more volumes than the map assigns them, because a server can have 100,000. A
+    // lost volume can mask a stale one in this count until it is repaired.
+    if live_node.volumes.count() <= view.state.volume_count_on(node) {
+        return None;
     }
-    found
+    let is_stale = |report: &&VolumeReport| {
+        let is_member = view.state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node));
+        let has_pending_release = view.state.moves.releases.contains_key(&(report.id, node));
+        !is_member && !has_pending_release && !is_unknown(view.state, report)
+    };
+    let mut stale: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
+    stale.sort_unstable_by_key(|report| report.id);
+    Some(stale)
 }

@@ -133,9 +133,9 @@ pub(super) fn is_awaiting_report(view: &View<'_>, node: NodeId) -> bool {
     view.live.alive(node, view.now) && !view.live.is_reporting(node, view.now)
 }
 
-/// Plans the removal of a member that an operator has declared permanently lost from a mixed volume. Needles
-/// that only it held are lost. Returns `None` if the server is not a member or the volume is not mixed, in
-/// which case an ordinary repair applies.
+/// Plans the removal of a member that an operator has declared permanently lost from a mixed volume, or from
+/// one that has enough replicas without it. Needles that only it held are lost. Returns `None` for any other
+/// server or volume, in which case an ordinary repair applies.
 ///
 /// # Errors
 /// - `UnknownServer` if no server has this id or address.
@@ -164,8 +164,14 @@ pub fn plan_member_loss(
     let matching =
         volume.members.iter().filter(|member| matches_server(member.node) && !is_replacement(member));
     let matching: Vec<NodeId> = matching.map(|member| member.node).collect();
+    let is_mixed = view.state.mixed.contains(&id);
+    let is_surplus = |node: NodeId| {
+        let others = replica_states(view, id, volume).into_iter().filter(|replica| replica.node != node);
+        view.state.is_settled(id, volume)
+            && others.filter(ReplicaState::counts_as_replica).count() >= usize::from(volume.class.replicas)
+    };
     let node = match matching.as_slice() {
-        [only] if view.state.mixed.contains(&id) => *only,
+        [only] if is_mixed || is_surplus(*only) => *only,
         [] | [_] => return Ok(None),
         _ => return Err(Irreparable::AmbiguousAddress),
     };
@@ -182,10 +188,16 @@ pub fn plan_member_loss(
     let last = view.live.node(node).and_then(|live_node| live_node.volumes.get(id));
     let lost_amount =
         last.map_or_else(|| "amount unknown".to_owned(), |last| format!("up to {} needles", last.needles));
+    let (command, on_return) = match is_mixed {
+        true => (
+            Command::RemoveLostMember { volume: id, epoch: volume.epoch, node },
+            "`hay cluster adopt-volumes --merge` adds its replica again",
+        ),
+        false => (Command::RemoveSurplus { volume: id, epoch: volume.epoch, node }, "its file is deleted"),
+    };
     let reason = format!(
         "needles that only this replica held are lost ({lost_amount}); `hay fsck --cluster` lists the affected \
-         contents. If the server returns, `hay cluster adopt-volumes --merge` adds its replica again"
+         contents. If the server returns, {on_return}"
     );
-    let command = Command::RemoveLostMember { volume: id, epoch: volume.epoch, node };
     Ok(Some((command, Cancelled { target: node, reason, remains_member: false })))
 }

@@ -19,16 +19,17 @@
 //! replica's *names digest* is a hash of the names (key and cookie) of its needles. *Skipped ids* are volume
 //! ids that earlier, lost masters may have assigned.
 
+use std::collections::BTreeSet;
+
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
 use super::compare::due_for_catch_up;
-use super::growth::is_usable;
 use super::mixed::{is_awaiting_report, next_catch_up};
-use super::placement::shared_domains;
 use super::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
-use super::replicas::{ReplicaHealth, ReplicaState, is_repairing_in_place, replica_states};
+use super::replicas::{ReplicaHealth, ReplicaState, has_not_started, is_repairing_in_place, replica_states};
+use super::targets::Targets;
 use super::view::View;
 use crate::live::VolumeReport;
 use crate::state::{Job, Volume};
@@ -38,26 +39,24 @@ use crate::state::{Job, Volume};
 /// # Errors
 /// See [`Irreparable`].
 pub fn repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
+    let targets = Targets::of(view, &BTreeSet::new());
     let mut planner = Planner::new(view, id)?;
-    // Wait for every live member, including backfill targets. Its replica may be complete or nearly so, and
-    // would be replaced if it were treated as lost.
-    if planner.volume.members.iter().any(|member| is_awaiting_report(view, member.node)) {
-        return Err(Irreparable::ReportPending);
-    }
-    if !planner.replicas.iter().any(ReplicaState::is_present) {
-        return Err(Irreparable::NoSource);
-    }
-    planner.continue_backfills();
-    planner.repair_incomplete();
-    planner.add_replicas();
+    planner.restore_count(&targets)?;
     planner.catch_up();
-    let is_empty_plan = planner.plan.steps.is_empty() && planner.plan.cancel.is_empty();
-    let counted = planner.replicas.iter().filter(|replica| replica.counts_as_replica()).count();
-    if !is_empty_plan || counted >= planner.plan.target_replicas {
-        return Ok(planner.plan);
-    }
-    let has_conflict = view.state.nodes.keys().any(|node| planner.has_conflicting_data(*node));
-    Err(if has_conflict { Irreparable::ConflictingData } else { Irreparable::NoTarget })
+    planner.finish()
+}
+
+/// Like [`repair`], but plans no catch-up between healthy replicas, and replaces none of the members in `kept`.
+pub(super) fn repair_with(
+    view: &View<'_>,
+    id: VolumeId,
+    targets: &Targets<'_>,
+    kept: &[NodeId],
+) -> Result<Repair, Irreparable> {
+    let mut planner = Planner { kept, ..Planner::new(view, id)? };
+    planner.replicas.iter_mut().for_each(|replica| replica.is_kept = kept.contains(&replica.node));
+    planner.restore_count(targets)?;
+    planner.finish()
 }
 
 /// Plans the cancellation of a running repair at an operator's request.
@@ -88,6 +87,8 @@ struct Planner<'a> {
     id: VolumeId,
     volume: &'a Volume,
     replicas: Vec<ReplicaState>,
+    /// The members that must not be replaced yet.
+    kept: &'a [NodeId],
     is_mixed: bool,
     plan: Repair,
 }
@@ -114,7 +115,34 @@ impl<'a> Planner<'a> {
             all_incomplete: is_mixed || !replicas.iter().any(ReplicaState::has_full_index),
             ..Repair::default()
         };
-        Ok(Self { view, id, volume, replicas, is_mixed, plan })
+        Ok(Self { view, id, volume, replicas, kept: &[], is_mixed, plan })
+    }
+
+    fn restore_count(&mut self, targets: &Targets<'_>) -> Result<(), Irreparable> {
+        // Wait for every live member, including backfill targets. Its replica may be complete or nearly so,
+        // and would be replaced if it were treated as lost.
+        if self.volume.members.iter().any(|member| is_awaiting_report(self.view, member.node)) {
+            return Err(Irreparable::ReportPending);
+        }
+        if !self.replicas.iter().any(ReplicaState::is_present) {
+            return Err(Irreparable::NoSource);
+        }
+        self.continue_backfills(targets);
+        self.repair_incomplete();
+        self.add_replicas(targets);
+        Ok(())
+    }
+
+    /// Returns the plan, or why it is empty although replicas are missing.
+    fn finish(self) -> Result<Repair, Irreparable> {
+        let is_empty_plan = self.plan.steps.is_empty() && self.plan.cancel.is_empty();
+        let counted = self.replicas.iter().filter(|replica| replica.counts_as_replica()).count();
+        if !is_empty_plan || counted >= self.plan.target_replicas {
+            return Ok(self.plan);
+        }
+        let has_conflict = !self.view.state.skipped_ids.is_empty()
+            && self.view.state.nodes.keys().any(|node| self.has_conflicting_data(*node));
+        Err(if has_conflict { Irreparable::ConflictingData } else { Irreparable::NoTarget })
     }
 
     /// Whether every acknowledged needle is readable: from any one sound replica, or for a mixed volume from
@@ -152,7 +180,7 @@ impl<'a> Planner<'a> {
     /// Continues the running backfills. A backfill is cancelled if it has no source left, if it is stuck and
     /// another server can take over, or if an existing member lacks the space to finish. A target's partial
     /// copy is abandoned only if a sound replica exists.
-    fn continue_backfills(&mut self) {
+    fn continue_backfills(&mut self, targets: &Targets<'_>) {
         for (target, replaces) in self.view.state.backfills(self.id).collect::<Vec<_>>() {
             let report = self.view.live.report(target, self.id, self.view.now);
             let is_unreachable = !self.view.live.is_reporting(target, self.view.now);
@@ -163,8 +191,12 @@ impl<'a> Planner<'a> {
             let is_out_of_space = !is_unreachable && self.is_stuck_for_space(target);
             let problem = problem
                 .or_else(|| is_out_of_space.then(|| "its disk does not have enough free space".to_owned()));
-            let keeps_failing =
-                is_out_of_space || report.is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX);
+            let is_late = has_not_started(self.view, self.id, self.volume, target);
+            let problem =
+                problem.or_else(|| is_late.then(|| "it cannot create the file; see its log".to_owned()));
+            let keeps_failing = is_out_of_space
+                || is_late
+                || report.is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX);
             let target_replica = self.replicas.iter().find(|replica| replica.node == target).copied();
             let in_place = target_replica.is_some();
             if target_replica.is_some_and(|target_replica| {
@@ -185,10 +217,10 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let replaced = if in_place { Some(target) } else { replaces };
-            let may_replace = !(self.is_mixed && in_place);
+            let may_replace = !(self.is_mixed && in_place || self.kept.contains(&target));
             let alternative =
                 match (is_unreachable || keeps_failing) && self.has_every_needle() && may_replace {
-                    true => self.choose_target(replaced),
+                    true => self.choose_target(targets, replaced),
                     false => None,
                 };
             if alternative.is_none() && !(in_place && is_out_of_space) {
@@ -230,7 +262,7 @@ impl<'a> Planner<'a> {
     /// Adds replicas to replace lost or unusable ones. If no other server can take one, it is rebuilt on its
     /// own server, provided that the server is reporting. In a mixed volume, damaged replicas are always
     /// rebuilt eventually, however many others exist.
-    fn add_replicas(&mut self) {
+    fn add_replicas(&mut self, targets: &Targets<'_>) {
         let mut replaceable: Vec<ReplicaState> =
             self.uninvolved_replicas().filter(|replica| !replica.counts_as_replica()).collect();
         replaceable.sort_by_key(ReplicaState::needs_replacement);
@@ -245,7 +277,7 @@ impl<'a> Planner<'a> {
             // The last replica is the source, so it is not replaced.
             let has_another = self.replicas.iter().any(|other| other.node != replica.node);
             let replaces = (may_replace && has_another).then_some(replica.node);
-            let target = if has_enough { None } else { self.choose_target(replaces) };
+            let target = if has_enough { None } else { self.choose_target(targets, replaces) };
             match target {
                 Some(target) => self.add_step(target, replaces, false),
                 None if replica.needs_replacement()
@@ -261,7 +293,7 @@ impl<'a> Planner<'a> {
             }
         }
         while self.missing_replica_count() > 0 {
-            let Some(target) = self.choose_target(None) else { return };
+            let Some(target) = self.choose_target(targets, None) else { return };
             self.add_step(target, None, false);
         }
     }
@@ -370,7 +402,7 @@ impl<'a> Planner<'a> {
 
     /// Chooses a non-member for a new replica, preferring a different zone and rack from the remaining
     /// members.
-    fn choose_target(&self, replaces: Option<NodeId>) -> Option<NodeId> {
+    fn choose_target(&self, targets: &Targets<'_>, replaces: Option<NodeId>) -> Option<NodeId> {
         let Self { view, volume, plan, .. } = self;
         let new_targets = plan.steps.iter().filter(|step| !step.in_place && !step.running).count();
         if volume.members.len() + new_targets >= REPLICAS_MAX {
@@ -378,34 +410,13 @@ impl<'a> Planner<'a> {
         }
         let remaining = volume.members.iter().map(|m| m.node).filter(|node| Some(*node) != replaces);
         let remaining: Vec<_> = remaining.chain(plan.steps.iter().map(|step| step.target)).collect();
-        let infos = remaining.iter().filter_map(|node| view.state.nodes.get(node));
+        let infos: Vec<_> = remaining.iter().filter_map(|node| view.state.nodes.get(node)).collect();
         let is_new = |node: &NodeId| {
             !volume.members.iter().any(|m| m.node == *node)
                 && !plan.steps.iter().any(|step| step.target == *node)
                 && !self.has_conflicting_data(*node)
                 && !remaining.iter().any(|other| view.live.share_process(*other, *node))
         };
-        let candidates = view.live.nodes().filter(|(node, _)| is_new(node) && is_usable(view, *node));
-        let ranked = candidates.filter_map(|(node, _)| {
-            let info = view.state.nodes.get(&node).filter(|info| info.tier == volume.class.tier)?;
-            let space = self.space_after_copy(node, 0)?.checked_sub(self.incoming_bytes(node))?;
-            Some((shared_domains(info, infos.clone()), std::cmp::Reverse(space), node))
-        });
-        ranked.min().map(|(_, _, node)| node)
-    }
-
-    /// Bytes that backfills of other volumes will still write to a server, which its free space does not
-    /// reflect yet.
-    fn incoming_bytes(&self, node: NodeId) -> u64 {
-        let others = self.view.state.jobs.values().filter_map(|job| match job {
-            Job::Backfill { volume, target, .. } if *target == node && *volume != self.id => Some(*volume),
-            Job::Backfill { .. } | Job::Seal { .. } => None,
-        });
-        let missing_bytes = others.filter_map(|id| {
-            let stored_bytes =
-                self.view.live.report(node, id, self.view.now).map_or(0, |report| report.size_bytes);
-            Some(self.view.size(id, self.view.state.volumes.get(&id)?).saturating_sub(stored_bytes))
-        });
-        missing_bytes.sum()
+        targets.choose((&volume.class.tier, view.size(self.id, volume)), &infos, |node| is_new(&node))
     }
 }

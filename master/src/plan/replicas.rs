@@ -5,10 +5,13 @@
 //! is in an object store (the *bucket*). In a *backfill*, a target server copies the needles that it is
 //! missing from other replicas.
 
+use std::time::Duration;
+
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use super::view::View;
+use crate::limits::COPY_START_TIMEOUT;
 use crate::live::VolumeReport;
 use crate::state::{MemberRole, Peer, Volume};
 
@@ -21,6 +24,8 @@ pub(super) struct ReplicaState {
     pub needs_rebuild: bool,
     /// Its needle count.
     pub needles: u64,
+    /// Whether it must not be replaced yet, whatever its health, and so counts as a replica.
+    pub is_kept: bool,
 }
 
 /// The health of a replica.
@@ -53,7 +58,13 @@ impl ReplicaState {
             Some(_) => ReplicaHealth::Complete,
         };
         let needs_rebuild = report.is_some_and(VolumeReport::needs_rebuild);
-        Self { node, health, needs_rebuild, needles: report.map_or(0, |report| report.needles) }
+        Self {
+            node,
+            health,
+            needs_rebuild,
+            needles: report.map_or(0, |report| report.needles),
+            is_kept: false,
+        }
     }
 
     /// Whether every acknowledged needle is readable from it.
@@ -73,7 +84,7 @@ impl ReplicaState {
 
     /// Whether it counts towards the volume's replica count.
     pub fn counts_as_replica(&self) -> bool {
-        self.is_sound() || self.health == ReplicaHealth::Incomplete && !self.needs_rebuild
+        self.is_kept || self.is_sound() || self.health == ReplicaHealth::Incomplete && !self.needs_rebuild
     }
 
     /// Whether it must be replaced or rebuilt in place.
@@ -95,6 +106,16 @@ pub(super) fn replica_states(view: &View<'_>, id: VolumeId, volume: &Volume) -> 
 /// Whether `node` is an existing member that is being repaired in place.
 pub(super) fn is_repairing_in_place(volume: &Volume, node: NodeId) -> bool {
     volume.members.iter().any(|member| member.node == node && member.role == MemberRole::RepairingInPlace)
+}
+
+/// Whether a repair's target has long had the command and no other copy to make, but has not created the file.
+pub(super) fn has_not_started(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> bool {
+    let is_idle = view.live.node(target).is_some_and(|live_node| !live_node.volumes.is_backfilling());
+    let finished_at = view.live.repairs.finished_at.get(&target).copied().unwrap_or_default();
+    let is_late = |at: Duration| view.now.saturating_sub(at.max(finished_at)) >= COPY_START_TIMEOUT;
+    is_idle
+        && !view.live.holds(target, id)
+        && view.live.moves.copy_requested_at(id, volume.epoch).is_some_and(is_late)
 }
 
 pub(super) fn reports<'a>(

@@ -1,4 +1,4 @@
-//! The survey tracks the volumes that need an operator's attention. There may be a million volumes, so the
+//! The survey tracks the volumes that need a repair or attention. There may be a million volumes, so the
 //! under-replicated set is maintained incrementally, and only volumes with changes are rechecked.
 //!
 //! A volume is *mixed* if each of its servers may hold needles that no other has. A *catch-up* is a repair in
@@ -13,6 +13,7 @@ use hay_common::model::VolumeState;
 
 use super::compare::{divergent, due_for_catch_up, is_divergent_now};
 use super::placement::domains_by_tier;
+use super::replicas::reports;
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
@@ -60,6 +61,13 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
     }
 }
 
+/// A volume's position in the repair queue, which has the least redundant volumes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueuePosition {
+    pub healthy_replicas: u8,
+    pub volume: VolumeId,
+}
+
 /// Incrementally maintained sets of the under-replicated, unreadable and divergent volumes.
 #[derive(Debug, Default)]
 pub struct HealthTracker {
@@ -70,6 +78,11 @@ pub struct HealthTracker {
     pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
     diverging: BTreeSet<VolumeId>,
+    /// The volumes that automatic repair examines: those that are under-replicated, are being repaired or have
+    /// an unhealthy member.
+    queue: BTreeSet<QueuePosition>,
+    /// The same volumes, with their number of healthy replicas.
+    queued: BTreeMap<VolumeId, u8>,
     /// The map version of the last change examined.
     version: u64,
     /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
@@ -135,29 +148,47 @@ impl HealthTracker {
         let ids_without_volume = view.state.ids_without_volume();
         // An adoption can cancel out a removal in the count, so also check after any change.
         if ids_without_volume != self.ids_without_volume || has_changed {
-            // Removed volumes do not appear among the changes, so drop them here.
+            // Removed volumes do not appear among the changes, so look for them here.
             self.ids_without_volume = ids_without_volume;
-            self.under_replicated.retain(|id| view.state.volumes.contains_key(id));
-            self.unreadable.retain(|id| view.state.volumes.contains_key(id));
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
+            let removed = self.queued.keys().filter(|id| !view.state.volumes.contains_key(id));
+            due.extend(removed);
         }
-        for id in &due {
-            match view.state.volumes.get(id) {
-                Some(volume) if is_unreadable(view, *id, volume) => drop(self.unreadable.insert(*id)),
-                _ => drop(self.unreadable.remove(id)),
-            }
-            match view.state.volumes.get(id) {
-                Some(volume) if self.unreadable.contains(id) || is_under_replicated(view, *id, volume) => {
-                    self.under_replicated.insert(*id);
-                }
-                _ => drop(self.under_replicated.remove(id)),
-            }
-            match view.state.volumes.get(id) {
-                Some(volume) if is_divergent_now(view, *id, volume) => drop(self.diverging.insert(*id)),
-                _ => drop(self.diverging.remove(id)),
-            }
-        }
+        due.iter().for_each(|id| self.recheck(view, *id));
         due.len()
+    }
+
+    fn recheck(&mut self, view: &View<'_>, id: VolumeId) {
+        if let Some(healthy_replicas) = self.queued.remove(&id) {
+            self.queue.remove(&QueuePosition { healthy_replicas, volume: id });
+        }
+        for set in [&mut self.unreadable, &mut self.under_replicated, &mut self.diverging] {
+            set.remove(&id);
+        }
+        let Some(volume) = view.state.volumes.get(&id) else { return };
+        let (is_sealed, is_unreadable) =
+            (volume.state == VolumeState::Sealed, is_unreadable(view, id, volume));
+        let healthy = healthy_replicas(view, id, volume);
+        let is_under_replicated = is_unreadable || is_sealed && healthy < required_replicas(view, id, volume);
+        self.unreadable.extend(is_unreadable.then_some(id));
+        self.under_replicated.extend(is_under_replicated.then_some(id));
+        self.diverging.extend(is_divergent_now(view, id, volume).then_some(id));
+        let has_unhealthy_member = is_sealed && healthy < volume.replicas().count();
+        if is_under_replicated || has_unhealthy_member || view.state.backfills(id).next().is_some() {
+            let healthy_replicas = u8::try_from(healthy).unwrap_or(u8::MAX);
+            self.queued.insert(id, healthy_replicas);
+            self.queue.insert(QueuePosition { healthy_replicas, volume: id });
+        }
+    }
+
+    /// The repair queue after a position, or from its start.
+    pub(super) fn repair_queue(&self, after: Option<QueuePosition>) -> impl Iterator<Item = QueuePosition> {
+        self.queue.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).copied()
+    }
+
+    /// Whether a volume is in the repair queue.
+    pub fn is_queued(&self, id: VolumeId) -> bool {
+        self.queued.contains_key(&id)
     }
 
     /// Whether no volumes remain to be rechecked.
@@ -200,10 +231,17 @@ fn is_divergent(view: &View<'_>, id: VolumeId) -> bool {
 /// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This
 /// includes writable volumes, because a volume without a surviving replica is never sealed.
 fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    // A copy of a corrupt replica lacks the corrupt needles.
+    let is_partial_copy = |report: &VolumeReport| {
+        report.incomplete
+            && report.backfill_problem.is_some()
+            && reports(view, id, volume).any(VolumeReport::has_corrupt_needles)
+    };
     let is_intact = |node: NodeId| match ServerStatus::of(view, node) {
         ServerStatus::Reporting(_) => {
             let report = view.live.report(node, id, view.now);
-            report.is_some_and(|report| !report.has_corrupt_needles()) && !view.is_rolled_back(node, id)
+            report.is_some_and(|report| !report.has_corrupt_needles() && !is_partial_copy(report))
+                && !view.is_rolled_back(node, id)
         }
         ServerStatus::AwaitingReport => true,
         ServerStatus::Dead => false,
@@ -212,7 +250,10 @@ fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         && !volume.members.iter().any(|member| member.role.serves_reads() && is_intact(member.node))
 }
 
-fn is_under_replicated(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+fn healthy_replicas(view: &View<'_>, id: VolumeId, volume: &Volume) -> usize {
+    if are_equally_incomplete(view, id, volume) {
+        return volume.replicas().count();
+    }
     let has_healthy_replica = |node: NodeId| match ServerStatus::of(view, node) {
         ServerStatus::Reporting(_) => {
             let is_healthy = view.live.report(node, id, view.now).is_some_and(VolumeReport::is_healthy);
@@ -225,10 +266,26 @@ fn is_under_replicated(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         .members
         .iter()
         .filter(|member| member.role == MemberRole::Replica && has_healthy_replica(member.node));
-    // Every member of a mixed volume is needed, because each may hold needles that no other has.
-    let required = match view.state.mixed.contains(&id) {
+    healthy.count()
+}
+
+/// Whether all replicas are marked incomplete and hold the same needles, as after a power loss during an append.
+/// No repair can clear the mark, and every needle that exists has its full number of replicas.
+fn are_equally_incomplete(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    let mut digests = volume.members.iter().filter(|member| member.role.serves_reads()).map(|member| {
+        let report =
+            view.live.report(member.node, id, view.now).filter(|report| report.is_only_incomplete())?;
+        report
+            .names_digest
+            .filter(|_| member.role == MemberRole::Replica && !view.is_rolled_back(member.node, id))
+    });
+    digests.next().flatten().is_some_and(|first| digests.all(|digest| digest == Some(first)))
+}
+
+/// Every member of a mixed volume is needed, because each may hold needles that no other has.
+fn required_replicas(view: &View<'_>, id: VolumeId, volume: &Volume) -> usize {
+    match view.state.mixed.contains(&id) {
         true => volume.members.len().max(volume.class.replicas.into()),
         false => volume.class.replicas.into(),
-    };
-    volume.state == VolumeState::Sealed && healthy.count() < required
+    }
 }

@@ -14,7 +14,8 @@ use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::TieringPolicy;
 
 use crate::limits::{
-    ACTIVE_VOLUMES_PER_CLASS_MAX, VOLUME_GROW_PERCENT, VOLUMES_PER_DISK_MIN, VOLUMES_PER_DISK_TARGET,
+    ACTIVE_VOLUMES_PER_CLASS_MAX, HEAL_AFTER, HEAL_BYTES_PER_S, HEAL_LAST_COPY_AFTER, VOLUME_GROW_PERCENT,
+    VOLUMES_PER_DISK_MIN, VOLUMES_PER_DISK_TARGET,
 };
 use crate::live::{LiveNode, LiveState, VolumeReport};
 use crate::state::{State, Volume};
@@ -39,6 +40,26 @@ pub struct Policy {
     pub free_bytes_min: u64,
     /// The tiering settings, if this master was given any.
     pub tiering: Option<TieringPolicy>,
+    pub healing: HealingPolicy,
+    /// Whether balance and placement moves start without an operator's request.
+    pub auto_balance: bool,
+}
+
+/// The settings of automatic repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HealingPolicy {
+    /// How long a server must be absent before it is replaced. `None` turns automatic repair off.
+    pub after: Option<Duration>,
+    /// The same delay for a volume that one more failure would lose.
+    pub last_copy_after: Duration,
+    /// The rate limit of each target, also for repairs that an operator starts.
+    pub bytes_per_s: u64,
+}
+
+impl Default for HealingPolicy {
+    fn default() -> Self {
+        Self { after: Some(HEAL_AFTER), last_copy_after: HEAL_LAST_COPY_AFTER, bytes_per_s: HEAL_BYTES_PER_S }
+    }
 }
 
 impl Default for Policy {
@@ -51,6 +72,8 @@ impl Default for Policy {
             full_percent: VOLUME_FULL_PERCENT,
             free_bytes_min: VOLUME_HEADROOM_BYTES,
             tiering: None,
+            healing: HealingPolicy::default(),
+            auto_balance: true,
         }
     }
 }
@@ -64,6 +87,8 @@ pub struct View<'a> {
     pub live: &'a LiveState,
     /// The leader's monotonic time.
     pub now: Duration,
+    /// The leader's wall clock, in Unix milliseconds.
+    pub wall_ms: u64,
     pub policy: &'a Policy,
 }
 
@@ -80,6 +105,16 @@ fn reaches_percent(bytes: u64, total: u64, percent: u64) -> bool {
 }
 
 impl View<'_> {
+    /// Whether a server is being emptied, by an operator's drain or because it is a retired directory.
+    pub fn is_draining(&self, node: NodeId) -> bool {
+        self.state.maintenance.draining.contains(&node) || self.live.is_draining(node)
+    }
+
+    /// Whether a maintenance window is open.
+    pub fn in_maintenance(&self) -> bool {
+        self.state.maintenance.window_end_ms.is_some_and(|end_ms| self.wall_ms < end_ms)
+    }
+
     /// The tiering policy, if tiering is automatic: this master or some volume server has tier settings.
     pub fn tiering(&self) -> Option<TieringPolicy> {
         let is_configured =

@@ -1,6 +1,7 @@
 //! Tests of a cluster of real processes. Files are written through one gateway and read through another, and
 //! each kind of process is killed, paused or partitioned under write load.
 
+mod corruption;
 mod database;
 mod disaster_recovery;
 mod downloads;
@@ -12,12 +13,15 @@ mod files;
 mod footprint;
 mod full_disk;
 mod garbage;
+pub(crate) mod healing;
+mod health;
 mod maintenance;
 mod master_failover;
 mod master_quorum;
 mod members;
 mod orphans;
 mod repairs;
+mod reshape;
 mod restarts;
 mod scrub;
 mod tls;

@@ -168,6 +168,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             size_bytes: fill.size_bytes,
             mixed: fill.mixed,
             move_options: fill.move_options.map(Into::into),
+            bytes_per_s: Some(fill.bytes_per_s).filter(|rate| *rate > 0),
         }),
     })
 }

@@ -50,6 +50,8 @@ pub(crate) struct Fill {
     pub mixed: bool,
     /// Set if the fill is part of a move.
     pub move_options: Option<MoveOptions>,
+    /// The rate limit of a repair, if the master sent one.
+    pub bytes_per_s: Option<u64>,
 }
 
 /// Whether a source's listing covered all needles of the volume.
@@ -135,6 +137,7 @@ impl Replication {
         let mut progress = FillProgress {
             is_mixed: fill.mixed,
             move_options: fill.move_options,
+            repair_bytes_per_s: fill.bytes_per_s,
             ..FillProgress::new(volume, epoch)
         };
         if let Some(options) = fill.move_options {

@@ -131,6 +131,7 @@ pub(super) struct FillProgress {
     pub is_full: bool,
     /// Set if the fill is part of a move.
     pub move_options: Option<MoveOptions>,
+    pub repair_bytes_per_s: Option<u64>,
     pub packer: Packer,
 }
 
@@ -145,12 +146,14 @@ impl FillProgress {
             is_mixed: false,
             is_full: false,
             move_options: None,
+            repair_bytes_per_s: None,
             packer: Packer::default(),
         }
     }
 
     pub fn bytes_per_s(&self) -> u64 {
-        self.move_options.map_or(FILL_BYTES_PER_S, |options| options.bytes_per_s.max(1))
+        let requested = self.move_options.map(|options| options.bytes_per_s).or(self.repair_bytes_per_s);
+        requested.unwrap_or(FILL_BYTES_PER_S).max(1)
     }
 
     /// Clears the failed needles before another pass.

@@ -2,12 +2,15 @@
 //! The processes communicate by gRPC. Each role's directory has the same layout as under `hay server`.
 
 mod administrator;
+mod backups;
 mod connection;
 mod database;
 mod filer;
 mod flags;
 mod gateway;
+mod healing;
 mod https;
+mod integrity;
 mod internal_tls;
 mod listen;
 mod master;
@@ -19,11 +22,13 @@ mod start;
 mod volume_server;
 
 pub use administrator::first_credentials;
+pub use backups::BackupFlags;
 pub use database::PostgresFlags;
 pub use filer::FilerArgs;
 pub use flags::OidcFlags;
 pub use gateway::GatewayArgs;
 pub use https::HttpsFlags;
+pub use integrity::IntegrityFlags;
 pub use internal_tls::InternalTlsFlags;
 pub use master::MasterArgs;
 pub use master_key::MasterKeyFlags;

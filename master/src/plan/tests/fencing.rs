@@ -270,7 +270,8 @@ impl Model {
     }
 
     fn decide(&mut self) {
-        let view = View { state: &self.state, live: &self.live, now: self.now, policy: &self.policy };
+        let view =
+            View { state: &self.state, live: &self.live, now: self.now, wall_ms: 0, policy: &self.policy };
         let plan = decide(&view);
         for (node, server_command) in plan.server_commands {
             self.live.send(node, server_command, self.now);

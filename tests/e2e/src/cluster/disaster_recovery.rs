@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::healing::without_healing;
 use super::members::admin;
 use crate::harness::{
     Cluster, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, exclusive_permit, hay, seed,
@@ -117,7 +118,7 @@ async fn cluster_volumes_with_the_same_id_merge_without_loss() {
     let seed = seed();
     let topology =
         Topology { masters: 1, volume_servers: 2, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
-    let mut cluster = Cluster::start(topology).await;
+    let mut cluster = Cluster::start_with(topology, without_healing).await;
     // Start new masters twice, each time with a different single empty server, so that volume ids are
     // assigned twice.
     let mut files = Vec::new();
@@ -200,7 +201,7 @@ async fn cluster_repair_keeps_data_of_merged_volumes() {
     let seed = seed();
     let topology =
         Topology { masters: 1, volume_servers: 3, filers: 1, gateways: 1, replicas: 2, on_postgres: false };
-    let mut cluster = Cluster::start(topology).await;
+    let mut cluster = Cluster::start_with(topology, without_healing).await;
     // Start new masters twice, each time with only two empty servers. Then keep the first server of one pair
     // and the second of the other.
     let mut files = Vec::new();

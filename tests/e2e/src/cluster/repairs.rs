@@ -1,7 +1,8 @@
-//! Repair of under-replicated volumes.
+//! An operator's repair of under-replicated volumes.
 
 use serde_json::Value;
 
+use super::healing::without_healing;
 use super::members::admin;
 use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually, exclusive_permit, seed};
 
@@ -62,7 +63,7 @@ async fn assert_files_intact(cluster: &Cluster, files: &[(String, Pattern)], con
 async fn cluster_repair_restores_replicas_of_lost_server() {
     let _permit = exclusive_permit().await;
     let seed = seed();
-    let mut cluster = Cluster::start(Topology::DEFAULT).await;
+    let mut cluster = Cluster::start_with(Topology::DEFAULT, without_healing).await;
     let mut files = Vec::new();
     for n in 0..120 {
         let len = if n % 40 == 0 { (9 << 20) + n } else { 1 + n * 997 };

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use reqwest::Method;
 use serde_json::Value;
 
+use super::healing::without_healing;
 use super::members::admin;
 use crate::harness::{
     Api, Cluster, Metrics, Pattern, START_TIMEOUT, Topology, eventually, exclusive_permit, seed,
@@ -77,7 +78,7 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
     let _permit = exclusive_permit().await;
     let seed = seed();
     let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
-    let mut cluster = Cluster::start(topology).await;
+    let mut cluster = Cluster::start_with(topology, without_healing).await;
     let mut stored_files = Vec::new();
     for n in 0..FILES {
         let (path, pattern) = (format!("rot/{n}"), Pattern::new(seed.wrapping_add(n), FILE_BYTES));

@@ -32,6 +32,7 @@ impl TestCluster {
             size_bytes: 0,
             mixed: false,
             move_options: None,
+            bytes_per_s: None,
         }
     }
 

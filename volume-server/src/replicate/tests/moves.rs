@@ -172,6 +172,7 @@ impl Cluster {
             size_bytes: 0,
             mixed: false,
             move_options: Some(MoveOptions { bytes_per_s: 1 << 30, heat: Heat::default() }),
+            bytes_per_s: None,
         };
         let (server_core, (_stop, stopped)) = (self.server_core(target), tokio::sync::watch::channel(false));
         server_core.replication.fill(fill, stopped);

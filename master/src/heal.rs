@@ -1,0 +1,204 @@
+//! Runs automatic repair on the leader: commits what [`crate::plan::HealPass`] decides, releases stale replica
+//! files, and reports the progress.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::limits::{HEARTBEAT_INTERVAL, PROPOSAL_COMMANDS_MAX};
+use hay_common::maintenance::RepairProgress;
+use metrics::counter;
+
+use crate::core::MasterCore;
+use crate::error::ChangeError;
+use crate::gauges::publish_repair_gauges;
+use crate::limits::{HEAL_PAUSE_PER_VOLUME, SURVEY_EVERY};
+use crate::maintenance::volume_count;
+use crate::plan::{Cancelled, HealPass, Healing, Repair, View, scan_stale, superseded_members};
+use crate::state::Command;
+
+/// When automatic repair next runs in this term.
+#[derive(Default)]
+pub(crate) struct HealSchedule {
+    next_pass: Duration,
+    /// If the last pass left repairs waiting for a server: the earliest time for the next pass, and the number
+    /// of jobs after the last. The end of a job starts a pass early.
+    backlog: Option<(Duration, usize)>,
+    next_stale_scan: Duration,
+    /// The server after which the search for stale files continues.
+    stale_cursor: Option<NodeId>,
+}
+
+impl MasterCore {
+    /// Starts the repairs and releases that are due.
+    pub(crate) async fn heal(&self, schedule: &mut HealSchedule) {
+        let (now, jobs) = (self.clock.monotonic(), self.shared.state.read().jobs.len());
+        let has_free_server =
+            schedule.backlog.is_some_and(|(earliest, before)| now >= earliest && jobs < before);
+        if now < schedule.next_pass && !has_free_server {
+            return;
+        }
+        let Some(pass) = self.run_pass().await else { return };
+        let (now, jobs) = (self.clock.monotonic(), self.shared.state.read().jobs.len());
+        let pause = HEAL_PAUSE_PER_VOLUME * pass.examined;
+        schedule.next_pass = now + pause.max(HEARTBEAT_INTERVAL / 2);
+        schedule.backlog = pass.has_backlog().then_some((now + pause, jobs));
+        if now >= schedule.next_stale_scan && !self.release_stale(&mut schedule.stale_cursor).await {
+            schedule.next_stale_scan = now + SURVEY_EVERY;
+        }
+    }
+
+    /// Runs one pass and publishes its result. Returns `None` if the leadership ends first.
+    async fn run_pass(&self) -> Option<HealPass> {
+        self.finish_survey().await;
+        let mut pass = HealPass::default();
+        while !pass.is_finished {
+            let healings = self.with_view(|view| pass.step(view, &self.health.lock())).ok()?;
+            for chunk in healings.chunks(PROPOSAL_COMMANDS_MAX) {
+                // Concurrent proposals share a log entry.
+                join_all(chunk.iter().map(|healing| self.commit_healing(healing))).await;
+            }
+            if !pass.is_finished {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.publish_pass(&pass);
+        Some(pass)
+    }
+
+    fn publish_pass(&self, pass: &HealPass) {
+        let (state, mut live) = (self.shared.state.read(), self.live.lock());
+        let view = self.view(&state, &live);
+        let (summary, reserved, now) = (pass.summary(&view), pass.reserved_targets(&view), view.now);
+        let (history, health) = (&mut live.repairs, self.health.lock());
+        // The text names counts, which change with every repair.
+        match &summary.problem {
+            Some(problem)
+                if history.summary.problem.is_none() || summary.held_back > history.summary.held_back =>
+            {
+                tracing::warn!(problem, "automatic repair held back");
+            }
+            None if summary.running + summary.waiting == 0 && history.finished_bytes > 0 => {
+                tracing::info!(bytes = history.finished_bytes, "all repairs finished");
+            }
+            _ => {}
+        }
+        if summary.running + summary.waiting == 0 {
+            history.finished_bytes = 0;
+        }
+        publish_repair_gauges(&summary);
+        (history.summary, history.reserved) = (summary, reserved);
+        history.expire(|id| health.is_queued(id), now);
+    }
+
+    async fn commit_healing(&self, Healing { volume, epoch, plan, fingerprint }: &Healing) {
+        if plan.steps.iter().any(|step| !step.running) {
+            self.live.lock().repairs.record_start(*volume, *fingerprint, self.clock.monotonic());
+        }
+        if let Err(error) = self.commit_repair(*volume, *epoch, plan).await {
+            tracing::warn!(%volume, %error, "automatic repair not started; will retry");
+        }
+    }
+
+    /// Commits the cancellations and the new steps of a plan that was made in `epoch`.
+    pub(crate) async fn commit_repair(
+        &self,
+        id: VolumeId,
+        mut epoch: Epoch,
+        plan: &Repair,
+    ) -> Result<(), ChangeError> {
+        for (node, is_superseded) in
+            self.with_view(|view| superseded_members(view, id, plan)).unwrap_or_default()
+        {
+            self.live.lock().repairs.set_superseded(id, node, is_superseded);
+        }
+        for Cancelled { target, reason, .. } in &plan.cancel {
+            self.change(&Command::CancelBackfill { volume: id, target: *target }).await?;
+            tracing::info!(volume = %id, %target, reason, "repair cancelled");
+        }
+        for step in plan.steps.iter().filter(|step| !step.running) {
+            let (target, replaces) = (step.target, step.replaces);
+            let command = match step.in_place {
+                true => Command::RepairInPlace { volume: id, epoch, target },
+                false => Command::Backfill { volume: id, epoch, target, replaces },
+            };
+            self.change(&command).await?;
+            counter!("hay_master_repairs_started_total").increment(1);
+            let replaces = replaces.map(tracing::field::display);
+            tracing::info!(volume = %id, %target, replaces, in_place = step.in_place, "repair started");
+            // Each step raises the epoch by one. A concurrent change makes the next step fail, and the caller
+            // must then plan again.
+            epoch = Epoch(epoch.0.saturating_add(1));
+        }
+        self.notify();
+        Ok(())
+    }
+
+    /// Logs and counts a finished repair.
+    pub(crate) fn record_repair(&self, id: VolumeId, target: NodeId, complete: bool) {
+        let mut live = self.live.lock();
+        live.mark_repaired(target, id);
+        let now = self.clock.monotonic();
+        let bytes = live.report(target, id, now).map_or(0, |report| report.size_bytes);
+        live.repairs.finished_at.insert(target, now);
+        live.repairs.finished_bytes += bytes;
+        counter!("hay_master_repairs_finished_total").increment(1);
+        tracing::info!(volume = %id, %target, complete, "repair finished");
+    }
+
+    /// Schedules the deletion of the stale files on the next servers. Returns whether more may be due soon.
+    async fn release_stale(&self, cursor: &mut Option<NodeId>) -> bool {
+        let Ok(scan) = self.with_view(|view| scan_stale(view, *cursor)) else { return false };
+        *cursor = scan.last;
+        if scan.commands.is_empty() {
+            return cursor.is_some();
+        }
+        if let Err(error) = self.check_maintenance_support().await {
+            tracing::debug!(%error, "stale replica files are kept");
+            return false;
+        }
+        let mut has_released = false;
+        for chunk in scan.commands.chunks(PROPOSAL_COMMANDS_MAX) {
+            let outcomes = join_all(chunk.iter().map(|command| self.change(command))).await;
+            for (command, outcome) in chunk.iter().zip(outcomes) {
+                let Command::ReleaseStale { volume, node, .. } = *command else { continue };
+                match outcome {
+                    Ok(_) => {
+                        has_released = true;
+                        self.live.lock().repairs.set_superseded(volume, node, false);
+                        tracing::info!(%volume, %node, "releasing stale replica file");
+                    }
+                    Err(error) => {
+                        tracing::warn!(%volume, %node, %error, "stale replica file not released; will retry")
+                    }
+                }
+            }
+        }
+        self.notify();
+        has_released
+    }
+
+    /// The progress of repairs, as of the last planning pass. A follower reports none. The caller must not hold
+    /// the state lock or the `live` lock.
+    pub fn repair_progress(&self) -> RepairProgress {
+        let automatic = self.policy.healing.after.is_some();
+        RepairProgress { automatic, ..self.with_view(progress).unwrap_or_default() }
+    }
+}
+
+fn progress(view: &View<'_>) -> RepairProgress {
+    let (history, raised) = (&view.live.repairs, &view.state.maintenance.raised);
+    let summary = &history.summary;
+    // These need more replicas, but a pass sees them only once they are sealed.
+    let unsealed = view.state.open_volumes().filter(|(id, _)| raised.contains(id)).count();
+    let starts_in = summary.starts_at.filter(|_| summary.running == 0).map(|at| at.saturating_sub(view.now));
+    RepairProgress {
+        running: summary.running,
+        waiting: summary.waiting + summary.held_back + volume_count(unsealed),
+        done_bytes: history.finished_bytes + summary.copied_bytes,
+        remaining_bytes: summary.remaining_bytes,
+        starts_in_ms: starts_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        problem: summary.problem.clone(),
+        ..RepairProgress::default()
+    }
+}

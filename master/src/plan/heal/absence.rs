@@ -1,0 +1,86 @@
+//! Decides when a server that sends no heartbeats counts as lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hay_common::ids::NodeId;
+
+use super::problem::Problem;
+use super::time_until;
+use crate::plan::view::View;
+use crate::state::Node;
+
+/// Why an absent server is not replaced yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hold {
+    /// The rest of its delay.
+    Delay(Duration),
+    Problem(Problem),
+}
+
+/// The absent servers of the cluster.
+pub(super) struct Absences {
+    /// Absent servers that are members of a volume, and whose address no other server has taken.
+    silent: BTreeSet<NodeId>,
+    is_mass_failure: bool,
+}
+
+impl Absences {
+    pub fn of(view: &View<'_>) -> Self {
+        let servers = || view.state.nodes.iter().map(|(node, info)| (*node, info));
+        let responsive = servers().filter(|(node, _)| view.live.is_responsive(*node, view.now));
+        let addresses_in_use: BTreeSet<&str> = responsive.map(|(_, info)| info.address.as_str()).collect();
+        let (alive, mut silent): (Vec<_>, Vec<_>) =
+            servers().partition(|(node, _)| view.live.alive(*node, view.now));
+        silent.retain(|(node, info)| {
+            view.state.volume_count_on(*node) > 0 && !addresses_in_use.contains(info.address.as_str())
+        });
+        Self {
+            is_mass_failure: is_mass_failure(&silent, &alive),
+            silent: silent.into_iter().map(|(node, _)| node).collect(),
+        }
+    }
+
+    /// The number of silent servers.
+    pub fn count(&self) -> usize {
+        self.silent.len()
+    }
+
+    /// Why a member must not be replaced yet. `None` if it is running, or counts as lost.
+    pub fn hold(&self, view: &View<'_>, node: NodeId, is_last_copy: bool) -> Option<Hold> {
+        if !self.silent.contains(&node) {
+            return None;
+        }
+        if view.in_maintenance() {
+            return Some(Hold::Problem(Problem::Maintenance));
+        }
+        if self.is_mass_failure && !is_last_copy {
+            return Some(Hold::Problem(Problem::MassFailure));
+        }
+        let policy = view.policy.healing;
+        let delay = policy.after.filter(|_| !is_last_copy).unwrap_or(policy.last_copy_after);
+        time_until(view.live.last_seen(node).saturating_add(delay), view.now).map(Hold::Delay)
+    }
+}
+
+/// Whether several servers are silent, and they form a whole rack or over a quarter of all. The likely cause
+/// is then a switch or a power supply, and the data will return before it could be copied.
+fn is_mass_failure(silent: &[(NodeId, &Node)], alive: &[(NodeId, &Node)]) -> bool {
+    let mut racks: BTreeMap<(&str, &str), Vec<(NodeId, &Node)>> = BTreeMap::new();
+    for (node, info) in silent {
+        racks.entry((&info.zone, &info.rack)).or_default().push((*node, info));
+    }
+    for (_, info) in alive {
+        racks.remove(&(info.zone.as_str(), info.rack.as_str()));
+    }
+    let (count, all) = (processes(silent), processes(&[silent, alive].concat()));
+    racks.values().any(|rack| processes(rack) > 1) || count > 1 && count * 4 > all
+}
+
+/// Estimates the number of processes as that of the servers in the largest tier. A process registers one
+/// server for each of its tiers, and only its heartbeats tell which belong together.
+fn processes(servers: &[(NodeId, &Node)]) -> usize {
+    let mut tiers: BTreeMap<&str, usize> = BTreeMap::new();
+    servers.iter().for_each(|(_, info)| *tiers.entry(&info.tier).or_default() += 1);
+    tiers.into_values().max().unwrap_or(0)
+}
