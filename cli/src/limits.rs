@@ -14,6 +14,18 @@ pub const BACKUP_SCANS_MAX: usize = 8;
 /// Interval at which `hay volume move --wait` polls its job.
 pub const MOVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Shortest pause between polls of a drain, of balancing or of a change of the replica count.
+pub const FOLLOW_POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// Longest pause between those polls, which applies if they are slow.
+pub const FOLLOW_POLL_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
+/// Minimum time between two lines about the progress of such work.
+pub const FOLLOW_NOTE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a wait for such work continues while the cluster does not answer.
+pub const FOLLOW_OUTAGE_MAX: Duration = Duration::from_mins(10);
+
 /// Chunks of one stream that are in memory at once, being read or sent.
 pub const STREAM_CHUNKS_IN_FLIGHT: usize = 4;
 
@@ -27,5 +39,11 @@ pub const STREAM_RENEW_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval at which an empty non-blocking stream is polled.
 pub const STREAM_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Pause between polls of a metadata scrub. Each poll also waits on the server for the scrub to end.
+pub const METADATA_SCRUB_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Linux's limit on the value of an extended attribute, and on a file's list of attribute names.
 pub const EXTENDED_ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
+
+/// How long `hay cluster status` waits for filers that are not ready. It allows for one election.
+pub const STATUS_OUTAGE_WAIT: Duration = Duration::from_secs(4);

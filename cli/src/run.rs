@@ -97,7 +97,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
         }
         Command::Inspect(args) => offline::inspect(&args, out),
         Command::Fsck(args) if args.cluster => block_on(admin::fsck_cluster(args, context(&global, out)?)),
-        Command::Fsck(args) => offline::fsck(&args, out, &SystemClock::shared()),
+        Command::Fsck(args) => block_on(offline::fsck(args, out, (random()?, SystemClock::shared()))),
         Command::BenchBaseline(args) => hay_bench::run_baseline(args, SystemClock::shared()),
         Command::Wait(args) => {
             let sources = sources(&global);
@@ -167,6 +167,10 @@ fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Cluster(ClusterCommand::RemoveFiler { filer, dry_run, yes }) => {
             block_on(admin::remove_member(MemberKind::Filer, &filer, dry_run, yes, context(&global, out)?))
         }
+        Command::Cluster(ClusterCommand::Drain(args)) => block_on(admin::drain(args, context(&global, out)?)),
+        Command::Cluster(ClusterCommand::Maintenance(args)) => {
+            block_on(admin::maintenance_window(args, context(&global, out)?))
+        }
         Command::Cluster(ClusterCommand::ForgetServer { volume_server, dry_run, yes }) => {
             block_on(admin::forget_server(&volume_server, dry_run, yes, context(&global, out)?))
         }
@@ -182,6 +186,12 @@ fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Job(command) => block_on(admin::job(command, context(&global, out)?)),
         Command::Volume(VolumeCommand::Move(args)) => {
             block_on(admin::volume_move(args, context(&global, out)?))
+        }
+        Command::Volume(VolumeCommand::Balance(args)) => {
+            block_on(admin::balance(args, context(&global, out)?))
+        }
+        Command::Volume(VolumeCommand::SetReplicas(args)) => {
+            block_on(admin::set_replicas(args, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::List { unhealthy }) => {
             block_on(admin::volume_list(unhealthy, context(&global, out)?))

@@ -4,11 +4,12 @@ mod convert;
 mod streams;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_consensus::grpc::{decode_members_change, encode_members_changed};
-use hay_proto::convert::{WireId, job_action, size_class};
+use hay_consensus::grpc::{decode_members_change, encode_members_changed, scrub_members};
+use hay_proto::convert::{WireId, job_action, replica_count, size_class};
 use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
 use hay_proto::v1::{self, master_server};
 use tokio::sync::mpsc;
@@ -107,6 +108,14 @@ impl master_server::Master for MasterCore {
         Ok(Response::new(encode_repair(plan, &self.shared.state.read())))
     }
 
+    async fn scrub_masters(
+        &self,
+        request: Request<v1::ScrubMembersRequest>,
+    ) -> Result<Response<v1::ScrubMembersReply>, Status> {
+        let reply = scrub_members(&self.group, request.into_inner()).await;
+        reply.map(Response::new).map_err(|failure| self.to_error_status(failure))
+    }
+
     async fn change_masters(
         &self,
         request: Request<v1::ChangeMembersRequest>,
@@ -188,36 +197,45 @@ impl master_server::Master for MasterCore {
         self.reply(self.tiers())
     }
 
-    async fn drain_server(&self, _: Request<v1::DrainServerRequest>) -> Result<Response<v1::Drain>, Status> {
-        Err(Status::unimplemented(""))
+    async fn drain_server(
+        &self,
+        request: Request<v1::DrainServerRequest>,
+    ) -> Result<Response<v1::Drain>, Status> {
+        let v1::DrainServerRequest { server, cancel, dry_run } = request.into_inner();
+        self.reply(self.drain(&server, cancel, dry_run).await)
     }
 
     async fn set_maintenance_window(
         &self,
-        _: Request<v1::SetMaintenanceWindowRequest>,
+        request: Request<v1::SetMaintenanceWindowRequest>,
     ) -> Result<Response<v1::MaintenanceWindow>, Status> {
-        Err(Status::unimplemented(""))
+        self.reply(self.set_window(request.into_inner().length_ms.map(Duration::from_millis)).await)
     }
 
     async fn balance_volumes(
         &self,
-        _: Request<v1::BalanceVolumesRequest>,
+        request: Request<v1::BalanceVolumesRequest>,
     ) -> Result<Response<v1::Balance>, Status> {
-        Err(Status::unimplemented(""))
+        let v1::BalanceVolumesRequest { cancel, dry_run } = request.into_inner();
+        self.reply(self.balance(cancel, dry_run).await)
     }
 
     async fn set_replicas(
         &self,
-        _: Request<v1::SetReplicasRequest>,
+        request: Request<v1::SetReplicasRequest>,
     ) -> Result<Response<v1::ReplicaChange>, Status> {
-        Err(Status::unimplemented(""))
+        let v1::SetReplicasRequest { all, volumes, replicas, dry_run } = request.into_inner();
+        let replicas = replica_count("set_replicas_request.replicas", replicas)?;
+        let volumes = (!all).then(|| volumes.into_iter().map(VolumeId).collect());
+        self.reply(self.set_replicas(volumes, replicas, dry_run).await)
     }
 
     async fn get_maintenance_status(
         &self,
         _: Request<v1::MaintenanceStatusRequest>,
     ) -> Result<Response<v1::MaintenanceStatus>, Status> {
-        Err(Status::unimplemented(""))
+        self.finish_survey().await;
+        self.reply(self.maintenance_status())
     }
 
     async fn cluster_status(

@@ -171,7 +171,6 @@ def replace_node(context: Context) -> None:
                 release.kubectl("delete", "pvc", f"data-{pod}", "--wait=false")
             release.kubectl("delete", "pod", pod, "--force", "--ignore-not-found")
         release.admin_pod = next(f"filer-{n}" for n in range(3) if f"filer-{n}" not in lost)
-        wait_for("the repairs to start", lambda: release.hay("volume", "repair", "--all", "--yes"))
         for pod, role in lost.items():
             if role in ("master", "filer"):
                 swap_member(release, pod, role, before)

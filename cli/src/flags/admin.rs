@@ -6,18 +6,20 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::parse_duration;
 
+use super::maintenance::{BalanceArgs, DrainArgs, SetReplicasArgs, WindowArgs};
 use super::tiers::MoveArgs;
 
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the health of masters, volume servers and metadata; exit with 1 if the cluster is not ready
+    /// Show whether the cluster is healthy, degraded or critical, and why; exit with 1 if it is critical
     #[command(after_help = "\
 Examples:
   hay cluster status
   hay cluster status --json | jq .nodes
 
-A cluster is degraded if it serves requests but some stored data is unreadable. The exit code is then 1 too.")]
+A degraded cluster serves all requests, but tolerates fewer failures than it should. In a critical one,
+requests fail or some data is unreadable. `hay wait --healthy` waits for repairs to finish.")]
     Status,
     /// List the masters and filers with their roles: leader, voter or non-voter
     #[command(
@@ -98,14 +100,18 @@ a removed filer with its old directory; with an empty one it joins as a new file
         #[arg(long, short)]
         yes: bool,
     },
+    /// Move all replicas off a running volume server, without lowering redundancy
+    Drain(DrainArgs),
+    /// Hold back automatic repair during planned work, or show the progress of repair and drains
+    Maintenance(WindowArgs),
     /// Unregister a volume server that is permanently gone and holds no replicas
     #[command(after_help = "\
 Examples:
   hay cluster forget-server 10.0.0.9:7002 --dry-run
   hay cluster forget-server 10.0.0.9:7002 --yes
 
-Refused while the server sends heartbeats or holds a replica of any volume. Use `hay volume repair --all`
-to move its replicas to other servers. A server that does come back is registered again.")]
+Refused while the server sends heartbeats or holds a replica of any volume. Empty a running server with
+`hay cluster drain` first. A server that does come back is registered again.")]
     ForgetServer {
         // A field named `server` would clash with the global `--server` flag.
         /// Volume server id or address
@@ -230,6 +236,8 @@ Examples:
   hay volume repair 3 --cancel
   hay volume repair 3 --lost-server 10.0.0.12:7002 --dry-run
 
+The masters repair volumes by themselves after --heal-after; this command starts a repair at once.
+
 Repair runs in the background; `hay volume show` shows the target replica and anything that blocks it.
 Running the command again reports repairs in progress, and moves a stalled repair to another server if
 one is available. Repair never drops a replica that may hold the only copy of some content. --all starts
@@ -268,9 +276,8 @@ Examples:
   hay volume create
   hay volume create --class small --count 4
 
-The masters create volumes automatically before they are needed. Use this command to apply settings that
-affect only new volumes: after raising --replicas or assigning racks and zones, create new volumes and
-seal the old ones. Existing data keeps its replica count.
+The masters create volumes automatically before they are needed. Use this command to spread writes over
+more volumes. To change existing ones, see `hay volume set-replicas` and `hay volume balance`.
 
 Either all requested volumes are created or none. Each server has at most 8 unsealed volumes per class.")]
     Create {
@@ -335,6 +342,10 @@ Compaction verifies all the data it reads, so the exit codes are those of `hay v
     Compact(MaintenanceArgs),
     /// Move a volume to another tier, or one of its replicas to another server
     Move(MoveArgs),
+    /// Even out the volume servers of each tier, and spread replicas over zones and racks
+    Balance(BalanceArgs),
+    /// Change the replica count of existing volumes
+    SetReplicas(SetReplicasArgs),
 }
 
 /// Size class of the contents that a volume stores.
@@ -377,6 +388,10 @@ pub struct WaitArgs {
     /// Fail immediately if this process exits
     #[arg(long, value_name = "PID")]
     pub pid: Option<u32>,
+    /// Also wait until `hay cluster status` says healthy, as between the restarts of an upgrade. Needs an
+    /// administrator's token
+    #[arg(long)]
+    pub healthy: bool,
 }
 
 /// `hay completions`.

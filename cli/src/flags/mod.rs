@@ -7,6 +7,7 @@ mod copies;
 mod encryption;
 mod files;
 mod links;
+mod maintenance;
 mod namespaces;
 mod offline;
 mod permissions;
@@ -36,6 +37,7 @@ pub use files::{
     StatArgs, WatchArgs,
 };
 pub use links::LinkArgs;
+pub use maintenance::{BalanceArgs, DrainArgs, SetReplicasArgs, WindowArgs};
 pub use namespaces::NamespaceCommand;
 pub use offline::{
     BackupArgs, ConvertArgs, DatabaseArgs, FilerCommand, FindBackupArgs, FsckArgs, InspectArgs, NeedleName,

@@ -50,6 +50,7 @@ mod error;
 mod fetch;
 mod files;
 mod listings;
+mod maintenance;
 #[cfg(any(test, feature = "testing"))]
 pub mod mock;
 mod namespaces;

@@ -75,6 +75,31 @@ pub fn maintenance(volume: VolumeId, job: &str) -> String {
     format!("{VOLUMES}/{volume}/{job}")
 }
 
+/// The progress of repair, drains and balancing.
+pub const CLUSTER_MAINTENANCE: &str = "/api/nfs/cluster/maintenance";
+/// Opens the maintenance window or, without `seconds`, ends it.
+pub fn maintenance_window(seconds: Option<u64>, dry_run: bool) -> String {
+    let seconds = seconds.map(|seconds| format!("&seconds={seconds}")).unwrap_or_default();
+    format!("{CLUSTER_MAINTENANCE}?dry_run={dry_run}{seconds}")
+}
+
+/// Starts or cancels the drain of a volume server.
+pub fn drain(server: &str, cancel: bool, dry_run: bool) -> String {
+    format!("/api/nfs/servers/drain?server={}&cancel={cancel}&dry_run={dry_run}", encode_query(server))
+}
+
+/// Starts or cancels balancing.
+pub fn balance(cancel: bool, dry_run: bool) -> String {
+    format!("{VOLUMES}/balance?cancel={cancel}&dry_run={dry_run}")
+}
+
+/// Changes the replica count of `volumes`, or of all.
+pub fn set_replicas(volumes: Option<&[VolumeId]>, replicas: u8, dry_run: bool) -> String {
+    let join = |ids: &[VolumeId]| ids.iter().map(VolumeId::to_string).collect::<Vec<_>>().join(",");
+    let volumes = volumes.map_or_else(|| "all".to_owned(), join);
+    format!("{VOLUMES}/replicas?replicas={replicas}&volumes={volumes}&dry_run={dry_run}")
+}
+
 /// The status of the storage tiers.
 pub const TIERS: &str = "/api/nfs/tiers";
 /// The volume moves that would start now.
@@ -116,6 +141,11 @@ pub fn check_contents(after: Option<&str>) -> String {
     let after = after.map(|after| format!("?after={}", encode_query(after))).unwrap_or_default();
     format!("{CONTENTS}{after}")
 }
+
+/// The metadata scrub of the masters.
+pub const MASTERS_SCRUB: &str = "/api/nfs/masters/scrub";
+/// The metadata scrub of the filers.
+pub const FILERS_SCRUB: &str = "/api/nfs/filers/scrub";
 
 /// Backups of the metadata.
 pub const BACKUPS: &str = "/api/nfs/backups";

@@ -19,6 +19,7 @@ mod jobs;
 mod keys;
 mod links;
 mod list;
+mod maintenance;
 mod namespaces;
 mod page;
 mod patch;
@@ -99,6 +100,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Cluster", status::operations()),
         ("Cluster", admin::operations()),
         ("Cluster", volumes::operations()),
+        ("Cluster", maintenance::operations()),
         ("Cluster", jobs::operations()),
         ("Tiers", tiers::operations()),
         ("Cluster", consistency::operations()),

@@ -235,6 +235,21 @@ impl Cluster {
         self.network.register_pid(name, pid);
     }
 
+    /// Starts one more volume server in a rack of its own, and returns its name.
+    pub fn add_volume_server(&mut self) -> String {
+        let name = format!("volume-server-{}", self.names("volume-server").len() + 1);
+        let (listen, operations) = (free_address(), free_address());
+        let addresses = Addresses { listen, advertised: self.network.port(&name, listen) };
+        let args = service_args("volume-server", &self.dir, &name, &addresses);
+        let mut process = Process::new(&name, args, operations, self.dir.join(format!("{name}.log")));
+        process.add_args(&["--masters", &self.masters.join(","), "--rack", &name]);
+        process.add_args(&["--cluster-key", self.dir.join("cluster.key").to_str().unwrap()]);
+        process.add_args(&["--operations", &operations.to_string()]);
+        self.processes.push(process);
+        self.start_one(&name);
+        name
+    }
+
     /// The data directory of a process.
     pub fn directory(&self, name: &str) -> PathBuf {
         self.dir.join(name)

@@ -1,0 +1,120 @@
+//! `hay cluster drain`.
+
+use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
+use hay_common::limits::HEARTBEAT_TIMEOUT;
+use hay_common::maintenance::Drain;
+use hay_common::units::{format_bytes, pluralize};
+
+use super::display::{print_unsorted, text};
+use super::follow::{Poll, Remaining, Work, follow};
+use crate::flags::DrainArgs;
+
+/// Starts or cancels a drain, and by default waits until the server is empty.
+pub async fn drain(args: DrainArgs, context: Context) -> Result<Exit, CommandError> {
+    let mut drain = context.client.drain(&args.volume_server, args.cancel, args.dry_run).await?;
+    let name = text(&args.volume_server);
+    if !(args.cancel || args.dry_run || args.no_wait) && drain.volumes > 0 {
+        drain = wait(&drain, &args.volume_server, &context).await?;
+    }
+    print_unsorted(context.out, &drain, |drain| {
+        let held = held(drain);
+        let problem = drain.problem.as_ref().map(|problem| format!("\nwaiting: {}", text(problem)));
+        let problem = problem.unwrap_or_default();
+        match (args.cancel, args.dry_run) {
+            (true, true) => format!("would stop draining volume server {name}, which holds {held}"),
+            (true, false) => format!("volume server {name} is not draining; it holds {held}"),
+            (false, true) => format!("would move {held} off volume server {name}{problem}"),
+            (false, false) if drain.volumes > 0 => {
+                format!("moving {held} off volume server {name}; see `hay cluster maintenance`{problem}")
+            }
+            (false, false) => format!(
+                "volume server {name} is empty and gets no new volumes\n\
+                 To remove it, stop it, wait {} s, and run `hay cluster forget-server {name}`.\n\
+                 To use it again, run `hay cluster drain {name} --cancel`.",
+                HEARTBEAT_TIMEOUT.as_secs()
+            ),
+        }
+    })
+}
+
+/// For example, "3 volumes (2.0 GiB)".
+fn held(drain: &Drain) -> String {
+    format!("{} ({})", pluralize(drain.volumes.into(), "volume", "volumes"), format_bytes(drain.bytes))
+}
+
+async fn wait(started: &Drain, server: &str, context: &Context) -> Result<Drain, CommandError> {
+    let name = text(server);
+    let work = Work {
+        label: "draining",
+        started: &format!("moving {} off volume server {name}", held(started)),
+        continues: &format!("the drain continues; to stop it, run `hay cluster drain {name} --cancel`"),
+    };
+    // Unlike the maintenance status, a dry run adds up all directories of a server with several tiers.
+    let poll = async || match context.client.drain(server, false, true).await {
+        Ok(drain) if drain.draining && drain.volumes > 0 => Ok(Poll::Running(Remaining {
+            summary: format!("{} left", held(&drain)),
+            bytes: drain.bytes,
+            problem: drain.problem,
+        })),
+        Ok(drain) => Ok(Poll::Done(drain.draining.then_some(Drain { dry_run: false, ..drain }))),
+        // The masters refuse only a drain that is not in progress.
+        Err(error) if matches!(error.code(), Some(ErrorCode::PreconditionFailed | ErrorCode::NotFound)) => {
+            Ok(Poll::Done(None))
+        }
+        Err(error) => Err(error),
+    };
+    follow(work, context, poll).await?.ok_or_else(|| CommandError {
+        exit: Exit::Failed,
+        code: "cancelled".into(),
+        message: format!("the drain of volume server {name} was cancelled; see `hay cluster status`"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::admin::testing::{MockGateway, error_body, uuid};
+
+    fn sample(draining: bool, volumes: u32) -> Value {
+        json!({
+            "dry_run": false, "node": uuid(1), "address": "a:1", "draining": draining, "volumes": volumes,
+            "bytes": 0, "problem": null,
+        })
+    }
+
+    /// Runs `hay cluster drain a:1`, and checks that it consumes all of `responses`.
+    async fn run(responses: &[Value]) -> Result<Exit, CommandError> {
+        let gateway = MockGateway::start(responses.to_vec()).await;
+        let args =
+            DrainArgs { volume_server: "a:1".to_owned(), cancel: false, no_wait: false, dry_run: false };
+        let result = drain(args, gateway.context()).await;
+        // Polls are dry runs, so that they cannot restart a cancelled drain.
+        let request =
+            |n: usize| format!("POST /api/nfs/servers/drain?server=a%3A1&cancel=false&dry_run={}", n > 0);
+        assert_eq!(gateway.requests(), (0..responses.len()).map(request).collect::<Vec<_>>());
+        result
+    }
+
+    #[tokio::test]
+    async fn wait_ends_when_the_server_is_empty() {
+        let responses = [sample(true, 2), sample(true, 1), sample(true, 0)];
+        assert_eq!(run(&responses).await, Ok(Exit::Ok));
+    }
+
+    #[tokio::test]
+    async fn wait_fails_if_the_drain_is_cancelled() {
+        for poll in [sample(false, 2), error_body(ErrorCode::PreconditionFailed, "cannot drain")] {
+            let error = run(&[sample(true, 2), poll]).await.unwrap_err();
+            assert_eq!((error.exit, error.code.as_str()), (Exit::Failed, "cancelled"));
+        }
+    }
+
+    #[tokio::test]
+    async fn older_gateway_is_not_taken_for_an_unknown_server() {
+        let error = run(&[error_body(ErrorCode::NotFound, "no such route; see docs/http-api.md")]).await;
+        assert!(error.is_err_and(|error| error.exit == Exit::Failed && error.message.contains("upgrade it")));
+    }
+}
