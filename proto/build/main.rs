@@ -6,9 +6,10 @@ mod bindings;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     "haystore/v1/types.proto",
     "haystore/v1/carried.proto",
+    "haystore/v1/scrub.proto",
     "haystore/v1/tiers.proto",
     "haystore/v1/maintenance.proto",
     "haystore/v1/volume.proto",

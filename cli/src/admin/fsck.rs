@@ -1,4 +1,4 @@
-//! `hay fsck --cluster`: checks that the volumes and the metadata are consistent.
+//! `hay fsck --cluster`: scrubs the metadata, and checks that the volumes and the metadata are consistent.
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::display::{print, text};
+use super::metadata_scrub::{Scrubbed, scrub_metadata};
 use super::paging::select_volumes;
 use crate::flags::FsckArgs;
 use crate::prompt::is_confirmed;
@@ -46,7 +47,10 @@ struct ContentScan {
 
 /// Checks a running cluster and, with `--repair`, deletes orphan needles.
 pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, CommandError> {
-    let volumes = sealed_volumes(&context).await?;
+    let metadata = scrub_metadata(&context).await?;
+    // Damaged metadata must not decide what is an orphan.
+    let is_damaged = metadata.iter().any(Scrubbed::is_damaged);
+    let volumes = if is_damaged { Vec::new() } else { sealed_volumes(&context).await? };
     let mut scan = scan_volumes(&volumes, false, &context).await?;
     let may_remove = args.repair && !args.dry_run && scan.orphans > 0;
     if may_remove && (args.yes || confirm_removal(&scan)?) {
@@ -54,8 +58,9 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         scan = scan_volumes(&volumes, true, &context).await?;
         context.out.note(format_args!("the first scan found {found}"));
     }
-    let contents = scan_contents(&context).await?;
+    let contents = if is_damaged { ContentScan::default() } else { scan_contents(&context).await? };
     let result = json!({
+        "metadata": metadata,
         "volumes": volumes.len(),
         "needles": scan.needles,
         "orphans": scan.orphans,
@@ -71,9 +76,16 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         "unread_copies": contents.unreadable,
         "unread": contents.sample,
     });
-    print(context.out, &result, |_| report(&scan, volumes.len(), &contents))?;
+    let rest = match is_damaged {
+        true => {
+            "nothing else was checked; repeat the check when `hay cluster status` shows the repair".to_owned()
+        }
+        false => report(&scan, volumes.len(), &contents),
+    };
+    let lines: Vec<String> = metadata.iter().flat_map(Scrubbed::lines).chain([rest]).collect();
+    print(context.out, &result, |_| lines.join("\n"))?;
     let is_consistent = scan.orphans <= scan.removed && contents.unreadable == 0 && scan.problems.is_empty();
-    Ok(if is_consistent { Exit::Ok } else { Exit::Failed })
+    Ok(if is_consistent && !metadata.iter().any(Scrubbed::has_problem) { Exit::Ok } else { Exit::Failed })
 }
 
 /// Returns the ids of all sealed volumes, following pagination to the end.

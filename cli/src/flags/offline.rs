@@ -454,15 +454,18 @@ Examples:
   hay fsck ./data --repair --dry-run
   hay fsck ./data --repair
 
-DIR is the --dir of `hay server` or `hay volume-server`, or its `volume` subdirectory. The server must be
-stopped. If it has tiers, every directory in DIR/tiers.toml is checked, and --json also lists them one by
-one under `directories`. Of the cold tier, only the index is checked; `hay volume verify` reads the bucket.
+DIR is the --dir of `hay server`, a volume server, a master or a filer, or its `volume` subdirectory. The
+server must be stopped. If it has tiers, every directory in DIR/tiers.toml is checked, and --json also lists
+them one by one under `directories`. Of the cold tier, only the index is checked; `hay volume verify` reads
+the bucket.
 
 Checks:
   - All checksums of every volume.
   - Each checkpoint indexes exactly the needles in its volume.
   - The state file, tombstone journal and data of each volume match.
   - Every volume in the inventory exists.
+  - All checksums of a master's or filer's Raft log, state, snapshot and
+    recovery copy. Each finding says whether the next start repairs it.
 Files left by interrupted operations are explained.
 
 Corrupt needles are not repaired here. After a restart, the server repairs them from other replicas
@@ -477,9 +480,13 @@ With --repair:
     deleted otherwise, as at startup.
   - A missing inventory is rebuilt from the volumes present, after
     confirmation. Volumes that were already lost then go undetected.
-Repair never truncates or overwrites synced data or a read-only volume.
+  - If the only master or filer has lost log entries, its log is cut there,
+    after confirmation. All later writes are lost too. The cut bytes are kept.
+Repair never truncates or overwrites a volume's synced data or a read-only volume.
 
 With --cluster, a running cluster is checked instead of a directory:
+  - Every master and filer verifies its metadata, and repairs what it can.
+    If one is damaged, the other checks are skipped.
   - Sealed volumes are compared with the metadata to find orphan needles,
     which interrupted uploads leave behind. --repair deletes those older than
     two days, after confirmation. Use it only if the metadata is complete:

@@ -5,6 +5,8 @@ use std::path::Path;
 use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
+use hay_common::ids::{ClusterId, NodeId};
+use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
 use hay_server::tiers::recorded_directories;
@@ -13,27 +15,51 @@ use hay_volume_server::store::check::{Directory, Finding, Fix, Report, VolumeRep
 use serde::Serialize;
 
 use super::errors::unreadable;
+use super::fsck_metadata::{Checked, FindingJson, Member, MemberJson, open_members};
 use crate::flags::FsckArgs;
 use crate::prompt::is_confirmed;
 
-/// The JSON report of a store with tiers. `combined` has the same fields as the report of a single directory,
-/// so that scripts written for that form see every finding.
+/// The JSON report. `findings` and `volumes` combine all directories, so that a script that reads only these
+/// sees every finding.
 #[derive(Serialize)]
-struct TieredReport<'a> {
-    #[serde(flatten)]
-    combined: Report,
-    directories: &'a [Report],
+struct JsonReport<'a> {
+    dir: &'a Path,
+    node: Option<NodeId>,
+    cluster: Option<ClusterId>,
+    findings: Vec<AnyFinding<'a>>,
+    volumes: Vec<&'a VolumeReport>,
+    /// Only for a store with tiers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    directories: Option<&'a [Report]>,
+    metadata: Vec<MemberJson<'a>>,
 }
 
-/// Checks a stopped server's volume directories and, with `--repair`, repairs them.
-pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, CommandError> {
+#[derive(Serialize)]
+#[serde(untagged)]
+enum AnyFinding<'a> {
+    Volumes(&'a Finding),
+    Metadata(FindingJson<'a>),
+}
+
+/// Checks a stopped server's volumes and metadata and, with `--repair`, repairs them.
+pub async fn fsck(
+    args: FsckArgs,
+    out: Output,
+    (random, clock): (SharedRandom, SharedClock),
+) -> Result<Exit, CommandError> {
     let dir = args.dir.as_deref().ok_or_else(|| CommandError::usage("give a directory or --cluster"))?;
     let store_error = |error: StoreError| unreadable(dir, format!("{:#}", anyhow::Error::new(error)));
     let recorded =
         recorded_directories(&RealDisk, dir).map_err(|error| unreadable(dir, format!("{error:#}")))?;
     let is_tiered = recorded.is_some();
-    let paths = recorded
-        .map_or_else(|| vec![dir.to_owned()], |tiers| tiers.into_iter().map(|dir| dir.path).collect());
+    let is_metadata_only =
+        ["master", "filer"].map(|role| dir.join(role).is_dir()).into_iter().filter(|has| *has).count() == 1
+            && !dir.join("volume").exists();
+    let paths = match recorded {
+        Some(tiers) => tiers.into_iter().map(|dir| dir.path).collect(),
+        None if is_metadata_only => Vec::new(),
+        None => vec![dir.to_owned()],
+    };
     // Lock all directories first, so that no server starts between two checks.
     let (mut directories, mut absent_reports) = (Vec::new(), Vec::new());
     for path in &paths {
@@ -42,6 +68,7 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
             None => directories.push(Directory::open(RealDisk::shared(), path).map_err(store_error)?),
         }
     }
+    let members = open_members(dir)?;
     let progress = Progress::new("checking");
     progress
         .expect(directories.iter().map(Directory::data_bytes).sum::<Result<u64, _>>().map_err(store_error)?);
@@ -49,26 +76,37 @@ pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
         directories.iter().map(|directory| directory.check(&|bytes| progress.advance(bytes))).collect();
     progress.finish();
     let mut reports = checked.map_err(store_error)?;
+    let mut members = members.into_iter().map(Member::check).collect::<Result<Vec<_>, _>>()?;
     if args.repair && !args.dry_run {
         // Ask for all confirmations before any repair, because a failed prompt reports that nothing was
         // changed.
         let answers = reports.iter().map(|report| confirm_inventory(report, args.yes));
         let answers = answers.collect::<Result<Vec<_>, _>>()?;
+        let losses = members.iter().map(|member| member.confirm_loss(args.yes));
+        let losses = losses.collect::<Result<Vec<_>, _>>()?;
+        for (member, _) in members.iter_mut().zip(losses).filter(|(_, is_accepted)| *is_accepted) {
+            member.accept_loss(random.as_ref(), clock.as_ref()).await?;
+        }
         for ((directory, report), inventory) in directories.iter().zip(&mut reports).zip(answers) {
             if report.all().any(|finding| finding.fix.is_some()) {
-                directory.repair(report, inventory, clock).map_err(store_error)?;
+                directory.repair(report, inventory, &clock).map_err(store_error)?;
             }
         }
     }
     reports.extend(absent_reports);
     let remaining_errors =
         reports.iter().flat_map(Report::all).filter(|finding| finding.is_error && !finding.fixed).count();
-    if !out.json() {
-        show(&reports, args, remaining_errors as u64, out)?;
-    } else if is_tiered {
-        out.value(&TieredReport { combined: merge_reports(dir, &reports), directories: &reports })?;
+    let remaining_errors = remaining_errors + members.iter().map(Checked::remaining_errors).sum::<usize>();
+    if out.json() {
+        out.value(&json_report(dir, &reports, &members, is_tiered))?;
     } else {
-        out.value(&merge_reports(dir, &reports))?;
+        let repair_label = if args.repair && !args.dry_run { "not repaired" } else { "--repair" };
+        reports.iter().try_for_each(|report| show_directory(report, repair_label, out))?;
+        members.iter().try_for_each(|member| member.show(repair_label, out))?;
+        match remaining_errors as u64 {
+            0 => out.line("no problems")?,
+            count => out.line(pluralize(count, "problem remains", "problems remain"))?,
+        }
     }
     Ok(if remaining_errors == 0 { Exit::Ok } else { Exit::Failed })
 }
@@ -95,16 +133,27 @@ fn report_if_empty(path: &Path) -> Option<Report> {
 }
 
 /// Combines the findings and volumes of all reports. The directory and ids come from the first.
-fn merge_reports(dir: &Path, reports: &[Report]) -> Report {
+fn json_report<'a>(
+    dir: &'a Path,
+    reports: &'a [Report],
+    members: &'a [Checked],
+    is_tiered: bool,
+) -> JsonReport<'a> {
     let first = reports.first();
-    let mut volumes: Vec<_> = reports.iter().flat_map(|report| report.volumes.clone()).collect();
+    let mut volumes: Vec<_> = reports.iter().flat_map(|report| &report.volumes).collect();
     volumes.sort_by_key(|volume| volume.id);
-    Report {
-        dir: first.map_or(dir, |first| &first.dir).to_owned(),
+    let metadata: Vec<_> = members.iter().map(Checked::to_json).collect();
+    let findings = reports.iter().flat_map(|report| &report.findings).map(AnyFinding::Volumes);
+    let metadata_findings =
+        metadata.iter().flat_map(|member| member.findings.clone()).map(AnyFinding::Metadata);
+    JsonReport {
+        dir: first.map_or(dir, |first| &first.dir),
         node: first.and_then(|first| first.node),
         cluster: first.and_then(|first| first.cluster),
-        findings: reports.iter().flat_map(|report| report.findings.clone()).collect(),
+        findings: findings.chain(metadata_findings).collect(),
         volumes,
+        directories: is_tiered.then_some(reports),
+        metadata,
     }
 }
 
@@ -126,18 +175,7 @@ fn confirm_inventory(report: &Report, yes: bool) -> Result<bool, CommandError> {
     )
 }
 
-fn show(reports: &[Report], args: &FsckArgs, remaining_errors: u64, out: Output) -> Result<(), CommandError> {
-    reports.iter().try_for_each(|report| show_directory(report, args, out))?;
-    match remaining_errors {
-        0 => out.line("no problems")?,
-        remaining_errors => {
-            out.line(format_args!("{}", pluralize(remaining_errors, "problem remains", "problems remain")))?
-        }
-    }
-    Ok(())
-}
-
-fn show_directory(report: &Report, args: &FsckArgs, out: Output) -> Result<(), CommandError> {
+fn show_directory(report: &Report, repair_label: &str, out: Output) -> Result<(), CommandError> {
     let server =
         report.node.map_or_else(|| "a server with a missing id".to_owned(), |node| format!("server {node}"));
     out.line(format_args!(
@@ -145,7 +183,6 @@ fn show_directory(report: &Report, args: &FsckArgs, out: Output) -> Result<(), C
         report.dir.display(),
         pluralize(report.volumes.len() as u64, "volume", "volumes")
     ))?;
-    let repair_label = if args.repair && !args.dry_run { "not repaired" } else { "--repair" };
     report.findings.iter().try_for_each(|finding| out.line(line(finding, repair_label)))?;
     for volume in &report.volumes {
         out.line(heading(volume))?;

@@ -7,6 +7,7 @@ mod errors;
 mod find_backup;
 mod force_recover;
 mod fsck;
+mod fsck_metadata;
 mod inspect;
 mod records;
 mod restore;

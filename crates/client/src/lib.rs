@@ -12,6 +12,7 @@ pub mod members;
 mod peers;
 pub mod remover;
 pub mod replicas;
+pub mod scrub;
 mod tasks;
 pub mod volume;
 pub mod writer;

@@ -113,10 +113,21 @@ async fn recover(
     let bootstrap = BootstrapRecord { id: GroupId(random.u128()), members: BTreeMap::new() };
     group_id_store.persist(&mut record, bootstrap).await.map_err(|error| raft_failed(group, &error))?;
     drop(record);
-    let voted_term = log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);
-    let term = voted_term.max(last.leader_id.term) + 1;
-    store.save_vote(&Vote::new(term, member.0)).await.map_err(failed)?;
     let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
+    append_recovery(&mut store, last, (*member, node), commands).await.map_err(failed)?;
+    Ok(survivor)
+}
+
+/// Votes for `member` in a new term, and appends `commands` and a membership of only `member` after `last`.
+pub(crate) async fn append_recovery(
+    store: &mut LogStore,
+    last: LogId,
+    (member, node): (MemberId, BasicNode),
+    commands: Vec<Bytes>,
+) -> Result<(), StorageError> {
+    let voted_term = store.log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);
+    let term = voted_term.max(last.leader_id.term) + 1;
+    store.save_vote(&Vote::new(term, member.0)).await?;
     let single_member =
         openraft::Membership::new(vec![BTreeSet::from([member.0])], BTreeMap::from([(member.0, node)]));
     let payloads = [EntryPayload::Normal(Batch::new(commands)), EntryPayload::Membership(single_member)];
@@ -127,7 +138,7 @@ async fn recover(
     // Sync each entry separately, so that a torn tail cannot contain the membership without the commands
     // before it.
     for entry in entries {
-        store.blocking_append([entry]).await.map_err(failed)?;
+        store.blocking_append([entry]).await?;
     }
-    Ok(survivor)
+    Ok(())
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use hay_common::disk::SharedDisk;
+use hay_common::disk::{Disk, SharedDisk};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
@@ -18,7 +18,7 @@ use crate::log::LogHandle;
 /// The file that holds the [`BootstrapRecord`]. Both file names are part of the on-disk format.
 pub(crate) const RECORD_FILE: &str = "formation";
 /// The file that holds the address at which another group was found.
-const CONFLICT_FILE: &str = "hindrance";
+pub(crate) const CONFLICT_FILE: &str = "hindrance";
 
 const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayForm.", version: 1 };
 const CONFLICT_FORMAT: FileFormat = FileFormat { magic: *b"hayHindr", version: 1 };
@@ -45,6 +45,23 @@ pub(crate) struct BootstrapRecord {
     pub(crate) id: GroupId,
     /// The initial voters and their addresses. Empty if this member joined later.
     pub(crate) members: BTreeMap<u64, String>,
+}
+
+/// Reads the bootstrap record in a member's directory. Blocks.
+pub(crate) fn read_record(
+    disk: &dyn Disk,
+    dir: &std::path::Path,
+) -> Result<Option<BootstrapRecord>, StartError> {
+    FILE_FORMAT.read(disk, &dir.join(RECORD_FILE))
+}
+
+/// Durably replaces the bootstrap record of a stopped member. Blocks.
+pub(crate) fn write_record(
+    disk: &dyn Disk,
+    dir: &std::path::Path,
+    record: &BootstrapRecord,
+) -> std::io::Result<()> {
+    FILE_FORMAT.publish(disk, &dir.join(RECORD_FILE), record)
 }
 
 /// A member's report of its own state.
@@ -88,7 +105,7 @@ impl GroupIdStore {
     /// Reads the bootstrap record and any recorded conflict. Blocks.
     pub(crate) fn open(disk: SharedDisk, dir: &std::path::Path, log: LogHandle) -> Result<Self, StartError> {
         let path = dir.join(RECORD_FILE);
-        let record: Option<BootstrapRecord> = FILE_FORMAT.read(disk.as_ref(), &path)?;
+        let record = read_record(disk.as_ref(), dir)?;
         let conflicting_peer = match record {
             None => CONFLICT_FORMAT.read(disk.as_ref(), &dir.join(CONFLICT_FILE))?,
             Some(_) => None,

@@ -11,13 +11,15 @@ use crate::checked_file::FileFormat;
 use crate::config::GroupConfig;
 use crate::error::StartError;
 
+pub(crate) const IDENTITY_FILE: &str = "identity";
+
 const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayGroup", version: 1 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Identity {
-    cluster: ClusterId,
-    group: String,
-    member: MemberId,
+pub(crate) struct Identity {
+    pub(crate) cluster: ClusterId,
+    pub(crate) group: String,
+    pub(crate) member: MemberId,
 }
 
 impl Identity {
@@ -26,9 +28,18 @@ impl Identity {
     }
 }
 
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, StartError> {
+    FILE_FORMAT.read(disk, &dir.join(IDENTITY_FILE))
+}
+
 /// The cluster id in the directory's identity file, or `None` if there is no such file.
 pub(crate) fn cluster(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterId>, StartError> {
-    Ok(FILE_FORMAT.read::<Identity>(disk, &dir.join("identity"))?.map(|identity| identity.cluster))
+    Ok(read(disk, dir)?.map(|identity| identity.cluster))
+}
+
+/// The member id in the directory's identity file, or `None` if there is no such file.
+pub(crate) fn member(disk: &dyn Disk, dir: &Path) -> Result<Option<MemberId>, StartError> {
+    Ok(read(disk, dir)?.map(|identity| identity.member))
 }
 
 /// Checks the directory's identity against `config` and returns the member id. A new directory gets the
@@ -38,7 +49,7 @@ pub(crate) fn check(
     config: &GroupConfig,
     generate_id: impl FnOnce() -> MemberId,
 ) -> Result<MemberId, StartError> {
-    let path = config.dir.join("identity");
+    let path = config.dir.join(IDENTITY_FILE);
     let found = FILE_FORMAT.read::<Identity>(disk, &path)?;
     let member = config.member.or(found.as_ref().map(|found| found.member)).unwrap_or_else(generate_id);
     let expected = Identity { cluster: config.cluster, group: config.name.clone(), member };
@@ -68,7 +79,7 @@ fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
         source,
     })?;
     let is_expected = |name: &Path| name == Path::new("lock") || name == Path::new("identity.new");
-    match names.iter().find(|name| !is_expected(name)) {
+    match names.iter().find(|name| !is_expected(name) && !crate::rejoin::is_own_file(name)) {
         None => Ok(()),
         Some(name) => Err(StartError::Corrupt {
             path: dir.to_owned(),

@@ -150,6 +150,16 @@ impl Client {
         self.json(Method::GET, &routes::check_contents(after)).await
     }
 
+    /// Returns the latest metadata scrub of each master. With `start`, begins a new one first.
+    pub async fn scrub_masters(&self, start: bool) -> Result<api::MetadataScrub, ApiError> {
+        self.json(if start { Method::POST } else { Method::GET }, routes::MASTERS_SCRUB).await
+    }
+
+    /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
+    pub async fn scrub_filers(&self, start: bool) -> Result<api::MetadataScrub, ApiError> {
+        self.json(if start { Method::POST } else { Method::GET }, routes::FILERS_SCRUB).await
+    }
+
     /// Unregisters a volume server, or with `dry_run` only identifies it.
     pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<api::ForgottenServer, ApiError> {
         self.json(Method::POST, &routes::forget_server(name, dry_run)).await

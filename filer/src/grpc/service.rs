@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, SessionId, VolumeId};
 use hay_common::model::Durability;
-use hay_consensus::grpc::{decode_members_change, encode_members, encode_members_changed};
+use hay_consensus::grpc::{decode_members_change, encode_members, encode_members_changed, scrub_members};
 use hay_metadata::action::Outcome;
 use hay_metadata::backups::{Backup, BackupsChange};
 use hay_metadata::caller::{Caller, TokenHash};
@@ -165,6 +165,14 @@ impl v1::filer_server::Filer for Filer {
             return Err(self.error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
         self.reply(self.core.totals().await.map(|totals| self.status(totals)))
+    }
+
+    async fn scrub_filers(
+        &self,
+        request: Request<v1::ScrubMembersRequest>,
+    ) -> Result<Response<v1::ScrubMembersReply>, Status> {
+        let Some(group) = self.group() else { return Ok(Response::new(v1::ScrubMembersReply::default())) };
+        self.reply(scrub_members(group, request.into_inner()).await)
     }
 
     async fn change_filers(
@@ -421,8 +429,6 @@ impl Filer {
             dedup_across_tenants: self.core.dedup_across_tenants,
             background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
             filers_problem: self.core.backend.problem().unwrap_or_default(),
-            metadata_warnings: Vec::new(),
-            metadata_scrubbed_ms: None,
             filers: encode_members(group),
         }
     }

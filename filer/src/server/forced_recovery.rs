@@ -17,6 +17,16 @@ use super::filer::StartError;
 use super::restored::restore_marker_rows;
 use crate::store::{self, Effort};
 
+/// The recovery that guards against the effects of lost commands. It protects the contents that were in use
+/// at the log time `since_ms` or later; 0 is always safe.
+pub fn forced_recovery<'a>(since_ms: u64, random: &'a dyn Random, clock: &dyn Clock) -> ForcedRecovery<'a> {
+    let (_, rows) = restore_marker_rows(since_ms, random, clock);
+    ForcedRecovery {
+        random,
+        commands: vec![encode(&Proposal { wall_ms: clock.wall_ms(), op: Op::Load { rows } })],
+    }
+}
+
 /// Makes the stopped filer in `dir` the only member of its group. `recovery` supplies randomness and the
 /// clock; without it, this is a dry run. The operation can be repeated.
 ///
@@ -42,9 +52,7 @@ pub async fn force_single_node(
         Some((random, clock)) => {
             let since_ms = reader.query(Effort::Small, |rows| log_time(rows).map_err(Refusal::from)).await;
             let since_ms = since_ms.map_err(|failure| failed(failure.message))?;
-            let (_, rows) = restore_marker_rows(since_ms, random, clock);
-            let commands = vec![encode(&Proposal { wall_ms: clock.wall_ms(), op: Op::Load { rows } })];
-            Some(ForcedRecovery { random, commands })
+            Some(forced_recovery(since_ms, random, clock))
         }
     };
     drop(reader);

@@ -36,7 +36,7 @@ mod volume_clients;
 pub use self::config::{CACHE_SIZE_MB_DEFAULT, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode};
 pub use self::conversion::{ConversionError, Progress, from_postgres, into_postgres};
 pub use self::filer::{Filer, StartError};
-pub use self::forced_recovery::force_single_node;
+pub use self::forced_recovery::{force_single_node, forced_recovery};
 pub(crate) use self::gc_status::GcStatus;
 pub use self::jobs::collector::CollectorConfig;
 pub use self::jobs::packer::PackerConfig;

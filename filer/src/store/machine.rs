@@ -1,10 +1,10 @@
 //! The Raft state machine. It applies a batch of commands as one atomic engine write.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_consensus::{StateError, StateMachine};
+use hay_consensus::{StateError, StateMachine, Verifier};
 use hay_namespace::apply::apply;
 use hay_namespace::command::{Op, Proposal, Reply};
 use hay_namespace::feed::query::DEPENDENCY_FAMILIES;
@@ -16,11 +16,13 @@ use hay_namespace::schema::values::{DecodeRowError, Row, STATE_VERSION, SessionR
 
 use super::cached_rows::{HotRows, WriterRows};
 use super::engine::bulk_load::{SortedRows, bulk_load, copy_rows};
-use super::engine::{Changes, Database, EngineError, PathIndexMode};
+use super::engine::{Changes, Database, EngineError, PathIndexMode, Unopened, corruption};
 use super::error::OpenStoreError;
 use super::format::check_format;
 use super::layout::{LayoutError, copy_database, sync_tree};
+use super::open::create_database;
 use super::shared::Shared;
+use super::verify::{SnapshotVerifier, snapshot_database};
 
 /// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
 /// differ between members.
@@ -31,6 +33,11 @@ pub(super) fn snapshot_subdir(mode: PathIndexMode) -> &'static str {
         PathIndexMode::RocksDb => "db",
         PathIndexMode::RocksDbPerTenant => "db-per-tenant",
     }
+}
+
+/// Returns the time at which an encoded command was proposed.
+pub fn command_time(command: &[u8]) -> Option<u64> {
+    Proposal::decode(command).ok().map(|proposal| proposal.wall_ms)
 }
 
 /// The single writer of the metadata.
@@ -55,23 +62,21 @@ impl Machine {
     }
 }
 
-fn engine_error(error: EngineError) -> StateError {
-    StateError::Engine(error)
+/// Converts an engine's error. Only this function decides that the state is corrupt.
+pub(super) fn engine_error(error: EngineError) -> StateError {
+    corruption(&error).map_or(StateError::Engine(error), StateError::Corrupt)
 }
 
 fn rows_error(error: RowsError) -> StateError {
     match error {
         RowsError::Decode(error) => decode_error(error),
-        RowsError::Contradiction(reason) => StateError::Corrupt(reason),
-        RowsError::Engine(source) => StateError::Engine(source),
+        RowsError::Engine(source) => engine_error(source),
+        RowsError::Contradiction(_) | RowsError::NotCached => StateError::Engine(error.into()),
         RowsError::Newer { active, supported } => StateError::NewerVersion {
             what: "the metadata state machine".to_owned(),
             found: u32::from(active),
             known: u32::from(supported),
         },
-        RowsError::NotCached => {
-            StateError::Corrupt("unexpected cache-only read in the metadata writer".to_owned())
-        }
     }
 }
 
@@ -82,7 +87,7 @@ fn decode_error(error: DecodeRowError) -> StateError {
             found: u32::from(found),
             known: u32::from(known),
         },
-        DecodeRowError::Damaged { .. } => StateError::Corrupt(error.to_string()),
+        DecodeRowError::Damaged { .. } => StateError::Engine(error.into()),
     }
 }
 
@@ -90,19 +95,31 @@ fn decode_error(error: DecodeRowError) -> StateError {
 /// newer release, not from corruption.
 fn command_error(error: DecodeRowError) -> StateError {
     match error {
-        DecodeRowError::Damaged { .. } => StateError::Corrupt(
-            "the log contains a command that this release does not support; upgrade this program".to_owned(),
+        DecodeRowError::Damaged { .. } => StateError::Engine(
+            "the log contains a command that this release does not support; upgrade this program".into(),
         ),
         newer => decode_error(newer),
     }
 }
 
-fn layout_error(error: LayoutError) -> StateError {
+pub(super) fn layout_error(error: LayoutError) -> StateError {
     match error {
         LayoutError::Io { operation, path, source } => {
             StateError::Io { what: format!("{operation} {}", path.display()), source }
         }
-        LayoutError::Corrupt { .. } | LayoutError::Lost { .. } => StateError::Corrupt(error.to_string()),
+        LayoutError::Corrupt { .. } | LayoutError::Lost { .. } => StateError::Engine(error.into()),
+    }
+}
+
+fn open_error(error: OpenStoreError) -> StateError {
+    match error {
+        OpenStoreError::Format { dir, found, known } => {
+            StateError::NewerVersion { what: dir.display().to_string(), found, known }
+        }
+        OpenStoreError::Layout(error) => layout_error(error),
+        OpenStoreError::Engine { source, .. } => engine_error(source),
+        OpenStoreError::Damaged { source, .. } => rows_error(source),
+        other => StateError::Engine(other.into()),
     }
 }
 
@@ -196,21 +213,12 @@ impl StateMachine for Machine {
         let number = old_number + 1;
         let target = shared.layout.state(number);
         let db = self.import_snapshot(dir, &target)?;
-        check_format(&db, &target).map_err(|error| match error {
-            OpenStoreError::Format { found, known, .. } => {
-                StateError::NewerVersion { what: target.display().to_string(), found, known }
-            }
-            other => StateError::Corrupt(other.to_string()),
-        })?;
+        check_format(&db, &target).map_err(open_error)?;
         active_version(&db.latest(), self.supported_version).map_err(rows_error)?;
         db.write(&Changes::from([(keys::applied(), Some(applied.to_vec()))])).map_err(engine_error)?;
         db.flush().map_err(engine_error)?;
         shared.layout.publish(shared.disk.as_ref(), number, shared.mode).map_err(layout_error)?;
-        shared.cache.invalidate_all();
-        let old = std::mem::replace(&mut *shared.db.write(), Arc::new(db));
-        shared.cache.enable();
-        shared.watches.wake_all();
-        *shared.number.lock() = number;
+        let old = self.replace_database(db, number);
         // Remove the old database now, because a lagging member receives snapshot after snapshot and would
         // fill its disk. If queries still read it, it stays until the next installation.
         if Arc::into_inner(old).map(drop).is_some()
@@ -220,9 +228,65 @@ impl StateMachine for Machine {
         }
         Ok(())
     }
+
+    fn verifier(&self) -> Arc<dyn Verifier> {
+        Arc::new(SnapshotVerifier)
+    }
+
+    fn check(&self) -> Result<(), StateError> {
+        self.shared.damage.lock().clone().map_or(Ok(()), |cause| Err(StateError::Corrupt(cause)))
+    }
+
+    fn quarantine(&mut self) -> Result<(), StateError> {
+        self.last_batch = None;
+        self.hot.clear();
+        let Shared { layout, disk, mode, blocks, .. } = &*self.shared;
+        let old_number = *self.shared.number.lock();
+        // Close the database first, because an engine finds its files by their paths.
+        let closed = Unopened("the metadata has been quarantined".to_owned());
+        drop(self.replace_database(Database::Unopened(closed), old_number));
+        // After a crash from here on, `current` names a missing database, and the recovery starts again.
+        for number in layout.states(disk.as_ref()).map_err(layout_error)? {
+            layout.quarantine(disk.as_ref(), number).map_err(layout_error)?;
+        }
+        let quarantined = layout.quarantined(disk.as_ref()).map_err(layout_error)?;
+        let number = quarantined.iter().map(|(number, _)| *number).fold(old_number, u64::max) + 1;
+        let db = create_database(layout, disk.as_ref(), number, *mode, blocks).map_err(open_error)?;
+        drop(self.replace_database(db, number));
+        Ok(())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let quarantined = self.shared.layout.quarantined(self.shared.disk.as_ref()).unwrap_or_default();
+        let warning = |(_, path): &(u64, PathBuf)| {
+            format!("{} holds a quarantined database; delete it when it is no longer needed", path.display())
+        };
+        quarantined.iter().map(warning).collect()
+    }
+
+    /// LevelDB and RocksDB only link their tables. The memory engine would otherwise replay its log.
+    fn command_time(&self) -> hay_consensus::CommandTime {
+        command_time
+    }
+
+    fn wants_final_snapshot(&self) -> bool {
+        true
+    }
 }
 
 impl Machine {
+    /// Makes `db` the database that commands and queries use, and returns the previous one.
+    fn replace_database(&self, db: Database, number: u64) -> Arc<Database> {
+        let shared = &self.shared;
+        shared.cache.invalidate_all();
+        let old = std::mem::replace(&mut *shared.db.write(), Arc::new(db));
+        shared.cache.enable();
+        shared.watches.wake_all();
+        *shared.number.lock() = number;
+        *shared.damage.lock() = None;
+        old
+    }
+
     /// Bulk-loads rows without commands, to build a state that commands would take hours to create. Each part
     /// must be in key order and must not overlap existing rows.
     ///
@@ -237,20 +301,15 @@ impl Machine {
     fn import_snapshot(&self, dir: &Path, target: &Path) -> Result<Database, StateError> {
         let shared = &self.shared;
         let open = || Database::open(shared.mode, target, &shared.blocks).map_err(engine_error);
-        let exists = |mode: &PathIndexMode| dir.join(snapshot_subdir(*mode)).exists();
-        match PathIndexMode::ALL.into_iter().find(exists) {
-            Some(mode) if mode != shared.mode => {
-                let source =
-                    Database::open_read_only(mode, &dir.join(snapshot_subdir(mode))).map_err(engine_error)?;
-                let db = open()?;
-                copy_rows(&source, &db, None, &mut |_| ()).map_err(rows_error)?;
-                Ok(db)
-            }
-            _ => {
-                copy_database(&dir.join(snapshot_subdir(shared.mode)), target).map_err(layout_error)?;
-                open()
-            }
+        let (mode, source) = snapshot_database(dir).map_err(engine_error)?;
+        if mode == shared.mode {
+            copy_database(&source, target).map_err(layout_error)?;
+            return open();
         }
+        let source = Database::open_read_only(mode, &source).map_err(engine_error)?;
+        let db = open()?;
+        copy_rows(&source, &db, None, &mut |_| ()).map_err(rows_error)?;
+        Ok(db)
     }
 }
 

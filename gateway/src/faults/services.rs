@@ -343,6 +343,9 @@ impl Filer for FakeServices {
     async fn permissions(&self, _: Request<v1::PermissionsRequest>) -> RpcResult<v1::PermissionsReply> {
         unimplemented_call()
     }
+    async fn scrub_filers(&self, _: Request<v1::ScrubMembersRequest>) -> RpcResult<v1::ScrubMembersReply> {
+        unimplemented_call()
+    }
     async fn change_filers(&self, _: Request<v1::ChangeMembersRequest>) -> RpcResult<v1::ChangeMembersReply> {
         unimplemented_call()
     }
@@ -530,6 +533,9 @@ impl Master for FakeServices {
         unimplemented_call()
     }
     async fn repair_volume(&self, _: Request<v1::RepairVolumeRequest>) -> RpcResult<v1::RepairVolumeReply> {
+        unimplemented_call()
+    }
+    async fn scrub_masters(&self, _: Request<v1::ScrubMembersRequest>) -> RpcResult<v1::ScrubMembersReply> {
         unimplemented_call()
     }
     async fn change_masters(

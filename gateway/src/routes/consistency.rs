@@ -1,19 +1,23 @@
-//! Paginated consistency checks between volumes and the filer's metadata, for administrators.
+//! Consistency checks of the volumes and the metadata, for administrators.
 
 use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::UnreadableCopy;
+use hay_client::scrub::MemberScrub;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use http::StatusCode;
 
-use super::admin::{find_volume, volume_id};
+use super::admin::{Group, find_volume, volume_id};
 use super::table::{AccessLevel, Operation, Parameter, handler};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::reply::{self, HttpError, Reply};
 use crate::request::query::Query;
+
+const MASTERS_SCRUB: &str = "/api/nfs/masters/scrub";
+const FILERS_SCRUB: &str = "/api/nfs/filers/scrub";
 
 pub(super) fn operations() -> Vec<Operation> {
     let from = Parameter::text("from", "The previous page's `next`.");
@@ -35,7 +39,42 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::ContentsCheck>(200)
             .summary("Checks that a page of referenced contents is readable.")
             .query([Parameter::text("after", "The previous page's `next`: a content hash.")]),
+        scrub_operation(Operation::post(MASTERS_SCRUB, "scrubMasters", AccessLevel::Administrator))
+            .handler(handler!(call => scrub(call.app, &call.caller, Group::Masters, true)))
+            .summary("Starts verifying the metadata of every master."),
+        scrub_operation(Operation::get(MASTERS_SCRUB, "getMastersScrub", AccessLevel::Administrator))
+            .handler(handler!(call => scrub(call.app, &call.caller, Group::Masters, false)))
+            .summary("Returns the progress or result of the masters' metadata scrub."),
+        scrub_operation(Operation::post(FILERS_SCRUB, "scrubFilers", AccessLevel::Administrator))
+            .handler(handler!(call => scrub(call.app, &call.caller, Group::Filers, true)))
+            .summary("Starts verifying the metadata of every filer."),
+        scrub_operation(Operation::get(FILERS_SCRUB, "getFilersScrub", AccessLevel::Administrator))
+            .handler(handler!(call => scrub(call.app, &call.caller, Group::Filers, false)))
+            .summary("Returns the progress or result of the filers' metadata scrub."),
     ]
+}
+
+fn scrub_operation(operation: Operation) -> Operation {
+    operation.json_response::<api::MetadataScrub>(200).errors([ErrorCode::PreconditionFailed])
+}
+
+/// Returns the latest metadata scrub of each member of `group`. With `start`, begins a new one first.
+async fn scrub(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    group: Group,
+    start: bool,
+) -> Result<Reply, HttpError> {
+    app.administrator(caller).await?;
+    let members = match group {
+        Group::Masters => app.deps.master.scrub_masters(start).await?,
+        Group::Filers => app.deps.filer.scrub_filers(start).await?,
+    };
+    let to_json = |MemberScrub { address, running, bytes, repaired, damage, error, skipped }| {
+        api::MemberScrub { address, running, bytes, repaired, damage, error, skipped }
+    };
+    let members = members.into_iter().map(to_json).collect();
+    Ok(reply::json(StatusCode::OK, &api::MetadataScrub { members }))
 }
 
 /// Checks a sealed volume's needles against the metadata, starting at `from=`. With `remove`, deletes the

@@ -56,6 +56,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerCheckVolume
         | Rpc::FilerCheckContents
         | Rpc::FilerBackups
+        | Rpc::FilerScrubFilers
         | Rpc::FilerReadBackup => &[Gateway],
         Rpc::FilerFilerStatus | Rpc::FilerChangeFilers => &[Gateway, Admin],
         // Registers the token that a filer writes to its directory. A filer could write it to the metadata
@@ -68,6 +69,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::MasterClusterStatus => &[Master, Gateway, VolumeServer, Filer, Admin],
         Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters
+        | Rpc::MasterScrubMasters
         | Rpc::MasterForgetServer
         | Rpc::MasterAdoptVolumes
         | Rpc::MasterCreateVolumes
@@ -130,6 +132,8 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
         | Rpc::FilerChangeFilers
+        | Rpc::FilerScrubFilers
+        | Rpc::MasterScrubMasters
         | Rpc::FilerBootstrap
         | Rpc::FilerCheckVolume
         | Rpc::FilerCheckContents

@@ -34,6 +34,8 @@ mod compression;
 #[cfg(test)]
 mod convert;
 #[cfg(test)]
+mod corruption;
+#[cfg(test)]
 mod counts;
 #[cfg(test)]
 mod dedup;
@@ -73,6 +75,8 @@ mod master_keys;
 mod matrix;
 #[cfg(test)]
 mod memory;
+#[cfg(test)]
+mod metadata_fsck;
 #[cfg(test)]
 mod namespaces;
 #[cfg(test)]

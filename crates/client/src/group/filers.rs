@@ -69,6 +69,14 @@ macro_rules! calls {
                 self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
             }
 
+            async fn scrub_filers(
+                &self,
+                request: Request<v1::ScrubMembersRequest>,
+            ) -> Result<Response<v1::ScrubMembersReply>, Status> {
+                let next_request = request_factory(request);
+                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.scrub_filers(next_request())).await
+            }
+
             async fn change_filers(
                 &self,
                 request: Request<v1::ChangeMembersRequest>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_common::clock::SharedClock;
-use hay_common::limits::{RAFT_CHANGE_TIMEOUT, VOLUME_CHANGE_WAIT};
+use hay_common::limits::{RAFT_CHANGE_TIMEOUT, RPC_TIMEOUT, VOLUME_CHANGE_WAIT};
 use hay_common::random::SharedRandom;
 use hay_proto::rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
 use hay_proto::v1::master_server::Master;
@@ -94,6 +94,14 @@ impl Master for Masters {
         // A retry returns the repair that is already running.
         let next_request = request_factory(request);
         self.0.call_round(|master| master.repair_volume(next_request())).await
+    }
+
+    async fn scrub_masters(
+        &self,
+        request: Request<hay_proto::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round_within(RPC_TIMEOUT, |master| master.scrub_masters(next_request())).await
     }
 
     async fn change_masters(

@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::addresses::ReplicaAddresses;
 use crate::grpc::master as grpc;
 use crate::members::{MembersChange, MembersChanged};
+use crate::scrub::MemberScrub;
 use lease::{Leases, Penalty};
 use locations::Locations;
 
@@ -138,6 +139,11 @@ impl MasterClient {
     /// writable if some of its servers have not replied yet.
     pub async fn seal_volume(&self, id: VolumeId, dry_run: bool) -> Result<VolumeInfo, Failure> {
         grpc::seal_volume(&self.0.master, id, dry_run).await
+    }
+
+    /// Returns the latest metadata scrub of each master. With `start`, begins a new one first.
+    pub async fn scrub_masters(&self, start: bool) -> Result<Vec<MemberScrub>, Failure> {
+        grpc::scrub_masters(&self.0.master, start).await
     }
 
     /// Promotes a learner to voter, or removes a master from the Raft group. `name` is an id or an address.

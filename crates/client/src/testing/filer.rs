@@ -317,6 +317,13 @@ impl Filer for FakeFiler {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn scrub_filers(
+        &self,
+        _: Request<hay_proto::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn change_filers(
         &self,
         _: Request<ChangeMembersRequest>,

@@ -243,6 +243,13 @@ impl Master for FakeMaster {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn scrub_masters(
+        &self,
+        _: Request<hay_proto::v1::ScrubMembersRequest>,
+    ) -> Result<Response<hay_proto::v1::ScrubMembersReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn change_masters(
         &self,
         _: Request<hay_proto::v1::ChangeMembersRequest>,

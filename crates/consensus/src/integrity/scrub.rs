@@ -89,6 +89,9 @@ impl Guardian {
         if self.is_simulated() {
             return Err(io_error("scrub", &self.health.dir)(io::ErrorKind::Unsupported.into()));
         }
+        if self.applier.applied_index().is_none() {
+            return Ok(());
+        }
         // The state is read through a snapshot that is not published, because the published one may be the
         // only intact source.
         let scratch = self.applier.scratch_snapshot().await?;

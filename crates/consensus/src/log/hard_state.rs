@@ -10,6 +10,8 @@ use crate::checked_file::FileFormat;
 use crate::error::StartError;
 use crate::types::{LogId, Vote};
 
+pub(crate) const STATE_FILE: &str = "state";
+
 const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayRaftS", version: 1 };
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +24,12 @@ pub(crate) struct HardState {
     pub(crate) truncating_from: Option<u64>,
 }
 
+impl HardState {
+    pub(crate) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Self, StartError> {
+        Ok(FILE_FORMAT.read(disk, &log_dir.join(STATE_FILE))?.unwrap_or_default())
+    }
+}
+
 /// The file that stores the hard state. Each change rewrites it, because votes, purges and truncations are
 /// rare.
 pub(crate) struct HardStateFile {
@@ -32,9 +40,8 @@ pub(crate) struct HardStateFile {
 
 impl HardStateFile {
     pub(crate) fn open(disk: SharedDisk, log_dir: &Path) -> Result<Self, StartError> {
-        let path = log_dir.join("state");
-        let state = FILE_FORMAT.read(disk.as_ref(), &path)?.unwrap_or_default();
-        Ok(Self { disk, path, state })
+        let state = HardState::read(disk.as_ref(), log_dir)?;
+        Ok(Self { disk, path: log_dir.join(STATE_FILE), state })
     }
 
     pub(crate) fn get(&self) -> &HardState {

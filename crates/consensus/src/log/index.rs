@@ -1,6 +1,7 @@
 //! In-memory index of the log: the disk location of each entry, and a cache of the newest entries.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::segment::Segment;
@@ -67,6 +68,14 @@ impl LogIndex {
     pub(crate) fn bytes(&self) -> u64 {
         let ends = self.slots.front().zip(self.slots.back());
         ends.map_or(0, |(first, last)| last.cumulative_bytes - first.cumulative_bytes)
+    }
+
+    /// Total size of the entries after `index`.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        match self.position(index).and_then(|at| self.slots.get(at)).zip(self.slots.back()) {
+            Some((slot, last)) => last.cumulative_bytes - slot.cumulative_bytes,
+            None => self.bytes(),
+        }
     }
 
     fn first(&self) -> Option<u64> {
@@ -138,6 +147,25 @@ impl LogIndex {
     /// The disk location of an entry, if it has been written.
     pub(crate) fn location(&self, index: u64) -> Option<Location> {
         self.position(index).and_then(|at| self.slots.get(at)).and_then(|slot| slot.location.clone())
+    }
+
+    /// The first written entries among `indexes` that share a segment and start within `bytes_max` of each
+    /// other.
+    pub(crate) fn written_run(&self, indexes: Range<u64>, bytes_max: u64) -> Vec<(LogId, Location)> {
+        let from = indexes.start.max(self.first().unwrap_or(u64::MAX));
+        let Some(first) = self.location(from) else { return Vec::new() };
+        let is_near = |location: &Location| {
+            location.segment.generation == first.segment.generation
+                && location.offset < first.offset + bytes_max
+        };
+        (from..indexes.end)
+            .map_while(|index| self.id(index).zip(self.location(index).filter(is_near)))
+            .collect()
+    }
+
+    /// The last entry that has been written or purged.
+    pub(crate) fn last_written(&self) -> Option<LogId> {
+        self.slots.iter().rev().find(|slot| slot.location.is_some()).map(|slot| slot.id).or(self.purged)
     }
 
     /// Whether the log still contains this entry.

@@ -39,6 +39,10 @@ fn encode_batch(batch: &Batch) -> Vec<u8> {
     data
 }
 
+pub(crate) fn is_membership(data: &[u8]) -> bool {
+    data.first() == Some(&MEMBERSHIP)
+}
+
 pub(crate) fn decode(mut data: Bytes) -> Result<EntryPayload<Types>, DecodeError> {
     let kind = data.try_get_u8().map_err(|_| DecodeError("no data"))?;
     match kind {

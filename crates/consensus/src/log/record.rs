@@ -104,9 +104,16 @@ impl Header {
         ParsedHeader::Header(header)
     }
 
-    /// Size of the record, including header and padding.
-    pub(crate) fn record_bytes(&self) -> u64 {
-        record_bytes(self.length as usize)
+    /// Whether `bytes`, which hold no valid header, start with the remains of one that carried `mark`.
+    pub(crate) fn is_damaged(bytes: &[u8], mark: u64) -> bool {
+        let Some(mut head) = bytes.first_chunk::<HEADER_BYTES>().copied() else { return false };
+        let Some(stored) = head.get_mut(8..16) else { return false };
+        if *stored == mark.to_le_bytes() {
+            return true;
+        }
+        // Perhaps only the mark is wrong. A record from the file's previous use fails this test.
+        stored.copy_from_slice(&mark.to_le_bytes());
+        Self::find(&head, mark) != ParsedHeader::Invalid
     }
 
     /// Whether `data` matches the header's length and checksum.

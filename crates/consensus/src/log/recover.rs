@@ -1,61 +1,91 @@
-//! Log recovery at startup. Repairs what a crash can leave behind and rejects any other damage as corruption.
+//! Log recovery at startup. Repairs what a crash can leave behind and damage that loses nothing, and rejects
+//! any other damage.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hay_common::disk::{SharedDisk, read_exact_at};
+use hay_common::disk::{Disk, OpenMode, SharedDisk, read_exact_at};
 use hay_common::limits::MIB;
 
-use super::hard_state::HardStateFile;
-use super::index::{Location, LogIndex};
+use super::assess::{Spot, Tail, Verdict};
+use super::cut::{self, CutFile, TORN_FILE};
+use super::end_mark::{END_MARK_FILE, EndMark};
+use super::hard_state::{HardStateFile, STATE_FILE};
+use super::index::LogIndex;
+use super::inspect::{Examined, cannot, examine};
 use super::prepare::{Preparer, SegmentSpec, prepare};
-use super::segment::{self, FIRST_RECORD, Name, Scan, Segment};
+use super::scan::Found;
+use super::segment::{self, FIRST_RECORD, Name, Segment};
+use super::verify::Notices;
 use super::writer::{LogConfig, LogHandle, RecoveredState};
+use crate::check::Finding;
+use crate::checked_file;
 use crate::error::StartError;
 use crate::limits::LOG_SEGMENT_BYTES_FIRST;
-use crate::types::LogId;
 
-struct ScannedSegment {
-    segment: Arc<Segment>,
-    scan: Scan,
+/// What to do if entries that were durable cannot be read and have no other copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnLoss {
+    Fail,
+    Cut,
 }
 
 /// Opens or creates the log in `config.dir` and starts its threads.
 pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, StartError> {
+    recover(config, disk, OnLoss::Fail)
+}
+
+/// Like [`open`], but cuts the log at the first lost entry. Until the [`EndMark`] is removed, [`open`]
+/// still reports a loss, so that a crash cannot skip the entries that the caller appends to guard against it.
+pub(crate) fn open_accepting_loss(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, StartError> {
+    recover(config, disk, OnLoss::Cut)
+}
+
+fn recover(config: LogConfig, disk: SharedDisk, on_loss: OnLoss) -> Result<LogHandle, StartError> {
     let dir = config.dir.clone();
-    let io_at = |what: &'static str, path: &Path| {
-        let path = path.to_owned();
-        move |source: io::Error| StartError::Io { what, path, source }
+    let failed = |what: &'static str| {
+        let dir = &dir;
+        move |source| cannot(what, dir, source)
     };
-    disk.create_dir_all(&dir).map_err(io_at("cannot create", &dir))?;
+    disk.create_dir_all(&dir).map_err(failed("cannot create"))?;
     if let Some(parent) = dir.parent() {
-        disk.sync_dir(parent).map_err(io_at("cannot sync", parent))?;
+        disk.sync_dir(parent).map_err(|source| cannot("cannot sync", parent, source))?;
     }
     // A rename by a killed process is visible but may not be durable. If a vote were relied on and then lost
     // in a power failure, the member could vote twice.
-    disk.sync_dir(&dir).map_err(io_at("cannot sync", &dir))?;
+    disk.sync_dir(&dir).map_err(failed("cannot sync"))?;
     let mut hard_state = HardStateFile::open(disk.clone(), &dir)?;
-    let (generations, spares) = list(&disk, &dir)?;
-    let mut max_generation = generations.iter().chain(spares.iter()).copied().max().unwrap_or(0);
-    let segments = generations
-        .iter()
-        .map(|generation| read(&disk, &config, *generation))
-        .collect::<Result<Vec<_>, _>>()?;
-
-    let recovered = reconstruct(&segments, &hard_state)?;
-    let mut spares: Vec<PathBuf> = spares.iter().map(|g| dir.join(segment::spare_name(*g))).collect();
-    let was_truncating = hard_state.get().truncating_from.is_some();
-    let retained = repair(&disk, &dir, &segments, &recovered, &mut spares, was_truncating)
-        .map_err(io_at("cannot recover the log in", &dir))?;
-    if was_truncating {
-        hard_state
-            .change(|state| state.truncating_from = None)
-            .map_err(io_at("cannot write the log's state in", &dir))?;
+    let examined = examine(&config, disk.as_ref(), *hard_state.get(), OpenMode::ReadWrite)?;
+    let tail = examined.assessment.tail.as_ref();
+    let loss = tail.filter(|tail| matches!(tail.verdict, Verdict::Lost | Verdict::Unbounded));
+    if let Some(tail) = loss.filter(|_| on_loss == OnLoss::Fail) {
+        return Err(examined.describe_tail(&config, tail).into_error());
     }
 
-    let mut live: Vec<Arc<Segment>> = retained.live;
-    let mut prepared = retained.prepared;
+    let spare_generations = tidy(disk.as_ref(), &dir).map_err(failed("cannot list"))?;
+    let generations = examined.segments.iter().map(|segment| segment.generation);
+    let mut max_generation = generations.chain(spare_generations.iter().copied()).max().unwrap_or(0);
+    let mut spares: Vec<PathBuf> =
+        spare_generations.iter().map(|g| dir.join(segment::spare_name(*g))).collect();
+    let mut repairs: Vec<String> = examined.repairable(&config).iter().map(Finding::to_string).collect();
+    repairs.iter().for_each(|damage| tracing::warn!(damage, "repairing the log"));
+    repairs.extend(checked_file::repair(disk.as_ref(), &dir.join(STATE_FILE))?);
+    if let Some(tail) = tail {
+        keep_tail(&config, disk.as_ref(), &examined, tail)
+            .map_err(failed("cannot save the log's tail in"))?;
+    }
+    if let Some(tail) = loss {
+        let end_index = tail.end_index.max(tail.gap.indexes.start + 2);
+        EndMark { end_index }.write(disk.as_ref(), &dir).map_err(failed("cannot write in"))?;
+    }
+    let retained = repair(&config, &mut hard_state, &examined, &mut spares)
+        .map_err(failed("cannot recover the log in"))?;
+    if loss.is_none() {
+        EndMark::remove(disk.as_ref(), &dir).map_err(failed("cannot write in"))?;
+    }
+
+    let RetainedSegments { mut live, mut prepared, end } = retained;
     if live.is_empty() {
         let first = match prepared.take() {
             Some(segment) => segment,
@@ -64,127 +94,51 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
                 let bytes = LOG_SEGMENT_BYTES_FIRST.min(config.segment_bytes);
                 let salt = config.random.u64();
                 let spec = SegmentSpec { generation: max_generation, salt, bytes, spare: None };
-                Arc::new(
-                    prepare(&disk, &dir, config.cluster, &spec)
-                        .map_err(io_at("cannot create a log segment in", &dir))?,
-                )
+                let created = prepare(&disk, &dir, config.cluster, &spec);
+                Arc::new(created.map_err(failed("cannot create a log segment in"))?)
             }
         };
         live.push(first);
     }
-    let index = LogIndex::new(hard_state.get().purged, recovered.locations);
+    let records = examined.assessment.records.iter();
+    let locations = records.filter_map(|record| Some((record.id, examined.location(record)?))).collect();
+    let index = LogIndex::new(hard_state.get().purged, locations);
+    let notices = Notices::new(&config, disk.as_ref(), repairs).map_err(failed("cannot list"))?;
     let preparer = Preparer::start(&config.name, disk.clone(), dir.clone(), config.cluster)
-        .map_err(io_at("cannot start a thread for", &dir))?;
-    let state = RecoveredState {
-        hard_state,
-        index,
-        live,
-        prepared,
-        spares,
-        end: retained.end,
-        max_generation,
-        committed: recovered.committed,
-    };
-    LogHandle::start(config, state, preparer, disk).map_err(io_at("cannot start a thread for", &dir))
+        .map_err(failed("cannot start a thread for"))?;
+    let committed = examined.assessment.committed;
+    let state =
+        RecoveredState { hard_state, index, live, prepared, spares, end, max_generation, committed, notices };
+    LogHandle::start(config, state, preparer, disk).map_err(failed("cannot start a thread for"))
 }
 
-/// Returns the sorted generations of the segments and of the spares. Deletes unfinished files.
-fn list(disk: &SharedDisk, dir: &Path) -> Result<(Vec<u64>, Vec<u64>), StartError> {
-    let io = |source| StartError::Io { what: "cannot list", path: dir.to_owned(), source };
-    let (mut live, mut spares) = (Vec::new(), Vec::new());
-    for name in disk.read_dir(dir).map_err(io)? {
+/// Deletes unfinished files, and returns the generations of the spares.
+fn tidy(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
+    let mut spares = Vec::new();
+    for name in disk.read_dir(dir)? {
+        let is_known = [STATE_FILE, END_MARK_FILE, TORN_FILE].iter().any(|known| name == Path::new(known));
         match segment::parse_name(&name) {
-            Name::Live(generation) => live.push(generation),
+            _ if is_known || CutFile::parse(dir, &name).is_some() => {}
+            Name::Live(_) => {}
             Name::Spare(generation) => spares.push(generation),
-            Name::Unfinished => disk.remove_file(&dir.join(&name)).map_err(io)?,
-            Name::Other if name == Path::new("state") => {}
-            Name::Other => {
-                tracing::warn!(path = %dir.join(&name).display(), "unknown file in log directory")
-            }
+            Name::Unfinished => disk.remove_file(&dir.join(&name))?,
+            Name::Other => tracing::warn!(path = %dir.join(&name).display(), "unknown file in log directory"),
         }
     }
-    live.sort_unstable();
-    spares.sort_unstable();
-    Ok((live, spares))
+    Ok(spares)
 }
 
-fn read(disk: &SharedDisk, config: &LogConfig, generation: u64) -> Result<ScannedSegment, StartError> {
-    let path = config.dir.join(segment::live_name(generation));
-    let (file, bytes) = segment::read_all(disk.as_ref(), &path).map_err(|source| StartError::Io {
-        what: "cannot read",
-        path: path.clone(),
-        source,
-    })?;
-    let salt = segment::check_header(&path, &bytes, config.cluster, generation)?;
-    let segment = Segment { generation, salt, file, path, capacity: bytes.len() as u64 };
-    let scan = segment::scan(&bytes, segment.record_tag());
-    Ok(ScannedSegment { segment: Arc::new(segment), scan })
-}
-
-/// The log as reconstructed from its segments.
-struct RecoveredLog {
-    locations: Vec<(LogId, Location)>,
-    /// The position in the segment list and the offset at which appends continue. `None` if no segment can be
-    /// continued.
-    active: Option<(usize, u64)>,
-    committed: Option<u64>,
-}
-
-/// Combines the segments' records into one log. Fails if there is a gap or corruption.
-fn reconstruct(segments: &[ScannedSegment], hard_state: &HardStateFile) -> Result<RecoveredLog, StartError> {
-    let purged = hard_state.get().purged.map(|id| id.index);
-    let truncate_from = hard_state.get().truncating_from.unwrap_or(u64::MAX);
-    let first = purged.map_or(0, |index| index + 1);
-    let mut expected = first;
-    let mut recovered = RecoveredLog { locations: Vec::new(), active: None, committed: None };
-    for (number, ScannedSegment { segment, scan }) in segments.iter().enumerate() {
-        let corrupt = |what: String| StartError::Corrupt { path: segment.path.clone(), what };
-        recovered.committed = recovered.committed.max(scan.committed);
-        for record in &scan.records {
-            if record.id.index >= truncate_from {
-                // A truncation was in progress. Ignore all records from here on, including those in later
-                // segments.
-                recovered.active = Some((number, record.offset));
-                return Ok(recovered);
-            }
-            if record.id.index >= first {
-                if record.id.index != expected {
-                    let what = format!("found entry {} instead of entry {expected}", record.id.index);
-                    return Err(corrupt(what));
-                }
-                let location =
-                    Location { segment: segment.clone(), offset: record.offset, length: record.length };
-                recovered.locations.push((record.id, location));
-                expected += 1;
-            }
+/// Saves the bytes that are about to be cut, and logs the cut.
+fn keep_tail(config: &LogConfig, disk: &dyn Disk, examined: &Examined, tail: &Tail) -> io::Result<()> {
+    let kept = cut::keep(disk, &config.dir, tail, &examined.segments);
+    let cause = examined.describe_tail(config, tail);
+    match tail.verdict {
+        // A full disk must not prevent the start after an ordinary crash.
+        Verdict::Torn => tracing::info!(%cause, is_kept = kept.is_ok(), "torn log tail discarded"),
+        Verdict::Uncertain | Verdict::Lost | Verdict::Unbounded => {
+            let kept = kept?;
+            tracing::warn!(%cause, kept = %kept.display(), "log cut; acknowledged writes may be lost");
         }
-        if !scan.records.is_empty() {
-            recovered.active = Some((number, scan.end));
-        }
-        check_end(segment, scan, expected >= truncate_from)?;
-    }
-    // Appending to a segment that ends below the purge position would leave a gap in its indexes.
-    let last = recovered
-        .active
-        .and_then(|(number, _)| segments.get(number))
-        .and_then(|scanned| scanned.scan.records.last());
-    if purged > last.map(|record| record.id.index) {
-        recovered.active = None;
-    }
-    Ok(recovered)
-}
-
-/// Rejects a newer record format, and damage below the durable offset, which cannot be a torn tail.
-fn check_end(segment: &Segment, scan: &Scan, truncated_here: bool) -> Result<(), StartError> {
-    if let Some(format) = scan.newer {
-        return Err(StartError::NewerVersion { path: segment.path.clone(), found: format.into(), known: 1 });
-    }
-    if scan.synced_after_end > scan.end && !truncated_here {
-        let what = format!(
-            "the record at byte {} is unreadable, although the first {} bytes were synced",
-            scan.end, scan.synced_after_end
-        );
-        return Err(StartError::Corrupt { path: segment.path.clone(), what });
     }
     Ok(())
 }
@@ -195,42 +149,65 @@ struct RetainedSegments {
     end: u64,
 }
 
-/// Zeroes a torn tail and turns segments without live entries into spares. These are the segments before the
-/// first entry and after the last, except one that can serve as the next segment.
+/// Makes the files match the assessment. An interrupted run is completed by the next one.
 fn repair(
-    disk: &SharedDisk,
-    dir: &Path,
-    segments: &[ScannedSegment],
-    recovered: &RecoveredLog,
+    config: &LogConfig,
+    hard_state: &mut HardStateFile,
+    examined: &Examined,
     spares: &mut Vec<PathBuf>,
-    was_truncating: bool,
 ) -> io::Result<RetainedSegments> {
-    let oldest = recovered.locations.first().map(|(_, location)| location.segment.generation);
-    let active =
-        recovered.active.and_then(|(number, end)| segments.get(number).map(|scanned| (scanned, end)));
-    let mut retained = RetainedSegments { live: Vec::new(), prepared: None, end: FIRST_RECORD };
+    let assessment = &examined.assessment;
+    for segment in &examined.corrected {
+        segment.rewrite_header(config.cluster)?;
+    }
+    if assessment.purged != hard_state.get().purged {
+        hard_state.change(|state| state.purged = assessment.purged)?;
+    }
+    let retained = recycle_unused(hard_state.disk(), &config.dir, examined, spares)?;
+    let active = assessment.active.and_then(|Spot { segment, offset }| {
+        Some((examined.segments.get(segment)?, examined.found.get(segment)?, offset))
+    });
+    if let Some((segment, found, end)) = active {
+        rewrite_tail(segment, found, end)?;
+    }
+    if hard_state.get().truncating_from.is_some() {
+        // Zeros written by a killed process may exist only in the page cache, so write them again. Once the
+        // truncation marker is cleared, old records that reappeared would count as corruption.
+        let prepared = retained.prepared.iter().map(|segment| (segment, FIRST_RECORD));
+        for (segment, end) in active.iter().map(|(segment, _, end)| (*segment, *end)).chain(prepared) {
+            segment.file.preallocate_zeros(end, segment.capacity)?;
+        }
+        hard_state.change(|state| state.truncating_from = None)?;
+    } else if let Some((segment, found, end)) = active {
+        let stale = found.iter().filter(|found| found.offset >= end);
+        if let Some(stale_end) = stale.map(|found| found.end).max() {
+            segment.file.preallocate_zeros(end, stale_end.min(segment.capacity))?;
+        }
+    }
+    Ok(retained)
+}
+
+/// Turns segments without live entries into spares. These are the segments before the first entry and after
+/// the last, except one that can serve as the next segment.
+fn recycle_unused(
+    disk: &dyn Disk,
+    dir: &Path,
+    examined: &Examined,
+    spares: &mut Vec<PathBuf>,
+) -> io::Result<RetainedSegments> {
+    let active = examined.assessment.active;
+    let oldest = examined.assessment.records.first().map(|record| record.at).or(active);
+    let end = active.map_or(FIRST_RECORD, |active| active.offset);
+    let mut retained = RetainedSegments { live: Vec::new(), prepared: None, end };
     let mut emptied = Vec::new();
-    for ScannedSegment { segment, scan } in segments {
-        match active {
-            Some((active, end)) if active.segment.generation == segment.generation => {
-                retained.end = end;
-                retained.live.push(segment.clone());
-            }
-            Some((active, _)) if segment.generation < active.segment.generation => {
-                if oldest.is_some_and(|oldest| segment.generation >= oldest) {
-                    retained.live.push(segment.clone());
-                } else {
-                    emptied.push(segment);
-                }
-            }
-            _ if scan.records.is_empty()
-                && scan.stale_end == scan.end
-                && segment.salt.is_some()
-                && retained.prepared.is_none() =>
-            {
-                retained.prepared = Some(segment.clone());
-            }
-            _ => emptied.push(segment),
+    for (number, (segment, found)) in examined.segments.iter().zip(&examined.found).enumerate() {
+        let is_after_end = active.is_none_or(|active| number > active.segment);
+        if !is_after_end && oldest.is_some_and(|oldest| number >= oldest.segment) {
+            retained.live.push(segment.clone());
+        } else if is_after_end && found.is_empty() && segment.salt.is_some() && retained.prepared.is_none() {
+            retained.prepared = Some(segment.clone());
+        } else {
+            emptied.push(segment);
         }
     }
     // Rename in reverse order, so that a crash cannot leave a gap.
@@ -242,33 +219,18 @@ fn repair(
     if !emptied.is_empty() {
         disk.sync_dir(dir)?;
     }
-    if let Some((active, end)) = active {
-        rewrite_tail(active, end)?;
-    }
-    if was_truncating {
-        // Zeros written by a killed process may exist only in the page cache, so write them again. Once the
-        // truncation marker is cleared, old records that reappeared would count as corruption.
-        let prepared = retained.prepared.iter().map(|segment| (segment, FIRST_RECORD));
-        for (segment, end) in active.iter().map(|(scanned, end)| (&scanned.segment, *end)).chain(prepared) {
-            segment.file.preallocate_zeros(end, segment.capacity)?;
-        }
-    } else if let Some((active, end)) = active
-        && active.scan.stale_end.max(active.scan.end) > end
-    {
-        tracing::info!(path = %active.segment.path.display(), at = end, "torn log tail discarded");
-        active.segment.file.preallocate_zeros(end, active.scan.stale_end.max(active.scan.end))?;
-    }
     Ok(retained)
 }
 
 /// Makes the log's tail durable by rewriting it in place before any new append. If a process died between
 /// write and sync, the tail is only in the page cache. If a sync failed, its pages are marked clean and no
 /// later sync writes them. In both cases the tail looks intact when read.
-fn rewrite_tail(active: &ScannedSegment, end: u64) -> io::Result<()> {
-    let Some(last) = active.scan.records.iter().rev().find(|record| record.offset < end) else {
+fn rewrite_tail(segment: &Segment, found: &[Found], end: u64) -> io::Result<()> {
+    let Some(last) = found.iter().rev().find(|found| found.offset < end).and_then(|found| found.header)
+    else {
         return Ok(());
     };
-    let file = active.segment.file.as_ref();
+    let file = segment.file.as_ref();
     let mut at = last.synced.clamp(FIRST_RECORD, end);
     let mut buffer = vec![0; MIB.min(usize::try_from(end - at).unwrap_or(MIB))];
     while at < end {

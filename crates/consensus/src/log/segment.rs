@@ -18,13 +18,10 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hay_common::disk::{Disk, DiskFile};
+use hay_common::disk::{Disk, DiskFile, OpenMode};
 use hay_common::ids::ClusterId;
 
 use crate::error::StartError;
-use crate::types::LogId;
-
-use super::record::{ALIGN, HEADER_BYTES, Header, ParsedHeader};
 
 /// Offset of the first record.
 pub(crate) const FIRST_RECORD: u64 = 64;
@@ -46,6 +43,12 @@ impl Segment {
     /// even if a salt repeats.
     pub(crate) fn record_tag(&self) -> u64 {
         self.salt.unwrap_or_default().wrapping_add(self.generation)
+    }
+
+    /// Durably overwrites a damaged header.
+    pub(crate) fn rewrite_header(&self, cluster: ClusterId) -> io::Result<()> {
+        self.file.write_all_at(&[IoSlice::new(&encode_header(cluster, self.generation, self.salt))], 0)?;
+        self.file.sync_data()
     }
 }
 
@@ -86,24 +89,65 @@ pub(crate) fn write_header(
     generation: u64,
     salt: u64,
 ) -> io::Result<()> {
+    file.write_all_at(&[IoSlice::new(&encode_header(cluster, generation, Some(salt)))], 0)
+}
+
+fn encode_header(cluster: ClusterId, generation: u64, salt: Option<u64>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(FIRST_RECORD as usize);
     bytes.extend_from_slice(&MAGIC);
-    bytes.extend_from_slice(&FORMAT.to_le_bytes());
+    bytes.extend_from_slice(&salt.map_or(1, |_| FORMAT).to_le_bytes());
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(cluster.as_bytes());
     bytes.extend_from_slice(&generation.to_le_bytes());
     // This checksum lets an older release distinguish a newer format from corruption.
     let crc = crc32c::crc32c(&bytes);
     bytes.extend_from_slice(&crc.to_le_bytes());
-    bytes.extend_from_slice(&salt.to_le_bytes());
-    let crc = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&crc.to_le_bytes());
+    if let Some(salt) = salt {
+        bytes.extend_from_slice(&salt.to_le_bytes());
+        let crc = crc32c::crc32c(&bytes);
+        bytes.extend_from_slice(&crc.to_le_bytes());
+    }
     bytes.resize(FIRST_RECORD as usize, 0);
-    file.write_all_at(&[IoSlice::new(&bytes)], 0)
+    bytes
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HeaderState {
+    Intact,
+    /// One byte is wrong, but the salt is known.
+    Corrected,
+    /// The salt is unknown, so no record can be recognized.
+    Unreadable,
+}
+
+/// Returns a segment's salt and the state of its header.
+pub(crate) fn read_header(
+    path: &Path,
+    bytes: &[u8],
+    cluster: ClusterId,
+    generation: u64,
+) -> Result<(Option<u64>, HeaderState), StartError> {
+    match check_header(path, bytes, cluster, generation) {
+        Ok(salt) => return Ok((salt, HeaderState::Intact)),
+        Err(StartError::Corrupt { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    // Everything but the salt is known, so look for the one valid header that differs in a single byte.
+    let stored = bytes.get(44..).and_then(<[u8]>::first_chunk).map_or(0, |salt| u64::from_le_bytes(*salt));
+    let changes = (0..8).flat_map(|byte| (1..=255u64).map(move |change| change << (8 * byte)));
+    let salts = changes.chain([0]).map(|change| Some(stored ^ change)).chain([None]);
+    let is_near = |salt: &Option<u64>| {
+        let header = encode_header(cluster, generation, *salt);
+        bytes.len() >= header.len() && header.iter().zip(bytes).filter(|(a, b)| a != b).count() == 1
+    };
+    Ok(match salts.filter(is_near).collect::<Vec<_>>().as_slice() {
+        [salt] => (*salt, HeaderState::Corrected),
+        _ => (None, HeaderState::Unreadable),
+    })
 }
 
 /// Validates a segment's header and returns its salt.
-pub(crate) fn check_header(
+fn check_header(
     path: &Path,
     bytes: &[u8],
     cluster: ClusterId,
@@ -143,88 +187,13 @@ fn read_salt(head: &[u8; 64]) -> Option<u64> {
     salt.filter(|_| rest.starts_with(&crc32c::crc32c(covered).to_le_bytes()))
 }
 
-/// The location of one entry within a segment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RecordInfo {
-    pub(crate) id: LogId,
-    pub(crate) offset: u64,
-    /// Length of the record's data, in bytes.
-    pub(crate) length: u32,
-    /// Bytes of the segment that were durable before this record was written.
-    pub(crate) synced: u64,
-}
-
-/// The result of scanning a segment.
-#[derive(Debug, Default)]
-pub(crate) struct Scan {
-    /// The intact records from the start of the segment, with consecutive indexes.
-    pub(crate) records: Vec<RecordInfo>,
-    /// The offset just past the last of those records.
-    pub(crate) end: u64,
-    /// The highest commit index stored in those records.
-    pub(crate) committed: Option<u64>,
-    /// The highest `synced` value in any header at or after `end`.
-    pub(crate) synced_after_end: u64,
-    /// The offset just past the last header at or after `end`, or `end` if there is none.
-    pub(crate) stale_end: u64,
-    /// The format of the record at `end`, if this program does not support it.
-    pub(crate) newer: Option<u16>,
-}
-
-/// Scans the records that carry `mark`. Never fails: the caller interprets the result together with the other
-/// segments.
-pub(crate) fn scan(bytes: &[u8], mark: u64) -> Scan {
-    let mut scan = Scan { end: FIRST_RECORD, ..Scan::default() };
-    while let Some(header) = intact_record(bytes, scan.end, mark, &mut scan.newer) {
-        if scan.records.last().is_some_and(|last| last.id.index.checked_add(1) != Some(header.index)) {
-            break;
-        }
-        let leader = openraft::CommittedLeaderId::new(header.term, header.leader);
-        scan.records.push(RecordInfo {
-            id: LogId::new(leader, header.index),
-            offset: scan.end,
-            length: header.length,
-            synced: header.synced,
-        });
-        scan.committed = scan.committed.max(header.committed);
-        scan.end += header.record_bytes();
-    }
-    scan_after_end(bytes, mark, &mut scan);
-    scan
-}
-
-fn intact_record(bytes: &[u8], at: u64, mark: u64, newer: &mut Option<u16>) -> Option<Header> {
-    let rest = bytes.get(usize::try_from(at).ok()?..)?;
-    match Header::find(rest, mark) {
-        ParsedHeader::Header(header) => {
-            let data = rest.get(HEADER_BYTES..HEADER_BYTES + header.length as usize)?;
-            header.matches_data(data).then_some(header)
-        }
-        ParsedHeader::Newer(format) => {
-            *newer = Some(format);
-            None
-        }
-        ParsedHeader::Invalid => None,
-    }
-}
-
-/// Searches for this segment's headers after the last intact record. They distinguish a torn tail from
-/// corruption, and must be erased before the next append.
-fn scan_after_end(bytes: &[u8], mark: u64, scan: &mut Scan) {
-    scan.stale_end = scan.end;
-    let mut at = scan.end as usize;
-    while let Some(rest) = bytes.get(at..).filter(|rest| rest.len() >= HEADER_BYTES) {
-        if let ParsedHeader::Header(header) = Header::find(rest, mark) {
-            scan.synced_after_end = scan.synced_after_end.max(header.synced);
-            scan.stale_end = (at + HEADER_BYTES) as u64;
-        }
-        at += ALIGN;
-    }
-}
-
 /// Opens an existing segment and reads all of it.
-pub(crate) fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
-    let file = disk.open(path, hay_common::disk::OpenMode::ReadWrite)?;
+pub(crate) fn read_all(
+    disk: &dyn Disk,
+    path: &Path,
+    mode: OpenMode,
+) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
+    let file = disk.open(path, mode)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];
     hay_common::disk::read_exact_at(file.as_ref(), &mut bytes, 0)?;

@@ -16,6 +16,7 @@ use super::payload;
 use super::record::{HEADER_BYTES, Header, ParsedHeader};
 use super::writer::{LogHandle, NewRecord, Request, stopped};
 use crate::apply::ApplyProgress;
+use crate::integrity::Part;
 use crate::limits::{LOG_RECORD_BYTES_MAX, REPLICATION_MESSAGE_BYTES_MAX};
 use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
@@ -57,28 +58,43 @@ fn read_blocking(log: &LogHandle, located: Vec<Located>) -> Result<Vec<Entry>, (
                 // The entry was purged or truncated concurrently and its segment reused. A missing entry is
                 // not an error.
                 Err(_) if !log.shared.index.lock().contains_entry(id) => break,
-                Err(error) => return Err((id, error)),
+                Err(error) => {
+                    if let (io::ErrorKind::InvalidData, Some(health)) =
+                        (error.kind(), log.shared.health.get())
+                    {
+                        health.report(Part::Log, error.to_string());
+                    }
+                    return Err((id, error));
+                }
             },
         }
     }
     Ok(entries)
 }
 
-fn read_entry(id: LogId, location: &Location) -> io::Result<Entry> {
-    let corrupt = |what: &str| {
-        let path = location.segment.path.display();
-        io::Error::new(io::ErrorKind::InvalidData, format!("{path} at byte {}: {what}", location.offset))
-    };
+pub(super) fn read_entry(id: LogId, location: &Location) -> io::Result<Entry> {
     let mut bytes = vec![0; HEADER_BYTES + location.length as usize];
     read_exact_at(location.segment.file.as_ref(), &mut bytes, location.offset)?;
-    let ParsedHeader::Header(header) = Header::find(&bytes, location.segment.record_tag()) else {
+    decode_entry(id, location, &bytes.into())
+}
+
+/// Verifies and decodes the record that was read from `location`.
+pub(super) fn decode_entry(id: LogId, location: &Location, bytes: &Bytes) -> io::Result<Entry> {
+    let corrupt = |what: &str| {
+        let (path, offset) = (location.segment.path.display(), location.offset);
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{path} at byte {offset}, entry {}: {what}", id.index),
+        )
+    };
+    let ParsedHeader::Header(header) = Header::find(bytes, location.segment.record_tag()) else {
         return Err(corrupt("invalid record header"));
     };
     let leader = id.leader_id;
     if (header.index, header.term, header.leader) != (id.index, leader.term, leader.node_id) {
         return Err(corrupt("the record belongs to another entry"));
     }
-    let data = Bytes::from(bytes).slice(HEADER_BYTES..);
+    let data = bytes.slice(HEADER_BYTES..);
     if !header.matches_data(&data) {
         return Err(corrupt("record checksum mismatch"));
     }

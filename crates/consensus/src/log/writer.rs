@@ -17,13 +17,16 @@ use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::end_mark::EndMark;
 use super::hard_state::{HardState, HardStateFile};
 use super::index::{Location, LogIndex};
 use super::prepare::{Preparer, SegmentSpec};
 use super::record::{HEADER_BYTES, Header, record_bytes};
 use super::segment::{self, FIRST_RECORD, Segment};
+use super::verify::Notices;
 use crate::disk_space::DiskSpace;
 use crate::limits::LOG_SEGMENTS_SPARE;
+use crate::machine::CommandTime;
 use crate::types::{LogId, Types, Vote};
 
 /// Configuration of the log.
@@ -35,6 +38,9 @@ pub(crate) struct LogConfig {
     pub(crate) durability: Durability,
     /// Source of the segment salts.
     pub(crate) random: SharedRandom,
+    /// The last entry that an intact state or snapshot contains. Damage up to it loses nothing, and is purged.
+    pub(crate) applied: Option<LogId>,
+    pub(crate) command_time: CommandTime,
 }
 
 /// Totals since startup.
@@ -56,6 +62,7 @@ pub(crate) struct RecoveredState {
     pub(crate) end: u64,
     pub(crate) max_generation: u64,
     pub(crate) committed: Option<u64>,
+    pub(crate) notices: Notices,
 }
 
 /// State shared by readers, openraft and the writer thread.
@@ -71,7 +78,10 @@ pub(crate) struct Shared {
     /// other members.
     pub(crate) is_alone: AtomicBool,
     pub(crate) counters: LogCounters,
+    pub(crate) notices: Notices,
     pub(crate) disk_space: Arc<DiskSpace>,
+    /// Receives reports of corrupt records. Unset in offline use.
+    pub(crate) health: std::sync::OnceLock<Arc<crate::integrity::Health>>,
 }
 
 /// An encoded payload to write, and its entry's id.
@@ -87,6 +97,11 @@ pub(crate) enum Request {
     Purge(LogId, oneshot::Sender<io::Result<()>>),
     /// Syncs pending appends. Used when appends do not wait for a sync.
     Sync,
+    /// Replaces a damaged hard state with the one in memory.
+    RewriteState,
+    /// Replaces the damaged header of the segment with this generation.
+    RewriteHeader(u64),
+    /// Syncs the log and marks its end.
     Stop,
 }
 
@@ -113,7 +128,9 @@ impl LogHandle {
             committed: Mutex::new(committed),
             is_alone: AtomicBool::new(false),
             counters: LogCounters::default(),
+            notices: recovered.notices,
             disk_space: Arc::default(),
+            health: std::sync::OnceLock::new(),
         });
         let name = format!("{}-log", config.name);
         let group = || config.name.clone();
@@ -208,12 +225,31 @@ impl Writer {
                 // A failure is recorded and returned by the next append.
                 let _ = self.run_unless_failed(Self::sync);
             }
+            Request::RewriteState => {
+                let _ = self.run_unless_failed(|writer| writer.update_hard_state(|_| ()));
+            }
+            Request::RewriteHeader(generation) => {
+                let _ = self.run_unless_failed(|writer| {
+                    let segment = writer.live.iter().find(|segment| segment.generation == generation);
+                    segment.map_or(Ok(()), |segment| segment.rewrite_header(writer.config.cluster))
+                });
+            }
             Request::Stop => {
-                let _ = self.run_unless_failed(Self::sync);
+                if self.run_unless_failed(Self::sync).is_ok() {
+                    self.mark_end();
+                }
                 return ControlFlow::Break(());
             }
         }
         ControlFlow::Continue(())
+    }
+
+    /// Records where the synced log ends. If that fails, the next start treats the stop as a crash.
+    fn mark_end(&self) {
+        let end_index = self.shared.index.lock().last_written().map_or(0, |id| id.index + 1);
+        if let Err(error) = (EndMark { end_index }).write(self.hard_state.disk(), &self.config.dir) {
+            tracing::warn!(dir = %self.config.dir.display(), %error, "cannot mark the end of the log");
+        }
     }
 
     fn run_unless_failed(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
@@ -400,6 +436,8 @@ impl Writer {
     fn truncate(&mut self, index: u64) -> io::Result<()> {
         let Some(location) = self.shared.index.lock().location(index) else { return Ok(()) };
         self.update_hard_state(|state| state.truncating_from = Some(index))?;
+        // Readers must stop finding the entries before their records are zeroed, which would look like damage.
+        self.shared.index.lock().truncate(index);
         let mut dirty_end = self.end;
         while let Some(last) = self.live.back()
             && last.generation > location.segment.generation
@@ -413,7 +451,6 @@ impl Writer {
         location.segment.file.preallocate_zeros(location.offset, dirty_end)?;
         self.end = location.offset;
         self.synced = location.offset;
-        self.shared.index.lock().truncate(index);
         self.update_hard_state(|state| state.truncating_from = None)?;
         self.trim_spares();
         Ok(())

@@ -239,6 +239,13 @@ impl Filer for FakeService {
         Ok(Response::new(PermissionsReply::default()))
     }
 
+    async fn scrub_filers(
+        &self,
+        _: Request<crate::v1::ScrubMembersRequest>,
+    ) -> Result<Response<crate::v1::ScrubMembersReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn change_filers(
         &self,
         request: Request<ChangeMembersRequest>,

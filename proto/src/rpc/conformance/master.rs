@@ -97,6 +97,13 @@ impl Master for FakeService {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn scrub_masters(
+        &self,
+        _: Request<crate::v1::ScrubMembersRequest>,
+    ) -> Result<Response<crate::v1::ScrubMembersReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn change_masters(
         &self,
         _: Request<crate::v1::ChangeMembersRequest>,

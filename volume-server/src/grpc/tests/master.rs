@@ -138,6 +138,13 @@ impl Master for TestMaster {
         Err(Status::unimplemented("not used in these tests"))
     }
 
+    async fn scrub_masters(
+        &self,
+        _: Request<v1::ScrubMembersRequest>,
+    ) -> Result<Response<v1::ScrubMembersReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn change_masters(
         &self,
         _: Request<v1::ChangeMembersRequest>,

@@ -1,19 +1,22 @@
-//! Fuzzes the segment scan with damaged bytes, with both valid and invalid checksums.
+//! Fuzzes the segment scan and its assessment with damaged bytes, with both valid and invalid checksums.
 
 use bytes::Bytes;
 use hay_simulated_disk::{Choices, damage, each_seed};
 
 use super::entry;
+use crate::log::assess::{Assessment, Evidence, Verdict, assess};
+use crate::log::end_mark::EndMark;
+use crate::log::hard_state::HardState;
 use crate::log::payload;
 use crate::log::record::{ALIGN, HEADER_BYTES, Header};
-use crate::log::segment::{FIRST_RECORD, scan};
+use crate::log::scan::scan;
+use crate::log::segment::FIRST_RECORD;
 
 const MARK: u64 = 3;
 
-fn segment(choices: &mut Choices) -> Vec<u8> {
+fn segment(indexes: std::ops::Range<u64>, choices: &mut Choices) -> Vec<u8> {
     let mut bytes = vec![0; FIRST_RECORD as usize];
-    let first = u64::from(choices.below(1000));
-    for index in first..first + u64::from(choices.below(12)) {
+    for index in indexes {
         let data = payload::encode(&entry(3, index, choices.below(300) as usize).payload).unwrap();
         let header = Header {
             mark: MARK,
@@ -50,36 +53,45 @@ fn fix_checksums(bytes: &mut [u8]) {
     }
 }
 
-/// Asserts that the scanned entries are consecutive, intact and within the file.
-fn assert_scan_is_valid(bytes: &[u8]) {
-    let found = scan(bytes, MARK);
-    let end_max = (bytes.len() as u64).next_multiple_of(ALIGN as u64).max(FIRST_RECORD);
-    assert!((FIRST_RECORD..=end_max).contains(&found.end) && found.stale_end >= found.end, "{found:?}");
-    let mut previous_index: Option<u64> = None;
-    for record in &found.records {
-        assert!(
-            previous_index
-                .is_none_or(|previous_index| previous_index.checked_add(1) == Some(record.id.index)),
-            "{found:?}"
-        );
-        previous_index = Some(record.id.index);
-        let data = &bytes[record.offset as usize + HEADER_BYTES..][..record.length as usize];
+/// Scans and assesses `bytes`. Asserts that the accepted entries are consecutive, intact and continue the
+/// state, and returns the result.
+fn assert_assessment_is_valid(bytes: &[u8], evidence: Evidence) -> Option<Assessment> {
+    let assessment = assess(&[scan(bytes, MARK).ok()?], evidence);
+    assert!(assessment.purged <= evidence.state.purged.max(evidence.applied), "{assessment:?}");
+    let first = assessment.purged.map_or(0, |id| id.index + 1);
+    for (record, index) in assessment.records.iter().zip(first..) {
+        assert_eq!(record.id.index, index, "{assessment:?}");
+        let data = &bytes[record.at.offset as usize + HEADER_BYTES..][..record.length as usize];
         if let Ok(payload) = payload::decode(Bytes::copy_from_slice(data)) {
             let reencoded = payload::encode(&payload).unwrap();
             assert_eq!(payload::decode(reencoded.into()).unwrap(), payload);
         }
     }
+    Some(assessment)
 }
 
 #[test]
-fn scan_of_corrupt_segment_yields_only_valid_entries() {
+fn corrupt_segment_yields_only_valid_entries_and_no_silent_loss() {
     each_seed(5000, |choices| {
-        let mut bytes = segment(choices);
-        assert_scan_is_valid(&bytes);
+        let (first, count) = (1 + u64::from(choices.below(1000)), choices.below(12));
+        let end_index = first + u64::from(count);
+        let mut bytes = segment(first..end_index, choices);
+        let id = |index| Some(entry(3, index, 0).log_id);
+        let evidence = Evidence {
+            state: HardState { purged: id(first - 1), ..HardState::default() },
+            end_mark: choices.flip().then_some(EndMark { end_index }),
+            applied: id(first - 1 + u64::from(choices.below(count + 1))),
+        };
+        let intact = assert_assessment_is_valid(&bytes, evidence).unwrap();
+        assert!(intact.records.len() == count as usize && intact.tail.is_none() && intact.covered.is_empty());
         damage(&mut bytes, choices);
         if choices.flip() {
             fix_checksums(&mut bytes);
         }
-        assert_scan_is_valid(&bytes);
+        let Some(damaged) = assert_assessment_is_valid(&bytes, evidence) else { return };
+        let last = damaged.records.last().map(|record| record.id).or(damaged.purged).unwrap();
+        if evidence.end_mark.is_some() && last.index + 1 < end_index {
+            assert_eq!(damaged.tail.map(|tail| tail.verdict), Some(Verdict::Lost));
+        }
     });
 }

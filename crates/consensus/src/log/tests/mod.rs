@@ -1,5 +1,6 @@
 //! Tests of the log alone: random operations checked against a model, with restarts and crashes.
 
+mod damage;
 mod forged;
 mod fuzz;
 mod power;
@@ -30,6 +31,8 @@ fn log_config(dir: &Path) -> LogConfig {
         segment_bytes: 2048,
         durability: Durability::Sync,
         random: SystemRandom::shared().unwrap(),
+        applied: None,
+        command_time: |_| None,
     }
 }
 
@@ -365,7 +368,8 @@ async fn failed_preallocation_is_retried() {
     }
     log.log.stop();
     let names = std::fs::read_dir(dir.path().join("log")).unwrap();
-    let unfinished = names.filter(|e| e.as_ref().unwrap().file_name().to_string_lossy().ends_with(".new"));
+    let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let unfinished = names.filter(|name| name.starts_with("log-") && name.ends_with(".new"));
     assert_eq!(unfinished.count(), 0, "unfinished segments are removed");
     let mut log = store(dir.path(), RealDisk::shared());
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 5);

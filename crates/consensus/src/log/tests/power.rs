@@ -68,6 +68,32 @@ fn check_recovery(image: Image, valid_states: &ValidStates, round: u64) -> Survi
     survival
 }
 
+/// The end mark must never claim entries that are not durable, nor outlast entries that are truncated later.
+#[test]
+fn power_loss_around_a_clean_stop_is_not_corruption() {
+    let disk = SimulatedDisk::new(Choices::first());
+    let entries: Vec<Entry> = (0..4).map(|index| entry(1, index, 300)).collect();
+    run(&disk, async |log| {
+        log.blocking_append(entries.clone()).await.unwrap();
+        disk.record();
+        log.log.stop();
+    });
+    run(&disk, async |log| log.truncate(entries[2].log_id).await.unwrap());
+    let mut lengths = BTreeSet::new();
+    for moment in disk.take_snapshots() {
+        explore(RECOVERY_CRASH_STATES_MAX, |choices| {
+            let disk = SimulatedDisk::with(moment.image.after_power_loss(choices), Choices::first());
+            let found = run(&disk, async |log| {
+                assert!(log.log.warnings().is_empty());
+                log.try_get_log_entries(..).await.unwrap()
+            });
+            assert!(entries.starts_with(&found));
+            lengths.insert(found.len());
+        });
+    }
+    assert_eq!(lengths, BTreeSet::from([2, 4]));
+}
+
 #[test]
 fn power_loss_keeps_acknowledged_changes() {
     let disk = SimulatedDisk::new(Choices::first());

@@ -1,0 +1,134 @@
+//! The part of `hay fsck --cluster` that scrubs the metadata of every master and filer.
+
+use hay_api::{MemberScrub, MetadataScrub};
+use hay_command::{CommandError, Context};
+use hay_common::error::ErrorCode;
+use hay_common::units::format_bytes;
+use hay_http_client::ApiError;
+use serde::Serialize;
+
+use super::display::text;
+use crate::limits::METADATA_SCRUB_POLL_INTERVAL;
+
+/// The result of one server's scrub, or of a whole group's if the call failed.
+#[derive(Debug, Serialize)]
+pub(super) struct Scrubbed {
+    role: &'static str,
+    #[serde(flatten)]
+    scrub: MemberScrub,
+}
+
+impl Scrubbed {
+    pub(super) fn is_damaged(&self) -> bool {
+        self.scrub.damage.is_some()
+    }
+
+    pub(super) fn has_problem(&self) -> bool {
+        self.is_damaged() || self.scrub.error.is_some()
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        let MemberScrub { address, bytes, repaired, damage, error, skipped, .. } = &self.scrub;
+        let outcome = match (damage, error, skipped) {
+            (Some(damage), ..) => format!("DAMAGED: {}", text(damage)),
+            (None, Some(error), _) => format!("not fully checked: {}", text(error)),
+            (None, None, Some(reason)) => format!("skipped: {}", text(reason)),
+            (None, None, None) => format!("{} verified", format_bytes(*bytes)),
+        };
+        let server = format!("{} {}", self.role, text(address));
+        let repairs = repaired.iter().map(|repair| format!("  repaired: {}", text(repair)));
+        [format!("metadata of {}: {outcome}", server.trim_end())].into_iter().chain(repairs).collect()
+    }
+}
+
+/// Scrubs the masters and then the filers. Stops at damage, because a damaged server restarts.
+pub(super) async fn scrub_metadata(context: &Context) -> Result<Vec<Scrubbed>, CommandError> {
+    let mut all = scrub_group("master", async |start| context.client.scrub_masters(start).await).await?;
+    if !all.iter().any(Scrubbed::is_damaged) {
+        all.extend(scrub_group("filer", async |start| context.client.scrub_filers(start).await).await?);
+    }
+    Ok(all)
+}
+
+async fn scrub_group(
+    role: &'static str,
+    call: impl AsyncFn(bool) -> Result<MetadataScrub, ApiError>,
+) -> Result<Vec<Scrubbed>, CommandError> {
+    // A member that finds damage restarts and forgets its result, so keep the first one of each.
+    let mut finished: Vec<MemberScrub> = Vec::new();
+    let mut start = true;
+    loop {
+        let members = match call(start).await {
+            Ok(reply) => reply.members,
+            Err(error) => vec![failed_call(error, start)?],
+        };
+        let mut is_running = false;
+        for member in members {
+            let is_known = finished.iter().any(|known| known.address == member.address);
+            is_running |= member.running && !is_known;
+            finished.extend((!member.running && !is_known).then_some(member));
+        }
+        if !is_running {
+            return Ok(finished.into_iter().map(|scrub| Scrubbed { role, scrub }).collect());
+        }
+        start = false;
+        tokio::time::sleep(METADATA_SCRUB_POLL_INTERVAL).await;
+    }
+}
+
+/// The result that stands for a whole group after a failed call.
+fn failed_call(error: ApiError, is_first: bool) -> Result<MemberScrub, CommandError> {
+    let is_unsupported = matches!(error, ApiError::Server { status: 404 | 405, .. })
+        || error.code() == Some(ErrorCode::PreconditionFailed);
+    if is_unsupported {
+        let skipped = Some("a server runs an older release, which cannot scrub metadata".to_owned());
+        return Ok(MemberScrub { skipped, ..MemberScrub::default() });
+    }
+    let error = CommandError::from(error);
+    match error.exit {
+        hay_command::Exit::Denied => Err(error),
+        _ if is_first && error.is_fatal() => Err(error),
+        _ => Ok(MemberScrub { error: Some(error.message), ..MemberScrub::default() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(address: &str, running: bool, damage: Option<&str>) -> MemberScrub {
+        let damage = damage.map(str::to_owned);
+        MemberScrub { address: address.to_owned(), running, damage, ..MemberScrub::default() }
+    }
+
+    #[tokio::test]
+    async fn damage_is_remembered_while_other_members_finish() {
+        let call = async |start| {
+            let damage = Some("bad block").filter(|_| start);
+            Ok(MetadataScrub { members: vec![member("a:1", false, damage), member("b:1", start, None)] })
+        };
+        let results = scrub_group("filer", call).await.unwrap();
+        let lines: Vec<String> = results.iter().flat_map(Scrubbed::lines).collect();
+        assert_eq!(
+            lines,
+            ["metadata of filer a:1: DAMAGED: bad block", "metadata of filer b:1: 0 B verified"]
+        );
+    }
+
+    #[tokio::test]
+    async fn older_servers_are_skipped_but_failures_are_problems() {
+        let cases = [
+            (404, ErrorCode::NotFound, false),
+            (412, ErrorCode::PreconditionFailed, false),
+            (503, ErrorCode::Unavailable, true),
+        ];
+        for (status, code, has_problem) in cases {
+            let call = async |_| Err(ApiError::Server { status, code: Some(code), message: "no".to_owned() });
+            let results = scrub_group("master", call).await.unwrap();
+            assert_eq!(
+                (results[0].has_problem(), results[0].scrub.skipped.is_none()),
+                (has_problem, has_problem)
+            );
+        }
+    }
+}
