@@ -78,6 +78,16 @@ pub const CHARGING_THROTTLE_FACTOR: u32 = 4;
 pub const CHARGING_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
+/// Maximum size of a database that is read in full at every start.
+pub const VERIFY_AT_OPEN_BYTES_MAX: u64 = 64 << 20;
+/// Bytes of rows that a verification reads between two chances to pause or cancel.
+pub const VERIFY_PACE_BYTES: u64 = 256 << 10;
+/// Quarantined databases that are kept. Each may be as large as the metadata.
+pub const QUARANTINED_STATES_MAX: usize = 2;
+/// Unreadable ranges of rows that `hay fsck` describes for one database.
+pub const INSPECT_RANGES_MAX: usize = 32;
+/// Leading bytes of a key that `hay fsck` varies to find the end of an unreadable range, at 255 seeks each.
+pub const INSPECT_PREFIX_BYTES_MAX: usize = 96;
 /// Size of one RocksDB memtable in the default layout. Most of its data may be staged contents.
 pub const SMALL_MEMTABLE_BYTES: usize = 4 * MIB;
 /// Maximum number of memtables of `SMALL_MEMTABLE_BYTES`, not counting the active one.

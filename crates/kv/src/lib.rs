@@ -8,6 +8,7 @@ mod memory;
 mod rocks;
 
 use std::error::Error;
+use std::io;
 
 pub use self::leveldb::LevelDb;
 pub use memory::Memory;
@@ -63,6 +64,20 @@ pub enum KvError {
     /// An I/O error, such as a full disk.
     #[error("{0}")]
     Io(Box<dyn Error + Send + Sync>),
+}
+
+/// The error number `EIO`.
+const DEVICE_ERROR: i32 = 5;
+
+/// Whether the device reported an error, as it does for a bad sector.
+pub fn is_device_error(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(DEVICE_ERROR)
+}
+
+/// Like [`is_device_error`], for an engine's error message. The engines do not expose the error number.
+pub fn mentions_device_error(text: &str) -> bool {
+    let description = io::Error::from_raw_os_error(DEVICE_ERROR).to_string();
+    description.split(" (").next().is_some_and(|description| text.contains(description))
 }
 
 #[cfg(test)]

@@ -216,6 +216,18 @@ fn leveldb_sync_is_durable_under_concurrent_writes() {
 }
 
 #[test]
+fn leveldb_table_that_disappears_is_not_reported_as_absence() {
+    let dir = tempfile::tempdir().unwrap();
+    LevelDb::open(dir.path(), 1 << 20).unwrap().write(batch(1), true).unwrap();
+    // A table is opened by the first read that needs it.
+    let engine = LevelDb::open(dir.path(), 1 << 20).unwrap();
+    let tables = files(dir.path()).into_keys().filter(|path| path.extension().is_some_and(|e| e == "ldb"));
+    tables.for_each(|path| std::fs::remove_file(path).unwrap());
+    let found = engine.get(&batch(1).0[0].0);
+    assert!(matches!(found, Err(KvError::Damaged(_))), "{found:?}");
+}
+
+#[test]
 fn corruption_is_never_reported_as_absence() {
     for engine in ON_DISK {
         assert_detects_corruption(&engine);

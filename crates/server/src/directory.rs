@@ -50,7 +50,7 @@ pub enum DirectoryError {
     /// The directory has a different format version.
     #[error(
         "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} and {FORMAT}; {}", .dir.display(),
-        if *.found > FORMAT { "start it with the newer release that wrote it" }
+        if *.found > FORMAT { "start it with the newer release that wrote it; if there was none, its file `format` is corrupt" }
         else { "download the files with the release that wrote it, and upload them again" }
     )]
     OtherFormat {
@@ -94,19 +94,13 @@ impl DataDirectory {
             io::ErrorKind::WouldBlock => DirectoryError::InUse(path.to_owned()),
             _ => io(e),
         })?;
-        let format = path.join("format");
-        let (version, is_new) = match read_small_file(disk, &format)? {
-            Some(text) => {
-                let text = text.trim();
-                let number = text.strip_suffix(STARTING_SUFFIX).unwrap_or(text);
-                let found = number.parse::<u32>().map_err(|_| DirectoryError::Damaged {
-                    path: format.clone(),
-                    cause: "expected a format version number".into(),
-                })?;
-                if !(FORMAT_UNTIERED..=FORMAT).contains(&found) {
-                    return Err(DirectoryError::OtherFormat { dir: path.to_owned(), found });
+        let (version, is_new) = match read_format(disk, path)? {
+            Some(Format { version, is_new, is_corrupt }) => {
+                if is_corrupt {
+                    publish_format(disk, path, version, is_new)?;
+                    tracing::warn!(path = %path.join("format").display(), "corrupt file rewritten");
                 }
-                (found, text.ends_with(STARTING_SUFFIX))
+                (version, is_new)
             }
             None => {
                 let is_expected =
@@ -190,13 +184,53 @@ impl DataDirectory {
 
 /// Whether tiers were ever configured for the data directory `dir`.
 pub(crate) fn is_tiered(disk: &dyn Disk, dir: &Path) -> Result<bool, DirectoryError> {
-    let text = read_small_file(disk, &dir.join("format"))?.unwrap_or_default();
-    Ok(text.trim().trim_end_matches(STARTING_SUFFIX).parse() == Ok(FORMAT))
+    Ok(read_format(disk, dir)?.is_some_and(|format| format.version == FORMAT))
+}
+
+/// The contents of the `format` file.
+struct Format {
+    version: u32,
+    is_new: bool,
+    /// Whether a byte had to be corrected.
+    is_corrupt: bool,
+}
+
+fn format_line(version: u32, is_new: bool) -> String {
+    format!("{version}{}\n", if is_new { STARTING_SUFFIX } else { "" })
+}
+
+/// Reads the `format` file of `dir`. It has no checksum, but the other files show which line it should hold.
+/// If one byte differs from that line, and no release writes the result, that byte is corrupt.
+fn read_format(disk: &dyn Disk, dir: &Path) -> Result<Option<Format>, DirectoryError> {
+    let path = dir.join("format");
+    let Some(bytes) = read_small_bytes(disk, &path)? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&bytes);
+    let is_new = text.trim().ends_with(STARTING_SUFFIX);
+    let found = text.trim().trim_end_matches(STARTING_SUFFIX).parse::<u32>().ok();
+    if let Some(version @ FORMAT_UNTIERED..=FORMAT) = found {
+        return Ok(Some(Format { version, is_new, is_corrupt: false }));
+    }
+    let has = |name: &str| disk.file_len(&dir.join(name)).is_ok_and(|len| len.is_some());
+    let may_be_newer = found > Some(FORMAT) && text.ends_with('\n');
+    if !may_be_newer && ["cluster.key", "master", "filer"].into_iter().any(has) {
+        let version = if has("tiers.toml") { FORMAT } else { FORMAT_UNTIERED };
+        let is_one_byte_off = |is_new: &bool| {
+            let line = format_line(version, *is_new);
+            line.len() == bytes.len() && line.bytes().zip(&bytes).filter(|(a, b)| a != *b).count() == 1
+        };
+        if let Some(is_new) = [false, true].into_iter().find(is_one_byte_off) {
+            return Ok(Some(Format { version, is_new, is_corrupt: true }));
+        }
+    }
+    Err(match found {
+        Some(found) => DirectoryError::OtherFormat { dir: dir.to_owned(), found },
+        None => DirectoryError::Damaged { path, cause: "expected a format version number".into() },
+    })
 }
 
 fn publish_format(disk: &dyn Disk, dir: &Path, version: u32, is_new: bool) -> Result<(), DirectoryError> {
-    let (path, mark) = (dir.join("format"), if is_new { STARTING_SUFFIX } else { "" });
-    atomic_publish(disk, &path, format!("{version}{mark}\n").as_bytes())
+    let path = dir.join("format");
+    atomic_publish(disk, &path, format_line(version, is_new).as_bytes())
         .map_err(|source| DirectoryError::Io { path, source })
 }
 
@@ -295,16 +329,20 @@ impl Credentials {
 }
 
 pub(crate) fn read_small_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
+    let text = read_small_bytes(disk, path)?.map(String::from_utf8).transpose();
+    text.map_err(|_| DirectoryError::Damaged { path: path.to_owned(), cause: "it is not UTF-8 text".into() })
+}
+
+fn read_small_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
-    let damaged = |cause: &str| DirectoryError::Damaged { path: path.to_owned(), cause: cause.into() };
     if len > FILE_BYTES_MAX {
-        return Err(damaged("the file is too large"));
+        return Err(DirectoryError::Damaged { path: path.to_owned(), cause: "the file is too large".into() });
     }
     let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
     let file = disk.open(path, OpenMode::Read).map_err(io)?;
     read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io)?;
-    String::from_utf8(bytes).map(Some).map_err(|_| damaged("it is not UTF-8 text"))
+    Ok(Some(bytes))
 }
 
 #[cfg(test)]
@@ -387,6 +425,24 @@ mod tests {
         }
         std::fs::write(dir.path().join("format"), "one").unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, dir.path()), Err(DirectoryError::Damaged { .. })));
+    }
+
+    #[test]
+    fn flipped_byte_in_the_format_file_is_corrected_unless_it_names_another_format() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("format");
+        for (file, line) in [("cluster.key", "1\n"), ("tiers.toml", "2\n"), ("tiers.toml", "2 starting\n")] {
+            std::fs::write(dir.path().join(file), "").unwrap();
+            for (at, mask) in (0..line.len()).flat_map(|at| [1, 0x10, 0x3f, 0xff].map(|mask| (at, mask))) {
+                let mut bytes = line.as_bytes().to_vec();
+                bytes[at] ^= mask;
+                std::fs::write(&path, &bytes).unwrap();
+                match DataDirectory::open(&RealDisk, dir.path()) {
+                    Ok(_) => assert_eq!(std::fs::read_to_string(&path).unwrap().trim(), line.trim()),
+                    Err(error) => assert!(bytes[0] == b'3' && error.to_string().contains("newer"), "{error}"),
+                }
+            }
+        }
     }
 
     #[test]

@@ -185,6 +185,7 @@ fn postgres_status(postgres: &Postgres) -> GroupStatus {
         snapshot: None,
         members: lease_status.filers,
         stopped: None,
+        integrity: hay_consensus::Integrity::default(),
         counters: GroupCounters::default(),
     }
 }

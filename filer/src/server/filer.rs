@@ -61,6 +61,19 @@ pub enum StartError {
     Interrupted(String),
 }
 
+impl StartError {
+    /// Describes the damage, if the filer's files are damaged beyond local repair.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Consensus(error) => error.damage(),
+            Self::Store(OpenStoreError::Layout(store::LayoutError::Lost { path, .. })) => {
+                Some(format!("{} is missing", path.display()))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// A running filer. It implements the gRPC `Filer` trait (see `grpc`).
 pub struct Filer {
     pub(crate) core: Arc<Core>,
@@ -103,9 +116,13 @@ impl Filer {
                 .map_err(|error| StartError::Interrupted(error.to_string()))??
         };
         let version = reader.query(Effort::Small, query_version(config.state_version)).await;
-        version.map_err(StartError::Metadata)?;
+        // The group replaces corrupt metadata, and the machine then checks the version itself.
+        if !reader.is_damaged() {
+            version.map_err(StartError::Metadata)?;
+        }
         let machine = machine.with_supported_version(config.state_version);
         let group = start_group(&config, &deps, network, Box::new(machine)).await?;
+        let reader = reader.reporting_to(group.clone());
         Self::with_backend(config, deps, Backend::Raft(group), Storage::Store(reader)).await
     }
 
@@ -287,6 +304,9 @@ async fn start_group(
 ) -> Result<Group, hay_consensus::StartError> {
     let dir = config.dir.join("raft");
     let configure = |group: GroupConfig| GroupConfig {
+        role_dir: Some(config.dir.clone()),
+        integrity: config.integrity,
+        free_space_reserve_bytes: config.free_space_reserve_bytes,
         bootstrap_check: config.bootstrap_check.clone(),
         durability: config.durability,
         segment_bytes: config.log_segment_bytes,

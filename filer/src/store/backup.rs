@@ -21,6 +21,7 @@ use super::error::OpenStoreError;
 use super::layout::{LayoutError, sync_tree};
 use super::machine::snapshot_subdir;
 use super::open::open;
+use super::verify::snapshot_database;
 
 /// Size of the block cache during a restore.
 const CACHE_BYTES: usize = 32 << 20;
@@ -64,11 +65,7 @@ impl<W: Write> Write for HashingWriter<'_, W> {
 
 /// Durably exports all rows of a snapshot directory to the new file `to`, blocking the thread.
 pub fn export(snapshot: &Path, to: &Path, check_space: &SpaceCheck<'_>) -> Result<Exported, EngineError> {
-    let exists = |mode: &PathIndexMode| snapshot.join(snapshot_subdir(*mode)).exists();
-    let Some(mode) = PathIndexMode::ALL.into_iter().find(exists) else {
-        return Err(format!("{} contains no snapshot", snapshot.display()).into());
-    };
-    let from = snapshot.join(snapshot_subdir(mode));
+    let (mode, from) = snapshot_database(snapshot)?;
     if mode != PathIndexMode::Memory {
         return export_rows(&Database::open_read_only(mode, &from)?.latest(), to, check_space);
     }
@@ -204,7 +201,7 @@ fn load_rows(
     .map_err(StateError::Engine)?;
     if !has_backup_row {
         let text = format!("{} does not contain backup {}", request.rows.display(), request.backup);
-        return Err(StateError::Corrupt(text));
+        return Err(StateError::Engine(text.into()));
     }
     let row = RestoredRow { backup: request.backup, incarnation: request.incarnation };
     changes.insert(keys::restored(), Some(row.encode()));

@@ -1,6 +1,6 @@
 //! The `Rows` views for queries and commands, which put row caches in front of the engine.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
 
 use hashbrown::HashMap;
@@ -8,7 +8,7 @@ use hay_namespace::permissions::DecisionKey;
 use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::{self, Family, Key};
 
-use super::engine::{EngineView, ReadMode};
+use super::engine::{EngineView, ReadMode, rows_corruption};
 use super::shared::View;
 use super::tuple_cache::{CachedRange, read_small_range, visit_cached};
 use crate::limits::HOT_ROWS_MAX;
@@ -20,21 +20,42 @@ const RANGE_ENDS_MAX: usize = 16;
 pub(super) struct SnapshotRows<'d> {
     view: &'d View<'d>,
     engine_view: EngineView<'d>,
+    /// The first corruption that a read met. A query may return it for one item only, or not at all.
+    damage: OnceCell<String>,
 }
 
 impl<'d> SnapshotRows<'d> {
     pub fn new(view: &'d View<'d>, read_mode: ReadMode) -> Self {
-        Self { view, engine_view: view.db.snapshot_view(read_mode) }
+        Self { view, engine_view: view.db.snapshot_view(read_mode), damage: OnceCell::new() }
     }
 
     /// Creates a view without a snapshot. The cache is used and filled as usual, because no cached kind of
     /// row changes while a cache token is valid.
     pub fn without_snapshot(view: &'d View<'d>, read_mode: ReadMode) -> Self {
-        Self { view, engine_view: view.db.live_view(read_mode) }
+        Self { view, engine_view: view.db.live_view(read_mode), damage: OnceCell::new() }
     }
 }
 
 impl SnapshotRows<'_> {
+    pub fn has_damage(&self) -> bool {
+        self.damage.get().is_some()
+    }
+
+    /// Returns the cause if a read met corruption.
+    pub fn into_damage(self) -> Option<String> {
+        self.damage.into_inner()
+    }
+
+    fn record_damage(&self, error: &RowsError) {
+        if let Some(cause) = rows_corruption(error) {
+            self.damage.get_or_init(|| cause);
+        }
+    }
+
+    fn stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        self.engine_view.get(key).inspect_err(|error| self.record_damage(error))
+    }
+
     /// Reads a permission tuple or a row keyed by tenant name. Absence is cached too, because most tuple
     /// lookups find nothing.
     fn tuple(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
@@ -42,7 +63,7 @@ impl SnapshotRows<'_> {
         if let Some(value) = cache.tuple(*cache_token, key) {
             return Ok(value);
         }
-        let value = self.engine_view.get(key)?;
+        let value = self.stored(key)?;
         cache.insert_tuple(*cache_token, key, value.as_deref());
         Ok(value)
     }
@@ -53,7 +74,8 @@ impl SnapshotRows<'_> {
         if let Some(rows) = cache.tuples(*cache_token, range) {
             return Ok(rows);
         }
-        let rows = read_small_range(&self.engine_view, range)?;
+        let rows =
+            read_small_range(&self.engine_view, range).inspect_err(|error| self.record_damage(error))?;
         cache.insert_tuples(*cache_token, range, rows.clone());
         Ok(rows)
     }
@@ -65,13 +87,13 @@ impl Rows for SnapshotRows<'_> {
             return self.tuple(key);
         }
         if !keys::is_cached_for_readers(key) {
-            return self.engine_view.get(key);
+            return self.stored(key);
         }
         let View { cache, cache_token, .. } = self.view;
         if let Some(value) = cache.get(*cache_token, key) {
             return Ok(Some(value));
         }
-        let value = self.engine_view.get(key)?;
+        let value = self.stored(key)?;
         if let Some(value) = &value {
             cache.insert(*cache_token, key, value);
         }
@@ -85,7 +107,7 @@ impl Rows for SnapshotRows<'_> {
         {
             return visit_cached(&rows, visit);
         }
-        self.engine_view.walk(range, order, visit)
+        self.engine_view.walk(range, order, visit).inspect_err(|error| self.record_damage(error))
     }
 
     fn cached_decision(&self, decision_key: &DecisionKey) -> Option<bool> {

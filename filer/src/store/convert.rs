@@ -12,7 +12,7 @@ use hay_namespace::schema::keys;
 use sha2::{Digest, Sha256};
 
 use super::engine::bulk_load::copy_rows;
-use super::engine::{BlockCache, Database, EngineError, PathIndexMode, all_keys};
+use super::engine::{BlockCache, Database, EngineError, PathIndexMode, Tail, all_keys, check_files};
 use super::layout::{Layout, LayoutError};
 
 /// Size of the block cache during a conversion.
@@ -124,6 +124,7 @@ pub fn convert(
         let path = path.to_owned();
         move |source| ConvertError::Engine { operation, path, source }
     };
+    check_files(found, &old, Tail::MayBeTorn).map_err(failed("open", &old))?;
     let source = Database::open(found, &old, &blocks).map_err(failed("open", &old))?;
     prepare_target(&layout, disk, &source, to, &new).map_err(failed("create", &new))?;
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;

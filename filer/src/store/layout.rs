@@ -1,11 +1,12 @@
 //! The layout of a filer's directory: which database is current, and how it is replaced.
 //!
 //! ```text
-//! DIR/current      name and engine (default: RocksDB) of the current database, replaced atomically
-//! DIR/state-1/     the database
-//! DIR/raft/        the Raft log, owned by the consensus crate
-//! DIR/in-postgres  exists while the metadata is in PostgreSQL and the other files are inactive
-//! DIR/moved        id of the last move to or from PostgreSQL, which records the same id
+//! DIR/current            name and engine (default: RocksDB) of the current database, replaced atomically
+//! DIR/state-1/           the database
+//! DIR/unused-state-1-0/  a quarantined database
+//! DIR/raft/              the Raft log, owned by the consensus crate
+//! DIR/in-postgres        exists while the metadata is in PostgreSQL and the other files are inactive
+//! DIR/moved              id of the last move to or from PostgreSQL, which records the same id
 //! ```
 //!
 //! An incoming snapshot is copied to `state-(n+1)`, completed and synced, and only then named in `current`. A
@@ -17,12 +18,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, read_exact_at};
+use hay_kv::is_device_error;
 use uuid::Uuid;
 
 use super::engine::PathIndexMode;
+use crate::limits::QUARANTINED_STATES_MAX;
 
 const CURRENT: &str = "current";
 const STATE: &str = "state-";
+/// Prefix of a quarantined database.
+const UNUSED: &str = "unused-state-";
 const RAFT: &str = "raft";
 /// File that identifies the source and target of an engine conversion in progress.
 const CONVERTING: &str = "converting";
@@ -64,13 +69,46 @@ fn io_error<'p>(operation: &'static str, path: &'p Path) -> impl FnOnce(io::Erro
     move |source| LayoutError::Io { operation, path: path.to_owned(), source }
 }
 
-/// Reads up to 64 bytes of a text file. Returns `None` if the file does not exist.
-fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, LayoutError> {
+/// Reads up to 64 bytes of a marker file. Returns `None` if the file does not exist.
+fn read_marker(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, LayoutError> {
     let Some(len) = disk.file_len(path).map_err(io_error("stat", path))? else { return Ok(None) };
     let mut bytes = vec![0; usize::try_from(len.min(64)).unwrap_or(64)];
     let file = disk.open(path, OpenMode::Read).map_err(io_error("open", path))?;
-    read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io_error("read", path))?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    match read_exact_at(file.as_ref(), &mut bytes, 0) {
+        // A bad sector is treated like invalid contents.
+        Err(error) if is_device_error(&error) => Ok(Some(Vec::new())),
+        read => read.map(|()| Some(bytes)).map_err(io_error("read", path)),
+    }
+}
+
+/// Returns the contents of `current` for a database.
+fn current_line(number: u64, mode: PathIndexMode) -> String {
+    match mode {
+        // The format from before other engines existed.
+        PathIndexMode::RocksDb => format!("{STATE}{number}\n"),
+        other => format!("{STATE}{number} {other}\n"),
+    }
+}
+
+/// Interprets the contents of `current`, which has no checksum, given the numbers of the existing databases.
+/// If it names none of them, but would name exactly one with a single byte changed, that byte is corrupt.
+fn parse_current(bytes: &[u8], states: &[u64]) -> Option<(u64, PathIndexMode)> {
+    let text = String::from_utf8_lossy(bytes);
+    let (name, engine) = text.trim_end().split_once(' ').unwrap_or((text.trim_end(), "rocksdb"));
+    let number = name.strip_prefix(STATE).and_then(|n| n.parse::<u64>().ok());
+    let named = number.zip(PathIndexMode::parse(engine));
+    if named.is_some_and(|(number, _)| states.contains(&number)) {
+        return named;
+    }
+    let is_one_byte_off = |(number, mode): &(u64, PathIndexMode)| {
+        let line = current_line(*number, *mode);
+        line.len() == bytes.len() && line.bytes().zip(bytes).filter(|(a, b)| a != *b).count() == 1
+    };
+    // The successor of a lost database may be an unfinished copy.
+    let successor = named.and_then(|(number, _)| number.checked_add(1));
+    let numbers = states.iter().filter(|number| Some(**number) != successor);
+    let mut near = numbers.flat_map(|n| PathIndexMode::ALL.map(|mode| (*n, mode))).filter(is_one_byte_off);
+    near.next().filter(|_| near.next().is_none()).or(named)
 }
 
 /// The paths and marker files of a filer's directory.
@@ -86,6 +124,10 @@ impl Layout {
 
     pub fn state(&self, number: u64) -> PathBuf {
         self.dir.join(format!("{STATE}{number}"))
+    }
+
+    pub fn current_file(&self) -> PathBuf {
+        self.dir.join(CURRENT)
     }
 
     /// Returns the path of the file that identifies a conversion in progress.
@@ -114,7 +156,8 @@ impl Layout {
     /// Returns the id of the last move to or from PostgreSQL, if there was one.
     pub fn moved(&self, disk: &dyn Disk) -> Result<Option<Uuid>, LayoutError> {
         let path = self.dir.join(MOVED);
-        let Some(text) = read_text(disk, &path)? else { return Ok(None) };
+        let Some(bytes) = read_marker(disk, &path)? else { return Ok(None) };
+        let text = String::from_utf8_lossy(&bytes).into_owned();
         match text.trim_end().parse() {
             Ok(id) => Ok(Some(id)),
             Err(_) => Err(LayoutError::Corrupt { path, found: text }),
@@ -159,26 +202,29 @@ impl Layout {
 
     /// Returns the number and engine of the current database, or `None` in a new directory.
     pub fn current(&self, disk: &dyn Disk) -> Result<Option<(u64, PathIndexMode)>, LayoutError> {
-        let path = self.dir.join(CURRENT);
-        let Some(text) = read_text(disk, &path)? else { return Ok(None) };
-        let (name, engine) = text.trim_end().split_once(' ').unwrap_or((text.trim_end(), "rocksdb"));
-        let number = name.strip_prefix(STATE).and_then(|n| n.parse().ok());
-        match number.zip(PathIndexMode::parse(engine)) {
+        let path = self.current_file();
+        let Some(bytes) = read_marker(disk, &path)? else { return Ok(None) };
+        match parse_current(&bytes, &self.states(disk)?) {
             Some(known) => Ok(Some(known)),
-            None => Err(LayoutError::Corrupt { path, found: text }),
+            None => Err(LayoutError::Corrupt { path, found: String::from_utf8_lossy(&bytes).into_owned() }),
         }
+    }
+
+    /// Returns false if [`Layout::current`] had to correct a byte to return `number` and `mode`.
+    pub fn is_current_exact(
+        &self,
+        disk: &dyn Disk,
+        number: u64,
+        mode: PathIndexMode,
+    ) -> Result<bool, LayoutError> {
+        Ok(read_marker(disk, &self.current_file())? == Some(current_line(number, mode).into_bytes()))
     }
 
     /// Durably makes `number` the current database. Its files must already be durable.
     pub fn publish(&self, disk: &dyn Disk, number: u64, mode: PathIndexMode) -> Result<(), LayoutError> {
         disk.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))?;
-        let path = self.dir.join(CURRENT);
-        let text = match mode {
-            // The format from before other engines existed.
-            PathIndexMode::RocksDb => format!("{STATE}{number}\n"),
-            other => format!("{STATE}{number} {other}\n"),
-        };
-        atomic_publish(disk, &path, text.as_bytes()).map_err(io_error("replace", &path))
+        let path = self.current_file();
+        atomic_publish(disk, &path, current_line(number, mode).as_bytes()).map_err(io_error("replace", &path))
     }
 
     /// Returns the numbers of all databases in the directory.
@@ -199,12 +245,30 @@ impl Layout {
         LayoutError::Lost { path: self.dir.join(CURRENT), found: found.to_owned() }
     }
 
-    /// Quarantines a database by renaming it, so that it is never opened or removed.
+    /// Quarantines a database by renaming it, so that it is never opened. Beyond [`QUARANTINED_STATES_MAX`],
+    /// the oldest other ones are deleted.
     pub fn quarantine(&self, disk: &dyn Disk, number: u64) -> Result<(), LayoutError> {
-        let path = self.state(number);
-        let mut names = (0u32..).map(|n| self.dir.join(format!("unused-{STATE}{number}-{n}")));
+        let (path, older) = (self.state(number), self.quarantined(disk)?);
+        let mut names = (0u32..).map(|n| self.dir.join(format!("{UNUSED}{number}-{n}")));
         let target = names.find(|target| !target.exists()).unwrap_or_else(|| self.dir.join("unused"));
-        disk.rename(&path, &target).map_err(io_error("rename", &path))
+        disk.rename(&path, &target).map_err(io_error("rename", &path))?;
+        disk.sync_dir(&self.dir).map_err(io_error("sync", &self.dir))?;
+        for (_, path) in older.iter().rev().skip(QUARANTINED_STATES_MAX - 1) {
+            if let Err(error) = fs::remove_dir_all(path) {
+                tracing::warn!(path = %path.display(), %error, "cannot remove old quarantined database");
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the numbers and paths of the quarantined databases, oldest first.
+    pub fn quarantined(&self, disk: &dyn Disk) -> Result<Vec<(u64, PathBuf)>, LayoutError> {
+        let names = disk.read_dir(&self.dir).map_err(io_error("list", &self.dir))?;
+        let number = |name: &Path| name.to_str()?.strip_prefix(UNUSED)?.split_once('-')?.0.parse().ok();
+        let mut found: Vec<_> =
+            names.iter().filter_map(|name| Some((number(name)?, self.dir.join(name)))).collect();
+        found.sort();
+        Ok(found)
     }
 
     /// Removes all databases except `keep`. They are left by a crash, a conversion or an installed snapshot.

@@ -1,4 +1,4 @@
-//! Opens or creates the store in a filer's directory, and recovers from a corrupt database.
+//! Opens or creates the store in a filer's directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{FORMAT_VERSION, FormatRow, Row};
 use parking_lot::{Mutex, RwLock};
 
-use super::engine::{self, BlockCache, Changes, Database, EngineError, PathIndexMode};
+use super::engine::{BlockCache, Changes, Database, EngineError, PathIndexMode, Tail, Unopened, check_files};
 use super::error::OpenStoreError;
 use super::format::check_format;
 use super::layout::{Layout, LayoutError};
@@ -17,6 +17,7 @@ use super::machine::Machine;
 use super::read_cache::ReadCache;
 use super::reader::Reader;
 use super::shared::Shared;
+use super::verify::open_and_verify;
 use crate::row_watch::RowWatches;
 
 /// Returns the engine of the metadata in `dir`, or `None` if there is no metadata.
@@ -25,6 +26,9 @@ pub fn mode_of(dir: &Path, disk: &dyn Disk) -> Result<Option<PathIndexMode>, Lay
 }
 
 /// Opens or creates the metadata in `dir`. Returns the state machine for the Raft log, and a reader.
+///
+/// If there is a Raft log, a corrupt database is not an error. The machine reports the corruption, and the
+/// group decides whether it can be replaced.
 ///
 /// # Errors
 /// See [`OpenStoreError`]. The metadata is then unchanged.
@@ -70,11 +74,13 @@ pub(crate) fn mark_in_postgres(dir: &Path, disk: &dyn Disk) -> Result<(), OpenSt
 
 /// Checks, without opening or changing anything, that `dir` holds no metadata of another engine.
 pub fn check_mode(dir: &Path, mode: PathIndexMode, disk: &dyn Disk) -> Result<(), OpenStoreError> {
-    match Layout::new(dir).current(disk)? {
-        Some((_, found)) if found != mode => {
+    match Layout::new(dir).current(disk) {
+        Ok(Some((_, found))) if found != mode => {
             Err(OpenStoreError::Mode { dir: dir.to_owned(), found, expected: mode })
         }
-        _ => Ok(()),
+        // A corrupt directory is rebuilt in the configured engine.
+        Ok(_) | Err(LayoutError::Corrupt { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -100,22 +106,30 @@ pub(crate) fn open_local(
         false => None,
     };
     check_mode(dir, mode, disk.as_ref())?;
-    let current = layout.current(disk.as_ref())?.map(|(number, _)| number);
-    if current.is_none() {
-        check_is_new(&layout, disk.as_ref())?;
-    }
-    layout.remove_leftovers(disk.as_ref(), current.unwrap_or(0))?;
     let blocks = BlockCache::new(cache_bytes);
-    let (db, number) = match current {
-        None => (create_database(&layout, disk.as_ref(), 1, mode, &blocks)?, 1),
-        Some(number) => open_or_rebuild(&layout, disk.as_ref(), number, mode, &blocks)?,
+    let (number, (db, damage)) = match layout.current(disk.as_ref()) {
+        Ok(Some((number, _))) => (number, open_current(&layout, disk.as_ref(), number, mode, &blocks)?),
+        Ok(None) => {
+            check_is_new(&layout, disk.as_ref())?;
+            layout.remove_leftovers(disk.as_ref(), 0)?;
+            (1, (create_database(&layout, disk.as_ref(), 1, mode, &blocks)?, None))
+        }
+        Err(LayoutError::Corrupt { path, .. }) if layout.has_log(disk.as_ref())? => {
+            let cause = format!("{} is corrupt: it names no database", path.display());
+            (0, (Database::Unopened(Unopened(cause.clone())), Some(cause)))
+        }
+        Err(error) => return Err(error.into()),
     };
-    check_format(&db, &layout.state(number))?;
+    match check_format(&db, &layout.state(number)) {
+        Err(OpenStoreError::Damaged { .. }) if damage.is_some() => {}
+        checked => checked?,
+    }
     let shared = Arc::new(Shared {
         db: RwLock::new(Arc::new(db)),
         cache: ReadCache::default(),
         watches: RowWatches::default(),
         number: Mutex::new(number),
+        damage: Mutex::new(damage),
         layout,
         mode,
         blocks,
@@ -124,38 +138,34 @@ pub(crate) fn open_local(
     Ok((Machine::new(shared.clone()), Reader::new(shared)))
 }
 
-/// Opens the current database and returns it with its number. If it is corrupt and there is a log to rebuild
-/// it from, quarantines it and creates an empty one.
-fn open_or_rebuild(
+/// Opens the database that `current` names. Also returns the cause if it is corrupt.
+fn open_current(
     layout: &Layout,
     disk: &dyn Disk,
     number: u64,
     mode: PathIndexMode,
     blocks: &BlockCache,
-) -> Result<(Database, u64), OpenStoreError> {
+) -> Result<(Database, Option<String>), OpenStoreError> {
     let path = layout.state(number);
-    let opened = Database::open(mode, &path, blocks);
-    let corruption = match &opened {
-        // An engine creates a missing database. One that has been in use has at least its format row.
-        Ok(db) => {
-            matches!(db.latest().get(&keys::format()), Ok(None)).then(|| "the database is empty".to_owned())
+    // If the database is missing, the others may be all that remains of the metadata.
+    if layout.states(disk)?.contains(&number) {
+        if !layout.is_current_exact(disk, number, mode)? {
+            layout.publish(disk, number, mode)?;
+            tracing::warn!(path = %layout.current_file().display(), "corrupt file rewritten");
         }
-        Err(error) => engine::is_corruption(error).then(|| error.to_string()),
-    };
-    if let Some(error) = corruption
-        && layout.has_log(disk)?
-    {
-        tracing::error!(path = %path.display(), error, "metadata is corrupt; rebuilding it from the snapshot and the log");
-        drop(opened);
-        let db = create_database(layout, disk, number + 1, mode, blocks)?;
-        layout.quarantine(disk, number)?;
-        return Ok((db, number + 1));
+        layout.remove_leftovers(disk, number)?;
     }
-    opened.map(|db| (db, number)).map_err(|source| OpenStoreError::Engine { dir: path, source })
+    let opened = match layout.has_log(disk)? {
+        true => open_and_verify(mode, &path, blocks),
+        // Without a log, nothing could replace a corrupt database.
+        false => check_files(mode, &path, Tail::MayBeTorn)
+            .and_then(|()| Ok((Database::open(mode, &path, blocks)?, None))),
+    };
+    opened.map_err(|source| OpenStoreError::Engine { dir: path, source })
 }
 
 /// Creates an empty database and makes it the current one.
-fn create_database(
+pub(super) fn create_database(
     layout: &Layout,
     disk: &dyn Disk,
     number: u64,

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
+use hay_consensus::Group;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use tokio::sync::Semaphore;
 
 use super::cached_rows::SnapshotRows;
-use super::engine::ReadMode;
+use super::engine::{ReadMode, rows_corruption};
 use super::shared::Shared;
 use crate::limits::METADATA_READS_MAX;
 use crate::row_watch::RowWatches;
@@ -18,6 +19,8 @@ use crate::row_watch::RowWatches;
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
     threads: Arc<Semaphore>,
+    /// The group to which corruption is reported.
+    group: Option<Group>,
 }
 
 /// The expected cost of a query, which determines whether it is first tried on the async thread.
@@ -34,7 +37,17 @@ pub enum Effort {
 
 impl Reader {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, threads: Arc::new(Semaphore::new(METADATA_READS_MAX)) }
+        Self { shared, threads: Arc::new(Semaphore::new(METADATA_READS_MAX)), group: None }
+    }
+
+    /// Makes the reader report corruption to `group`.
+    pub(crate) fn reporting_to(self, group: Group) -> Self {
+        Self { group: Some(group), ..self }
+    }
+
+    /// Returns true if corruption has been found in the current database.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.shared.damage.lock().is_some()
     }
 
     /// Returns the watched rows. The writer notifies their watchers after each write.
@@ -52,7 +65,8 @@ impl Reader {
     /// only, then with disk access on a new snapshot.
     ///
     /// # Errors
-    /// Those of the query. Unreadable rows are logged and reported as `corrupt` or `internal`.
+    /// Those of the query. Unreadable rows are logged and reported as `corrupt` or `internal`. If corruption
+    /// makes the group stop serving, the error is one that callers retry on another filer.
     pub async fn query<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -67,6 +81,8 @@ impl Reader {
             };
             match query(&rows) {
                 Err(Refusal::Rows(RowsError::NotCached)) => {}
+                // The rerun reports the corruption.
+                _ if rows.has_damage() => {}
                 other => return other.map_err(to_failure),
             }
         }
@@ -89,15 +105,29 @@ impl Reader {
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let view = shared.view();
-            query(&SnapshotRows::new(&view, ReadMode::Disk))
+            let rows = SnapshotRows::new(&view, ReadMode::Disk);
+            (query(&rows), rows.into_damage())
         });
         match work.await {
-            Ok(result) => result.map_err(to_failure),
+            Ok((result, damage)) => {
+                if let Some(cause) = damage {
+                    self.report_damage(cause).await?;
+                }
+                result.map_err(to_failure)
+            }
             Err(error) => {
                 tracing::error!(%error, "metadata query panicked or was cancelled");
                 Err(Failure::new(ErrorCode::Internal, "the metadata query was aborted; see the filer's log"))
             }
         }
+    }
+
+    /// Succeeds if this filer still serves reads afterwards, because nothing can replace its metadata.
+    async fn report_damage(&self, cause: String) -> Result<(), Failure> {
+        self.shared.damage.lock().get_or_insert_with(|| cause.clone());
+        let Some(group) = &self.group else { return Ok(()) };
+        group.report_damage(cause);
+        Ok(group.read_barrier().await?)
     }
 }
 
@@ -108,6 +138,10 @@ pub fn to_failure(refusal: Refusal) -> Failure {
         Refusal::Rows(error) => {
             let source = std::error::Error::source(&error).map(tracing::field::display);
             tracing::error!(%error, source, "cannot read metadata");
+            if rows_corruption(&error).is_some() {
+                let text = "the filer's metadata is corrupt; see `hay cluster status`";
+                return Failure::new(ErrorCode::Corrupt, text);
+            }
             let code = match error {
                 RowsError::Decode(_) | RowsError::Contradiction(_) => ErrorCode::Corrupt,
                 RowsError::NotCached | RowsError::Engine(_) => ErrorCode::Internal,

@@ -17,6 +17,8 @@ pub(super) struct Shared {
     pub watches: RowWatches,
     /// The N of the current database's directory, `state-N`.
     pub number: Mutex<u64>,
+    /// The first corruption that was found in the current database.
+    pub damage: Mutex<Option<String>>,
     pub layout: Layout,
     pub mode: PathIndexMode,
     pub blocks: BlockCache,

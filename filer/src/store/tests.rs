@@ -2,6 +2,7 @@
 
 mod access_cache;
 mod conversions;
+mod corruption;
 mod crashes;
 mod group;
 mod per_tenant;
@@ -426,7 +427,8 @@ fn command_of_a_newer_release_stops_the_machine() {
     let later = store
         .machine()
         .apply(vec![bytes::Bytes::from_static(&[1, 5, 0x7f])], bytes::Bytes::from_static(b"x"));
-    assert!(later.unwrap_err().to_string().contains("upgrade this program"));
+    let Err(hay_consensus::StateError::Engine(cause)) = later else { panic!("{later:?}") };
+    assert!(cause.to_string().contains("upgrade this program"));
     assert_eq!(store.machine().applied().unwrap(), None, "nothing was applied");
 }
 

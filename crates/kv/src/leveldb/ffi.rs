@@ -4,6 +4,7 @@
 #![expect(unsafe_code, reason = "LevelDB can only be called through its C API")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uchar, c_void};
+use std::io;
 use std::marker::PhantomData;
 use std::path::Path;
 use std::ptr;
@@ -97,6 +98,11 @@ unsafe extern "C" {
     /// Unix systems.
     #[link_name = "_ZN7leveldb18EnvPosixTestHelper20SetReadOnlyMMapLimitEi"]
     fn set_mmap_limit(files: c_int);
+
+    /// The C library's address of this thread's `errno`.
+    #[cfg_attr(target_os = "linux", link_name = "__errno_location")]
+    #[cfg_attr(not(target_os = "linux"), link_name = "__error")]
+    fn errno_location() -> *mut c_int;
 }
 
 /// Owning pointer that calls `free` on drop.
@@ -210,8 +216,10 @@ impl Db {
         let options = self.read_options(snapshot, true);
         let (mut len, mut error) = (0, ptr::null_mut());
         // SAFETY: the database is open, and the key is only read during the call. The result is null or `len`
-        // bytes that the caller must free. `malloc(0)` also returns a non-null pointer.
-        unsafe {
+        // bytes that the caller must free. `malloc(0)` also returns a non-null pointer. `errno` belongs to
+        // this thread.
+        let found = unsafe {
+            *errno_location() = 0;
             let value = leveldb_get(self.db.raw, options.raw, c_bytes(key), key.len(), &mut len, &mut error);
             let found = (!value.is_null()).then(|| {
                 let copy = std::slice::from_raw_parts(value.cast::<u8>(), len).to_vec();
@@ -219,7 +227,14 @@ impl Db {
                 copy
             });
             check_error(error).map(|()| found)
+        }?;
+        // LevelDB reports a missing table file as an absent key. Only `errno` differs, and a cursor fails.
+        if found.is_none() && io::Error::last_os_error().kind() == io::ErrorKind::NotFound {
+            let mut rows = self.cursor(snapshot, false);
+            rows.seek(key);
+            rows.status()?;
         }
+        Ok(found)
     }
 
     /// Writes `changes` atomically; `None` deletes the key. A crash may lose this write together with all

@@ -13,7 +13,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 pub use self::ffi::{Cursor, Db, Snapshot};
-use crate::{Batch, Engine, KvError, Row};
+use crate::{Batch, Engine, KvError, Row, mentions_device_error};
 
 /// Resource limits of a database.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +46,11 @@ pub struct LevelDbError {
 impl LevelDbError {
     fn new(text: String) -> Self {
         Self { text }
+    }
+
+    /// Returns true if the device reported an error. After a read, this means that data is lost.
+    pub fn is_device_error(&self) -> bool {
+        mentions_device_error(&self.text)
     }
 
     /// Returns true if the database's files are corrupt or missing, as opposed to an I/O error.

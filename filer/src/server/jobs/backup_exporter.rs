@@ -14,7 +14,7 @@ use crate::limits::{BACKUP_DOWNLOAD_IDLE_TIMEOUT, BACKUP_SNAPSHOT_TIMEOUT};
 use crate::server::backend::Backend;
 use crate::server::backup_export::{BackupExport, ExportState, FILE, discard, remove_leftovers};
 use crate::server::core::Core;
-use crate::store::{Effort, Exported, export, export_rows};
+use crate::store::{Effort, Exported, corruption, export, export_rows};
 
 pub(in crate::server) struct BackupExporter {
     core: Arc<Core>,
@@ -123,5 +123,12 @@ async fn write(core: &Arc<Core>, path: PathBuf) -> Result<Exported, String> {
         // A newer snapshot may be taken meanwhile. This one is kept as long as its handle is held.
         export(&snapshot.dir(), &path, &|| check_free_space(&writer))
     });
-    written.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    written.await.map_err(|error| error.to_string())?.map_err(|error| match corruption(&error) {
+        Some(cause) => {
+            // A fresh snapshot shares its files with the database.
+            group.report_damage(cause.clone());
+            cause
+        }
+        None => error.to_string(),
+    })
 }

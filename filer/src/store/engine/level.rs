@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use hay_kv::KvError;
-use hay_kv::leveldb::{LevelDb, LevelOptions, Snapshot};
+use hay_kv::leveldb::{LevelDb, LevelDbError, LevelOptions, Snapshot};
 use hay_namespace::rows::{Order, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::Key;
 
@@ -21,8 +21,9 @@ pub struct Level {
     dir: PathBuf,
 }
 
-fn rows_error(error: impl Into<KvError>) -> RowsError {
-    RowsError::Engine(Box::new(error.into()))
+fn rows_error(error: LevelDbError) -> RowsError {
+    let error = if error.is_device_error() { KvError::Damaged(error.into()) } else { error.into() };
+    RowsError::Engine(Box::new(error))
 }
 
 impl Level {
@@ -87,6 +88,8 @@ impl LevelView<'_> {
             Order::Reverse => rows.seek_before(&range.end),
         }
         while let Some((key, value)) = rows.row().filter(|(key, _)| is_in(range, key)) {
+            // LevelDB skips an unreadable block, so the row may be out of place or an outdated version.
+            rows.status().map_err(rows_error)?;
             match (visit(key, value)?, order) {
                 (Walk::Continue, Order::Forward) => rows.next(),
                 (Walk::Continue, Order::Reverse) => rows.previous(),
@@ -99,7 +102,6 @@ impl LevelView<'_> {
                 (Walk::Stop, _) => break,
             }
         }
-        // Always check, because LevelDB silently skips unreadable rows.
         rows.status().map_err(rows_error)
     }
 }

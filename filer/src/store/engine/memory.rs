@@ -10,7 +10,8 @@ use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Visit};
 use hay_namespace::schema::keys::Key;
 use parking_lot::{RwLock, RwLockReadGuard};
 
-use super::rows_file::{RowsWriter, io_error, read_rows};
+use super::damage::io_error;
+use super::rows_file::{RowsWriter, read_rows};
 use super::types::{Changes, EngineError};
 
 /// Name of the rows file in the database's directory.

@@ -7,10 +7,12 @@
 //! Engines are dispatched through an enum, whose cost is negligible next to reading a row.
 
 pub(super) mod bulk_load;
+mod damage;
 mod level;
+mod manifest;
 mod memory;
 mod per_tenant;
-mod rocks;
+pub(super) mod rocks;
 mod rows_file;
 mod types;
 
@@ -18,14 +20,15 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
-use hay_kv::KvError;
 use rocksdb::Cache;
 
+pub(crate) use self::damage::corruption;
+pub(super) use self::damage::{Unopened, corrupt_file, read_error, rows_corruption};
 use self::level::{Level, LevelView};
+pub(super) use self::manifest::Tail;
 pub(super) use self::memory::NAME as ROWS_FILE;
 use self::memory::{Memory, MemoryView};
-use self::rocks::{Rocks, RocksView};
-use self::rows_file::CorruptFile;
+use self::rocks::{Rocks, RocksView, read_only_options, verification_options};
 pub(super) use self::rows_file::{RowsWriter, read_rows};
 pub use self::types::EngineError;
 pub(crate) use self::types::all_keys;
@@ -100,12 +103,13 @@ impl fmt::Display for PathIndexMode {
     }
 }
 
-/// Returns true if the error indicates corrupt files.
-pub(super) fn is_corruption(error: &EngineError) -> bool {
-    let rocks = error.downcast_ref::<rocksdb::Error>().map(rocksdb::Error::kind);
-    rocks == Some(rocksdb::ErrorKind::Corruption)
-        || matches!(error.downcast_ref(), Some(KvError::Damaged(_)))
-        || error.is::<CorruptFile>()
+/// Checks what an engine does not: that the database in `dir` exists, and that its list of tables is intact.
+pub(super) fn check_files(mode: PathIndexMode, dir: &Path, tail: Tail) -> Result<(), EngineError> {
+    if mode != PathIndexMode::Memory {
+        return manifest::check(dir, tail);
+    }
+    let path = dir.join(ROWS_FILE);
+    path.metadata().map(drop).map_err(|error| read_error(&path, error))
 }
 
 /// The memory budget for block caches. RocksDB's cache is shared between a database and its replacement.
@@ -127,26 +131,64 @@ pub(super) enum Database {
     LevelDb(Level),
     RocksDb(Rocks),
     PerTenant(PerTenantDb),
+    /// Stands in for a database that is too corrupt to open, until it is replaced.
+    Unopened(Unopened),
 }
 
 impl Database {
     /// Opens or creates the database in `dir`.
     pub fn open(mode: PathIndexMode, dir: &Path, blocks: &BlockCache) -> Result<Self, EngineError> {
+        Self::open_writable(mode, dir, blocks, true)
+    }
+
+    /// Opens a corrupt database. A compaction that reached the corruption would make all writes fail. Only
+    /// RocksDB can suspend compactions.
+    pub fn open_without_compaction(
+        mode: PathIndexMode,
+        dir: &Path,
+        blocks: &BlockCache,
+    ) -> Result<Self, EngineError> {
+        Self::open_writable(mode, dir, blocks, false)
+    }
+
+    fn open_writable(
+        mode: PathIndexMode,
+        dir: &Path,
+        blocks: &BlockCache,
+        compacts: bool,
+    ) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open(dir)?),
             PathIndexMode::LevelDb => Self::LevelDb(Level::open(dir, blocks.bytes)?),
-            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks)?),
-            PathIndexMode::RocksDbPerTenant => Self::PerTenant(PerTenantDb::open(dir, &blocks.rocks)?),
+            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks, compacts)?),
+            PathIndexMode::RocksDbPerTenant => {
+                Self::PerTenant(PerTenantDb::open(dir, &blocks.rocks, compacts)?)
+            }
         })
     }
 
-    /// Opens the database in `dir` read-only. At most an info log is written there.
+    /// Opens the database in `dir` without changing anything there.
     pub fn open_read_only(mode: PathIndexMode, dir: &Path) -> Result<Self, EngineError> {
+        Self::open_unchanged(mode, dir, read_only_options)
+    }
+
+    /// Like [`Database::open_read_only`], for one scan that reads every block.
+    pub fn open_for_verification(mode: PathIndexMode, dir: &Path) -> Result<Self, EngineError> {
+        Self::open_unchanged(mode, dir, verification_options)
+    }
+
+    fn open_unchanged(
+        mode: PathIndexMode,
+        dir: &Path,
+        rocks_options: fn() -> rocksdb::Options,
+    ) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open_read_only(dir)?),
             PathIndexMode::LevelDb => Self::LevelDb(Level::open_read_only(dir)?),
-            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open_read_only(dir)?),
-            PathIndexMode::RocksDbPerTenant => Self::PerTenant(PerTenantDb::open_read_only(dir)?),
+            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open_read_only(dir, rocks_options())?),
+            PathIndexMode::RocksDbPerTenant => {
+                Self::PerTenant(PerTenantDb::open_read_only(dir, rocks_options())?)
+            }
         })
     }
 
@@ -157,6 +199,7 @@ impl Database {
             Self::LevelDb(db) => EngineView::LevelDb(db.snapshot_view(read_mode)),
             Self::RocksDb(db) => EngineView::RocksDb(db.snapshot_view(read_mode)),
             Self::PerTenant(db) => EngineView::PerTenant(db.snapshot_view(read_mode)),
+            Self::Unopened(cause) => EngineView::Unopened(cause),
         }
     }
 
@@ -173,6 +216,7 @@ impl Database {
             Self::LevelDb(db) => EngineView::LevelDb(db.latest(read_mode)),
             Self::RocksDb(db) => EngineView::RocksDb(db.latest(read_mode)),
             Self::PerTenant(db) => EngineView::PerTenant(db.latest(read_mode)),
+            Self::Unopened(cause) => EngineView::Unopened(cause),
         }
     }
 
@@ -183,6 +227,7 @@ impl Database {
             Self::LevelDb(db) => db.write(changes)?,
             Self::RocksDb(db) => db.write(changes)?,
             Self::PerTenant(db) => db.write(changes)?,
+            Self::Unopened(cause) => return Err(cause.clone().into()),
         }
         Ok(())
     }
@@ -194,6 +239,7 @@ impl Database {
             Self::LevelDb(db) => Ok(db.flush()?),
             Self::RocksDb(db) => Ok(db.flush()?),
             Self::PerTenant(db) => Ok(db.flush()?),
+            Self::Unopened(cause) => Err(cause.clone().into()),
         }
     }
 
@@ -205,6 +251,7 @@ impl Database {
             Self::LevelDb(db) => Ok(db.copy_to(to)?),
             Self::RocksDb(db) => Ok(db.copy_to(to)?),
             Self::PerTenant(db) => Ok(db.copy_to(to)?),
+            Self::Unopened(cause) => Err(cause.clone().into()),
         }
     }
 }
@@ -215,6 +262,7 @@ pub(super) enum EngineView<'d> {
     LevelDb(LevelView<'d>),
     RocksDb(RocksView<'d>),
     PerTenant(PerTenantView<'d>),
+    Unopened(&'d Unopened),
 }
 
 impl EngineView<'_> {
@@ -222,7 +270,7 @@ impl EngineView<'_> {
     pub fn get_all(&self, keys: &[Key]) -> Result<Option<Vec<Option<Vec<u8>>>>, RowsError> {
         match self {
             Self::RocksDb(rows) => rows.get_all(keys).map(Some),
-            Self::Memory(_) | Self::LevelDb(_) | Self::PerTenant(_) => Ok(None),
+            Self::Memory(_) | Self::LevelDb(_) | Self::PerTenant(_) | Self::Unopened(_) => Ok(None),
         }
     }
 }
@@ -234,6 +282,7 @@ impl Rows for EngineView<'_> {
             Self::LevelDb(rows) => rows.get(key),
             Self::RocksDb(rows) => rows.get(key),
             Self::PerTenant(rows) => rows.get(key),
+            Self::Unopened(cause) => Err(RowsError::Engine(Unopened::clone(cause).into())),
         }
     }
 
@@ -243,6 +292,7 @@ impl Rows for EngineView<'_> {
             Self::LevelDb(rows) => rows.walk(range, order, visit),
             Self::RocksDb(rows) => rows.walk(range, order, visit),
             Self::PerTenant(rows) => rows.walk(range, order, visit),
+            Self::Unopened(cause) => Err(RowsError::Engine(Unopened::clone(cause).into())),
         }
     }
 }

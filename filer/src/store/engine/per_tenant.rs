@@ -54,12 +54,14 @@ fn owner(key: &[u8]) -> Option<&Id> {
     TENANT_ROW_FAMILIES.iter().any(|owned| *owned as u8 == *family).then(|| rest.first_chunk()).flatten()
 }
 
-fn all_options(cache: &Cache) -> (Options, Options) {
+fn all_options(cache: &Cache, compacts: bool) -> (Options, Options) {
     let mut default_options = options(cache);
+    default_options.set_disable_auto_compactions(!compacts);
     default_options.set_atomic_flush(true);
     // The limit for all column families together.
     default_options.set_db_write_buffer_size(MEMTABLE_BYTES * MEMTABLES_MAX as usize);
     let mut tenant = options(cache);
+    tenant.set_disable_auto_compactions(!compacts);
     tenant.set_write_buffer_size(TENANT_MEMTABLE_BYTES);
     tenant.set_memtable_prefix_bloom_ratio(0.0);
     (default_options, tenant)
@@ -72,8 +74,8 @@ fn families(names: Vec<String>, default_options: &Options, tenant: &Options) -> 
 }
 
 impl PerTenantDb {
-    pub fn open(dir: &Path, cache: &Cache) -> Result<Self, rocksdb::Error> {
-        let (default_options, options) = all_options(cache);
+    pub fn open(dir: &Path, cache: &Cache, compacts: bool) -> Result<Self, rocksdb::Error> {
+        let (default_options, options) = all_options(cache, compacts);
         let names =
             if dir.join("CURRENT").exists() { DB::list_cf(&default_options, dir)? } else { Vec::new() };
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
@@ -87,16 +89,11 @@ impl PerTenantDb {
         Ok(store)
     }
 
-    pub fn open_read_only(dir: &Path) -> Result<Self, rocksdb::Error> {
-        let (default_options, options) = all_options(&Cache::new_lru_cache(8 << 20));
-        let names = DB::list_cf(&default_options, dir)?;
+    pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, rocksdb::Error> {
+        let names = DB::list_cf(&options, dir)?;
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
-        let db = DB::open_cf_descriptors_read_only(
-            &default_options,
-            dir,
-            families(names, &default_options, &options),
-            false,
-        )?;
+        let db =
+            DB::open_cf_descriptors_read_only(&options, dir, families(names, &options, &options), false)?;
         Ok(Self { db, with_family: RwLock::new(with_family), options })
     }
 

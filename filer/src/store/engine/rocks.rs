@@ -9,10 +9,10 @@ use hay_namespace::rows::{Order, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::Key;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBPinnableSlice, DBRawIteratorWithThreadMode, DEFAULT_COLUMN_FAMILY_NAME, DataBlockIndexType, ErrorKind,
-    FlushOptions, IngestExternalFileOptions, Options, ReadOptions, ReadTier, SnapshotWithThreadMode,
-    SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor, DB,
+    DBCompressionType, DBPinnableSlice, DBRawIteratorWithThreadMode, DEFAULT_COLUMN_FAMILY_NAME,
+    DataBlockIndexType, ErrorKind, FlushOptions, IngestExternalFileOptions, Options, ReadOptions, ReadTier,
+    SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::types::{Changes, EngineError, ReadMode};
@@ -21,6 +21,10 @@ use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, SMALL_MEMTABLE_BYTES, SMALL_M
 /// Maximum number of open files, enough for a billion paths. Reopening a file takes a millisecond. The table
 /// cache has 64 shards that fill unevenly, so this must be well above the number of files.
 const OPEN_FILES_MAX: u16 = 4_096;
+/// Maximum number of open files during a verification, each with all of its filter and index in memory.
+const VERIFICATION_OPEN_FILES_MAX: i32 = 20;
+/// Size of the block cache of a read-only database.
+const READ_ONLY_CACHE_BYTES: usize = 8 << 20;
 /// Target size of one table file.
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
 /// Size of a data block, and of a partition of a file's filter or index.
@@ -58,7 +62,7 @@ pub(super) fn rows_error(error: rocksdb::Error) -> RowsError {
     }
 }
 
-pub(super) fn options(cache: &Cache) -> Options {
+fn table_options(cache: &Cache) -> BlockBasedOptions {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_block_size(BLOCK_BYTES);
@@ -76,9 +80,13 @@ pub(super) fn options(cache: &Cache) -> Options {
     blocks.set_format_version(5);
     blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     blocks.set_data_block_hash_ratio(0.75);
+    blocks
+}
+
+pub(in crate::store) fn options(cache: &Cache) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
-    options.set_block_based_table_factory(&blocks);
+    options.set_block_based_table_factory(&table_options(cache));
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
@@ -107,9 +115,28 @@ pub(super) fn options(cache: &Cache) -> Options {
     options
 }
 
+pub(super) fn read_only_options() -> Options {
+    let mut options = options(&Cache::new_lru_cache(READ_ONLY_CACHE_BYTES));
+    options.create_if_missing(false);
+    options
+}
+
+/// Returns read-only options with which a scan also verifies filters. A scan does not use them, but a table
+/// that pins its filter reads all of it when it is opened.
+pub(super) fn verification_options() -> Options {
+    let mut blocks = table_options(&Cache::new_lru_cache(READ_ONLY_CACHE_BYTES));
+    blocks.set_partition_pinning_tier(BlockBasedTablePinningTier::All);
+    let mut options = read_only_options();
+    options.set_block_based_table_factory(&blocks);
+    options.set_max_open_files(VERIFICATION_OPEN_FILES_MAX);
+    options.set_table_cache_num_shard_bits(0);
+    options
+}
+
 impl Rocks {
-    pub fn open(dir: &Path, cache: &Cache) -> Result<Self, rocksdb::Error> {
+    pub fn open(dir: &Path, cache: &Cache, compacts: bool) -> Result<Self, rocksdb::Error> {
         let mut options = options(cache);
+        options.set_disable_auto_compactions(!compacts);
         options.set_write_buffer_size(SMALL_MEMTABLE_BYTES);
         options.set_max_write_buffer_number(SMALL_MEMTABLES_MAX);
         options.set_min_write_buffer_number_to_merge(SMALL_MEMTABLES_PER_FLUSH);
@@ -120,8 +147,7 @@ impl Rocks {
         Ok(Self { db: DB::open_cf_descriptors(&options, dir, [default_family])?, options })
     }
 
-    pub fn open_read_only(dir: &Path) -> Result<Self, rocksdb::Error> {
-        let options = options(&Cache::new_lru_cache(8 << 20));
+    pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, rocksdb::Error> {
         Ok(Self { db: DB::open_for_read_only(&options, dir, false)?, options })
     }
 

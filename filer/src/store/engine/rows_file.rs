@@ -10,8 +10,9 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use super::damage::{corrupt_file, read_error};
 use super::types::EngineError;
 
 const MAGIC: &[u8; 8] = b"hayRows1";
@@ -19,18 +20,6 @@ const MAGIC: &[u8; 8] = b"hayRows1";
 const BLOCK_BYTES: usize = 1 << 20;
 /// Maximum size of a block, far above that of any command and its changes.
 const BLOCK_BYTES_MAX: u32 = 64 << 20;
-
-/// The file is corrupt.
-#[derive(Debug, thiserror::Error)]
-#[error("{path} is corrupt: {reason}", path = path.display())]
-pub struct CorruptFile {
-    path: PathBuf,
-    reason: &'static str,
-}
-
-pub fn io_error(operation: &str, path: &Path, error: io::Error) -> EngineError {
-    format!("cannot {operation} {}: {error}", path.display()).into()
-}
 
 /// Writes a rows file. Rows must be pushed in key order.
 pub struct RowsWriter<W> {
@@ -80,11 +69,10 @@ pub type RowSink<'t> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 't;
 
 /// Passes the rows of the file at `path` to `sink`, reading one block at a time.
 pub fn read_rows(path: &Path, sink: &mut RowSink<'_>) -> Result<(), EngineError> {
-    let mut file = BufReader::new(File::open(path).map_err(|error| io_error("open", path, error))?);
-    let corrupt = |reason| EngineError::from(CorruptFile { path: path.to_owned(), reason });
-    let read = |file: &mut BufReader<File>, bytes: &mut [u8]| match file.read_exact(bytes) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(corrupt("unexpected end of file")),
-        done => done.map_err(|error| io_error("read", path, error)),
+    let mut file = BufReader::new(File::open(path).map_err(|error| read_error(path, error))?);
+    let corrupt = |reason| corrupt_file(path, reason);
+    let read = |file: &mut BufReader<File>, bytes: &mut [u8]| {
+        file.read_exact(bytes).map_err(|error| read_error(path, error))
     };
     let mut magic = [0; 8];
     read(&mut file, &mut magic)?;
@@ -105,7 +93,11 @@ pub fn read_rows(path: &Path, sink: &mut RowSink<'_>) -> Result<(), EngineError>
             return Err(corrupt("checksum mismatch"));
         }
         if block.is_empty() {
-            return Ok(());
+            // A zeroed header looks like the final block.
+            return match file.read(&mut [0]).map_err(|error| read_error(path, error))? {
+                0 => Ok(()),
+                _ => Err(corrupt("data follows the final block")),
+            };
         }
         let mut rest = &block[..];
         while !rest.is_empty() {

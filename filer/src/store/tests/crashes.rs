@@ -96,6 +96,9 @@ impl CrashingMember {
 /// Recovers as the next start would.
 fn recovered(mode: PathIndexMode, dir: &Path, durable: DurableState) -> Result<TestStore, String> {
     let mut engine = TestStore::open_in(mode, dir);
+    if engine.machine().check().is_err() {
+        engine.machine().quarantine().map_err(|error| error.to_string())?;
+    }
     let mut applied = engine.applied();
     if let Some((label, path)) = durable.snapshot.filter(|(label, _)| *label > applied) {
         engine.machine().install(&path, position(label)).map_err(|error| error.to_string())?;
@@ -168,7 +171,7 @@ fn corrupt_database_is_rebuilt() {
     }
 }
 
-/// The engine silently creates an empty database in its place.
+/// An engine would silently create an empty database in its place.
 #[test]
 fn missing_database_is_rebuilt() {
     for mode in PathIndexMode::ALL {
@@ -189,12 +192,17 @@ fn check_rebuild(mode: PathIndexMode, damage: impl FnOnce(&Path)) {
     let (all_rows, log) = (dump(&engine), engine.log.clone());
     drop(engine);
     damage(&path.join("state-1"));
+    let has_files = path.join("state-1").exists();
     assert!(open_store(mode, &path).is_err(), "{mode}: a rebuild needs a log");
     std::fs::create_dir(path.join("raft")).unwrap();
     let durable = DurableState { log, purged: 55, snapshot: Some((60, snapshot)) };
     let rebuilt = recovered(mode, &path, durable).unwrap();
     assert_eq!(dump(&rebuilt), all_rows, "{mode}");
     drop(rebuilt);
-    assert!(path.join("unused-state-1-0").exists(), "{mode}: the corrupt database is quarantined");
+    assert_eq!(
+        path.join("unused-state-1-0").exists(),
+        has_files,
+        "{mode}: the corrupt database is quarantined"
+    );
     assert!(TestStore::open_in(mode, &path).applied() > 0);
 }
