@@ -65,7 +65,7 @@ async fn sender_replaces_its_corrupt_snapshot() {
     let warnings = || groups.iter().flat_map(|group| group.status().integrity.warnings);
     eventually("a warning", || warnings().find(|warning| warning.contains("replaced a damaged snapshot")))
         .await;
-    assert!(ALL.iter().all(|n| cluster.group(*n).status().problem().is_none()));
+    assert!(ALL.iter().all(|n| cluster.group(*n).status().integrity.damage.is_none()));
     cluster.stop().await;
 }
 
@@ -91,6 +91,6 @@ async fn receiver_rejects_a_corrupt_snapshot_and_keeps_running() {
     assert!(error.to_string().contains("failed its verification"), "{error}");
     cluster.write_among(&ALL, "after").await;
     cluster.wait_converged(&ALL).await;
-    assert_eq!(receiver.status().problem(), None);
+    assert_eq!((receiver.status().stopped, receiver.status().integrity.damage), (None, None));
     cluster.stop().await;
 }
