@@ -49,8 +49,9 @@ pub fn balance_blocker(view: &View<'_>, under_replicated: usize) -> Option<Strin
         return Some("a maintenance window is open; wait, or run `hay cluster maintenance --end`".to_owned());
     }
     let is_absent = |node: &&NodeId| {
-        let is_needed = view.live.alive(**node, view.now) || view.state.volume_count_on(**node) > 0;
-        is_needed && !view.live.is_healthy(**node, view.now)
+        // A dead server no longer matters once its volumes have been repaired.
+        let is_missed = under_replicated > 0 && view.state.volume_count_on(**node) > 0;
+        (is_missed || view.live.alive(**node, view.now)) && !view.live.is_healthy(**node, view.now)
     };
     if let Some(node) = view.state.nodes.keys().find(is_absent) {
         let address = view.state.peer(*node).address;

@@ -22,7 +22,7 @@ use hay_common::model::VolumeState;
 
 use super::mixed::may_miss_needles;
 use super::view::View;
-use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
+use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER, SURPLUS_CATCH_UP_AFTER};
 use crate::live::VolumeReport;
 use crate::state::{MemberRole, Volume};
 
@@ -36,7 +36,8 @@ pub fn divergent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> 
 /// differed for longer than deletes in progress can explain.
 pub(super) fn due_for_catch_up(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
     let rolled_back = rolled_back(view, id, volume);
-    if rolled_back.is_empty() { divergent_for(view, id, volume, REPLICA_CATCH_UP_AFTER) } else { rolled_back }
+    let delay = if volume.has_surplus() { SURPLUS_CATCH_UP_AFTER } else { REPLICA_CATCH_UP_AFTER };
+    if rolled_back.is_empty() { divergent_for(view, id, volume, delay) } else { rolled_back }
 }
 
 /// Whether the replicas differ now, however briefly.

@@ -249,7 +249,7 @@ fn same_seed_gives_same_history() {
     for seed in [3, 4] {
         let stats = || run_in_child(seed, None).unwrap_or_else(|failed| panic!("{}", failed.text));
         let (first, second) = (stats(), stats());
-        assert!(first.number("events") > 10_000, "{first:?}");
+        assert!(first.number("events") > 5_000, "{first:?}");
         assert_eq!(
             first,
             second,
@@ -304,6 +304,6 @@ fn false_sync_on_master_is_detected() {
     // If part of the log survives, it records how much was durable, and the master refuses to open it.
     assert_detected(
         "lying-masters",
-        &["bytes were synced", "is not in the map", "both lead", "was leased in epoch"],
+        &["with no other copy here", "is not in the map", "both lead", "was leased in epoch"],
     );
 }

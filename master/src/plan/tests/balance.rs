@@ -219,9 +219,13 @@ fn balancing_waits_for_repairs_absent_servers_and_the_window() {
         |cluster: &Cluster, count| balance_blocker(&cluster.world.view(), count).unwrap_or_default();
     assert_eq!(blocker(&cluster, 0), "");
     assert!(blocker(&cluster, 1).contains("under-replicated"));
-    cluster.world.now += HEARTBEAT_TIMEOUT;
+    cluster.world.now += HEARTBEAT_DISCONNECT_GRACE;
     cluster.world.report(0);
     assert!(blocker(&cluster, 0).contains("server-1 is absent"));
+    cluster.world.now += HEARTBEAT_TIMEOUT;
+    cluster.world.report(0);
+    assert!(blocker(&cluster, 1).contains("server-1 is absent"));
+    assert_eq!(blocker(&cluster, 0), "", "a dead server does not block balancing forever");
     cluster.world.report(1);
     cluster.world.state.apply(Command::SetWindow { end_ms: Some(cluster.world.view().wall_ms + 1_000) });
     assert!(blocker(&cluster, 0).contains("maintenance window"));

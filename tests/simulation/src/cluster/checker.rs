@@ -44,7 +44,7 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     world.enter(Stage::Quiet);
     wait_until_settled(&world, &client).await;
     if world.layout.is_automatic {
-        check_convergence(&world).await;
+        check_convergence(&world, &client).await;
     }
     // Reads through the services are expensive, so they are done only after the power loss.
     let all = world.history.acknowledged();
@@ -60,7 +60,7 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     check_acknowledged(&world, &client, ReadPath::Services, all, "after the cluster-wide power loss").await;
     let mut copied = world.history.acknowledged();
     if world.layout.is_automatic {
-        check_convergence(&world).await;
+        check_convergence(&world, &client).await;
         check_acknowledged(&world, &client, ReadPath::Stores, copied, "after the repairs").await;
     } else {
         let repaired = repair_all(&world, &client).await;

@@ -40,10 +40,9 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Two of three seeds are automatic runs.
-    pub fn new(seed: u64, rng: &mut StdRng) -> Self {
+    pub fn new(is_automatic: bool, rng: &mut StdRng) -> Self {
         let size = rng.random_range(0..MANUAL_SIZES.len());
-        if seed.is_multiple_of(3) {
+        if !is_automatic {
             let (hot_servers, replicas) = MANUAL_SIZES[size];
             return Self {
                 is_automatic: false,
@@ -65,7 +64,7 @@ impl Layout {
             replica_counts,
             first_joins_at: Duration::from_secs(rng.random_range(0..25)),
             has_second_rack: rng.random_bool(0.4),
-            demotes: warm_servers > 0 && rng.random_bool(0.4),
+            demotes: warm_servers > 0 && rng.random_bool(0.6),
         }
     }
 

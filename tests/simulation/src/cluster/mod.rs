@@ -81,7 +81,8 @@ impl World {
         let time = Arc::new(Time::default());
         let trace = Trace::new(time.clone());
         let mut rng = StdRng::seed_from_u64(seed);
-        let layout = Layout::new(seed, &mut rng);
+        let is_automatic = sabotage.map_or(!seed.is_multiple_of(3), Sabotage::needs_automatic_run);
+        let layout = Layout::new(is_automatic, &mut rng);
         let server_count = layout.hot_servers + layout.warm_servers;
         let mut machine = |name: String, port| Arc::new(Machine::new(name, port, rng.random(), time.clone()));
         let mut several =

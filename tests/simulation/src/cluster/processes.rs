@@ -102,7 +102,8 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
 }
 
 async fn run_volume_server(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::Result {
-    if let Some(delay) = world.layout.joins_at(n).checked_sub(world.time.now()) {
+    let delay = world.layout.joins_at(n).saturating_sub(world.time.now());
+    if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
     let incoming = net::listen(machine.port).await?;

@@ -2,14 +2,17 @@
 //! reaches its intended shape with no command. Also counts the jobs that did so.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::MoveReason;
+use hay_master::MasterCore;
 use hay_master::state::{Job, MemberRole, State, Transfer};
 
 use super::World;
+use super::clients::Client;
 use super::compare::{healthy_needle_count, names};
 use super::machine::Machine;
 
@@ -19,6 +22,9 @@ const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cluster has converged once nothing has been left to do for this long.
 const CONVERGED_AFTER: Duration = Duration::from_secs(2);
+
+/// Delay after which the operator abandons a lost member that is only surplus.
+const ABANDON_AFTER: Duration = Duration::from_secs(20);
 
 /// Watches the disks and the masters' state from the simulation loop.
 #[derive(Default)]
@@ -130,10 +136,13 @@ impl Watcher {
     }
 }
 
+fn leader(world: &World) -> Option<Arc<MasterCore>> {
+    world.masters.iter().filter_map(|machine| machine.master.lock().clone()).find(|master| master.is_leader())
+}
+
 /// Describes something that the masters have yet to do.
 fn unfinished_work(world: &World) -> Option<String> {
-    let mut masters = world.masters.iter().filter_map(|machine| machine.master.lock().clone());
-    let Some(leader) = masters.find(|master| master.is_leader()) else { return Some("no leader".to_owned()) };
+    let Some(leader) = leader(world) else { return Some("no leader".to_owned()) };
     let (moves, state) = (leader.job_list(false).map(|list| list.jobs).unwrap_or_default(), leader.state());
     let state = state.read();
     // A lost disk never acknowledges the deletion of its replicas.
@@ -145,9 +154,10 @@ fn unfinished_work(world: &World) -> Option<String> {
     for (id, volume) in state.volumes.iter().filter(|(_, volume)| volume.state != VolumeState::Creating) {
         let counts: Vec<_> =
             volume.members.iter().map(|member| healthy_needle_count(world, member.node, *id)).collect();
-        // A sole replica has no other from which to learn that it is complete.
-        let is_sole = world.layout.replicas_min() == 1;
-        if counts.len() != usize::from(volume.class.replicas) || counts.contains(&None) && !is_sole {
+        // Replicas that are all marked incomplete have no other from which to learn that they are not.
+        let is_beyond_repair =
+            counts.iter().all(Option::is_none) && !wiped.is_some_and(|node| volume.has_member(node));
+        if counts.len() != usize::from(volume.class.replicas) || counts.contains(&None) && !is_beyond_repair {
             return Some(format!(
                 "volume {id} is {volume:?}, and its healthy replicas have {counts:?} needles"
             ));
@@ -159,15 +169,32 @@ fn unfinished_work(world: &World) -> Option<String> {
     state.maintenance.balancing.then(|| "balancing has not ended".to_owned())
 }
 
+/// Removes the lost disk from volumes that have enough healthy replicas without it. A leader that has never
+/// seen its report leaves this to the operator, because it cannot tell what the disk held.
+async fn abandon_lost_surplus(world: &World, client: &Client) {
+    let (Some(lost), Some(leader)) = (*world.wiped.lock(), leader(world)) else { return };
+    let volumes = leader.state().read().volumes.clone();
+    for (id, volume) in volumes.into_iter().filter(|(_, volume)| volume.has_member(lost)) {
+        let healthy = volume.members.iter().filter_map(|member| healthy_needle_count(world, member.node, id));
+        if healthy.count() >= usize::from(volume.class.replicas) {
+            let result = client.master.repair_without(id, &lost.to_string(), false).await.map(drop);
+            world.trace.record(format_args!("checker: volume {id} abandons its lost member: {result:?}"));
+        }
+    }
+}
+
 /// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, and
 /// balancing has ended.
-pub async fn check_convergence(world: &World) {
+pub async fn check_convergence(world: &World, client: &Client) {
     let (started, mut last_busy) = (world.time.now(), world.time.now());
     while world.time.now() - last_busy < CONVERGED_AFTER {
         if let Some(work) = unfinished_work(world) {
             last_busy = world.time.now();
             if last_busy - started > CONVERGE_TIMEOUT {
                 return world.history.violation(format_args!("the cluster did not repair itself: {work}"));
+            }
+            if last_busy - started > ABANDON_AFTER {
+                abandon_lost_surplus(world, client).await;
             }
         }
         tokio::time::sleep(Duration::from_millis(250)).await;

@@ -25,6 +25,11 @@ impl Sabotage {
         ("short-listing", Self::ShortListing),
     ];
 
+    /// The other bugs are planted in manual runs, in which volumes stay writable for longer.
+    pub fn needs_automatic_run(self) -> bool {
+        self == Self::ShortListing
+    }
+
     pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|(known, _)| *known == name).expect("a known planted bug").1
     }

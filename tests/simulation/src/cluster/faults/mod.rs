@@ -113,6 +113,9 @@ impl Faults {
     /// Starts and ends the faults that are due at `now`, during the fault phase.
     pub fn step(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         self.end_expired(sim, world, now);
+        if self.profile.wipe_at.take_if(|at| *at <= now).is_some() {
+            self.wipe_one(sim, world, now);
+        }
         if now < self.next_fault_at {
             return;
         }
@@ -346,7 +349,9 @@ impl Faults {
     fn fill_disk(&mut self, world: &World, now: Duration) {
         let index = self.rng.random_range(FIRST_SERVER..world.stateful_count());
         let until = now + self.random_ms(1_000..15_000);
-        if !self.down.contains_key(&index) {
+        // A new server cannot start on a full disk.
+        let has_joined = !world.layout.is_automatic || machine(world, index).is_serving();
+        if !self.down.contains_key(&index) && has_joined {
             world.trace.record(format_args!("the disk of {} is full", machine(world, index).name));
             machine(world, index).disk.set_full(true);
             self.bad_disks.insert(index, until);
