@@ -12,7 +12,7 @@ use metrics::counter;
 use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::gauges::publish_repair_gauges;
-use crate::limits::{HEAL_PAUSE_PER_VOLUME, SURVEY_EVERY};
+use crate::limits::{HEAL_PAUSE_PER_VOLUME, HEAL_STEP_WORK, SURVEY_EVERY};
 use crate::maintenance::volume_count;
 use crate::plan::{Cancelled, HealPass, Healing, Repair, View, scan_stale, superseded_members};
 use crate::state::Command;
@@ -53,7 +53,8 @@ impl MasterCore {
         self.finish_survey().await;
         let mut pass = HealPass::default();
         while !pass.is_finished {
-            let healings = self.with_view(|view| pass.step(view, &self.health.lock())).ok()?;
+            let healings =
+                self.with_view(|view| pass.step(view, &self.health.lock(), HEAL_STEP_WORK)).ok()?;
             for chunk in healings.chunks(PROPOSAL_COMMANDS_MAX) {
                 // Concurrent proposals share a log entry.
                 join_all(chunk.iter().map(|healing| self.commit_healing(healing))).await;

@@ -22,7 +22,6 @@ use super::slots::Slots;
 use super::survey::{HealthTracker, QueuePosition};
 use super::targets::Targets;
 use super::view::View;
-use crate::limits::HEAL_STEP_WORK;
 use crate::live::{RepairSummary, VolumeReport};
 use crate::state::{Job, MemberRole, Transfer, Volume};
 
@@ -58,15 +57,15 @@ pub struct HealPass {
 }
 
 impl HealPass {
-    /// Examines the next volumes. The caller must commit the result before the next step, which would
-    /// otherwise use the same servers again.
-    pub fn step(&mut self, view: &View<'_>, health: &HealthTracker) -> Vec<Healing> {
+    /// Examines the next volumes, until the step's work reaches `work_max`. The caller must commit the result
+    /// before the next step, which would otherwise use the same servers again.
+    pub fn step(&mut self, view: &View<'_>, health: &HealthTracker, work_max: usize) -> Vec<Healing> {
         let absences = Absences::of(view);
         let mut load = Load::of(view);
         let mut healings = Vec::new();
         let mut replicas_examined = 0;
         let mut queue = health.repair_queue(self.position);
-        while replicas_examined + load.targets.work.get() < HEAL_STEP_WORK {
+        while replicas_examined + load.targets.work.get() < work_max {
             let Some(position) = queue.next() else {
                 self.is_finished = true;
                 break;

@@ -11,6 +11,8 @@ use crate::state::{Class, MemberRole, NewVolume, Peer};
 
 const NEEDLES: u64 = 0b1111;
 const NEEDLE_BYTES: u64 = 1 << 20;
+/// Small enough that a pass over a few volumes takes several steps.
+const STEP_WORK: usize = 16;
 const MINUTE: u64 = 60;
 
 /// A cluster whose leader repairs volumes automatically, and creates none.
@@ -30,14 +32,14 @@ fn set_needles(report: &mut VolumeReport, needles: u64) {
     report.size_bytes = report.needles * NEEDLE_BYTES;
 }
 
-fn sealed_report(id: VolumeId, epoch: Epoch, needles: u64) -> VolumeReport {
+pub(super) fn sealed_report(id: VolumeId, epoch: Epoch, needles: u64) -> VolumeReport {
     let mut report = VolumeReport { state: VolumeState::Sealed, ..empty_report(id, epoch, SizeClass::Small) };
     set_needles(&mut report, needles);
     report
 }
 
 /// Adds a sealed volume to the map, and returns the report of its replicas.
-pub(super) fn add_sealed(state: &mut State, nodes: Vec<NodeId>) -> VolumeReport {
+fn add_sealed(state: &mut State, nodes: Vec<NodeId>) -> VolumeReport {
     let (tier, collection) = (String::new(), String::new());
     let class = Class { size: SizeClass::Small, replicas: nodes.len() as u8, tier, collection };
     state.apply(Command::Create(vec![NewVolume { class, nodes }]));
@@ -54,11 +56,11 @@ pub(super) fn add_sealed(state: &mut State, nodes: Vec<NodeId>) -> VolumeReport 
 
 impl World {
     /// Runs one pass as the leader does. Returns it with the volume and target of each repair that it started.
-    pub(super) fn heal(&mut self) -> (HealPass, Vec<(VolumeId, NodeId)>) {
+    fn heal(&mut self) -> (HealPass, Vec<(VolumeId, NodeId)>) {
         self.update_survey();
         let (mut pass, mut started) = (HealPass::default(), Vec::new());
         while !pass.is_finished {
-            for healing in pass.step(&self.view(), &self.health) {
+            for healing in pass.step(&self.view(), &self.health, STEP_WORK) {
                 started.extend(self.commit_healing(healing));
             }
         }

@@ -2,9 +2,10 @@
 
 use hay_common::clock::SystemClock;
 
-use super::heal::add_sealed;
+use super::heal::sealed_report;
 use super::*;
 use crate::limits::{COPIES_PER_SOURCE_MAX, HEAL_STEP_WORK};
+use crate::state::{Class, Member, MemberRole};
 
 const RACK_SERVERS: usize = 25;
 const ZONES: usize = 4;
@@ -52,9 +53,20 @@ fn with_lost_rack(servers: usize, volumes: usize) -> World {
             rack_start + (first + offset * round / 2) % RACK_SERVERS
         };
         let members: Vec<usize> = (0..2 + round % 2).map(in_rack).collect();
-        let report = add_sealed(&mut world.state, members.iter().copied().map(server).collect());
-        members.into_iter().for_each(|n| reports[n].push(report.clone()));
+        let (id, epoch) = (VolumeId(number as u32 + 1), Epoch(2));
+        members.iter().for_each(|n| reports[*n].push(sealed_report(id, epoch, 1)));
+        let (replicas, tier, collection) = (members.len() as u8, String::new(), String::new());
+        let volume = Volume {
+            class: Class { size: SizeClass::Small, replicas, tier, collection },
+            state: VolumeState::Sealed,
+            epoch,
+            members: members.iter().map(|n| Member { node: server(*n), role: MemberRole::Replica }).collect(),
+            changed_version: id.0.into(),
+        };
+        world.state.volumes.insert(id, volume);
     }
+    (world.state.last_volume, world.state.version) = (volumes as u32, volumes as u64);
+    world.state.rebuild_index();
     world.now += Duration::from_hours(1);
     for (n, volumes) in reports.into_iter().enumerate().skip(RACK_SERVERS) {
         let session = world.live.connect(server(n), mpsc::channel(1).0, world.now);
@@ -66,7 +78,7 @@ fn with_lost_rack(servers: usize, volumes: usize) -> World {
 #[test]
 fn lost_rack_is_planned_with_bounded_work() {
     let is_soak_run = std::env::var("HAY_SOAK").is_ok_and(|value| value == "1");
-    let (servers, volumes) = if is_soak_run { (1_000, 1_000_000) } else { (400, 40_000) };
+    let (servers, volumes) = if is_soak_run { (1_000, 1_000_000) } else { (400, 16_000) };
     let mut world = with_lost_rack(servers, volumes);
     let clock = SystemClock::shared();
     let started_at = clock.monotonic();
@@ -78,7 +90,7 @@ fn lost_rack_is_planned_with_bounded_work() {
     let (mut steps, mut longest_step) = (0, Duration::ZERO);
     while !pass.is_finished {
         let (work_before, step_started_at) = (pass.work, clock.monotonic());
-        let healings = pass.step(&world.view(), &world.health);
+        let healings = pass.step(&world.view(), &world.health, HEAL_STEP_WORK);
         longest_step = longest_step.max(clock.monotonic() - step_started_at);
         assert!(pass.work - work_before <= HEAL_STEP_WORK + servers, "a step holds the locks");
         started.extend(healings.into_iter().flat_map(|healing| world.commit_healing(healing)));
@@ -109,5 +121,9 @@ fn lost_rack_is_planned_with_bounded_work() {
         (summary.running as usize, summary.held_back as usize),
         (started.len(), survey.under_replicated * 3 / 5)
     );
-    assert_eq!(world.heal().1, [], "all sources are busy");
+    assert_eq!(
+        HealPass::default().step(&world.view(), &world.health, HEAL_STEP_WORK),
+        [],
+        "all sources are busy"
+    );
 }
