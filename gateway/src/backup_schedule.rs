@@ -15,8 +15,8 @@ use hay_jobs::{Job, Next, Progress};
 
 use crate::app::App;
 use crate::limits::{
-    BACKUP_CHECK_EVERY_MAX, BACKUP_EVERY_MIN, BACKUP_EXPORT_POLL, BACKUP_YIELD_MAX, BACKUPS_KEPT_DEFAULT,
-    BACKUPS_KEPT_MAX,
+    BACKUP_CHECK_EVERY_MAX, BACKUP_EVERY_MIN, BACKUP_EXPORT_POLL, BACKUP_YIELD_MAX, BACKUP_YIELD_MIN,
+    BACKUPS_KEPT_DEFAULT, BACKUPS_KEPT_MAX,
 };
 use crate::operations::backup::store_part;
 
@@ -56,7 +56,7 @@ impl BackupSchedule {
         let wait = |backup: &Backup| match backup.in_volumes {
             true => self.every.saturating_sub(age(backup, now_ms)),
             false if backup.is_exporting || backup.export.is_some() => {
-                (self.every / 2).min(BACKUP_YIELD_MAX).saturating_sub(age(backup, now_ms))
+                (self.every / 2).clamp(BACKUP_YIELD_MIN, BACKUP_YIELD_MAX).saturating_sub(age(backup, now_ms))
             }
             false => Duration::ZERO,
         };
@@ -215,6 +215,8 @@ mod tests {
         let downloading = |age_hours| [Backup { export: Some((1, [0; 32])), ..backup(age_hours, false) }];
         assert_eq!(daily().due_in(&downloading(1), NOW_MS), 5 * HOUR);
         assert_eq!(daily().due_in(&downloading(6), NOW_MS), Duration::ZERO);
+        let frequent = BackupSchedule::new(HOUR / 6, None).unwrap();
+        assert_eq!(frequent.due_in(&downloading(0), NOW_MS), HOUR, "a backup may outlast the interval");
     }
 
     #[test]

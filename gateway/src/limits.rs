@@ -267,7 +267,9 @@ pub const BACKUPS_KEPT_DEFAULT: u32 = 7;
 pub const BACKUPS_KEPT_MAX: u32 = 48;
 /// Longest pause between two checks whether a backup is due, and before a failed one is repeated.
 pub const BACKUP_CHECK_EVERY_MAX: Duration = Duration::from_secs(600);
-/// Longest time for which a scheduled backup waits for another client's backup.
+/// A scheduled backup waits at least this long for another client's backup, which it would abort.
+pub const BACKUP_YIELD_MIN: Duration = Duration::from_secs(3600);
+/// Longest time for which it waits. The other client may have gone.
 pub const BACKUP_YIELD_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Interval at which a gateway checks whether the filer has exported a backup.
 pub const BACKUP_EXPORT_POLL: Duration = Duration::from_millis(200);
