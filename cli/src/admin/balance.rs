@@ -2,7 +2,7 @@
 
 use hay_command::{CommandError, Context, Exit};
 use hay_common::maintenance::Balance;
-use hay_common::tiers::{Job, MoveReason};
+use hay_common::tiers::{Job, JobState, MoveReason};
 use hay_common::units::{format_bytes, pluralize};
 
 use super::display::{optional, print_unsorted, table_of, text};
@@ -74,11 +74,16 @@ async fn wait(started: &Balance, context: &Context) -> Result<Balance, CommandEr
         if !balance.active {
             return Ok(Poll::Done(balance));
         }
+        // Moves also wait for each other, which is no problem while one of them advances.
+        let advances =
+            balance.moves.iter().any(|job| job.state == JobState::Copying && job.problem.is_none());
         let blocked_move = |job: &Job| Some(format!("volume {}: {}", job.volume, job.problem.as_ref()?));
         Ok(Poll::Running(Remaining {
             summary: format!("{} left", moves(&balance)),
             bytes: remaining_bytes(&balance),
-            problem: balance.problem.or_else(|| balance.moves.iter().find_map(blocked_move)),
+            problem: balance
+                .problem
+                .or_else(|| balance.moves.iter().find_map(blocked_move).filter(|_| !advances)),
         }))
     };
     follow(work, context, poll).await
@@ -86,8 +91,6 @@ async fn wait(started: &Balance, context: &Context) -> Result<Balance, CommandEr
 
 #[cfg(test)]
 mod tests {
-    use hay_common::tiers::JobState;
-
     use super::*;
     use crate::admin::testing::{sample_job, unpadded_lines};
 

@@ -79,7 +79,7 @@ pub struct BalanceArgs {
     /// Wait until balancing has finished, and show progress
     #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]
     pub wait: bool,
-    /// Stop balancing
+    /// Stop balancing, and pause automatic balancing for an hour
     #[arg(long)]
     pub cancel: bool,
     /// Only show what would be done

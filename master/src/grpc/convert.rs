@@ -117,6 +117,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
         ServerCommand::Purge { volume, epoch } => {
             Command::Purge(v1::PurgeVolume { volume: volume.0, epoch: epoch.0 })
         }
+        ServerCommand::Scrub { volume } => Command::Scrub(v1::ScrubVolume { volume: volume.0 }),
         ServerCommand::FullReport => Command::FullReport(v1::FullReport {}),
         ServerCommand::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
             sequence,
@@ -261,6 +262,7 @@ pub(super) fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         servers_unknown: status.servers_unknown,
         replicas: status.replicas.into(),
         volumes_lacking: u32::try_from(status.survey.under_replicated).unwrap_or(u32::MAX),
+        survey_provisional: status.survey.is_provisional,
         lacking: status.survey.first_under_replicated.into_iter().map(|id| id.0).collect(),
         warnings: status.warnings,
         degraded: status.degraded,

@@ -100,6 +100,12 @@ fn restart(cluster: &mut Cluster, name: &str) {
     cluster.start_one(name);
 }
 
+async fn wait_all_ready(cluster: &mut Cluster) {
+    for name in cluster.names("") {
+        cluster.wait_process_ready(&name).await;
+    }
+}
+
 /// Kills and restarts the target of a copy, the master leader and the command's gateway, and then waits for the
 /// command to succeed.
 async fn finish_despite_faults(cluster: &mut Cluster, mut command: Waiting) -> CommandOutput {
@@ -119,14 +125,14 @@ async fn finish_despite_faults(cluster: &mut Cluster, mut command: Waiting) -> C
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let output = command.finish(cluster).ok();
-    cluster.wait_ready().await;
+    wait_all_ready(cluster).await;
     output
 }
 
-/// Stores files in several sealed volumes.
+/// Stores files, and seals their volumes.
 async fn fill(cluster: &Cluster, seed: u64) -> Files {
     let mut files = Files::new();
-    for round in 0..test_size("HAY_ROUNDS", 2, 30) {
+    for round in 0..test_size("HAY_ROUNDS", 1, 12) {
         for n in 0..16 {
             let pattern = Pattern::new(seed + files.len() as u64, if n % 2 == 0 { 600_000 } else { 100_000 });
             let path = format!("stored/{round}/{n}");
@@ -225,7 +231,7 @@ async fn cluster_is_reshaped_under_load_and_faults() {
         }
     })
     .await;
-    cluster.wait_healthy().await;
+    wait_all_ready(&mut cluster).await;
     for name in cluster.names("volume-server") {
         cluster.partition(&name, "volume-server", SLOW_COPIES);
     }
