@@ -51,7 +51,7 @@ impl Filer {
     /// Bootstraps only if the tenant does not exist yet, or if `renew` asks for an additional administrator.
     /// Filers call this at every startup. An unconditional bootstrap would revive a revoked token at each
     /// restart, and a joining filer would add an unwanted one. Returns true if `token` is an administrator
-    /// token of the tenant, or if corruption prevents the check.
+    /// token of the tenant.
     ///
     /// # Errors
     /// Those of [`Filer::bootstrap`], and `not_leader` on a follower.
@@ -61,17 +61,12 @@ impl Filer {
         token: TokenHash,
         renew: bool,
     ) -> Result<bool, Failure> {
+        self.core.backend.read_barrier().await?;
         let name = tenant_name.to_owned();
-        let is_admin = async {
-            self.core.backend.read_barrier().await?;
-            self.core.reader.query(Effort::Small, move |rows| is_admin_token(rows, &name, &token)).await
-        };
-        match is_admin.await {
-            // The start must continue, so that the filer can recover or serve the readable rows.
-            Err(_) if !renew && self.group_status().integrity.damage.is_some() => Ok(true),
-            Err(failure) => Err(failure),
-            Ok(Some(is_admin)) if is_admin || !renew => Ok(is_admin),
-            Ok(_) => self.bootstrap(tenant_name, token).await.map(|_| true),
+        let is_admin = self.core.reader.query(Effort::Small, move |rows| is_admin_token(rows, &name, &token));
+        match is_admin.await? {
+            Some(is_admin) if is_admin || !renew => Ok(is_admin),
+            _ => self.bootstrap(tenant_name, token).await.map(|_| true),
         }
     }
 }

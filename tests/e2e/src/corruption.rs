@@ -140,7 +140,7 @@ fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
 }
 
 /// Flips a byte at `percent` of each kind of file that `is_chosen`, each time in a new copy of the directory.
-async fn flip_each_kind(args: &[&str], percents: &[u64], is_chosen: fn(&str) -> bool) -> usize {
+async fn flip_each_kind(args: &[&str], percents: &[u64], is_chosen: impl Fn(&str) -> bool) -> usize {
     let original = stopped_server(args).await;
     let files = files_by_kind(original.dir());
     let chosen: Vec<_> = files.iter().filter(|(kind, _)| is_chosen(kind)).map(|(_, file)| file).collect();
@@ -169,22 +169,36 @@ async fn flip_each_kind(args: &[&str], percents: &[u64], is_chosen: fn(&str) -> 
     chosen.len()
 }
 
+/// Flips a byte in the files of the given kinds. A soak run takes all kinds, with and without a purged log.
+async fn assert_flips_lose_nothing(engine: &[&str], kinds: &[&str]) {
+    let purging = [engine, &[PURGING]].concat();
+    if is_soak_run() {
+        assert!(flip_each_kind(engine, &[50], |_| true).await > 10);
+        assert!(flip_each_kind(&purging, &[10, 100], |_| true).await > 10);
+    } else {
+        assert_eq!(flip_each_kind(&purging, &[50], |kind| kinds.contains(&kind)).await, kinds.len());
+    }
+}
+
 #[tokio::test]
-async fn flipped_byte_in_any_kind_of_file_loses_nothing() {
-    if !is_soak_run() {
-        let is_chosen = |kind: &str| {
-            ["filer/current", "filer/state/MANIFEST", "filer/state/.sst", "master/snapshots/snap/state/state"]
-                .contains(&kind)
-        };
-        assert_eq!(flip_each_kind(&[PURGING], &[50], is_chosen).await, 4);
-        return;
-    }
-    for engine in [ROCKSDB, PER_TENANT, LEVELDB, MEMORY] {
-        for (log, percents) in [(&[][..], &[50][..]), (&[PURGING], &[10, 100])] {
-            let kinds = flip_each_kind(&[engine, log].concat(), percents, |_| true).await;
-            assert!(kinds > 10, "{engine:?}: {kinds}");
-        }
-    }
+async fn flipped_byte_loses_nothing_on_rocksdb() {
+    let kinds = ["filer/current", "filer/state/.sst", "master/snapshots/snap/state/state"];
+    assert_flips_lose_nothing(ROCKSDB, &kinds).await;
+}
+
+#[tokio::test]
+async fn flipped_byte_loses_nothing_on_per_tenant_rocksdb() {
+    assert_flips_lose_nothing(PER_TENANT, &["filer/state/MANIFEST"]).await;
+}
+
+#[tokio::test]
+async fn flipped_byte_loses_nothing_on_leveldb() {
+    assert_flips_lose_nothing(LEVELDB, &["filer/state/.ldb"]).await;
+}
+
+#[tokio::test]
+async fn flipped_byte_loses_nothing_on_memory() {
+    assert_flips_lose_nothing(MEMORY, &["filer/state/rows"]).await;
 }
 
 #[tokio::test]

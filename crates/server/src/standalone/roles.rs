@@ -108,6 +108,7 @@ impl Roles {
             audit_retention: args.audit_retention,
             usage_retention: args.usage_retention,
             dedup_across_tenants: args.dedup_across_tenants,
+            integrity: args.integrity.config(),
             ..FilerConfig::new(dir, cluster)
         };
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
@@ -120,8 +121,12 @@ impl Roles {
             Some(_) => Filer::start(filer_config, deps),
         };
         let filer = filer.await.context("cannot start the filer")?;
-        let is_registered = filer.bootstrap_once(FIRST_TENANT, token, is_new).await;
-        if !is_registered.context("cannot create the first tenant")? {
+        let is_registered = match filer.bootstrap_once(FIRST_TENANT, token, is_new).await {
+            // The start must continue, so that the filer can recover or serve the readable rows.
+            Err(_) if !is_new && filer.group_status().integrity.damage.is_some() => true,
+            checked => checked.context("cannot create the first tenant")?,
+        };
+        if !is_registered {
             tracing::warn!(
                 "the token in credentials.toml is revoked or was never registered; move the file away and start \
                  once with --new-token"
@@ -168,6 +173,7 @@ impl Roles {
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
             spill_dir: Some(directory.join("gateway").join(SPILL_SUBDIR)),
             free_space_reserve_bytes: reserve_bytes,
+            backups: args.backups.schedule()?,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
             ..GatewayConfig::within(crate::process::memory_limit())
@@ -186,6 +192,14 @@ impl Roles {
         crate::gauges::watch_group("filer", move || filer.group_status());
         let (master, volumes, filer) = (self.master.clone(), self.volumes.clone(), self.filer.clone());
         Arc::new(move || master.ready().and_then(|()| volumes.ready()).and_then(|()| filer.ready()))
+    }
+
+    /// Resolves with the damage when a restart can repair the master's or the filer's metadata.
+    pub(super) async fn damaged(&self) -> String {
+        tokio::select! {
+            damage = self.master.group().wait_damaged() => damage,
+            damage = crate::restart::wait_damaged(self.filer.group()) => damage,
+        }
     }
 
     /// Resolves with a description of the failure when any role stops working.
@@ -228,6 +242,7 @@ pub(super) async fn start_master(
         durability: args.durability.into(),
         replicas: Some(1),
         tiering,
+        integrity: args.integrity.config(),
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
