@@ -35,9 +35,14 @@ impl Scrubbed {
             (None, None, Some(reason)) => format!("skipped: {}", text(reason)),
             (None, None, None) => format!("{} verified", format_bytes(*bytes)),
         };
-        let server = format!("{} {}", self.role, text(address));
+        // The roles of a standalone server have no network address.
+        let server = if address.contains(':') {
+            format!("{} {}", self.role, text(address))
+        } else {
+            self.role.to_owned()
+        };
         let repairs = repaired.iter().map(|repair| format!("  repaired: {}", text(repair)));
-        [format!("metadata of {}: {outcome}", server.trim_end())].into_iter().chain(repairs).collect()
+        [format!("metadata of {server}: {outcome}")].into_iter().chain(repairs).collect()
     }
 }
 

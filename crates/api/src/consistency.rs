@@ -91,7 +91,6 @@ pub struct MetadataScrub {
 /// The latest scrub of one master's or filer's metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberScrub {
-    /// Empty for a standalone server.
     pub address: String,
     /// Whether the scrub is still running. Repeat the request with GET until it is not.
     pub running: bool,

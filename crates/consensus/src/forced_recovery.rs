@@ -77,10 +77,12 @@ pub async fn force_single_node(
         hay_blocking::blocking(disk.as_ref(), move || open(&open_config, machine, open_disk, random)).await;
     let opened = opened.map_err(|error| raft_failed(group, &error))??;
     let last = opened.log.shared.index.lock().last();
-    let result = match last {
+    let result = match (opened.health.damage(), last) {
+        // A damaged state opens for reading, but the member could not start with it afterwards.
+        (Some(damage), _) => Err(StartError::Corrupt { path: dir.to_owned(), what: damage.describe() }),
         // The member may have voted, but it never belonged to a group.
-        None => Err(not_a_member()),
-        Some(last) => recover(group, &opened, last, recovery).await,
+        (None, None) => Err(not_a_member()),
+        (None, Some(last)) => recover(group, &opened, last, recovery).await,
     };
     let Opened { lock, log, applier, .. } = opened;
     stop_threads(log, applier).await;

@@ -88,7 +88,7 @@ async fn corrupt_last_record_is_kept_and_reported_after_a_kill() {
     server.restart();
     assert_readable(&server, 0..2).await;
     let index = u64::from_le_bytes(record[16..24].try_into().unwrap());
-    let kept = format!("filer/raft/log/cut-1-entry-{index}");
+    let kept = format!("filer/raft/log/cut-1-entry-{index}.uncertain");
     assert!(fs::read(server.dir().join(&kept)).unwrap().starts_with(&record));
     assert!(
         server.log().lines().any(|line| line.contains("WARN") && line.contains(&kept)),

@@ -157,7 +157,14 @@ impl MemberDirectory {
         let last_entry = log.as_ref().and_then(|log| log.last).map(|id| id.index);
         let members = log.and_then(|log| log.membership);
         let members = members.unwrap_or_else(|| survey.newest.membership.membership().clone());
-        if members.voter_ids().count() > 1 {
+        let has_other_voters = match members.voter_ids().count() {
+            // No membership is readable. The bootstrap record names nobody if this member joined later.
+            0 => {
+                matches!(group_id::read_record(self.disk.as_ref(), &self.dir), Ok(Some(record)) if record.members.len() != 1)
+            }
+            count => count > 1,
+        };
+        if has_other_voters {
             survey.replace_remedies(&[Remedy::AcceptLoss, Remedy::Restore], Remedy::Rejoin);
         }
         let has = |remedy| survey.findings.iter().any(|finding| finding.remedy == remedy);

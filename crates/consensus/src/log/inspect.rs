@@ -33,6 +33,8 @@ pub(super) struct Examined {
     pub(super) found: Vec<Vec<Found>>,
     /// Segments with one wrong byte in their header.
     pub(super) corrected: Vec<Arc<Segment>>,
+    /// The generations of the segments that the disk cannot read.
+    pub(super) bad_sectors: Vec<u64>,
     pub(super) assessment: Assessment,
 }
 
@@ -60,8 +62,8 @@ pub(crate) fn inspect(config: &LogConfig, disk: &dyn Disk) -> Result<LogReport, 
         other => (None, other),
     };
     findings.extend(cut);
-    let kept =
-        CutFile::list(disk, &config.dir).map_err(|source| cannot("cannot list", &config.dir, source))?;
+    let kept = CutFile::list_losses(disk, &config.dir)
+        .map_err(|source| cannot("cannot list", &config.dir, source))?;
     findings.extend(kept.iter().map(|file| Finding::new(&file.path, file.warning(), Remedy::NotNeeded)));
     let readable = records.iter().chain(tail.iter().flat_map(|tail| &tail.readable));
     let newest = readable.rev().find(|record| record.is_membership);
@@ -85,12 +87,14 @@ pub(super) fn examine(
     mode: OpenMode,
 ) -> Result<Examined, StartError> {
     let (mut segments, mut found, mut corrected) = (Vec::new(), Vec::new(), Vec::new());
+    let mut bad_sectors = Vec::new();
     // The names are sorted, and so are the generations, which have a fixed width.
     for name in disk.read_dir(&config.dir).map_err(|source| cannot("cannot list", &config.dir, source))? {
         let Name::Live(generation) = segment::parse_name(&name) else { continue };
         let path = config.dir.join(name);
-        let (file, bytes) =
+        let (file, bytes, is_readable) =
             segment::read_all(disk, &path, mode).map_err(|source| cannot("cannot read", &path, source))?;
+        bad_sectors.extend((!is_readable).then_some(generation));
         let (salt, header) = segment::read_header(&path, &bytes, config.cluster, generation)?;
         let segment = Arc::new(Segment { generation, salt, file, path, capacity: bytes.len() as u64 });
         found.push(match header {
@@ -107,7 +111,7 @@ pub(super) fn examine(
         segments.push(segment);
     }
     let evidence = Evidence { state, end_mark: EndMark::read(disk, &config.dir)?, applied: config.applied };
-    Ok(Examined { assessment: assess(&found, evidence), segments, found, corrected })
+    Ok(Examined { assessment: assess(&found, evidence), segments, found, corrected, bad_sectors })
 }
 
 /// Formats a range of indexes as the subject of a sentence, with its verb.

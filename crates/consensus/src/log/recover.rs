@@ -72,8 +72,8 @@ fn recover(config: LogConfig, disk: SharedDisk, on_loss: OnLoss) -> Result<LogHa
     repairs.iter().for_each(|damage| tracing::warn!(damage, "repairing the log"));
     repairs.extend(checked_file::repair(disk.as_ref(), &dir.join(STATE_FILE))?);
     if let Some(tail) = tail {
-        keep_tail(&config, disk.as_ref(), &examined, tail)
-            .map_err(failed("cannot save the log's tail in"))?;
+        let warning = keep_tail(&config, disk.as_ref(), &examined, tail);
+        repairs.extend(warning.map_err(failed("cannot save the log's tail in"))?);
     }
     if let Some(tail) = loss {
         let end_index = tail.end_index.max(tail.gap.indexes.start + 2);
@@ -128,19 +128,36 @@ fn tidy(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u64>> {
     Ok(spares)
 }
 
-/// Saves the bytes that are about to be cut, and logs the cut.
-fn keep_tail(config: &LogConfig, disk: &dyn Disk, examined: &Examined, tail: &Tail) -> io::Result<()> {
+/// Saves the bytes that are about to be cut, and logs the cut. Returns a warning if the cause is uncertain.
+fn keep_tail(
+    config: &LogConfig,
+    disk: &dyn Disk,
+    examined: &Examined,
+    tail: &Tail,
+) -> io::Result<Option<String>> {
     let kept = cut::keep(disk, &config.dir, tail, &examined.segments);
     let cause = examined.describe_tail(config, tail);
     match tail.verdict {
         // A full disk must not prevent the start after an ordinary crash.
         Verdict::Torn => tracing::info!(%cause, is_kept = kept.is_ok(), "torn log tail discarded"),
-        Verdict::Uncertain | Verdict::Lost | Verdict::Unbounded => {
+        Verdict::Uncertain => {
+            let kept = match kept {
+                Ok(path) => format!("are kept in {}", path.display()),
+                Err(error) => format!("could not be kept: {error}"),
+            };
+            tracing::warn!(%cause, "log cut; its bytes {kept}");
+            return Ok(Some(format!(
+                "the Raft log was cut at the unreadable entry {}. Unless a crash interrupted its write, writes \
+                 from that entry on were lost here. The bytes {kept}",
+                tail.gap.indexes.start
+            )));
+        }
+        Verdict::Lost | Verdict::Unbounded => {
             let kept = kept?;
             tracing::warn!(%cause, kept = %kept.display(), "log cut; acknowledged writes may be lost");
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 struct RetainedSegments {
@@ -212,6 +229,10 @@ fn recycle_unused(
     }
     // Rename in reverse order, so that a crash cannot leave a gap.
     for segment in emptied.iter().rev() {
+        if examined.bad_sectors.contains(&segment.generation) {
+            disk.remove_file(&segment.path)?;
+            continue;
+        }
         let spare = dir.join(segment::spare_name(segment.generation));
         disk.rename(&segment.path, &spare)?;
         spares.push(spare);

@@ -22,6 +22,7 @@ use hay_common::disk::{Disk, DiskFile, OpenMode};
 use hay_common::ids::ClusterId;
 
 use crate::error::StartError;
+use crate::limits::LOG_READ_ATTEMPTS;
 
 /// Offset of the first record.
 pub(crate) const FIRST_RECORD: u64 = 64;
@@ -187,15 +188,32 @@ fn read_salt(head: &[u8; 64]) -> Option<u64> {
     salt.filter(|_| rest.starts_with(&crc32c::crc32c(covered).to_le_bytes()))
 }
 
-/// Opens an existing segment and reads all of it.
+/// Whether the error is `EIO`, which a bad sector causes.
+pub(crate) fn is_device_error(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+}
+
+/// Opens an existing segment and reads all of it. Also returns whether it was readable.
+///
+/// A segment with a bad sector reads as zeros, like one whose header is destroyed. Zeroing only that sector
+/// could make acknowledged records look as if they had never been written.
 pub(crate) fn read_all(
     disk: &dyn Disk,
     path: &Path,
     mode: OpenMode,
-) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
+) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>, bool)> {
     let file = disk.open(path, mode)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];
-    hay_common::disk::read_exact_at(file.as_ref(), &mut bytes, 0)?;
-    Ok((file, bytes))
+    for _ in 0..LOG_READ_ATTEMPTS {
+        match hay_common::disk::read_exact_at(file.as_ref(), &mut bytes, 0) {
+            Ok(()) => return Ok((file, bytes, true)),
+            Err(error) if is_device_error(&error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot read log segment");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    bytes.fill(0);
+    Ok((file, bytes, false))
 }

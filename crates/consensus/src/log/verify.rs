@@ -36,14 +36,14 @@ impl Notices {
     }
 
     fn refresh(&self, disk: &dyn Disk) -> io::Result<()> {
-        let warnings = CutFile::list(disk, &self.dir)?.iter().map(CutFile::warning).collect();
+        let warnings = CutFile::list_losses(disk, &self.dir)?.iter().map(CutFile::warning).collect();
         *self.warnings.lock() = warnings;
         Ok(())
     }
 }
 
 impl LogHandle {
-    /// One warning for each cut whose file existed at startup or at the last [`verify`](Self::verify).
+    /// One warning for each accepted loss whose file existed at startup or at the last [`verify`](Self::verify).
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.shared.notices.warnings.lock().clone()
     }
@@ -124,10 +124,11 @@ impl LogHandle {
     }
 }
 
-/// A segment that is missing or too short is damage. Other errors keep their kind.
+/// A segment that is missing, too short or on a bad sector is damage. Other errors keep their kind.
 fn unreadable(segment: &Segment, error: &io::Error) -> io::Error {
     let kind = match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => io::ErrorKind::InvalidData,
+        _ if segment::is_device_error(error) => io::ErrorKind::InvalidData,
         other => other,
     };
     io::Error::new(kind, format!("cannot read {}: {error}", segment.path.display()))

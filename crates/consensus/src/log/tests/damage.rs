@@ -147,9 +147,10 @@ async fn last_record_is_never_cut_silently() {
             log.flip(3, at);
             let (path, range) = &log.records[3];
             let record = fs::read(path).unwrap()[range.clone()].to_vec();
-            let (warnings, _) = log.assert_opens_with(Some(2), 0..3).await;
-            let kept = log.path("cut-1-entry-3");
-            assert!(warnings[0].contains(kept.to_str().unwrap()), "byte {at}: {warnings:?}");
+            let (lasting, expiring) = log.assert_opens_with(Some(2), 0..3).await;
+            let kept = log.path("cut-1-entry-3.uncertain");
+            assert!(lasting.is_empty(), "byte {at}: {lasting:?}");
+            assert!(expiring[0].contains(kept.to_str().unwrap()), "byte {at}: {expiring:?}");
             assert!(fs::read(kept).unwrap().starts_with(&record), "byte {at}");
         }
     }
@@ -249,11 +250,13 @@ async fn cut_files_are_bounded_and_their_warnings_end_with_them() {
         log.open(None).unwrap().log.stop();
         fs::remove_file(log.path(END_MARK_FILE)).unwrap();
     }
+    assert_eq!(crate::log::cut::CutFile::list(&RealDisk, &log.path("")).unwrap().len(), LOG_CUT_FILES_MAX);
+    fs::rename(log.path("cut-6-entry-2.uncertain"), log.path("cut-6-entry-2")).unwrap();
     let running = log.open(None).unwrap().log;
-    assert_eq!(running.warnings().len(), LOG_CUT_FILES_MAX);
+    assert_eq!(running.warnings().len(), 1, "only an accepted loss has a lasting warning");
     fs::remove_file(log.path("cut-6-entry-2")).unwrap();
     running.verify(&mut |_| true).unwrap();
-    assert_eq!(running.warnings().len(), LOG_CUT_FILES_MAX - 1);
+    assert_eq!(running.warnings().len(), 0);
     running.stop();
 }
 
@@ -283,4 +286,36 @@ async fn verify_rewrites_headers_and_state_and_reports_records() {
     assert!(error.kind() == ErrorKind::InvalidData && error.to_string().contains("entry 4"), "{error}");
     assert!(running.try_get_log_entries(4..5).await.is_err());
     running.log.stop();
+}
+
+#[tokio::test]
+async fn uncertain_tail_is_cut_on_a_full_disk() {
+    let (log, faults) = (Fixture::new(&[1; 4], 100, Stop::Killed).await, DiskFaults::none());
+    log.flip(3, HEADER_BYTES);
+    faults.set_full(true);
+    let running = open(log.config(None), FailingDisk::shared(&faults)).unwrap();
+    assert_eq!(running.shared.index.lock().last(), Some(log.entries[2].log_id));
+    assert!(running.take_repairs()[0].contains("could not be kept"));
+    faults.set_full(false);
+    running.stop();
+}
+
+#[tokio::test]
+async fn bad_sector_is_damage_and_never_a_silent_cut() {
+    let faults = DiskFaults::none();
+    let disk = FailingDisk::shared(&faults);
+    let killed = Fixture::new(&[1; 4], 5_000, Stop::Killed).await;
+    *faults.bad_file.lock() = Some(killed.records[3].0.clone());
+    assert!(open(killed.config(Some(2)), disk.clone()).err().unwrap().is_damage());
+
+    let log = Fixture::new(&[1; 4], 5_000, Stop::Clean).await;
+    let running = open(log.config(None), disk.clone()).unwrap();
+    *faults.bad_file.lock() = Some(log.records[0].0.clone());
+    assert_eq!(running.verify(&mut |_| true).unwrap_err().kind(), ErrorKind::InvalidData);
+    running.stop();
+    let running = open(log.config(Some(2)), disk).unwrap();
+    assert!(running.take_repairs()[0].contains("already applied"));
+    assert_eq!(running.shared.index.lock().last(), Some(log.entries[3].log_id));
+    running.verify(&mut |_| true).unwrap();
+    running.stop();
 }
