@@ -8,6 +8,7 @@ use hay_consensus::{Group, GroupConfig, GroupDeps};
 use crate::config::{MasterConfig, MasterDeps, MasterNetwork};
 use crate::core::MasterCore;
 use crate::error::StartError;
+use crate::limits::RECOVERY_COPY_RESERVE_BYTES;
 use crate::machine::Machine;
 use crate::moves::STATE_VERSION;
 use crate::planner::Planner;
@@ -89,6 +90,7 @@ fn with_master_settings(config: &MasterConfig, group: GroupConfig) -> GroupConfi
         election_min,
         election_max,
         integrity: config.integrity,
+        free_space_reserve_bytes: RECOVERY_COPY_RESERVE_BYTES,
         state_version: STATE_VERSION,
         ..group
     }

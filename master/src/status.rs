@@ -48,8 +48,12 @@ impl MasterCore {
     /// # Errors
     /// Returns a human-readable reason.
     pub fn ready(&self) -> Result<(), String> {
+        let status = self.group.status();
+        // A damaged master that is alone stays the leader, but refuses every command.
+        if let Some(problem) = status.problem().filter(|_| status.integrity.damage.is_some()) {
+            return Err(problem);
+        }
         if !self.is_leader() {
-            let status = self.group.status();
             return Err(match status.problem() {
                 Some(problem) => format!("this master is not the leader: {problem}"),
                 None if status.has_other_leader() => "this master is not the leader".to_owned(),
@@ -90,7 +94,10 @@ impl MasterCore {
                 free_bytes: live_node.map_or(0, |node| node.disk_free_bytes),
                 reserve_bytes: live_node.map_or(0, |node| node.reserve_bytes),
                 total_bytes: live_node.map_or(0, |node| node.total_bytes),
-                volumes: live_node.map_or(0, |node| node.volumes.count()),
+                volumes: match live_node.filter(|_| live.is_reporting(*id, view.now)) {
+                    Some(node) => node.volumes.count(),
+                    None => state.volume_count_on(*id),
+                },
                 no_new_volumes: excluded(&view, *id)
                     .filter(|_| !servers_unknown)
                     .map(|reason| exclusion_reason(&view, *id, reason)),
@@ -146,7 +153,8 @@ impl MasterCore {
         }
     }
 
-    fn step_survey(&self) -> bool {
+    /// Advances the survey by one step. Returns whether it is complete.
+    pub(crate) fn step_survey(&self) -> bool {
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
         let health = self.advance_survey(&state, &mut live);
         health.is_complete(&self.view(&state, &live))
@@ -192,7 +200,8 @@ fn no_leader_reason(status: &GroupStatus) -> String {
     }
     format!(
         "no quorum: {responding} of {all} masters respond. Reads and writes to leased volumes continue, but \
-         no volumes are created until more masters are back"
+         no volumes are created until more masters are back{}",
+        status.damaged_peers()
     )
 }
 
@@ -264,6 +273,14 @@ fn warnings(
             survey.divergent
         )
     });
+    let incomplete = (survey.incomplete > 0).then(|| {
+        format!(
+            "every replica of {} may lack needles, as after a power loss, starting with: {}. `hay fsck \
+             --cluster` shows whether any file is affected",
+            pluralize(survey.incomplete as u64, "volume", "volumes"),
+            comma_list(&survey.first_incomplete)
+        )
+    });
     // Only the leader receives heartbeats.
     let (dead_empty_servers, stale_replicas) =
         if group.leading { (dead_empty_servers(view), stale_replicas(view)) } else { Default::default() };
@@ -288,6 +305,7 @@ fn warnings(
         }),
         poorly_spread,
         divergent,
+        incomplete,
         mixed_warning(view).filter(|_| group.leading),
         dead_empty_servers,
     ];

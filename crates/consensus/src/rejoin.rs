@@ -29,6 +29,7 @@ use crate::identity;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, REJOIN_POLL_INTERVAL, REJOIN_QUARANTINES_MAX};
 use crate::open::random_member_id;
 use crate::start::GroupDeps;
+use crate::status::{GroupMember, GroupStatus};
 use crate::transport::{CallKind, Envelope, TransportError};
 use crate::wire::{self, JoinRequest};
 
@@ -78,8 +79,7 @@ impl DamagedMember {
                 Err(obstacle) => obstacle,
             };
             report(format!(
-                "{damage}. This {group} keeps its files, and fetches the metadata again once the other {group}s \
-                 have a quorum: {obstacle}"
+                "{damage}. This {group} {KEEPS_FILES} once the other {group}s have a quorum: {obstacle}"
             ));
             if logged != obstacle {
                 tracing::warn!(group, reason = obstacle, "cannot rejoin yet");
@@ -158,6 +158,19 @@ impl DamagedMember {
     }
 }
 
+impl GroupStatus {
+    /// Returns a sentence about each member that waits with damage, to append to a report of no quorum. Such a
+    /// member refuses all calls, and gives its reason in the error.
+    pub fn damaged_peers(&self) -> String {
+        let describe = |member: &GroupMember| {
+            let reason = member.problem.as_ref().filter(|problem| problem.contains(KEEPS_FILES))?;
+            Some(format!(". {} reports: {reason}", member.address))
+        };
+        self.members.iter().filter_map(describe).collect()
+    }
+}
+
+const KEEPS_FILES: &str = "keeps its files, and fetches the metadata again";
 const START_OTHERS: &str =
     "Start them; if a majority is lost or corrupt, see docs/operations/disaster-recovery.md";
 

@@ -81,7 +81,8 @@ fn no_leader_reason(status: &GroupStatus) -> String {
         return format!("no leader elected yet: {responding} of {all} filers are responding");
     }
     format!(
-        "no quorum: {responding} of {all} filers are responding; reads and writes fail until more are running"
+        "no quorum: {responding} of {all} filers are responding; reads and writes fail until more are running{}",
+        status.damaged_peers()
     )
 }
 

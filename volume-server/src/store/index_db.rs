@@ -62,7 +62,7 @@ impl Kind {
 
     fn open_read_only(self, dir: &Path, cache_bytes: usize) -> Result<Box<dyn Engine>, KvError> {
         Ok(match self {
-            Self::LevelDb => Box::new(LevelDb::open_read_only(dir, cache_bytes)?),
+            Self::LevelDb => Box::new(LevelDb::open_read_only(dir, None, cache_bytes)?),
             Self::RocksDb => Box::new(RocksDb::open_read_only(dir, cache_bytes)?),
         })
     }

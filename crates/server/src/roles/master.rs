@@ -40,7 +40,8 @@ pub struct MasterArgs {
     /// single master
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', env = "HAY_PEERS")]
     pub peers: Vec<String>,
-    /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1
+    /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1.
+    /// `hay volume set-replicas N --all` overrides this flag until its value changes
     #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub replicas: Option<u8>,
     /// Protection of the metadata from corruption.

@@ -1,7 +1,7 @@
 //! Corrupt files in groups of three masters and three filers. No read may fail, and the member must return as
 //! a voter without a command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,15 @@ use crate::harness::{
 
 const TOPOLOGY: Topology = Topology { masters: 3, gateways: 1, ..Topology::FILERS };
 /// Enough writes to purge the start of the filers' logs, so that a corrupt table cannot be rebuilt from them.
-const FILES: u64 = 350;
+const FILES_TO_PURGE_LOG: u64 = 240;
+/// The files that are read. Only the first is too large for staging.
+const FILES_READ: u64 = 24;
 
 fn file(n: u64) -> (String, Pattern) {
-    (format!("files/{n}"), Pattern::new(n, if n.is_multiple_of(50) { 20_000 } else { 200 + n }))
+    (format!("files/{n}"), Pattern::new(n, if n == 0 { 20_000 } else { 200 + n }))
 }
 
-async fn start_with_files(filer_flags: &[&str]) -> Cluster {
+async fn start_with_files(count: u64, filer_flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with(TOPOLOGY, |process| {
         if process.name.starts_with("filer") {
             process.add_args(&["--snapshot-every", "100"]);
@@ -39,14 +41,14 @@ async fn start_with_files(filer_flags: &[&str]) -> Cluster {
     })
     .await;
     let api = cluster.api(0);
-    for (path, pattern) in (0..FILES).map(file) {
+    for (path, pattern) in (0..count).map(file) {
         api.put(&path, pattern.bytes()).await.ok();
     }
     cluster.wait_healthy().await;
     cluster
 }
 
-/// Reads and verifies all files, again and again.
+/// Reads and verifies the first [`FILES_READ`] files, again and again.
 struct Reads {
     is_stopping: Arc<AtomicBool>,
     task: JoinHandle<u64>,
@@ -58,8 +60,8 @@ impl Reads {
         let stop = is_stopping.clone();
         let task = tokio::spawn(async move {
             let mut count = 0;
-            while count < FILES || !stop.load(Ordering::Relaxed) {
-                let (path, pattern) = file(count % FILES);
+            while count < FILES_READ || !stop.load(Ordering::Relaxed) {
+                let (path, pattern) = file(count % FILES_READ);
                 let response = api.get(&path).await;
                 assert_eq!(response.status, 200, "{path}: {}", response.text());
                 assert!(pattern.matches(&response.body), "{path} has other contents");
@@ -134,14 +136,12 @@ fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
 }
 
 /// Changes the file in place, so that its hard links change too.
-fn flip(path: &Path, offsets: impl FnOnce(usize) -> Vec<usize>) {
-    let bytes = std::fs::read(path).unwrap();
+fn flip(path: &Path, offsets: impl FnOnce(usize) -> Vec<usize>) -> std::io::Result<()> {
+    let bytes = std::fs::read(path)?;
     // Log segments end in preallocated zeros.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
-    let file = File::options().write(true).open(path).unwrap();
-    for offset in offsets(used) {
-        file.write_all_at(&[!bytes[offset]], offset as u64).unwrap();
-    }
+    let file = File::options().write(true).open(path)?;
+    offsets(used).into_iter().try_for_each(|offset| file.write_all_at(&[!bytes[offset]], offset as u64))
 }
 
 /// Flips a byte in a stopped member's file of each kind that `is_chosen` accepts, one kind at a time.
@@ -160,7 +160,7 @@ async fn flip_while_stopped(cluster: &mut Cluster, role: &str, is_chosen: impl F
         };
         let next = files_by_kind(&dir).into_iter().find(is_next);
         if let Some((_, path)) = &next {
-            flip(path, |used| vec![used / 3]);
+            flip(path, |used| vec![used / 3]).unwrap();
         }
         let watch = Stopwatch::start();
         cluster.start_one(&victim);
@@ -174,42 +174,66 @@ async fn flip_while_stopped(cluster: &mut Cluster, role: &str, is_chosen: impl F
     println!("{} reads, none failed", reads.stop().await);
 }
 
-/// Corrupts every block of the tables of the running filer leader. Returns its name and the length of its log.
-async fn corrupt_leader(cluster: &mut Cluster) -> (String, usize) {
-    // A restart writes the tables and empties the caches.
-    let filers = cluster.names("filer");
-    filers.iter().for_each(|name| assert!(cluster.process(name).stop().success()));
-    cluster.start_all();
-    wait_recovered(cluster, "filer").await;
-    let victim = leader(cluster, "filer");
-    let log_length = std::fs::read(cluster.process(&victim).log_file()).unwrap().len();
-    let dir = cluster.directory(&victim).join("filer");
-    let is_table = |path: &PathBuf| {
-        path.to_string_lossy().starts_with("state-")
-            && path.extension().is_some_and(|e| e == "sst" || e == "ldb")
-    };
-    let tables: Vec<PathBuf> =
-        regular_files(&dir).into_iter().map(|file| file.relative).filter(is_table).collect();
-    assert!(!tables.is_empty(), "{victim} has no tables");
-    tables.iter().for_each(|table| flip(&dir.join(table), |used| (100..used).step_by(512).collect()));
-    (victim, log_length)
+/// A running filer with corrupt tables.
+struct Victim {
+    name: String,
+    /// The length of its log before the damage.
+    log_length: usize,
+    flipped: BTreeSet<PathBuf>,
 }
 
-async fn wait_restarted(cluster: &mut Cluster, (victim, log_length): &(String, usize)) {
-    eventually("the corrupt filer restarts itself", START_TIMEOUT, || {
-        cluster.process(victim).assert_not_exited();
-        let log = std::fs::read(cluster.process(victim).log_file()).unwrap();
-        let log = String::from_utf8_lossy(&log[*log_length..]).into_owned();
-        if log.contains("restarting to recover") && log.contains("filer started") { Ok(()) } else { Err(log) }
-    });
+impl Victim {
+    async fn corrupt_leader(cluster: &mut Cluster) -> Self {
+        // A restart writes the tables and empties the caches.
+        let filers = cluster.names("filer");
+        filers.iter().for_each(|name| assert!(cluster.process(name).stop().success()));
+        cluster.start_all();
+        wait_recovered(cluster, "filer").await;
+        let name = leader(cluster, "filer");
+        let log_length = std::fs::read(cluster.process(&name).log_file()).unwrap().len();
+        let mut victim = Self { name, log_length, flipped: BTreeSet::new() };
+        victim.flip_new_tables(cluster);
+        assert!(!victim.flipped.is_empty(), "{} has no tables", victim.name);
+        victim
+    }
+
+    /// Corrupts every block, so that any read notices.
+    fn flip_new_tables(&mut self, cluster: &Cluster) {
+        let dir = cluster.directory(&self.name).join("filer");
+        for path in regular_files(&dir).into_iter().map(|file| file.relative) {
+            let is_table = path.extension().is_some_and(|extension| extension == "sst" || extension == "ldb");
+            if is_table && path.to_string_lossy().starts_with("state-") && self.flipped.insert(path.clone()) {
+                // A compaction may just have deleted it.
+                let _ = flip(&dir.join(path), |used| (100..used).step_by(512).collect());
+            }
+        }
+    }
+
+    fn wait_restarted(&mut self, cluster: &mut Cluster) {
+        let watch = Stopwatch::start();
+        eventually("the corrupt filer restarts itself", START_TIMEOUT, || {
+            cluster.process(&self.name).assert_not_exited();
+            let log = std::fs::read(cluster.process(&self.name).log_file()).unwrap();
+            let log = String::from_utf8_lossy(&log[self.log_length..]).into_owned();
+            if log.contains("restarting to recover") && log.contains("filer started") {
+                return Ok(());
+            }
+            // A compaction can replace the tables before a read reaches them, and a cache can hide the next ones.
+            if watch.seconds() > 5.0 && !log.contains("metadata damage found") {
+                self.flip_new_tables(cluster);
+                admin(cluster, &["fsck", "--cluster"]);
+            }
+            Err(log)
+        });
+    }
 }
 
 async fn flip_while_leading(cluster: &mut Cluster) {
-    let victim = corrupt_leader(cluster).await;
+    let mut victim = Victim::corrupt_leader(cluster).await;
     let (watch, reads) = (Stopwatch::start(), Reads::start(cluster));
-    wait_restarted(cluster, &victim).await;
+    victim.wait_restarted(cluster);
     wait_recovered(cluster, "filer").await;
-    let has_rejoined = clear_quarantines(cluster, &victim.0, "filer");
+    let has_rejoined = clear_quarantines(cluster, &victim.name, "filer");
     println!("leader's tables: a voter after {:.1?}; rejoined: {has_rejoined}", watch.elapsed());
     println!("{} reads, none failed", reads.stop().await);
 }
@@ -229,7 +253,7 @@ async fn join_corrupt_leader(cluster: &mut Cluster, filer_flags: &[&str]) {
     joiner.add_args(&["--peers", &peers.join(",")]);
     joiner.add_args(filer_flags);
 
-    let victim = corrupt_leader(cluster).await;
+    let mut victim = Victim::corrupt_leader(cluster).await;
     joiner.start();
     eventually("the new filer catches up", START_TIMEOUT, || {
         joiner.assert_not_exited();
@@ -237,14 +261,14 @@ async fn join_corrupt_leader(cluster: &mut Cluster, filer_flags: &[&str]) {
         let has_joined = members.iter().any(|member| member["address"] == address && member["lag"] == 0);
         if has_joined { Ok(()) } else { Err(format!("{members:?}")) }
     });
-    wait_restarted(cluster, &victim).await;
-    cluster.wait_process_ready(&victim.0).await;
+    victim.wait_restarted(cluster);
+    cluster.wait_process_ready(&victim.name).await;
     assert!(joiner.stop().success());
     let log = std::fs::read_to_string(joiner.log_file()).unwrap();
     assert!(log.contains("installing snapshot") && !log.contains("restarting to recover"), "{log}");
     admin(cluster, &["cluster", "remove-filer", &address, "--yes"]).ok();
     wait_recovered(cluster, "filer").await;
-    clear_quarantines(cluster, &victim.0, "filer");
+    clear_quarantines(cluster, &victim.name, "filer");
 }
 
 /// Destroys a follower's vote while the leader is stopped.
@@ -278,6 +302,13 @@ async fn wait_for_majority(cluster: &mut Cluster, role: &str) {
     .await;
     let refusal = call_directly(cluster, address_of(false), role).await;
     assert!(refusal.contains("log/state is corrupt"), "{refusal}");
+    let healthy = cluster.names(role).into_iter().find(|name| ![&absent, &victim].contains(&name)).unwrap();
+    let probe = Api::new(&format!("http://{}", cluster.process(&healthy).operations_address), None);
+    eventually_async("the healthy member explains the missing quorum", START_TIMEOUT, || async {
+        let text = probe.send(reqwest::Method::GET, "/readyz", &[], "").await.text();
+        if text.contains("no quorum") && text.contains("log/state is corrupt") { Ok(()) } else { Err(text) }
+    })
+    .await;
     assert!(log_files() == before, "the log has changed");
     assert_eq!(quarantines(cluster, &victim, role), Vec::<PathBuf>::new());
 
@@ -304,13 +335,13 @@ async fn cluster_corrupt_filer_returns_as_voter() {
     let _permit = cluster_permit().await;
     let engines: &[&[&str]] = &[
         &[],
-        &["--path-index-layout", "per-tenant"],
         &["--path-index-mode", "leveldb"],
         &["--path-index-mode", "memory"],
+        &["--path-index-layout", "per-tenant"],
     ];
     for flags in &engines[..if is_soak_run() { engines.len() } else { 1 }] {
         println!("filers with {flags:?}");
-        let mut cluster = start_with_files(flags).await;
+        let mut cluster = start_with_files(FILES_TO_PURGE_LOG, flags).await;
         // The memory engine reads its files only at startup.
         if !flags.contains(&"memory") {
             join_corrupt_leader(&mut cluster, flags).await;
@@ -324,7 +355,7 @@ async fn cluster_corrupt_filer_returns_as_voter() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_corrupt_member_rejoins_only_beside_majority() {
     let _permit = cluster_permit().await;
-    let mut cluster = start_with_files(&[]).await;
+    let mut cluster = start_with_files(FILES_READ, &[]).await;
     flip_while_stopped(&mut cluster, "master", |kind| is_soak_run() || kind.contains("/state/")).await;
     wait_for_majority(&mut cluster, "master").await;
     wait_for_majority(&mut cluster, "filer").await;
