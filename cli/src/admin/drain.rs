@@ -23,7 +23,9 @@ pub async fn drain(args: DrainArgs, context: Context) -> Result<Exit, CommandErr
         let problem = problem.unwrap_or_default();
         match (args.cancel, args.dry_run) {
             (true, true) => format!("would stop draining volume server {name}, which holds {held}"),
-            (true, false) => format!("volume server {name} is not draining; it holds {held}"),
+            (true, false) => {
+                format!("volume server {name} is in normal service, not draining; it holds {held}")
+            }
             (false, true) => format!("would move {held} off volume server {name}{problem}"),
             (false, false) if drain.volumes > 0 => {
                 format!("moving {held} off volume server {name}; see `hay cluster maintenance`{problem}")

@@ -28,7 +28,9 @@ pub async fn maintenance_window(args: WindowArgs, context: Context) -> Result<Ex
                 format!("the maintenance window ends in {length}, or with `hay cluster maintenance --end`")
             }
             (None, true) => "would end the maintenance window".to_owned(),
-            (None, false) => "no maintenance window is open".to_owned(),
+            (None, false) => {
+                "the maintenance window is closed; absent servers are replaced as usual".to_owned()
+            }
         }
     })
 }

@@ -225,7 +225,7 @@ pub enum Command {
     Bench(BenchArgs),
     /// Examine a volume server's file offline
     Inspect(InspectArgs),
-    /// Check and repair a stopped volume server's directory, or a running cluster
+    /// Check and repair a stopped server's volumes and metadata, or a running cluster
     Fsck(FsckArgs),
     /// Print a shell completion script
     Completions(CompletionsArgs),

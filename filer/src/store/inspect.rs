@@ -193,15 +193,16 @@ fn kind_index(key: &[u8]) -> usize {
 
 fn describe_row(rows: &dyn Rows, key: &[u8]) -> String {
     let (family, rest) = key.split_first().unwrap_or((&0, &[]));
+    let kind = KINDS.get(kind_index(key)).map_or("", |(_, name)| name);
     let has_tenant = TENANT_FAMILIES.iter().any(|known| *known as u8 == *family);
     let owner = rest.split_at_checked(ID_BYTES).filter(|_| has_tenant);
     let Some((tenant, path)) = owner.and_then(|(id, path)| Some((TenantId::from_slice(id)?, path))) else {
-        return format!("a row of family {family:02x}");
+        return format!("a row in \"{kind}\"");
     };
     let row = read::<TenantRow>(rows, &keys::tenant(tenant)).ok().flatten();
     let name = row.map_or_else(|| tenant.to_string(), |row| row.name);
     match *family == Family::Entry as u8 {
         true => format!("path {:?} of tenant {name}", format!("/{}", String::from_utf8_lossy(path))),
-        false => format!("a row of family {family:02x} of tenant {name}"),
+        false => format!("a row in \"{kind}\" of tenant {name}"),
     }
 }

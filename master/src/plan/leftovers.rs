@@ -51,8 +51,10 @@ pub struct StaleReplicas {
 /// The stale replicas on all reporting servers. Automatic repair releases those that are certainly redundant.
 pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
     let on_server = |node: NodeId| {
-        let stale = stale_reports(view, node).filter(|stale| !stale.is_empty())?;
-        Some(StaleReplicas {
+        let mut stale = stale_reports(view, node)?;
+        // The server deletes the empty file of a dropped volume by itself.
+        stale.retain(|report| !(report.is_empty() && view.state.is_dropped(report.id)));
+        (!stale.is_empty()).then(|| StaleReplicas {
             node,
             count: stale.len(),
             first_ids: stale.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),

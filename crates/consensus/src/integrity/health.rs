@@ -193,7 +193,9 @@ impl Health {
         let history = self.history.lock().clone();
         let is_recent = |at_ms: u64| u128::from(now_ms.abs_diff(at_ms)) < REPAIR_WARNING_FOR.as_millis();
         let repairs = history.repairs.into_iter().filter(|(at_ms, _)| is_recent(*at_ms));
-        let mut warnings: Vec<String> = repairs.map(|(_, text)| text).collect();
+        let mut warnings: Vec<String> = repairs
+            .map(|(at_ms, text)| format!("{text} (at {})", hay_common::units::format_time(at_ms)))
+            .collect();
         warnings.extend(self.machine_warnings.lock().clone());
         warnings.extend(self.copy_warning.lock().clone());
         let damage = self.damage().as_ref().map(Damage::describe);
@@ -314,8 +316,14 @@ impl Health {
         drop(self.work.write().await);
     }
 
-    /// Verifies the state machine's files in `dir`. Blocks.
+    /// Verifies the state machine's files in `dir`, reading them from the disk rather than the page cache. Blocks.
     pub(crate) fn verify(&self, dir: &Path, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        files::drop_cached(dir, true);
+        self.verify_cached(dir, pace)
+    }
+
+    /// Like [`Health::verify`], but through the page cache.
+    pub(crate) fn verify_cached(&self, dir: &Path, pace: &mut Pace<'_>) -> Result<(), StateError> {
         files::verify(self.verifier.as_ref(), dir, pace)
     }
 
