@@ -54,7 +54,7 @@ impl MasterCore {
                 self.change(&Command::SetBalancing(false)).await?;
                 tracing::info!("balancing cancelled");
             }
-            self.live.lock().moves.reset_balancing();
+            self.live.lock().moves.cancel_balancing(self.clock.monotonic());
             running = self.with_view(running_balance)?;
             for (volume, job) in running.moves.iter().filter_map(|job| Some((job.volume, job.id?))) {
                 match self.change(&Command::Move { volume, step: MoveStep::End { job } }).await {
@@ -111,6 +111,10 @@ impl MasterCore {
             // A plan blocks heartbeats, so an expensive one is followed by a long pause.
             let pause = BALANCE_PAUSE_PER_REPLICA * u32::try_from(examined).unwrap_or(u32::MAX);
             let history = &mut self.live.lock().moves;
+            if now < history.next_balance_plan {
+                // An operator has cancelled balancing meanwhile.
+                return Vec::new();
+            }
             history.next_balance_plan = now + pause.saturating_sub(URGENT_PLAN_EVERY);
             history.uneven_tiers = unfinished;
         }

@@ -20,6 +20,8 @@ use crate::state::Command;
 /// When automatic repair next runs in this term.
 #[derive(Default)]
 pub(crate) struct HealSchedule {
+    /// The pass in progress.
+    pass: Option<HealPass>,
     next_pass: Duration,
     /// If the last pass left repairs waiting for a server: the earliest time for the next pass, and the number
     /// of jobs after the last. The end of a job starts a pass early.
@@ -30,15 +32,30 @@ pub(crate) struct HealSchedule {
 }
 
 impl MasterCore {
-    /// Starts the repairs and releases that are due.
-    pub(crate) async fn heal(&self, schedule: &mut HealSchedule) {
+    /// Starts the repairs and releases that are due. Takes only one step, so that a long queue does not delay
+    /// the sealing and creation of volumes. Returns whether the next step is due at once.
+    pub(crate) async fn heal(&self, schedule: &mut HealSchedule) -> bool {
         let (now, jobs) = (self.clock.monotonic(), self.shared.state.read().jobs.len());
         let has_free_server =
             schedule.backlog.is_some_and(|(earliest, before)| now >= earliest && jobs < before);
-        if now < schedule.next_pass && !has_free_server {
-            return;
+        let mut pass = match schedule.pass.take() {
+            Some(pass) => pass,
+            None if now < schedule.next_pass && !has_free_server || !self.is_leader() => return false,
+            None if !self.step_survey() => return true,
+            None => HealPass::default(),
+        };
+        let Ok(healings) = self.with_view(|view| pass.step(view, &self.health.lock(), HEAL_STEP_WORK)) else {
+            return false;
+        };
+        for chunk in healings.chunks(PROPOSAL_COMMANDS_MAX) {
+            // Concurrent proposals share a log entry.
+            join_all(chunk.iter().map(|healing| self.commit_healing(healing))).await;
         }
-        let Some(pass) = self.run_pass().await else { return };
+        if !pass.is_finished {
+            schedule.pass = Some(pass);
+            return true;
+        }
+        self.publish_pass(&pass);
         let (now, jobs) = (self.clock.monotonic(), self.shared.state.read().jobs.len());
         let pause = HEAL_PAUSE_PER_VOLUME * pass.examined;
         schedule.next_pass = now + pause.max(HEARTBEAT_INTERVAL / 2);
@@ -46,25 +63,7 @@ impl MasterCore {
         if now >= schedule.next_stale_scan && !self.release_stale(&mut schedule.stale_cursor).await {
             schedule.next_stale_scan = now + SURVEY_EVERY;
         }
-    }
-
-    /// Runs one pass and publishes its result. Returns `None` if the leadership ends first.
-    async fn run_pass(&self) -> Option<HealPass> {
-        self.finish_survey().await;
-        let mut pass = HealPass::default();
-        while !pass.is_finished {
-            let healings =
-                self.with_view(|view| pass.step(view, &self.health.lock(), HEAL_STEP_WORK)).ok()?;
-            for chunk in healings.chunks(PROPOSAL_COMMANDS_MAX) {
-                // Concurrent proposals share a log entry.
-                join_all(chunk.iter().map(|healing| self.commit_healing(healing))).await;
-            }
-            if !pass.is_finished {
-                tokio::task::yield_now().await;
-            }
-        }
-        self.publish_pass(&pass);
-        Some(pass)
+        false
     }
 
     fn publish_pass(&self, pass: &HealPass) {

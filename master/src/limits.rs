@@ -22,6 +22,8 @@ pub const LAST_RESORT_FREE_BYTES: u64 = 2 * NEEDLE_BYTES_MAX as u64;
 
 // ---- master ----
 
+/// Free space that the master's recovery copy leaves on the disk. It is small, because so is the copy.
+pub const RECOVERY_COPY_RESERVE_BYTES: u64 = 16 << 20;
 /// Lifetime of a write lease.
 pub const WRITE_LEASE_TTL: Duration = Duration::from_secs(60);
 /// Fill level, in percent, above which an active volume gets a successor while it still accepts appends.
@@ -138,12 +140,16 @@ pub const JOBS_LISTED_MAX: usize = 1_000;
 
 // ---- drains and replica counts ----
 
-/// Maximum volumes of a draining server for which one plan looks for a target.
-pub const DRAIN_SEARCHES_MAX: usize = 256;
+/// Replicas and possible targets that one plan or status request examines, for all draining servers together.
+pub const DRAIN_STEP_WORK: usize = 16 * 1024;
 /// Maximum volumes whose replica count one command changes.
 pub const SET_REPLICAS_BATCH_VOLUMES: usize = 8_192;
 /// Maximum volumes with surplus replicas that one plan examines.
 pub const SURPLUS_STEP_VOLUMES: usize = 16 * 1024;
+/// A surplus replica on a running server is removed only if the others were scrubbed within this time.
+pub const SURPLUS_SCRUB_AGE_MAX: Duration = Duration::from_hours(24);
+/// Maximum scrubs that one such plan asks of a server. Its automatic compactions wait for them.
+pub const SURPLUS_SCRUBS_PER_SERVER: usize = 8;
 
 // ---- balancing ----
 
@@ -164,5 +170,7 @@ pub const BALANCE_MOVES_PER_SERVER: usize = 2;
 pub const BALANCE_MOVES_PER_REPLICA_MAX: usize = 2;
 /// Balancing ends without a volume whose failed copy is delayed for longer than this.
 pub const BALANCE_RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Time for which nothing is balanced automatically after an operator cancelled balancing.
+pub const BALANCE_CANCELLED_PAUSE: Duration = Duration::from_hours(1);
 /// Pause after a balance plan, for each replica that it examined.
 pub const BALANCE_PAUSE_PER_REPLICA: Duration = Duration::from_micros(50);

@@ -19,8 +19,8 @@ use crate::limits::{
     VERSION_CHECK_TIMEOUT,
 };
 use crate::plan::{
-    MoveRejection, Scope, View, describe_job, jobs, plan_drain, plan_tiers, planned_job, pressured,
-    resolve_goal, tier_status,
+    DrainCursors, MoveRejection, Scope, View, continue_drain, describe_job, jobs, plan_drain, plan_tiers,
+    planned_job, pressured, resolve_goal, tier_status,
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
@@ -77,6 +77,7 @@ pub(crate) struct Schedule {
     backlog: Option<usize>,
     /// When the masters last turned out not to support drain and balance moves.
     last_unsupported: Option<Duration>,
+    drain_cursors: DrainCursors,
 }
 
 impl MasterCore {
@@ -211,7 +212,7 @@ impl MasterCore {
         // Each planner sees the moves that the more urgent ones have started.
         let drains = self.with_view(|view| {
             let free = MOVES_MAX.saturating_sub(view.state.moves.jobs.len());
-            plan_drain(view, MOVES_PER_SERVER).into_iter().take(free).collect()
+            continue_drain(view, MOVES_PER_SERVER.min(free), &mut schedule.drain_cursors)
         });
         let mut has_started = self.begin_maintenance_moves(drains.unwrap_or_default(), schedule).await;
         let tier_moves = self.due_tier_moves(schedule, now);

@@ -101,7 +101,7 @@ impl Job for Planner {
             return Ok(Next::Standby(HEARTBEAT_INTERVAL));
         }
         let mut executed = execute_plans(&self.core).await;
-        self.core.heal(&mut self.term_state.heal).await;
+        let is_healing = self.core.heal(&mut self.term_state.heal).await;
         self.core.remove_surplus(&mut self.term_state.surplus).await;
         if self.core.start_due_moves(&mut self.term_state.moves).await {
             executed = executed.and(execute_plans(&self.core).await);
@@ -111,7 +111,7 @@ impl Job for Planner {
         let next = self.survey_if_due(now, progress).await;
         configured.map_err(PlannerError::Configure)?;
         executed?;
-        Ok(next)
+        Ok(if is_healing { Next::Continue } else { next })
     }
 
     async fn wakeup(&mut self) {

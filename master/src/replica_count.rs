@@ -9,8 +9,9 @@ use hay_common::maintenance::ReplicaChange;
 
 use crate::core::MasterCore;
 use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY};
+use crate::live::ServerCommand;
 use crate::maintenance::{MaintenanceError, check_reported, volume_count};
-use crate::plan::{CountChange, View, plan_count, plan_surplus};
+use crate::plan::{CountChange, SurplusPlan, View, plan_count, plan_surplus};
 use crate::state::Command;
 
 /// The progress of the search for surplus replicas in this term.
@@ -89,8 +90,12 @@ impl MasterCore {
             scan.not_before = now + VERSION_CHECK_RETRY;
             return;
         }
-        let Ok((commands, after)) = self.with_view(|view| plan_surplus(view, scan.after)) else { return };
-        scan.after = after;
+        let Ok(plan) = self.with_view(|view| plan_surplus(view, scan.after)) else { return };
+        let SurplusPlan { commands, scrubs, next } = plan;
+        scan.after = next;
+        for (node, volume) in scrubs {
+            self.live.lock().send(node, ServerCommand::Scrub { volume }, now);
+        }
         let outcomes = join_all(commands.iter().map(|command| self.change(command))).await;
         for (command, outcome) in commands.iter().zip(outcomes) {
             let Command::RemoveSurplus { volume, node, .. } = command else { continue };

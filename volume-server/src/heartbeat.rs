@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 use crate::command_queue::{CommandQueue, QueuedCommand};
 use crate::config::VolumeServerConfig;
 use crate::grpc::heartbeat::{self as wire, Command, Report};
+use crate::maintenance::Maintenance;
 use crate::replicate::{Confirmation, Replication};
 use crate::shutdown::stopping;
 use crate::store::{Store, VolumeInfo};
@@ -85,6 +86,7 @@ pub(crate) struct Heartbeat {
     store: Arc<Store>,
     replication: Arc<Replication>,
     queue: Arc<CommandQueue>,
+    maintenance: Arc<Maintenance>,
     clock: SharedClock,
     random: SharedRandom,
     status: HeartbeatStatus,
@@ -98,15 +100,27 @@ pub(crate) struct Heartbeat {
 impl Heartbeat {
     pub fn new(
         config: VolumeServerConfig,
-        components: (Arc<Store>, Arc<Replication>, Arc<CommandQueue>),
+        components: (Arc<Store>, Arc<Replication>, Arc<CommandQueue>, Arc<Maintenance>),
         clock: SharedClock,
         random: SharedRandom,
         status: HeartbeatStatus,
     ) -> Self {
-        let (store, replication, queue) = components;
+        let (store, replication, queue, maintenance) = components;
         let instance = random.u128();
         let reported = HashMap::new();
-        Self { config, store, replication, queue, clock, random, status, instance, sequence: 0, reported }
+        Self {
+            config,
+            store,
+            replication,
+            queue,
+            maintenance,
+            clock,
+            random,
+            status,
+            instance,
+            sequence: 0,
+            reported,
+        }
     }
 
     /// Runs until `stopped` is set.
@@ -203,6 +217,10 @@ impl Heartbeat {
             Command::CleanUp(queued) => QueuedCommand::CleanUp(queued),
             Command::Unknown => {
                 tracing::warn!("unknown master command ignored; upgrade this volume server");
+                return Ok(false);
+            }
+            Command::Scrub(volume) => {
+                self.maintenance.scrub_for_masters(volume);
                 return Ok(false);
             }
             Command::FullReport => return Ok(true),

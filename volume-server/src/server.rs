@@ -137,7 +137,7 @@ impl VolumeServer {
         let status = HeartbeatStatus { last_contact: last_contact_tx, rejection: rejection_tx };
         let maintenance = Maintenance::new(replication.clone(), clock.clone(), &config.store);
         let queue = CommandQueue::new(replication.clone());
-        let parts = (store.clone(), replication.clone(), queue.clone());
+        let parts = (store.clone(), replication.clone(), queue.clone(), maintenance.clone());
         let heartbeat = Heartbeat::new(config, parts, clock.clone(), random, status);
         let master = master(store.node());
         let (task_ended, ended) = watch::channel(false);

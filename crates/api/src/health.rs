@@ -1,10 +1,13 @@
 //! Sums up the status of the cluster.
 
+use std::time::Duration;
+
+use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 use hay_common::units::{format_duration, pluralize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::status::ClusterStatus;
+use crate::status::{ClusterStatus, VolumeServer};
 
 /// The overall state of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,6 +53,18 @@ impl ClusterStatus {
         if let Some(count @ 1..) = self.volumes.as_ref().and_then(|counts| counts.under_replicated) {
             reasons.push(format!("{} under-replicated", pluralize(count.into(), "volume is", "volumes are")));
         }
+        // Only the masters' leader knows which servers are alive.
+        let servers = || self.nodes.iter().flatten().filter(|server| server.alive.is_some());
+        let mut silent = servers().filter(|server| server.volumes > Some(0) && is_silent(server));
+        let is_unchecked = self.volumes.as_ref().is_some_and(|counts| counts.under_replicated.is_none());
+        if let Some(VolumeServer { address, .. }) = silent.next() {
+            reasons.push(match silent.count() {
+                0 => format!("volume server {address} is not reporting"),
+                others => format!("volume server {address} and {others} more are not reporting"),
+            });
+        } else if is_unchecked && servers().next().is_some() {
+            reasons.push("the masters have not checked all volumes yet".to_owned());
+        }
         for (role, members) in [("master", &self.masters), ("filer", &self.filers)] {
             let absent = members.iter().flatten().filter(|member| member.voter && member.problem.is_some());
             reasons.extend(absent.map(|member| format!("{role} {} is not available", member.address)));
@@ -60,6 +75,10 @@ impl ClusterStatus {
         }
         reasons
     }
+}
+
+fn is_silent(server: &VolumeServer) -> bool {
+    server.last_heard_ms_ago.is_none_or(|ms| Duration::from_millis(ms) >= HEARTBEAT_DISCONNECT_GRACE)
 }
 
 #[cfg(test)]
@@ -101,6 +120,28 @@ mod tests {
             (json!({ "backups": backups }), "the metadata backup that is scheduled every 1 h is overdue"),
         ] {
             assert_eq!(assess(fields), (Health::Degraded, vec![reason.to_owned()]));
+        }
+    }
+
+    #[test]
+    fn silent_servers_with_volumes_and_unchecked_volumes_are_degraded() {
+        let silent = "volume server v:1 is not reporting";
+        for (last_heard_ms_ago, held, under_replicated, reason) in [
+            (Some(900), 4, Some(0), None),
+            (Some(60_000), 0, Some(0), None),
+            (Some(3_000), 4, Some(0), Some(silent)),
+            (None, 4, None, Some(silent)),
+            (Some(900), 4, None, Some("the masters have not checked all volumes yet")),
+        ] {
+            let server = json!({
+                "node": hay_common::ids::NodeId::from_random(1), "address": "v:1", "rack": "", "zone": "",
+                "tier": "hot", "alive": true, "last_heard_ms_ago": last_heard_ms_ago, "volumes": held,
+            });
+            let mut counts = volumes(0);
+            counts["lacking_copies"] = json!(under_replicated);
+            let (health, reasons) = assess(json!({ "nodes": [server], "volumes": counts }));
+            assert_eq!(reasons, Vec::from_iter(reason));
+            assert_eq!(health, reason.map_or(Health::Healthy, |_| Health::Degraded));
         }
     }
 

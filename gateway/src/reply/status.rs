@@ -21,7 +21,8 @@ pub(crate) fn volume_counts_json(status: &ClusterStatus) -> api::VolumeCounts {
         writable: status.volumes_writable,
         sealed: status.volumes_sealed,
         creating: status.volumes_creating,
-        under_replicated: (!status.servers_unknown).then_some(status.volumes_under_replicated),
+        under_replicated: Some(status.volumes_under_replicated)
+            .filter(|count| !status.servers_unknown && (*count > 0 || !status.survey_provisional)),
         under_replicated_sample: status.first_under_replicated.clone(),
     }
 }

@@ -152,6 +152,8 @@ pub enum ServerCommand {
         /// The new epoch.
         epoch: Epoch,
     },
+    /// Read the replica back from the disk, and report the time and any damage.
+    Scrub { volume: VolumeId },
     /// Send a full report.
     FullReport,
     /// Acknowledges a report.

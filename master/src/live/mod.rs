@@ -43,6 +43,8 @@ pub use repairs::{RepairHistory, RepairSummary};
 /// Placeholder epoch under which sent purge commands are tracked. Under their real epoch they could collide
 /// with a release command for the same volume.
 const PURGE_EPOCH: Epoch = Epoch(0);
+/// The same for scrub commands.
+const SCRUB_EPOCH: Epoch = Epoch(u64::MAX);
 
 /// A server that has reported in the current term.
 #[derive(Debug)]
@@ -502,6 +504,16 @@ impl LiveState {
         })
     }
 
+    /// Whether a scrub command may be sent, or resent, to a server.
+    pub fn is_scrub_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
+        self.is_command_due(node, volume, SCRUB_EPOCH, now)
+    }
+
+    /// Whether a server's heartbeat stream is open.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|live_node| live_node.commands.is_some())
+    }
+
     /// When a server was first asked to create a volume on its current stream.
     pub fn create_requested_at(&self, node: NodeId, volume: VolumeId) -> Option<Duration> {
         self.nodes.get(&node).and_then(|live_node| live_node.create_requested.get(&volume).copied())
@@ -523,6 +535,10 @@ impl LiveState {
         }
         if let ServerCommand::Purge { volume, .. } = &command {
             live_node.sent.insert((*volume, PURGE_EPOCH), now);
+        }
+        if let ServerCommand::Scrub { volume } = &command {
+            live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
+            live_node.sent.insert((*volume, SCRUB_EPOCH), now);
         }
         if let ServerCommand::Create { volume, .. } = &command {
             live_node.create_requested.retain(|_, at| now.saturating_sub(*at) < VOLUME_CREATE_TIMEOUT * 2);

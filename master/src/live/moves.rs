@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 
-use crate::limits::{BALANCE_MOVES_PER_REPLICA_MAX, BALANCE_RETRY_WAIT_MAX, MOVE_RETRY, MOVE_RETRY_MAX};
+use crate::limits::{
+    BALANCE_CANCELLED_PAUSE, BALANCE_MOVES_PER_REPLICA_MAX, BALANCE_RETRY_WAIT_MAX, MOVE_RETRY,
+    MOVE_RETRY_MAX,
+};
 
 /// What the leader remembers of recent moves.
 #[derive(Debug, Default)]
@@ -85,6 +88,12 @@ impl MoveHistory {
     pub fn reset_balancing(&mut self) {
         self.uneven_tiers.clear();
         (self.next_balance_plan, self.manual_balancing) = (Duration::ZERO, None);
+    }
+
+    /// Keeps automatic balancing from starting again at once. A new request for balancing ends the pause.
+    pub fn cancel_balancing(&mut self, now: Duration) {
+        self.reset_balancing();
+        self.next_balance_plan = now + BALANCE_CANCELLED_PAUSE;
     }
 
     /// Whether manual balancing may still move a volume that has this many replicas.

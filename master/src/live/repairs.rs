@@ -17,6 +17,8 @@ pub struct RepairSummary {
     pub waiting: u32,
     /// Volumes that `problem` keeps from being repaired.
     pub held_back: u32,
+    /// The under-replicated volumes, in any of those counts, that no repair can currently help.
+    pub irreparable: u32,
     /// The bytes that running repairs have copied to new servers.
     pub copied_bytes: u64,
     pub remaining_bytes: u64,

@@ -48,6 +48,8 @@ pub fn balance_blocker(view: &View<'_>, under_replicated: usize) -> Option<Strin
     if view.in_maintenance() {
         return Some("a maintenance window is open; wait, or run `hay cluster maintenance --end`".to_owned());
     }
+    // Waiting would not help the irreparable ones.
+    let under_replicated = under_replicated.saturating_sub(view.live.repairs.summary.irreparable as usize);
     let is_absent = |node: &&NodeId| {
         // A dead server no longer matters once its volumes have been repaired.
         let is_missed = under_replicated > 0 && view.state.volume_count_on(**node) > 0;

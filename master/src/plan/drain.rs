@@ -17,7 +17,7 @@ use super::moves::{awaits_bucket_check, best_transfers, bytes_in_tier, copy_bloc
 use super::placement::domains;
 use super::replica_count::surplus_member;
 use super::view::{FillLevel, View};
-use crate::limits::{DRAIN_SEARCHES_MAX, MOVES_PER_SERVER};
+use crate::limits::{DRAIN_STEP_WORK, MOVES_PER_SERVER};
 use crate::live::VolumeReport;
 use crate::state::{Goal, Transfer, Volume};
 
@@ -76,9 +76,23 @@ pub fn check_drain(view: &View<'_>, nodes: &[NodeId]) -> Result<(), Shortfall> {
     capacity.check_new_volumes(view.state.configuration.replicas)
 }
 
-/// Plans up to `limit` moves off the draining servers, and up to `MOVES_PER_SERVER` for each, including those
-/// in progress.
+/// The last volume examined on each draining server.
+pub type DrainCursors = BTreeMap<NodeId, VolumeId>;
+
+/// Each draining server's share of `DRAIN_STEP_WORK`.
+fn work_share(view: &View<'_>) -> usize {
+    DRAIN_STEP_WORK.div_ceil(view.state.maintenance.draining.len().max(1))
+}
+
+/// Like [`continue_drain`], from the first volume of each server.
 pub fn plan_drain(view: &View<'_>, limit: usize) -> Vec<(VolumeId, Goal)> {
+    continue_drain(view, limit, &mut DrainCursors::new())
+}
+
+/// Plans up to `limit` moves off the draining servers, and up to `MOVES_PER_SERVER` for each, including those
+/// in progress. The work is bounded, so each server's search continues where the last one ended.
+pub fn continue_drain(view: &View<'_>, limit: usize, cursors: &mut DrainCursors) -> Vec<(VolumeId, Goal)> {
+    cursors.retain(|node, _| view.state.maintenance.draining.contains(node));
     let (mut outgoing, mut incoming) = (BTreeMap::new(), BTreeMap::new());
     for job in view.state.moves.jobs.values().filter(|job| !job.paused) {
         *outgoing.entry(job.goal.source).or_insert(0) += 1;
@@ -91,20 +105,25 @@ pub fn plan_drain(view: &View<'_>, limit: usize) -> Vec<(VolumeId, Goal)> {
         if free_slots == 0 || !view.live.is_reporting(source, view.now) {
             continue;
         }
-        let volumes = view.state.volumes_on(source).filter_map(|id| Some((id, view.state.volumes.get(&id)?)));
-        let movable = volumes.filter(|(id, volume)| {
-            !view.state.moves.jobs.contains_key(id)
-                && !leaves_without_copy(view, *id, volume)
-                && volume_blocker(view, *id, volume).is_none()
-        });
-        for (id, volume) in movable.take(DRAIN_SEARCHES_MAX) {
-            if free_slots == 0 || moves.len() >= limit {
+        let cursor = cursors.entry(source).or_insert(VolumeId(0));
+        let (start, mut work) = (*cursor, 0);
+        let earlier = view.state.volumes_on(source).take_while(|id| *id <= start);
+        for id in view.state.volumes_on_after(source, start).chain(earlier) {
+            if free_slots == 0 || moves.len() >= limit || work >= work_share(view) {
                 break;
             }
+            *cursor = id;
+            let Some(volume) = view.state.volumes.get(&id) else { continue };
+            work += volume.members.len();
             // A volume with two draining members needs only one move.
-            if moves.contains_key(&id) {
+            if moves.contains_key(&id)
+                || view.state.moves.jobs.contains_key(&id)
+                || leaves_without_copy(view, id, volume)
+                || volume_blocker(view, id, volume).is_some()
+            {
                 continue;
             }
+            work += view.state.nodes.len();
             let targets =
                 transfers(view, (id, volume), source).unwrap_or_default().into_iter().map(|t| t.target);
             let Some(target) = targets.min_by_key(|target| incoming.get(&Some(*target)).copied()) else {
@@ -216,7 +235,8 @@ pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
         }
     };
     let named = |id: VolumeId, problem: &str| format!("volume {id}: {problem}");
-    let mut replicas = view.state.volumes_on(node).take(DRAIN_SEARCHES_MAX);
+    let searches = work_share(view).div_ceil(view.state.nodes.len().max(1));
+    let mut replicas = view.state.volumes_on(node).take(searches);
     replicas
         .find_map(|id| Some(named(id, &replica_problem(id)?)))
         .or_else(|| {

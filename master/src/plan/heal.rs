@@ -86,6 +86,8 @@ impl HealPass {
                 other => other,
             };
             self.count(view, position, volume, &verdict);
+            let is_irreparable = matches!(verdict, Verdict::Blocked(problem) if !problem.is_deliberate());
+            self.summary.irreparable += u32::from(is_irreparable && health.is_under_replicated(id));
             if let Verdict::Change(healing) = verdict {
                 healings.push(healing);
             }
@@ -147,7 +149,10 @@ struct Load<'a> {
 impl<'a> Load<'a> {
     fn of(view: &View<'a>) -> Self {
         let (mut slots, mut busy) = (Slots::default(), BTreeSet::new());
-        running_copies(view).filter(|copy| busy.insert(copy.target)).for_each(|copy| slots.occupy(copy));
+        for copy in running_copies(view) {
+            busy.insert(copy.target);
+            slots.occupy(copy);
+        }
         Self { slots, targets: Targets::of(view, &busy) }
     }
 
@@ -184,9 +189,14 @@ fn source(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Opt
 }
 
 /// The repairs that are copying. A stuck one is left out, or it would block its servers for all other volumes.
-fn running_copies(view: &View<'_>) -> impl Iterator<Item = Transfer> {
-    view.state.jobs.values().filter_map(|job| {
+/// A target runs its repairs one at a time, so only its first is included.
+pub(super) fn running_copies(view: &View<'_>) -> impl Iterator<Item = Transfer> {
+    let mut targets = BTreeSet::new();
+    view.state.jobs.values().filter_map(move |job| {
         let Job::Backfill { volume: id, target, .. } = *job else { return None };
+        if targets.contains(&target) {
+            return None;
+        }
         let volume = view.state.volumes.get(&id)?;
         let report = view.live.report(target, id, view.now);
         // A target with failures of its own gets no further repair until it has used up its attempts.
@@ -197,7 +207,7 @@ fn running_copies(view: &View<'_>) -> impl Iterator<Item = Transfer> {
         let source = source(view, id, volume, target).or(rebuilds_itself)?;
         let is_stuck =
             is_failing || !view.live.alive(target, view.now) || has_not_started(view, id, volume, target);
-        (!is_stuck).then_some(Transfer { source, target })
+        (!is_stuck && targets.insert(target)).then_some(Transfer { source, target })
     })
 }
 

@@ -43,7 +43,7 @@ pub use capacity::Shortfall;
 pub use compare::divergent;
 pub use confirm::confirm;
 pub use decide::decide;
-pub use drain::{check_drain, drain_problem, holdings, plan_drain};
+pub use drain::{DrainCursors, check_drain, continue_drain, drain_problem, holdings, plan_drain};
 pub use growth::{Excluded, excluded};
 pub use heal::{HealPass, Healing, StaleScan, scan_stale, superseded_members};
 pub use jobs::{MoveRejection, describe_job, jobs, planned_job, resolve_goal};
@@ -54,7 +54,7 @@ pub use mixed::{MemberDigests, MixedScan, absent_mixed_members, plan_member_loss
 pub use moves::is_rebalancing;
 pub use repair::{cancel_repair, catch_up, repair};
 pub use repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
-pub use replica_count::{CountChange, plan_count, plan_surplus};
+pub use replica_count::{CountChange, SurplusPlan, plan_count, plan_surplus};
 pub use survey::{HealthTracker, Survey, survey};
 pub use tiers::{Scope, TierPlan, plan_tiers, pressured};
 pub use usage::{bucket_problems, tier_status};

@@ -1,6 +1,8 @@
 //! Plans changes of the replica count, and the removal of surplus replicas. Repair adds the missing ones.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{GIB, PROPOSAL_COMMANDS_MAX};
@@ -11,8 +13,8 @@ use super::moves::{available_bytes, awaits_bucket_check, bytes_in_tier, is_in_ti
 use super::placement::domains;
 use super::replicas::has_sealed;
 use super::view::View;
-use crate::limits::SURPLUS_STEP_VOLUMES;
-use crate::state::Command;
+use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER, SURPLUS_STEP_VOLUMES};
+use crate::state::{Command, Volume};
 
 /// The effect of setting the replica count of some volumes.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -58,26 +60,63 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
     Ok(change)
 }
 
+/// One step of the search for surplus replicas.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct SurplusPlan {
+    pub commands: Vec<Command>,
+    /// The replicas that must be scrubbed before another one may be removed.
+    pub scrubs: Vec<(NodeId, VolumeId)>,
+    /// The `after` of the next step.
+    pub next: VolumeId,
+}
+
 /// Plans the removal of surplus members, for up to `SURPLUS_STEP_VOLUMES` volumes with ids above `after`.
-/// Returns the commands, and the `after` of the next step.
-pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> (Vec<Command>, VolumeId) {
+pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> SurplusPlan {
     // Every plan examines all pending releases, so their number must stay small.
     let releases = view.state.moves.releases.keys().filter(|(_, node)| view.live.alive(*node, view.now));
     let commands_max = PROPOSAL_COMMANDS_MAX.saturating_sub(releases.count());
-    let (mut commands, mut last) = (Vec::new(), after);
+    let (mut commands, mut scrubs, mut last) = (Vec::new(), Vec::new(), after);
+    let mut scrub_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for id in view.state.surplus_after(after).take(SURPLUS_STEP_VOLUMES) {
         if commands.len() >= commands_max {
             break;
         }
-        let removal = surplus_member(view, id).zip(view.state.volumes.get(&id));
-        commands.extend(removal.map(|(node, volume)| Command::RemoveSurplus {
-            volume: id,
-            epoch: volume.epoch,
-            node,
-        }));
         last = id;
+        let Some((node, volume)) = surplus_member(view, id).zip(view.state.volumes.get(&id)) else {
+            continue;
+        };
+        let unverified = unverified_members(view, (id, volume), node);
+        if unverified.is_empty() {
+            commands.push(Command::RemoveSurplus { volume: id, epoch: volume.epoch, node });
+        }
+        for member in unverified {
+            let count = scrub_counts.entry(member).or_default();
+            *count += 1;
+            if *count <= SURPLUS_SCRUBS_PER_SERVER && view.live.is_scrub_due(member, id, view.now) {
+                scrubs.push((member, id));
+            }
+        }
     }
-    (commands, if view.state.surplus_after(last).next().is_some() { last } else { VolumeId(0) })
+    let next = if view.state.surplus_after(last).next().is_some() { last } else { VolumeId(0) };
+    SurplusPlan { commands, scrubs, next }
+}
+
+/// The members that would stay and have not been scrubbed recently. Digests cover only names, so the replica on
+/// `leaving` may have the only readable instance of a needle. Bucket servers share their objects, which a scrub
+/// would download.
+fn unverified_members(view: &View<'_>, (id, volume): (VolumeId, &Volume), leaving: NodeId) -> Vec<NodeId> {
+    if view.live.report(leaving, id, view.now).is_none() {
+        return Vec::new();
+    }
+    let is_recent =
+        |ms: u64| ms > 0 && Duration::from_millis(view.wall_ms.abs_diff(ms)) < SURPLUS_SCRUB_AGE_MAX;
+    let is_unverified = |node: &NodeId| {
+        *node != leaving
+            && !view.state.is_bucket_server(*node)
+            && is_usable_replica(view, id, *node)
+            && view.live.report(*node, id, view.now).is_some_and(|report| !is_recent(report.scrubbed_ms))
+    };
+    volume.replicas().filter(is_unverified).collect()
 }
 
 /// The member that can leave a volume with too many replicas. Unhealthy members leave first.

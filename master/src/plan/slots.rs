@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::NodeId;
 
-use super::replicas::sources;
+use super::heal::running_copies;
 use super::view::View;
 use crate::limits::COPIES_PER_SOURCE_MAX;
-use crate::state::{Job, Transfer};
+use crate::state::Transfer;
 
 /// The servers that a set of copies occupies.
 #[derive(Debug, Clone, Default)]
@@ -20,16 +20,7 @@ pub(super) struct Slots {
 impl Slots {
     pub fn of_repairs(view: &View<'_>) -> Self {
         let mut slots = Self::default();
-        for job in view.state.jobs.values() {
-            let Job::Backfill { volume: id, target, .. } = job else { continue };
-            // A target runs its repairs one at a time, so only the first occupies a source.
-            if slots.targets.insert(*target)
-                && let Some(volume) = view.state.volumes.get(id)
-                && let Some(source) = sources(view, *id, volume, *target).first()
-            {
-                *slots.sources.entry(source.node).or_default() += 1;
-            }
-        }
+        running_copies(view).for_each(|copy| slots.occupy(copy));
         // These servers are between two repairs.
         slots.targets.extend(&view.live.repairs.reserved);
         slots

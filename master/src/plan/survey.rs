@@ -36,6 +36,12 @@ pub struct Survey {
     pub divergent: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
     pub first_divergent: Vec<VolumeId>,
+    /// Number of volumes with several replicas that are all marked incomplete.
+    pub incomplete: usize,
+    /// Their ids, up to `STATUS_VOLUMES_MAX`.
+    pub first_incomplete: Vec<VolumeId>,
+    /// Whether the counts may be too low, because volumes remain to be checked or a server's report is awaited.
+    pub is_provisional: bool,
 }
 
 /// Summarizes the health of all volumes.
@@ -44,6 +50,11 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
     let is_poor = |spread: &Spread| {
         let available = domains.get(spread.tier.as_str());
         available.is_some_and(|available| available.allows_better_spread(spread.domains, spread.servers))
+    };
+    let is_awaited = |node: &NodeId| {
+        view.state.volume_count_on(*node) > 0
+            && view.live.alive(*node, view.now)
+            && !(view.live.is_connected(*node) && view.live.is_responsive(*node, view.now))
     };
     Survey {
         unreadable: health.unreadable.len(),
@@ -58,6 +69,9 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
             .sum(),
         divergent: health.divergent(view).count(),
         first_divergent: health.divergent(view).take(STATUS_VOLUMES_MAX).collect(),
+        incomplete: health.incomplete.len(),
+        first_incomplete: health.incomplete.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
+        is_provisional: !health.is_complete(view) || view.state.nodes.keys().any(is_awaited),
     }
 }
 
@@ -78,6 +92,8 @@ pub struct HealthTracker {
     pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
     diverging: BTreeSet<VolumeId>,
+    /// Volumes with several replicas that are equally incomplete. Killing a server can mark a sole replica.
+    incomplete: BTreeSet<VolumeId>,
     /// The volumes that automatic repair examines: those that are under-replicated, are being repaired or have
     /// an unhealthy member.
     queue: BTreeSet<QueuePosition>,
@@ -144,13 +160,14 @@ impl HealthTracker {
             }
             volume_ids.next().is_some()
         });
-        let has_changed = self.version != previous_version;
+        // An adoption can cancel out a removal in the count. Every adopted id is among the skipped ones.
+        let may_have_adopted = self.version != previous_version && !view.state.skipped_ids.is_empty();
         let ids_without_volume = view.state.ids_without_volume();
-        // An adoption can cancel out a removal in the count, so also check after any change.
-        if ids_without_volume != self.ids_without_volume || has_changed {
+        if ids_without_volume != self.ids_without_volume || may_have_adopted {
             // Removed volumes do not appear among the changes, so look for them here.
             self.ids_without_volume = ids_without_volume;
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
+            self.incomplete.retain(|id| view.state.volumes.contains_key(id));
             let removed = self.queued.keys().filter(|id| !view.state.volumes.contains_key(id));
             due.extend(removed);
         }
@@ -162,7 +179,9 @@ impl HealthTracker {
         if let Some(healthy_replicas) = self.queued.remove(&id) {
             self.queue.remove(&QueuePosition { healthy_replicas, volume: id });
         }
-        for set in [&mut self.unreadable, &mut self.under_replicated, &mut self.diverging] {
+        for set in
+            [&mut self.unreadable, &mut self.under_replicated, &mut self.diverging, &mut self.incomplete]
+        {
             set.remove(&id);
         }
         let Some(volume) = view.state.volumes.get(&id) else { return };
@@ -173,6 +192,7 @@ impl HealthTracker {
         self.unreadable.extend(is_unreadable.then_some(id));
         self.under_replicated.extend(is_under_replicated.then_some(id));
         self.diverging.extend(is_divergent_now(view, id, volume).then_some(id));
+        self.incomplete.extend((healthy > 1 && are_equally_incomplete(view, id, volume)).then_some(id));
         let has_unhealthy_member = is_sealed && healthy < volume.replicas().count();
         if is_under_replicated || has_unhealthy_member || view.state.backfills(id).next().is_some() {
             let healthy_replicas = u8::try_from(healthy).unwrap_or(u8::MAX);
@@ -189,6 +209,10 @@ impl HealthTracker {
     /// Whether a volume is in the repair queue.
     pub fn is_queued(&self, id: VolumeId) -> bool {
         self.queued.contains_key(&id)
+    }
+
+    pub(super) fn is_under_replicated(&self, id: VolumeId) -> bool {
+        self.under_replicated.contains(&id)
     }
 
     /// Whether no volumes remain to be rechecked.

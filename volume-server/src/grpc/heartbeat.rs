@@ -65,6 +65,7 @@ pub(crate) enum Command {
     Confirm(Vec<Confirmation>),
     /// Copy a replica from other servers to this one.
     Fill(Fill),
+    Scrub(VolumeId),
     Unknown,
 }
 
@@ -138,6 +139,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             members: members(create.members)?,
         },
         Wire::Seal(seal) => Command::Seal { volume: VolumeId(seal.volume), epoch: Epoch(seal.epoch) },
+        Wire::Scrub(scrub) => Command::Scrub(VolumeId(scrub.volume)),
         Wire::FullReport(_) => Command::FullReport,
         Wire::Acknowledge(ack) => Command::Acknowledge(ack.heat_settings.map(Into::into)),
         Wire::Release(release) => Command::CleanUp(CleanupCommand {

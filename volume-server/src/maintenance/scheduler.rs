@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
+use hay_common::limits::COMMAND_RESEND_INTERVAL;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -70,6 +71,17 @@ impl Maintenance {
         }
         self.request(id, TaskKind::Scrub);
         Ok(())
+    }
+
+    /// Requests a scrub, unless one has just ended. The masters repeat their command until they see the result.
+    pub(crate) fn scrub_for_masters(&self, id: VolumeId) {
+        let ended_ms = self.table.lock().ended_ms(id, TaskKind::Scrub);
+        let age = ended_ms.map(|ended_ms| Duration::from_millis(self.clock.wall_ms().abs_diff(ended_ms)));
+        if age.is_none_or(|age| age >= COMMAND_RESEND_INTERVAL)
+            && let Err(error) = self.scrub(id)
+        {
+            tracing::debug!(volume = %id, %error, "scrub command ignored");
+        }
     }
 
     /// Returns the running and waiting tasks, and the last result of each task since startup.

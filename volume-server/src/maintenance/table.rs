@@ -65,6 +65,11 @@ impl TaskTable {
         requested.min().map(|(_, key)| key)
     }
 
+    /// When the task last ended, in milliseconds since 1970.
+    pub fn ended_ms(&self, volume: VolumeId, kind: TaskKind) -> Option<u64> {
+        self.entries.get(&(volume, kind))?.status.ended_ms
+    }
+
     /// Whether the task is in its retry backoff after a failure.
     pub fn is_backing_off(&self, volume: VolumeId, kind: TaskKind, now: Duration) -> bool {
         self.entries.get(&(volume, kind)).is_some_and(|entry| now < entry.retry_at)

@@ -256,6 +256,7 @@ fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError>
         masters_problem: non_empty(status.masters_problem),
         replicas: status.replicas,
         volumes_under_replicated: status.volumes_lacking,
+        survey_provisional: status.survey_provisional,
         first_under_replicated: status.lacking.into_iter().map(VolumeId).collect(),
         warnings: status.warnings,
         degraded: status.degraded,

@@ -214,6 +214,8 @@ pub struct ClusterStatus {
     pub volumes_under_replicated: u32,
     /// The first few of their ids.
     pub first_under_replicated: Vec<VolumeId>,
+    /// That number may be too low: the leader is still checking volumes, or awaits a server's report.
+    pub survey_provisional: bool,
     /// Human-readable warnings for the operator.
     pub warnings: Vec<String>,
     /// Some stored data is unreadable. `warnings` gives the causes.

@@ -48,11 +48,12 @@ impl Absences {
 
     /// Why a member must not be replaced yet. `None` if it is running, or counts as lost.
     pub fn hold(&self, view: &View<'_>, node: NodeId, is_last_copy: bool) -> Option<Hold> {
+        // This includes a server whose address is taken, for example because it started without its disk.
+        if view.in_maintenance() && !view.live.alive(node, view.now) {
+            return Some(Hold::Problem(Problem::Maintenance));
+        }
         if !self.silent.contains(&node) {
             return None;
-        }
-        if view.in_maintenance() {
-            return Some(Hold::Problem(Problem::Maintenance));
         }
         if self.is_mass_failure && !is_last_copy {
             return Some(Hold::Problem(Problem::MassFailure));

@@ -35,6 +35,11 @@ pub(super) fn describe(view: &View<'_>, problems: &BTreeMap<Problem, (VolumeId, 
 }
 
 impl Problem {
+    /// Whether a repair is possible, and is held back on purpose.
+    pub fn is_deliberate(self) -> bool {
+        matches!(self, Self::Cancelled | Self::Off | Self::MassFailure | Self::Maintenance)
+    }
+
     fn describe(self, view: &View<'_>, id: VolumeId, count: u32) -> String {
         let cause = match self {
             Self::Off => return "automatic repair is off; run `hay volume repair --all`".to_owned(),

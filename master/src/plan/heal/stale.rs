@@ -66,12 +66,12 @@ pub(in crate::plan) fn is_expendable(
 }
 
 /// Whether a member holds as many needles as an old file, or has deleted enough to explain the difference.
+/// Garbage that both files have explains nothing.
 fn accounts_for(member: &VolumeReport, old: &VolumeReport) -> bool {
     let bytes_before_deletes =
         member.size_bytes.saturating_add(old.needles.saturating_mul(BATCH_OVERHEAD_BYTES));
     old.needles <= member.needles
-        || member.garbage_bytes > 0
-            && old.size_bytes.saturating_sub(old.garbage_bytes) <= bytes_before_deletes
+        || member.garbage_bytes > old.garbage_bytes && old.size_bytes <= bytes_before_deletes
 }
 
 /// The members that a plan starts to replace, each with whether its last report shows that another replica has

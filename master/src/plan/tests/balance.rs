@@ -3,6 +3,7 @@
 use hay_common::tiers::MoveReason;
 
 use super::*;
+use crate::limits::DRAIN_STEP_WORK;
 use crate::plan::placement::domains;
 use crate::state::{Class, Goal, Member, MemberRole, MoveStep, Transfer};
 
@@ -267,6 +268,35 @@ fn running_copy_yields_to_a_drain_and_both_yield_to_a_repair() {
     cluster.world.paused.clear();
     cluster.settle();
     assert_eq!(cluster.counts(), [0, 1, 4]);
+}
+
+#[test]
+fn repair_without_a_source_does_not_block_a_drain() {
+    let mut cluster = Cluster::with_volumes(&[0; 3]);
+    let [repaired, drained] = [0, 1].map(|n| cluster.add(&[n], 1, GIB)[0]);
+    let repair = Command::Backfill { volume: repaired, epoch: Epoch(2), target: node_id(2), replaces: None };
+    assert_eq!(cluster.world.state.apply(repair), Outcome::Done);
+    cluster.world.paused.extend([0, 2]);
+    cluster.world.now += HEARTBEAT_TIMEOUT;
+    [1, 2].into_iter().for_each(|n| cluster.world.report(n));
+    cluster.begin(drained, (1, 2), MoveReason::Drain);
+    cluster.settle();
+    assert_eq!(cluster.copying(), [drained]);
+}
+
+#[test]
+fn drain_plans_take_turns_over_the_volumes_of_a_blocked_server() {
+    let mut cluster = Cluster::with_volumes(&[0; 2]);
+    let searches = DRAIN_STEP_WORK / 2;
+    // No other server can take these.
+    cluster.add(&[0, 1], searches, MIB);
+    let movable = cluster.add(&[0], 1, MIB)[0];
+    cluster.world.start_drain(0);
+    let (view, mut cursors) = (cluster.world.view(), DrainCursors::new());
+    assert_eq!(continue_drain(&view, usize::MAX, &mut cursors), []);
+    assert!(cursors[&node_id(0)] < movable);
+    let found = (0..3).flat_map(|_| continue_drain(&view, usize::MAX, &mut cursors)).next();
+    assert_eq!(found.map(|(id, _)| id), Some(movable));
 }
 
 #[test]

@@ -131,8 +131,9 @@ impl Site {
             self.summary = pass.summary(&self.world.view());
             self.started.extend(started);
             scan_stale(&self.world.view(), None).commands.into_iter().for_each(|command| self.apply(command));
+            self.world.finish_scrubs();
             plan_surplus(&self.world.view(), VolumeId(0))
-                .0
+                .commands
                 .into_iter()
                 .for_each(|command| self.apply(command));
             self.execute_plan();

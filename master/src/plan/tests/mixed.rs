@@ -123,6 +123,7 @@ impl MixedCluster {
                     volumes.insert(VOLUME, VolumeReport { epoch, incomplete, ..report_holding(needles) });
                 }
                 ServerCommand::FullReport
+                | ServerCommand::Scrub { .. }
                 | ServerCommand::Acknowledge { .. }
                 | ServerCommand::Release { .. }
                 | ServerCommand::Purge { .. } => {}

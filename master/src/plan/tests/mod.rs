@@ -226,7 +226,9 @@ impl World {
                         |v: &VolumeReport| confirmed.iter().any(|c| c.dropped && c.volume == v.id);
                     server.volumes.retain(|_, volume| volume.needles > 0 || !is_removable(volume));
                 }
-                ServerCommand::FullReport | ServerCommand::Acknowledge { .. } => {}
+                ServerCommand::FullReport
+                | ServerCommand::Acknowledge { .. }
+                | ServerCommand::Scrub { .. } => {}
                 ServerCommand::Release { volume, epoch, .. } => {
                     server.volumes.remove(&volume);
                     server.finished_cleanups.push(Cleanup { kind: CleanupKind::Release, volume, epoch });
@@ -271,6 +273,15 @@ impl World {
         full_scan.update(&self.view(), BTreeSet::new(), usize::MAX);
         assert_eq!(summary, survey(&self.view(), &full_scan), "the incremental survey matches a full scan");
         summary
+    }
+
+    /// Makes the servers report the scrubs that the removal of surplus replicas waits for.
+    fn finish_scrubs(&mut self) {
+        let wall_ms = self.view().wall_ms;
+        while let Some(&(node, volume)) = plan_surplus(&self.view(), VolumeId(0)).scrubs.first() {
+            let n = self.servers.keys().copied().find(|n| node_id(*n) == node).unwrap();
+            self.change_report(n, volume, |report| report.scrubbed_ms = wall_ms);
+        }
     }
 
     fn leased(&self, avoid: &[VolumeId]) -> Vec<VolumeId> {

@@ -1,6 +1,7 @@
 //! Tests of changes of the replica count. Servers `2n` and `2n + 1` share a rack.
 
 use super::*;
+use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER};
 use crate::plan::replica_count::surplus_member;
 
 impl World {
@@ -75,8 +76,9 @@ fn lowered_count_keeps_the_best_placement_and_releases_the_rest() {
     let (mut world, _) = World::lowered_to(2);
     let volumes: Vec<VolumeId> = world.state.surplus_after(VolumeId(0)).collect();
     assert_eq!(plan_count(&world.view(), None, 2).unwrap().freed_bytes, 64 * volumes.len() as u64);
-    let (commands, after) = plan_surplus(&world.view(), VolumeId(0));
-    assert_eq!((commands.len(), after), (volumes.len(), VolumeId(0)));
+    world.finish_scrubs();
+    let SurplusPlan { commands, next, .. } = plan_surplus(&world.view(), VolumeId(0));
+    assert_eq!((commands.len(), next), (volumes.len(), VolumeId(0)));
     commands.into_iter().for_each(|command| world.commit_command(command));
     let holders =
         |world: &World, id| world.servers.values().filter(|server| server.volumes.contains_key(id)).count();
@@ -135,4 +137,37 @@ fn no_member_leaves_unless_enough_are_complete_healthy_and_equal() {
         fault(&mut world, volume);
         assert_eq!(surplus_member(&world.view(), volume), None, "fault {index}");
     }
+}
+
+#[test]
+fn live_member_leaves_only_after_the_others_were_scrubbed() {
+    let (mut world, volume) = World::lowered_to(2);
+    let plan = |world: &World| plan_surplus(&world.view(), VolumeId(0));
+    let removed = |world: &World| {
+        plan(world).commands.into_iter().find_map(|command| match command {
+            Command::RemoveSurplus { volume: id, node, .. } if id == volume => Some(node),
+            _ => None,
+        })
+    };
+    let SurplusPlan { commands, scrubs, .. } = plan(&world);
+    assert_eq!(commands, []);
+    // Server 2 is alone in its rack, so it keeps every volume.
+    assert_eq!(scrubs.iter().filter(|(node, _)| *node == node_id(2)).count(), SURPLUS_SCRUBS_PER_SERVER);
+    assert_eq!(scrubs.iter().filter(|(_, id)| *id == volume).count(), 2);
+    world.live.send(node_id(2), ServerCommand::Scrub { volume }, world.now);
+    assert!(!plan(&world).scrubs.contains(&(node_id(2), volume)), "the command is not repeated at once");
+
+    // The scrub finds corruption, so the replica that was to leave stays instead.
+    let wall_ms = world.view().wall_ms;
+    world.change_report(2, volume, |report| (report.scrubbed_ms, report.damaged) = (wall_ms, 1));
+    assert_eq!(removed(&world), None);
+    world.finish_scrubs();
+    assert_eq!(removed(&world), Some(node_id(2)));
+
+    world.now += SURPLUS_SCRUB_AGE_MAX;
+    (0..3).for_each(|n| world.report(n));
+    assert_eq!(removed(&world), None, "the scrubs are too old");
+    world.now += HEARTBEAT_TIMEOUT;
+    (0..2).for_each(|n| world.report(n));
+    assert_eq!(removed(&world), Some(node_id(2)), "a dead member needs none");
 }

@@ -57,6 +57,7 @@ fn replicas_that_are_all_incomplete_are_merged() {
         let union = (2 << servers.len()) - 1;
         assert!(servers.iter().all(|n| site.needles(*n, id) == Some(union)), "{servers:?}");
         assert_eq!(site.members(id), servers);
+        assert_eq!(site.world.survey().first_incomplete, Vec::from_iter((servers.len() > 1).then_some(id)));
         assert!(site.started.len() <= servers.len());
     }
 }
@@ -135,6 +136,15 @@ fn volume_without_a_trustworthy_source_is_explained() {
     site.assert_problem(&format!("volume {lost}: no server that holds the volume is available"));
     site.assert_problem(&format!("volume {rolled_back}: every available replica is shorter"));
     assert_eq!((site.started.len(), site.summary.held_back), (0, 2));
+    let under_replicated = site.world.survey().under_replicated;
+    assert_eq!((under_replicated, site.summary.irreparable), (2, 2));
+    site.world.live.repairs.summary = site.summary.clone();
+    assert_eq!(
+        balance_blocker(&site.world.view(), under_replicated),
+        None,
+        "balancing does not wait for them"
+    );
+    assert!(balance_blocker(&site.world.view(), under_replicated + 1).is_some());
 }
 
 #[test]

@@ -62,6 +62,33 @@ fn server_whose_address_is_taken_is_replaced_at_once() {
 }
 
 #[test]
+fn server_whose_address_is_taken_is_kept_during_a_window() {
+    let mut site = Site::new(2);
+    site.add_volume(&[0, 1]);
+    site.apply(Command::SetWindow { end_ms: Some(u64::MAX) });
+    site.stopped.insert(0);
+    site.world.connect(2, BTreeMap::new());
+    site.apply(Command::Register { node: node_id(2), info: node_info(0) });
+    site.run(MINUTE);
+    site.assert_problem("maintenance window");
+    assert_eq!(site.started, []);
+}
+
+#[test]
+fn survey_is_provisional_until_the_servers_with_volumes_have_reported() {
+    let mut site = Site::new(3);
+    site.add_volume(&[0, 1]);
+    assert!(survey(&site.world.view(), &HealthTracker::default()).is_provisional);
+    site.stopped.extend([0, 2]);
+    site.change_leader();
+    assert!(site.world.survey().is_provisional);
+    site.restart(0);
+    assert!(!site.world.survey().is_provisional);
+    site.world.live.disconnect(node_id(0), site.world.servers[&0].session);
+    assert!(site.world.survey().is_provisional);
+}
+
+#[test]
 fn other_fault_does_not_hasten_the_replacement_of_an_absent_member() {
     let mut site = Site::new(8);
     let id = site.add_volume(&[0, 2, 4]);

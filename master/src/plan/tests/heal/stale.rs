@@ -91,3 +91,21 @@ fn file_that_held_more_than_the_source_of_its_replacement_is_kept() {
     assert_eq!((site.members(id), site.needles(0, id)), (vec![1, 2], Some(NEEDLES)));
     assert_eq!(stale_replicas(&site.world.view()).len(), 1);
 }
+
+#[test]
+fn garbage_that_the_old_file_shares_does_not_explain_missing_needles() {
+    for later_garbage_bytes in [0, 1] {
+        let (mut site, id) = with_replaced_server();
+        let add_garbage = |report: &mut VolumeReport| {
+            report.garbage_bytes = 2 * NEEDLE_BYTES;
+            report.size_bytes += report.garbage_bytes;
+        };
+        on_members(&mut site, id, shrink);
+        on_members(&mut site, id, add_garbage);
+        site.change(1, id, |report| report.garbage_bytes += later_garbage_bytes);
+        site.change_leader();
+        site.restart(0);
+        site.change(0, id, add_garbage);
+        assert_eq!(scan_stale(&site.world.view(), None).commands, []);
+    }
+}
