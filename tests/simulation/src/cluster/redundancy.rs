@@ -169,14 +169,15 @@ fn unfinished_work(world: &World) -> Option<String> {
     state.maintenance.balancing.then(|| "balancing has not ended".to_owned())
 }
 
-/// Removes the lost disk from volumes that have enough healthy replicas without it. A leader that has never
-/// seen its report leaves this to the operator, because it cannot tell what the disk held.
+/// Removes the lost disk from volumes that have enough replicas without it. The leader leaves this to the
+/// operator if it has never seen the disk's report, or if all other replicas are marked incomplete.
 async fn abandon_lost_surplus(world: &World, client: &Client) {
     let (Some(lost), Some(leader)) = (*world.wiped.lock(), leader(world)) else { return };
     let volumes = leader.state().read().volumes.clone();
     for (id, volume) in volumes.into_iter().filter(|(_, volume)| volume.has_member(lost)) {
         let healthy = volume.members.iter().filter_map(|member| healthy_needle_count(world, member.node, id));
-        if healthy.count() >= usize::from(volume.class.replicas) {
+        let (healthy, wanted) = (healthy.count(), usize::from(volume.class.replicas));
+        if volume.replicas().count() > wanted && (healthy >= wanted || healthy == 0) {
             let result = client.master.repair_without(id, &lost.to_string(), false).await.map(drop);
             world.trace.record(format_args!("checker: volume {id} abandons its lost member: {result:?}"));
         }
