@@ -117,6 +117,12 @@ pub const DAMAGE_RESTARTS_MAX: usize = 5;
 pub const DAMAGE_RESTART_WINDOW: Duration = Duration::from_secs(3600);
 /// Maximum length of a stored description of damage or of a repair.
 pub const DAMAGE_TEXT_CHARS_MAX: usize = 1000;
+/// Free space that a rebuild from the recovery copy needs beyond the size of that copy.
+pub const REBUILD_RESERVE_BYTES: u64 = 16 << 20;
+/// How long a snapshot is sent again without a new verification.
+pub const SNAPSHOT_VERIFIED_FOR: Duration = Duration::from_secs(600);
+/// Reads of a log segment that must fail with `EIO` at a start before it counts as damaged.
+pub const LOG_READ_ATTEMPTS: usize = 3;
 /// How long a repair is shown as a warning.
 pub const REPAIR_WARNING_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Maximum repairs that a member remembers.

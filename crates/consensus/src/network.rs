@@ -31,7 +31,7 @@ use crate::election::ElectionFlags;
 use crate::error::Malformed;
 use crate::group_id::{GroupIdStore, PeerState};
 use crate::integrity::Health;
-use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX};
+use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_SNAPSHOT_KEEPALIVE};
 use crate::transfer;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 use crate::types::{LogId, Types, Vote};
@@ -119,7 +119,10 @@ impl Network {
             tokio::time::timeout(timeout, self.transport.call(address, kind, envelope, timeout)).await;
         let response = response.unwrap_or(Err(TransportError::TimedOut));
         let error = response.as_ref().err().filter(|error| **error != TransportError::Unsupported);
-        self.record_result(member, address, error);
+        // A member that cannot replicate still answers the regular poll for its warnings.
+        if !matches!(kind, CallKind::Scrub) {
+            self.record_result(member, address, error);
+        }
         wire::decode(&response?).map_err(malformed)
     }
 
@@ -230,6 +233,20 @@ impl PeerClient {
         self.network.record_result(self.target, &self.address, error);
     }
 
+    /// Records for as long as the member answers, so that the log after its snapshot is not purged. Never
+    /// returns.
+    async fn keep_contact(&self) {
+        loop {
+            tokio::time::sleep(RAFT_SNAPSHOT_KEEPALIVE).await;
+            if self.network.describe(&self.address, Some(MemberId(self.target))).await.is_ok() {
+                let mut contacts = self.network.contacts.lock();
+                let contact =
+                    contacts.entry(self.target).or_insert(Contact { last_contact: None, problem: None });
+                contact.last_contact = Some(self.network.clock.monotonic());
+            }
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -240,7 +257,12 @@ impl PeerClient {
         let described = self.network.describe(&self.address, Some(MemberId(self.target))).await;
         described.map_err(TransportError::Unreachable)?;
         // No stall timeout runs yet.
-        transfer::verify_outgoing(&self.network.health, &snapshot.snapshot).await?;
+        let Network { health, clock, .. } = &self.network;
+        tokio::select! {
+            biased;
+            verified = transfer::verify_outgoing(health, &snapshot.snapshot, clock.as_ref()) => verified?,
+            () = self.keep_contact() => {}
+        }
         let header =
             wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
         let begin = self.network.envelope(Some(MemberId(self.target)), header);

@@ -18,6 +18,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use hay_common::disk::{Disk, SharedDisk, is_full};
 use parking_lot::Mutex;
@@ -42,9 +43,15 @@ pub(crate) struct Published {
     pub(crate) meta: SnapshotMeta,
     path: PathBuf,
     superseded: AtomicBool,
+    /// When it last passed the verification before a transfer, on the monotonic clock.
+    pub(crate) verified_at: Mutex<Option<Duration>>,
 }
 
 impl Published {
+    fn new(meta: SnapshotMeta, path: PathBuf) -> Self {
+        Self { meta, path, superseded: AtomicBool::new(false), verified_at: Mutex::default() }
+    }
+
     /// The directory with the state machine's files.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.path.join("state")
@@ -170,7 +177,7 @@ impl Snapshots {
                     continue;
                 }
             };
-            let found = Published { meta, path, superseded: AtomicBool::new(false) };
+            let found = Published::new(meta, path);
             let (keep, old) = match newest.take() {
                 Some(other) if other.meta.last_log_id > found.meta.last_log_id => (other, Some(found)),
                 other => (found, other),
@@ -252,7 +259,7 @@ impl Snapshots {
         let path = self.free_name(meta)?;
         self.disk.rename(&building, &path)?;
         self.disk.sync_dir(&self.dir)?;
-        let published = Arc::new(Published { meta: meta.clone(), path, superseded: AtomicBool::new(false) });
+        let published = Arc::new(Published::new(meta.clone(), path));
         let before = self.current.lock().replace(published.clone());
         if let Some(before) = before {
             before.superseded.store(true, Ordering::Release);

@@ -90,10 +90,10 @@ fn read_only_open_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let model = check_against_model(&LevelDb::open(dir.path(), CACHE_BYTES).unwrap(), 7);
     let before = files(dir.path());
-    assert_eq!(all_rows(&LevelDb::open_read_only(dir.path(), CACHE_BYTES).unwrap()), model);
+    assert_eq!(all_rows(&LevelDb::open_read_only(dir.path(), None, CACHE_BYTES).unwrap()), model);
     assert_eq!(files(dir.path()), before);
     let empty_dir = tempfile::tempdir().unwrap();
-    assert!(LevelDb::open_read_only(empty_dir.path(), CACHE_BYTES).is_err());
+    assert!(LevelDb::open_read_only(empty_dir.path(), None, CACHE_BYTES).is_err());
 }
 
 fn files(dir: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {

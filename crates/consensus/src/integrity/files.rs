@@ -88,12 +88,11 @@ pub(super) fn drop_cached(dir: &Path, is_recursive: bool) {
     }
 }
 
-/// Verifies the state in `dir`, reading it from the disk rather than the page cache.
+/// Verifies the state in `dir`.
 pub(super) fn verify(verifier: &dyn Verifier, dir: &Path, pace: &mut Pace<'_>) -> Result<(), StateError> {
     if !dir.try_exists().map_err(io_error("find", dir))? {
         return Err(StateError::Corrupt(format!("{} is missing", dir.display())));
     }
-    drop_cached(dir, true);
     let verified = verifier.verify(dir, &mut |bytes| pace.advance(bytes));
     pace.check().and(verified)
 }

@@ -4,17 +4,20 @@
 //! modified and the marker is removed last, so a crash only repeats the work.
 
 use std::cmp::Reverse;
+use std::io;
 use std::sync::Arc;
 
 use hay_common::ids::MemberId;
+use hay_common::limits::MIB;
 use hay_common::model::Durability;
 
-use super::files::{Pace, Speed, drop_cached, io_error};
+use super::files::{Pace, Speed, drop_cached, io_error, size_bytes};
 use super::health::Marker;
 use super::{Health, Part, Response};
 use crate::apply::{Applied, install_published};
 use crate::config::GroupConfig;
 use crate::error::StartError;
+use crate::limits::REBUILD_RESERVE_BYTES;
 use crate::log::LogHandle;
 use crate::machine::{StateError, StateMachine};
 use crate::snapshot::{Published, Snapshots};
@@ -167,13 +170,20 @@ impl<'a> Rebuild<'a> {
             let loss = format!("log entries {from} to {to} exist only in the damaged files");
             // `async` permits losing the end of the log, but never a gap in it.
             if purged > base || config.durability == Durability::Sync {
-                return self.give_up(config, member, last, &loss);
+                let what = format!("{}; {loss}", self.findings.join("; "));
+                let opened = self.open_read_only(config, member, last, format!("{loss}; {READ_ONLY_ADVICE}"));
+                return opened.ok_or_else(|| StartError::Corrupt { path: config.dir.clone(), what });
             }
             self.findings.push(format!("{loss} and are lost (--durability async)"));
         }
-        let applied = self
-            .replace_damaged(machine)
-            .map_err(|source| StartError::State { group: config.name.clone(), source })?;
+        let failed = |source| StartError::State { group: config.name.clone(), source };
+        if let Some(what) = self.space_shortage().map_err(failed)? {
+            let obstacle = format!("writes are refused, because {what}");
+            let opened = self.open_read_only(config, member, last, obstacle);
+            return opened
+                .ok_or_else(|| failed(StateError::Io { what, source: io::ErrorKind::StorageFull.into() }));
+        }
+        let applied = self.replace_damaged(machine).map_err(failed)?;
         let source = match self.source {
             Source::Machine if base.is_some() => "the current state",
             Source::Machine | Source::Empty => "the log",
@@ -182,6 +192,20 @@ impl<'a> Rebuild<'a> {
         };
         let repair = format!("recovered from {source} after damage: {}", self.findings.join("; "));
         Ok((applied, Some(repair).filter(|_| !self.findings.is_empty())))
+    }
+
+    /// Describes the problem if the source must be duplicated and does not fit.
+    fn space_shortage(&self) -> Result<Option<String>, StateError> {
+        let Source::Copy(copy) = &self.source else { return Ok(None) };
+        let (dir, needed) = (&self.health.dir, size_bytes(&copy.state_dir())? + REBUILD_RESERVE_BYTES);
+        let free = self.health.disk.space(dir).map_err(io_error("measure the disk of", dir))?.free;
+        Ok((free < needed).then(|| {
+            format!(
+                "the rebuild from the recovery copy needs {} MiB free in {}; make room and restart",
+                needed.div_ceil(MIB as u64),
+                dir.display()
+            )
+        }))
     }
 
     fn replace_damaged(&self, machine: &mut dyn StateMachine) -> Result<Applied, StateError> {
@@ -213,15 +237,14 @@ impl<'a> Rebuild<'a> {
         Ok(applied)
     }
 
-    /// Fails, unless a damaged but open state is all that is left anywhere. That state then serves reads.
-    fn give_up(
+    /// Lets a damaged but open state serve reads. `None` unless that state is all that is left anywhere.
+    fn open_read_only(
         self,
         config: &GroupConfig,
         member: MemberId,
         last: Option<u64>,
-        loss: &str,
-    ) -> Result<(Applied, Option<String>), StartError> {
-        let what = format!("{}; {loss}", self.findings.join("; "));
+        obstacle: String,
+    ) -> Option<(Applied, Option<String>)> {
         // Offline tools have no address, and cannot reach the other members.
         let is_alone = |stored: &Applied| {
             config.address.is_empty() || stored.membership.voter_ids().all(|id| id == member.0)
@@ -229,14 +252,10 @@ impl<'a> Rebuild<'a> {
         // A state that is ahead of the log would have the log purged.
         let is_usable =
             |stored: &Applied| stored.last.is_some_and(|id| Some(id.index) <= last) && is_alone(stored);
-        match (self.state_damage, self.stored.filter(is_usable)) {
-            (Some(cause), Some(stored)) => {
-                self.health.report(Part::State, cause);
-                self.health.decide(Response::ReadOnly, Some(format!("{loss}; {READ_ONLY_ADVICE}")));
-                Ok((stored, None))
-            }
-            _ => Err(StartError::Corrupt { path: config.dir.clone(), what }),
-        }
+        let (cause, stored) = self.state_damage.zip(self.stored.filter(is_usable))?;
+        self.health.report(Part::State, cause);
+        self.health.decide(Response::ReadOnly, Some(obstacle));
+        Some((stored, None))
     }
 }
 

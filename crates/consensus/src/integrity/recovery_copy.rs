@@ -83,7 +83,7 @@ impl Guardian {
             let reason = error.describe();
             format!("cannot make a recovery copy: {reason}; damage to this member may be beyond local repair")
         });
-        if warning.is_some() {
+        if result.as_ref().is_err_and(|error| error.is_full() || !self.can_wait_for_renewal()) {
             // A log that grows without limit would fill the disk.
             self.release_log();
             let stale = self.copies.current().filter(|copy| copy.index() < self.purged());
@@ -95,6 +95,16 @@ impl Guardian {
             tracing::warn!(group = self.health.group, problem, "recovery copy skipped");
         }
         result
+    }
+
+    /// Whether the log continues the copy and may keep growing. The limits are twice those that make a
+    /// renewal due, which leaves time for retries.
+    fn can_wait_for_renewal(&self) -> bool {
+        let copy = self.copies.current().and_then(|copy| copy.index());
+        let Some(copy) = copy.filter(|index| Some(*index) >= self.purged()) else { return false };
+        let log = self.log.shared.index.lock();
+        let entries = log.last().map_or(0, |last| last.index.saturating_sub(copy));
+        entries <= 2 * LOG_RETAINED_ENTRIES_MAX && log.bytes_after(copy) <= 2 * LOG_RETAINED_BYTES_MAX
     }
 
     async fn try_update_copy(&self, copy_bytes: &mut Option<u64>, speed: Speed) -> Result<(), StateError> {

@@ -19,6 +19,10 @@ pub(crate) struct DiskFaults {
     pub(crate) preallocations_refused: AtomicI64,
     /// If set, files cannot be created or extended.
     full: AtomicBool,
+    /// If set, the free space that the disk reports.
+    pub(crate) free_bytes: Mutex<Option<u64>>,
+    /// Reads of this file fail with `EIO`.
+    pub(crate) bad_file: Mutex<Option<PathBuf>>,
     /// Number of operations rejected because `full` was set.
     pub(crate) full_errors: AtomicUsize,
     /// Changes to files whose path contains this string block until `unblock`.
@@ -61,6 +65,8 @@ impl DiskFaults {
             preallocations_left: AtomicI64::new(i64::MAX),
             preallocations_refused: AtomicI64::new(0),
             full: AtomicBool::new(false),
+            free_bytes: Mutex::default(),
+            bad_file: Mutex::default(),
             full_errors: AtomicUsize::new(0),
             blocked_fragment: Mutex::new(None),
             unblocked: Condvar::new(),
@@ -197,7 +203,9 @@ impl Disk for FailingDisk {
         RealDisk.sync_dir(path)
     }
     fn space(&self, path: &Path) -> io::Result<Space> {
-        RealDisk.space(path)
+        let mut space = RealDisk.space(path)?;
+        space.free = self.0.free_bytes.lock().unwrap_or(space.free);
+        Ok(space)
     }
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         RealDisk.lock(path)
@@ -206,6 +214,9 @@ impl Disk for FailingDisk {
 
 impl DiskFile for FailingFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        if self.1.bad_file.lock().as_ref() == Some(&self.2) {
+            return Err(rustix::io::Errno::IO.into());
+        }
         self.0.read_at(buf, offset)
     }
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {

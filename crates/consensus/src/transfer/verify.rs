@@ -3,20 +3,33 @@
 
 use std::sync::Arc;
 
+use hay_common::clock::Clock;
+
 use super::ReceivedSnapshot;
 use crate::integrity::{Health, Speed};
-use crate::limits::RAFT_SNAPSHOT_KEEPALIVE;
+use crate::limits::{RAFT_SNAPSHOT_KEEPALIVE, SNAPSHOT_VERIFIED_FOR};
 use crate::machine::StateError;
 use crate::snapshot::SnapshotDir;
 use crate::transport::TransportError;
 
-/// If the snapshot is corrupt, also has this member replace it or find its state damaged.
+/// If the snapshot is corrupt, also has this member replace it or find its state damaged. A success is
+/// remembered for a while, because a transfer that fails is retried at once.
 pub(crate) async fn verify_outgoing(
     health: &Arc<Health>,
     snapshot: &SnapshotDir,
+    clock: &dyn Clock,
 ) -> Result<(), TransportError> {
+    let verified_at = match snapshot {
+        SnapshotDir::Published(published) => Some(&published.verified_at),
+        SnapshotDir::Incoming(_) => None,
+    };
+    let last = verified_at.and_then(|at| *at.lock());
+    if last.is_some_and(|last| clock.monotonic().saturating_sub(last) < SNAPSHOT_VERIFIED_FOR) {
+        return Ok(());
+    }
     let snapshot = snapshot.clone();
-    let verified = health.run(Speed::Full, move |health, pace| health.verify(&snapshot.state_dir(), pace));
+    let verified =
+        health.run(Speed::Full, move |health, pace| health.verify_cached(&snapshot.state_dir(), pace));
     verified.await.map_err(|error| {
         if let StateError::Corrupt(_) = error {
             health.suspect_snapshot.notify_one();
@@ -25,7 +38,11 @@ pub(crate) async fn verify_outgoing(
             "the snapshot to send failed its verification: {}",
             error.describe()
         ))
-    })
+    })?;
+    if let Some(at) = verified_at {
+        *at.lock() = Some(clock.monotonic());
+    }
+    Ok(())
 }
 
 /// Calls `keepalive` meanwhile, so that the sender does not consider the transfer stalled.

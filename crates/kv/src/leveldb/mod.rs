@@ -86,9 +86,12 @@ impl LevelDb {
         Ok(Self { db: Db::open(dir, options)?, temp_dir: None })
     }
 
-    /// Opens the existing database in `dir` without writing to that directory.
-    pub fn open_read_only(dir: &Path, cache_bytes: usize) -> Result<Self, KvError> {
-        let temp_dir = link_tables(dir).map_err(io_error)?;
+    /// Opens the existing database in `dir` without writing to that directory. It needs a small temporary
+    /// directory, which is made in `scratch` if that is writable, and otherwise in the system's.
+    pub fn open_read_only(dir: &Path, scratch: Option<&Path>, cache_bytes: usize) -> Result<Self, KvError> {
+        let linked = scratch.and_then(|scratch| link_tables(dir, scratch).ok());
+        let temp_dir =
+            linked.map_or_else(|| link_tables(dir, &std::env::temp_dir()), Ok).map_err(io_error)?;
         let mut opened = Self::open(temp_dir.path(), cache_bytes)?;
         opened.temp_dir = Some(temp_dir);
         Ok(opened)
@@ -167,8 +170,8 @@ fn remove_logs(dir: &Path) -> io::Result<()> {
 
 /// Creates a temporary directory with symlinks to the tables, because LevelDB always writes to the directory
 /// that it opens.
-fn link_tables(dir: &Path) -> io::Result<tempfile::TempDir> {
-    let temp_dir = tempfile::tempdir()?;
+fn link_tables(dir: &Path, parent: &Path) -> io::Result<tempfile::TempDir> {
+    let temp_dir = tempfile::tempdir_in(parent)?;
     let dir = dir.canonicalize()?;
     for path in files(&dir)? {
         let Some(name) = path.file_name() else { continue };

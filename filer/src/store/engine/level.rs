@@ -38,7 +38,9 @@ impl Level {
     }
 
     pub fn open_read_only(dir: &Path) -> Result<Self, KvError> {
-        Ok(Self { db: LevelDb::open_read_only(dir, 8 << 20)?, dir: dir.to_owned() })
+        // A container may have no writable temporary directory. Every start clears leftovers from this one.
+        let scratch = dir.ancestors().map(|dir| dir.join("raft/snapshots")).find(|dir| dir.is_dir());
+        Ok(Self { db: LevelDb::open_read_only(dir, scratch.as_deref(), 8 << 20)?, dir: dir.to_owned() })
     }
 
     pub fn snapshot_view(&self, read_mode: ReadMode) -> LevelView<'_> {

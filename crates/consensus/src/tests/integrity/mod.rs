@@ -16,6 +16,7 @@ use tempfile::TempDir;
 
 use self::tables::{SCAN, Tables, table_files};
 use super::cluster::{eventually, fast_dir};
+use super::disk::{DiskFaults, FailingDisk};
 use super::{command, config};
 use crate::limits::DAMAGE_RESTARTS_MAX;
 use crate::{Group, GroupConfig, ProposeError, ReadError, RecoveryCopy, StartError};
@@ -371,5 +372,51 @@ async fn restarts_are_limited() {
     eventually("the limit", || group.status().problem().filter(|text| text.contains("postponed"))).await;
     group.read_barrier().await.unwrap();
     assert!(group.wait_damaged().now_or_never().is_none());
+    group.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_recovery_refuses_a_damaged_survivor() {
+    let member = Member::with_purged_log(RecoveryCopy::Off).await;
+    member.corrupt_state();
+    let (group, disk) = ((&*member.config.dir, &*member.config.name), RealDisk::shared());
+    let dry_run = crate::force_single_node(group, Box::new(Tables::open(member.dir.path())), &disk, None);
+    let error = dry_run.await.unwrap_err();
+    assert!(error.is_damage() && error.to_string().contains("checksum mismatch"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rebuild_that_does_not_fit_serves_reads_until_there_is_space() {
+    let mut member = Member::with_purged_log(RecoveryCopy::Auto).await;
+    member.corrupt_state();
+    let faults = DiskFaults::none();
+    *faults.free_bytes.lock() = Some(0);
+    let tables = Box::new(Tables::open(member.dir.path()));
+    let group = Group::start(member.config.clone(), tables, FailingDisk::shared(&faults)).await.unwrap();
+    group.read_barrier().await.unwrap();
+    assert!(group.status().problem().unwrap().contains("make room and restart"));
+    group.shutdown().await.unwrap();
+    member.start().await.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_renewal_keeps_the_old_copy_and_its_log() {
+    let mut member = Member::with_purged_log(RecoveryCopy::Auto).await;
+    let group = member.start().await;
+    wait_for_copy(&group).await;
+    let (recovery, aside) = (member.path("raft/recovery"), member.path("aside"));
+    fs::rename(&recovery, &aside).unwrap();
+    fs::write(&recovery, b"not a directory").unwrap();
+    member.write(&group, 1).await;
+    group.fresh_snapshot().await.unwrap();
+    eventually("a warning", || group.status().integrity.warnings.pop()).await;
+    assert_warns(&group, "cannot make a recovery copy");
+    member.write(&group, 60).await;
+    group.shutdown().await.unwrap();
+    fs::remove_file(&recovery).unwrap();
+    fs::rename(&aside, &recovery).unwrap();
+    member.corrupt_state();
+    let group = member.start().await;
+    assert_warns(&group, "recovered from the recovery copy");
     group.shutdown().await.unwrap();
 }
