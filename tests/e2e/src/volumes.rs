@@ -145,6 +145,10 @@ async fn volumes_with_corruption_are_read_only_with_reason() {
         let is_reason = |line: &str| line.contains("read-only") && line.contains("below its synced length");
         if shown.lines().any(is_reason) { Ok(()) } else { Err(shown) }
     });
+    eventually("automatic repair leaves the only replica as it is", CHANGE_TIMEOUT, || {
+        let status = run(&server, &["cluster", "status"]).text();
+        if status.contains("a replica is corrupt and no other is intact") { Ok(()) } else { Err(status) }
+    });
     server.api().put("trusted/elsewhere", "stored in another volume").await.ok();
 }
 

@@ -194,7 +194,10 @@ impl Case<'_> {
     /// the sign of the loss. Its server repairs it once another replica can supply them, or they are deleted.
     fn is_last_evidence(&self, node: NodeId) -> bool {
         let has_unreadable = |report: &VolumeReport| {
-            report.has_corrupt_needles() || report.incomplete && report.needs_rebuild()
+            // Corruption that a server finds at startup is reported only in this text.
+            report.read_only_reason.as_ref().is_some_and(|reason| reason.contains("damaged places"))
+                || report.has_corrupt_needles()
+                || report.incomplete && report.needs_rebuild()
         };
         self.report(node).is_some_and(has_unreadable)
             && (self.view.state.mixed.contains(&self.id) || !self.replicas.iter().any(ReplicaState::is_sound))

@@ -1,9 +1,12 @@
 //! Automatic repair: redundancy returns without a command, and planned outages move no data.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::empty_start::wait_for_log;
 use super::faults::assert_progress;
 use super::members::admin;
 use super::repairs::wait_dead_server_volumes_sealed;
@@ -65,6 +68,12 @@ fn wait_redundant(cluster: &Cluster, down: usize) {
         let lacking = listing["volumes"].as_array().unwrap().iter().find(|volume| !is_redundant(volume));
         lacking.map_or(Ok(()), |volume| Err(volume.to_string()))
     });
+}
+
+fn volume_files(cluster: &Cluster, name: &str) -> Vec<PathBuf> {
+    let files =
+        fs::read_dir(cluster.directory(name).join("volume")).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "vol")).collect()
 }
 
 fn destroy(cluster: &mut Cluster, name: &str) {
@@ -137,10 +146,7 @@ async fn cluster_heals_nothing_during_a_restart_or_a_maintenance_window() {
     wait_redundant(&cluster, 1);
     assert!(logged(&mut cluster, "repair finished") > 0);
     // The replaced server returns, and its stale files are deleted.
-    let dir = cluster.directory(SERVER).join("volume");
-    let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let stale: Vec<_> =
-        files.filter(|path| path.extension().is_some_and(|extension| extension == "vol")).collect();
+    let stale = volume_files(&cluster, SERVER);
     assert!(!stale.is_empty());
     cluster.start_one(SERVER);
     eventually("the stale files are deleted", START_TIMEOUT, || {
@@ -150,4 +156,50 @@ async fn cluster_heals_nothing_during_a_restart_or_a_maintenance_window() {
             .map_or(Ok(()), |path| Err(format!("{path:?}: {}", cluster.status())))
     });
     history.verify(&cluster.api(0), &format!("after the return, seed {seed}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_heals_torn_writes_on_one_or_all_replicas() {
+    let _permit = cluster_permit().await;
+    let mut cluster = start(Topology { volume_servers: 2, ..TOPOLOGY }, "1h").await;
+    let seed = seed();
+    let servers = cluster.names("volume-server");
+    for torn in [1, 2] {
+        let (path, pattern) =
+            (format!("torn/{torn}"), Pattern::new(seed + torn as u64, 1_000_000 * torn as u64));
+        cluster.api(0).put(&path, pattern.bytes()).await.ok();
+        servers[..torn].iter().for_each(|name| cluster.process(name).kill());
+        for path in servers[..torn].iter().flat_map(|name| volume_files(&cluster, name)) {
+            let file = fs::File::options().write(true).open(path).unwrap();
+            // Only the volume that holds this content has about its size.
+            let len = file.metadata().unwrap().len();
+            if (pattern.len..pattern.len + 100_000).contains(&len) {
+                file.write_all_at(&[0xAB; 100], len).unwrap();
+            }
+        }
+        cluster.start_all();
+        if torn == 1 {
+            wait_for_log(&mut cluster, "master-1", "repair finished");
+            wait_redundant(&cluster, 0);
+        } else {
+            eventually("a sealed volume has only incomplete replicas", START_TIMEOUT, || {
+                let listing = admin(&cluster, &["--json", "volume", "list"]).ok().json();
+                let is_torn = |volume: &Value| {
+                    let mut members = volume["members"].as_array().unwrap().iter();
+                    volume["state"] == "sealed" && members.all(|member| member["incomplete"] == true)
+                };
+                listing["volumes"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(is_torn)
+                    .then_some(())
+                    .ok_or(listing.to_string())
+            });
+        }
+        wait_for_status(&cluster, "the cluster is healthy", |status| {
+            status["health"] == "healthy" && status["volumes"]["lacking_copies"] == 0
+        });
+        assert!(pattern.matches(&cluster.api(0).get(&path).await.ok().body), "{path}");
+    }
 }
