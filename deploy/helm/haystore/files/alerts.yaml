@@ -110,7 +110,7 @@ groups:
         annotations: {summary: "The {{ $labels.group }} metadata of {{ $labels.instance }} is corrupt and has not been rebuilt", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
       - alert: HaystoreMetadataRecovered
         expr: hay_metadata_last_recovery_timestamp_seconds > 0 and time() - hay_metadata_last_recovery_timestamp_seconds < 3600
-        annotations: {summary: "{{ $labels.instance }} has rebuilt corrupt {{ $labels.group }} metadata; check its disk", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
+        annotations: {summary: "{{ $labels.instance }} has repaired its {{ $labels.group }} metadata; read the warning in hay cluster status", read: "docs/operations/masters-and-filers.md#corrupt-metadata"}
       - alert: HaystoreCertificateExpires
         expr: hay_tls_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 15m
