@@ -12,6 +12,7 @@ mod limited_disk;
 mod limits;
 pub mod open_files;
 mod process;
+mod restart;
 pub mod roles;
 mod secret_file;
 mod signals;

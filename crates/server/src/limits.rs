@@ -10,6 +10,10 @@ pub const FREE_SPACE_RESERVE_DIVISOR: u64 = 1_400;
 
 /// How long a stopping role waits for calls in flight before it closes the remaining streams.
 pub const ROLE_STOP_GRACE: Duration = Duration::from_secs(5);
+/// How long a server with corrupt metadata may take to shut down before it restarts anyway.
+pub const RESTART_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long calls wait for a member of a group to open. After that, they are refused until it has.
+pub const MEMBER_OPEN_GRACE: Duration = Duration::from_millis(200);
 /// Maximum concurrent connections to the health and metrics port of a role other than the gateway.
 pub const OPERATIONS_CONNECTIONS_MAX: usize = 16;
 

@@ -10,7 +10,7 @@ use hay_common::units::{parse_duration, parse_size};
 use crate::flags::{
     CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, parse_stage_max,
 };
-use crate::roles::{HttpsFlags, MasterKeyFlags, OidcFlags, PostgresFlags};
+use crate::roles::{BackupFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OidcFlags, PostgresFlags};
 use crate::tiers::{TierFlags, TieringFlags, WeightFlags};
 
 /// Flags of `hay server`.
@@ -101,6 +101,12 @@ pub struct Args {
     /// Size of the metadata block cache, in MiB [default: 64, or less under a memory limit below 1GiB]
     #[arg(long, value_name = "MIB")]
     pub cache_size_mb: Option<usize>,
+    /// The schedule of metadata backups.
+    #[command(flatten)]
+    pub backups: BackupFlags,
+    /// Protection of the metadata from corruption.
+    #[command(flatten)]
+    pub integrity: IntegrityFlags,
     /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
