@@ -49,8 +49,9 @@ pub enum DirectoryError {
     Foreign(PathBuf),
     /// The directory has a different format version.
     #[error(
-        "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} and {FORMAT}; {}", .dir.display(),
-        if *.found > FORMAT { "start it with the newer release that wrote it; if there was none, its file `format` is corrupt" }
+        "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} and {FORMAT}; {}. If no such release wrote it, \
+         its file `format` is corrupt", .dir.display(),
+        if *.found > FORMAT { "start it with the newer release that wrote it" }
         else { "download the files with the release that wrote it, and upload them again" }
     )]
     OtherFormat {
@@ -211,8 +212,8 @@ fn read_format(disk: &dyn Disk, dir: &Path) -> Result<Option<Format>, DirectoryE
         return Ok(Some(Format { version, is_new, is_corrupt: false }));
     }
     let has = |name: &str| disk.file_len(&dir.join(name)).is_ok_and(|len| len.is_some());
-    let may_be_newer = found > Some(FORMAT) && text.ends_with('\n');
-    if !may_be_newer && ["cluster.key", "master", "filer"].into_iter().any(has) {
+    let names_other_format = found.is_some() && text.ends_with('\n');
+    if !names_other_format && ["cluster.key", "master", "filer"].into_iter().any(has) {
         let version = if has("tiers.toml") { FORMAT } else { FORMAT_UNTIERED };
         let is_one_byte_off = |is_new: &bool| {
             let line = format_line(version, *is_new);
@@ -439,7 +440,10 @@ mod tests {
                 std::fs::write(&path, &bytes).unwrap();
                 match DataDirectory::open(&RealDisk, dir.path()) {
                     Ok(_) => assert_eq!(std::fs::read_to_string(&path).unwrap().trim(), line.trim()),
-                    Err(error) => assert!(bytes[0] == b'3' && error.to_string().contains("newer"), "{error}"),
+                    Err(error) => assert!(
+                        bytes[0].is_ascii_digit() && matches!(error, DirectoryError::OtherFormat { .. }),
+                        "{error}"
+                    ),
                 }
             }
         }
