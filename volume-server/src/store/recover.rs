@@ -453,6 +453,7 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
         volume.shared.metrics.corrupt.increment(outcome.corrupt_count);
         volume.damaged.store(true, Ordering::Relaxed);
         let ranges = outcome.corrupt_count;
+        // The masters recognise corruption by the words "damaged places", also from older servers.
         volume.fail(&format!(
             "{ranges} damaged places below its synced length, the first at offset {at}: {reason}"
         ));

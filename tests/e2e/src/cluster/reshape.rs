@@ -3,6 +3,7 @@
 
 mod load;
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
@@ -13,7 +14,8 @@ use serde_json::Value;
 use super::members::{admin, leader};
 use crate::harness::{
     ChildGuard, Cluster, CommandOutput, Condition, Link, Pattern, START_TIMEOUT, Stopwatch, Topology,
-    eventually, eventually_async, exclusive_permit, hay_binary, regular_files, seed, test_size,
+    cluster_permit, eventually, eventually_async, exclusive_permit, hay_binary, regular_files, seed,
+    test_size,
 };
 use load::{Files, Load};
 
@@ -252,5 +254,34 @@ async fn cluster_is_reshaped_under_load_and_faults() {
     cluster.process("volume-server-4").kill();
     for (path, pattern) in &files {
         assert!(pattern.matches(&cluster.api(0).get(path).await.ok().body), "{path}, seed {seed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_lowers_the_replica_count_and_frees_the_space() {
+    let _permit = cluster_permit().await;
+    let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
+    let cluster = Cluster::start(topology).await;
+    let files = fill(&cluster, seed()).await;
+    let ids: BTreeSet<u64> = replicas(&cluster)
+        .await
+        .iter()
+        .filter(|(volume, _)| volume["needles"] != 0)
+        .filter_map(|(volume, _)| volume["id"].as_u64())
+        .collect();
+    assert!(!ids.is_empty());
+
+    let command = ["volume", "set-replicas", "1", "--all", "--yes", "--wait"];
+    Waiting::start(&cluster, &command, "changing").finish(&cluster).ok();
+    for id in ids {
+        let name = format!("volume/{id:08}.vol");
+        eventually(&format!("one server has {name}"), START_TIMEOUT, || {
+            let mut holders = cluster.names("volume-server");
+            holders.retain(|server| cluster.directory(server).join(&name).exists());
+            if holders.len() == 1 { Ok(()) } else { Err(format!("{holders:?}")) }
+        });
+    }
+    for (path, pattern) in &files {
+        assert!(pattern.matches(&cluster.api(0).get(path).await.ok().body), "{path}");
     }
 }
