@@ -141,13 +141,12 @@ async fn fill(cluster: &Cluster, seed: u64) -> Files {
             cluster.api(0).put(&path, pattern.bytes()).await.ok();
             files.insert(path, pattern);
         }
-        for (volume, _) in replicas(cluster).await.iter().filter(|(volume, _)| volume["state"] == "writable")
+        let page = get(cluster, "volumes").await;
+        for volume in
+            page["volumes"].as_array().unwrap().iter().filter(|volume| volume["state"] == "writable")
         {
-            cluster
-                .api(0)
-                .send(Method::POST, &format!("/api/nfs/volumes/{}/seal", volume["id"]), &[], "")
-                .await
-                .ok();
+            let route = format!("/api/nfs/volumes/{}/seal", volume["id"]);
+            cluster.api(0).send(Method::POST, &route, &[], "").await.ok();
         }
     }
     files
