@@ -27,6 +27,20 @@ pub struct ChunkRange {
     pub suffix: Option<u64>,
     /// Maximum number of chunks.
     pub count: u32,
+    pub hints: HintUse,
+}
+
+/// Whether the location of a single-chunk file may come from the hint in its entry. A hint saves lookups, but
+/// may name a needle that has since been deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum HintUse {
+    /// Return the current location.
+    #[default]
+    Ignore,
+    /// Return the hint, if there is one. A caller that cannot read the chunk must ask again with `Stale`.
+    Accept,
+    /// Return the current location, and queue the entry's hint for a refresh.
+    Stale,
 }
 
 /// An entry and the requested chunks, from one snapshot.

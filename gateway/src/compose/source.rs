@@ -173,8 +173,8 @@ impl<'a> ChunkIterator<'a> {
         } else if source_range.start < source_range.end {
             let range = hay_client::filer::ChunkRange {
                 offset: source_range.start,
-                suffix: None,
                 count: PAGE_CHUNKS,
+                ..Default::default()
             };
             let found = app
                 .deps

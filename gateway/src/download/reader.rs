@@ -395,7 +395,7 @@ async fn relocate(
     let chunks = match source.manifest {
         Some(manifest) => filer.read_manifest(token(caller), manifest, old.number, 1).await?,
         None => {
-            let range = hay_client::filer::ChunkRange { offset: old.offset, suffix: None, count: 1 };
+            let range = hay_client::filer::ChunkRange { offset: old.offset, count: 1, ..Default::default() };
             let resolved = filer.resolve(token(caller), source.path.clone(), range).await?;
             if resolved.entry.content_hash != source.content_hash {
                 return Ok(None);

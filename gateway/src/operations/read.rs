@@ -88,7 +88,7 @@ pub(crate) enum FileData {
 
 impl From<ChunkPage> for ChunkRange {
     fn from(page: ChunkPage) -> Self {
-        Self { offset: page.offset, suffix: page.suffix, count: page.limit }
+        Self { offset: page.offset, suffix: page.suffix, count: page.limit, ..Self::default() }
     }
 }
 

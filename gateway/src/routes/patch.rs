@@ -338,7 +338,7 @@ async fn try_patch(
     position: Position,
     data: &PatchBody,
 ) -> Result<Put, Failure> {
-    let range = ChunkRange { offset: 0, suffix: None, count: 0 };
+    let range = ChunkRange::default();
     let entry = match app.deps.filer.resolve(token(&target.caller), target.put.path.clone(), range).await {
         Ok(found) => found.entry,
         Err(absent) if absent.code == ErrorCode::NotFound && position == Position::End => {

@@ -25,7 +25,7 @@ pub(super) async fn open_for_policy(
         Err(unknown) if unknown.code == ErrorCode::NotFound => return Ok((path, caller)),
         found => found?,
     };
-    let range = ChunkRange { offset: 0, suffix: None, count: 0 };
+    let range = ChunkRange::default();
     match app.deps.filer.resolve(token(&caller), format!("{MOUNT_DIRECTORY}{name}"), range).await {
         Ok(_) => Ok((path, caller)),
         Err(failure) => match failure.code {

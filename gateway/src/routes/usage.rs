@@ -231,7 +231,7 @@ async fn file_contents(
     let offset = query.text("after").filter(|text| !text.is_empty()).map_or(Ok(0), str::parse::<u64>);
     let offset = offset.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
-    let range = ChunkRange { offset, suffix: None, count: REFS_PER_ROW_MAX as u32 };
+    let range = ChunkRange { offset, count: REFS_PER_ROW_MAX as u32, ..ChunkRange::default() };
     let found = app.deps.filer.resolve(token(&caller), path.as_str().to_owned(), range).await?;
     // The path has a trailing slash or is the root of a tree.
     if found.entry.kind == EntryKind::Directory {

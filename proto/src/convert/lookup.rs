@@ -11,8 +11,8 @@ use hay_common::ids::{ManifestId, TenantId};
 use hay_common::model::LocatedChunk;
 use hay_metadata::caller::Caller;
 use hay_metadata::lookup::{
-    ChunkRange, IncomingBytes, ListQuery, ManifestQuery, OwnedContents, OwnedQuery, Page, ResolveItem,
-    Resolved,
+    ChunkRange, HintUse, IncomingBytes, ListQuery, ManifestQuery, OwnedContents, OwnedQuery, Page,
+    ResolveItem, Resolved,
 };
 
 use super::files::{decode_hashes, decode_path, encode_hashes};
@@ -21,6 +21,26 @@ use super::{
     optional, required,
 };
 use crate::v1;
+
+impl From<HintUse> for v1::HintUse {
+    fn from(hints: HintUse) -> Self {
+        match hints {
+            HintUse::Ignore => Self::Unspecified,
+            HintUse::Accept => Self::Accept,
+            HintUse::Stale => Self::Stale,
+        }
+    }
+}
+
+impl From<v1::HintUse> for HintUse {
+    fn from(hints: v1::HintUse) -> Self {
+        match hints {
+            v1::HintUse::Unspecified => Self::Ignore,
+            v1::HintUse::Accept => Self::Accept,
+            v1::HintUse::Stale => Self::Stale,
+        }
+    }
+}
 
 impl From<ResolveItem> for v1::ResolveItem {
     fn from(item: ResolveItem) -> Self {
@@ -31,6 +51,7 @@ impl From<ResolveItem> for v1::ResolveItem {
             chunks: item.chunks.count,
             suffix: item.chunks.suffix,
             tenant: item.tenant.unwrap_or_default(),
+            hints: v1::HintUse::from(item.chunks.hints).into(),
         }
     }
 }
@@ -39,10 +60,12 @@ impl TryFrom<v1::ResolveItem> for ResolveItem {
     type Error = Failure;
 
     fn try_from(item: v1::ResolveItem) -> Result<Self, Failure> {
+        // An unknown value decodes as the default, which is always safe.
+        let hints = item.hints().into();
         Ok(Self {
             caller: decode_caller(item.caller)?,
             path: decode_path(item.path)?,
-            chunks: ChunkRange { offset: item.offset, suffix: item.suffix, count: item.chunks },
+            chunks: ChunkRange { offset: item.offset, suffix: item.suffix, count: item.chunks, hints },
             tenant: non_empty(item.tenant),
         })
     }

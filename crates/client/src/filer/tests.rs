@@ -178,7 +178,7 @@ async fn reads_are_retried_and_replies_validated() {
         client.find_owned(TOKEN, &[hash, hash], (None, None)).await.unwrap_err().code,
         ErrorCode::Internal
     );
-    let range = ChunkRange { offset: 0, suffix: None, count: 1 };
+    let range = ChunkRange { count: 1, ..ChunkRange::default() };
     assert_eq!(client.resolve(TOKEN, "a".into(), range).await.unwrap_err().code, ErrorCode::Internal);
     let list = ListQuery {
         directory: String::new(),

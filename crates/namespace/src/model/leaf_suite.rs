@@ -160,7 +160,7 @@ impl<'e> LeafHistory<'e> {
                     |batch: &[u64]| batch.iter().map(|content| u64::from(chunk(*content).size)).sum::<u64>();
                 let offset = size(&contents[..chunk_index]);
                 // Start a few bytes into the chunk.
-                let request = ChunkRange { offset: offset + 3, suffix: None, count: 5 };
+                let request = ChunkRange { offset: offset + 3, count: 5, ..ChunkRange::default() };
                 let inspect =
                     |rows: &dyn Rows| with_error_code(query::resolve(rows, &token(*tenant), path, request));
                 let (entry, located) = view(self.driver.engine, inspect).unwrap();

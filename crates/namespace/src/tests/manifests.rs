@@ -75,18 +75,18 @@ fn resolve_finds_chunks_by_range() {
     for (chunk_number, start) in starts.iter().enumerate() {
         let end = starts.get(chunk_number + 1).copied().unwrap_or(offset);
         for byte_offset in [*start, end - 1] {
-            let request = ChunkRange { offset: byte_offset, suffix: None, count: 2 };
+            let request = ChunkRange { offset: byte_offset, count: 2, ..ChunkRange::default() };
             let (_, size, numbers) = world.resolve("big", request).unwrap();
             let expected: Vec<u32> =
                 (chunk_number as u32..chunk_count.min(chunk_number as u32 + 2)).collect();
             assert_eq!((size, numbers), (offset, expected), "byte {byte_offset}");
         }
     }
-    let suffix = |bytes| ChunkRange { offset: 3, suffix: Some(bytes), count: 99 };
+    let suffix = |bytes| ChunkRange { offset: 3, suffix: Some(bytes), count: 99, ..ChunkRange::default() };
     assert_eq!(world.resolve("big", suffix(1)).unwrap().2, [chunk_count - 1]);
     assert_eq!(world.resolve("big", suffix(0)).unwrap().2, [0u32; 0]);
     assert_eq!(world.resolve("big", suffix(u64::MAX)).unwrap().2.len(), REFS_PER_ROW_MAX);
-    let past_end = ChunkRange { offset, suffix: None, count: 1 };
+    let past_end = ChunkRange { offset, count: 1, ..ChunkRange::default() };
     assert!(world.resolve("big", past_end).unwrap().2.is_empty());
     // Page through the manifest, starting at arbitrary chunk numbers.
     let id = ManifestId::from_random(1);
