@@ -76,6 +76,10 @@ pub const CHARGING_PAGE_ROWS_MAX: usize = 16 * 1_024;
 pub const CHARGING_THROTTLE_FACTOR: u32 = 4;
 /// Interval at which the charging job saves its progress, so that a new leader can resume.
 pub const CHARGING_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
+/// The default block cache grows by one byte for this many bytes of memory beyond `FULL_SIZE_MEMORY_BYTES`.
+pub const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 8;
+/// Maximum default size of the block cache, in MiB. It holds the entries of about 100 million files.
+pub const CACHE_SIZE_MB_DEFAULT_MAX: usize = 16 * 1_024;
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
 /// Maximum size of a database that is read in full at every start.
@@ -114,6 +118,16 @@ pub const IMPORT_STEP_ITEMS_MAX: u32 = 250;
 pub const POSTGRES_CONNECTIONS_MAX: usize = POSTGRES_READS_MAX + POSTGRES_WRITES_MAX + 2;
 /// Concurrent read queries per filer. Further ones wait.
 pub const POSTGRES_READS_MAX: usize = 10;
+/// Lookups by key that are queued for a statement or being read. Further ones wait.
+pub const POSTGRES_LOOKUPS_MAX: usize = 1_024;
+/// Lookups that share one statement.
+pub const POSTGRES_LOOKUP_BATCH_MAX: usize = 32;
+/// Concurrent statements of lookups per filer. Each counts as a read query.
+pub const POSTGRES_LOOKUP_WORKERS_MAX: usize = 6;
+/// Statements after which a lookup that still lacks a row gets a transaction of its own.
+pub const POSTGRES_LOOKUP_ROUNDS_MAX: u32 = 4;
+/// Prepared statements that an idle connection keeps. Each combination of tables needs its own.
+pub const POSTGRES_PREPARED_MAX: usize = 256;
 /// Concurrent write transactions per filer. Further ones wait.
 pub const POSTGRES_WRITES_MAX: usize = 8;
 /// Commands per transaction. Larger transactions are more likely to be aborted by false serialization

@@ -27,6 +27,14 @@ impl MemoryLimit {
         Self { bytes: limits.filter(|bytes| *bytes < UNLIMITED_BYTES_MIN).min() }
     }
 
+    /// The lower of this limit and the machine's memory, or `None` if the latter is unknown and there is no
+    /// limit. `meminfo` is the text of /proc/meminfo.
+    pub fn usable_bytes(self, meminfo: &str) -> Option<u64> {
+        let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix(" kB"));
+        let machine_bytes = total.and_then(|kib| kib.trim().parse::<u64>().ok()?.checked_mul(1 << 10));
+        self.bytes.into_iter().chain(machine_bytes).min()
+    }
+
     /// Reduces the default size of a buffer or cache in proportion to a limit below
     /// [`FULL_SIZE_MEMORY_BYTES`]. The result is at least half, because a budget must hold several chunks.
     pub fn scale(self, size: usize) -> usize {
@@ -129,6 +137,17 @@ mod tests {
         assert_eq!(discover("0\n", V2, &files), None);
         assert_eq!(discover("0::/\n", "30 23 - cgroup2", &files), None);
         assert_eq!(discover("0::/\n", V2, &[("memory.max", "-1\n")]), None);
+    }
+
+    #[test]
+    fn usable_memory_is_the_lower_of_the_limit_and_the_machine() {
+        let meminfo = "MemTotal:        4194304 kB\nMemFree:            1024 kB\n";
+        let usable = |bytes, meminfo| MemoryLimit { bytes }.usable_bytes(meminfo);
+        assert_eq!(usable(None, meminfo), Some(4 * GIB));
+        assert_eq!(usable(Some(GIB), meminfo), Some(GIB));
+        assert_eq!(usable(Some(8 * GIB), meminfo), Some(4 * GIB));
+        assert_eq!(usable(Some(GIB), ""), Some(GIB));
+        assert_eq!(usable(None, "MemTotal: many kB\n"), None);
     }
 
     #[test]

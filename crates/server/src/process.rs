@@ -8,7 +8,7 @@ use anyhow::Context;
 use hay_common::limits::OPEN_FILES_TARGET;
 use hay_common::resources::MemoryLimit;
 use hay_common::telemetry::{self, LogFormat};
-use hay_filer::server::CACHE_SIZE_MB_DEFAULT;
+use hay_filer::server::default_cache_size_mb;
 use hay_proto::rpc::RequestContext;
 use hay_volume_server::INDEX_CACHE_BYTES;
 
@@ -34,9 +34,12 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The size of the metadata block cache in MiB: `configured`, or else the default for the memory limit.
+/// The size of the metadata block cache in MiB: `configured`, or else the default for the usable memory.
 pub fn cache_size_mb(configured: Option<usize>) -> usize {
-    configured.unwrap_or_else(|| memory_limit().scale(CACHE_SIZE_MB_DEFAULT))
+    configured.unwrap_or_else(|| {
+        let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        default_cache_size_mb(memory_limit().usable_bytes(&meminfo))
+    })
 }
 
 /// The size of an on-disk needle index's cache: `configured_mb`, or else the default for the memory limit.

@@ -83,6 +83,7 @@ filer:
     # Flags for `hay filer find-backup` and for `hay filer restore`.
     findArgs: []
     restoreArgs: []
+  # The metadata cache takes 64 MiB, plus an eighth of the memory limit beyond 1Gi.
   resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
   extraArgs: []
   extraEnv: []

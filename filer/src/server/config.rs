@@ -3,9 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
+use hay_common::limits::{
+    FREE_SPACE_RESERVE_BYTES, FULL_SIZE_MEMORY_BYTES, LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES,
+};
+use hay_common::resources::MemoryLimit;
 
-use crate::limits::{AUDIT_RETENTION, CHANGES_RETENTION, USAGE_RETENTION};
+use crate::limits::{
+    AUDIT_RETENTION, CACHE_SIZE_MB_DEFAULT_MAX, CHANGES_RETENTION, MEMORY_BYTES_PER_CACHE_BYTE,
+    USAGE_RETENTION,
+};
 
 pub use crate::store::PathIndexMode;
 use hay_common::clock::SharedClock;
@@ -56,8 +62,17 @@ pub struct FilerConfig {
     pub state_version: u8,
 }
 
-/// Default size of the block cache, in MiB.
+/// Default size of the block cache in MiB, with 1 GiB of memory or an unknown amount.
 pub const CACHE_SIZE_MB_DEFAULT: usize = 64;
+
+/// Returns the default size of the block cache in MiB, for a process that may use `memory_bytes`. The first
+/// GiB adds nothing, because the buffers of the other roles need it.
+pub fn default_cache_size_mb(memory_bytes: Option<u64>) -> usize {
+    let spare_bytes = memory_bytes.unwrap_or_default().saturating_sub(FULL_SIZE_MEMORY_BYTES);
+    let extra_mb = usize::try_from((spare_bytes / MEMORY_BYTES_PER_CACHE_BYTE) >> 20).unwrap_or(usize::MAX);
+    let base_mb = MemoryLimit { bytes: memory_bytes }.scale(CACHE_SIZE_MB_DEFAULT);
+    base_mb.saturating_add(extra_mb).min(CACHE_SIZE_MB_DEFAULT_MAX)
+}
 
 impl FilerConfig {
     /// Returns the default configuration for a single filer of `cluster` in `dir`, with synced writes.
@@ -100,4 +115,16 @@ pub struct FilerDeps {
     pub clock: SharedClock,
     /// The source of random ids.
     pub random: SharedRandom,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_cache_follows_the_memory() {
+        let sizes = [256, 512, 1_024, 2_048, 16_384, 1 << 30].map(|mb| default_cache_size_mb(Some(mb << 20)));
+        assert_eq!(sizes, [32, 32, 64, 192, 1_984, 16_384]);
+        assert_eq!(default_cache_size_mb(None), 64);
+    }
 }

@@ -33,7 +33,7 @@ mod tests;
 pub(crate) mod uploads;
 mod volume_clients;
 
-pub use self::config::{CACHE_SIZE_MB_DEFAULT, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode};
+pub use self::config::{FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, default_cache_size_mb};
 pub use self::conversion::{ConversionError, Progress, from_postgres, into_postgres};
 pub use self::filer::{Filer, StartError};
 pub use self::forced_recovery::{force_single_node, forced_recovery};

@@ -9,8 +9,8 @@ use reqwest::Body;
 use tokio::sync::watch;
 
 use crate::harness::{
-    Api, Cluster, Endpoint, Pattern, Server, Stopwatch, Topology, eventually, exclusive_permit, is_soak_run,
-    pattern_stream, seed, test_size,
+    Api, Cluster, Endpoint, Pattern, Server, StartOptions, Stopwatch, Topology, eventually, exclusive_permit,
+    is_soak_run, pattern_stream, seed, test_size,
 };
 use clients::{StalledClients, Workers};
 
@@ -80,7 +80,9 @@ async fn compare_while_streaming(api: &Api, large: Pattern, etag: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stays_bounded_with_a_large_file_workers_and_stalled_clients() {
     let _permit = exclusive_permit().await;
-    let server = Server::start();
+    // The default cache, and with it the memtables, would grow with the machine's memory.
+    let args = vec!["--cache-size-mb".to_owned(), "64".to_owned()];
+    let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     assert_memory_bounded(&server.endpoint()).await;
 }
 
