@@ -42,18 +42,7 @@ pub fn add_new_copy_keys(action: &Action, out: &mut Vec<Key>) {
 /// Adds the keys of the entries, content references and manifests that an action will read in the tree of
 /// `tenant`.
 pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
-    let mut path = |path: &str| {
-        out.push(keys::entry(tenant, path.as_bytes()));
-        let without_slash = path.trim_end_matches('/');
-        // The same name as the other entry kind (file or directory), and the parent directory.
-        out.push(keys::entry(
-            tenant,
-            if without_slash == path { format!("{path}/") } else { without_slash.to_owned() }.as_bytes(),
-        ));
-        if let Some((parent, _)) = without_slash.rsplit_once('/') {
-            out.push(keys::entry(tenant, format!("{parent}/").as_bytes()));
-        }
-    };
+    let mut path = |path: &str| add_path_keys(path, tenant, out);
     match action {
         Action::PutFile(put)
         | Action::PutStaged(PutStaged { file: put, .. })
@@ -106,6 +95,18 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
             }
         }
         Action::Administer(_) | Action::Sharing(_) | Action::Upload(_) => {}
+    }
+}
+
+/// Adds the keys of the entry at `path`, of the same name as the other entry kind (file or directory), and of
+/// the parent directory.
+pub fn add_path_keys(path: &str, tenant: TenantId, out: &mut Vec<Key>) {
+    out.push(keys::entry(tenant, path.as_bytes()));
+    let without_slash = path.trim_end_matches('/');
+    let other_kind = if without_slash == path { format!("{path}/") } else { without_slash.to_owned() };
+    out.push(keys::entry(tenant, other_kind.as_bytes()));
+    if let Some((parent, _)) = without_slash.rsplit_once('/') {
+        out.push(keys::entry(tenant, format!("{parent}/").as_bytes()));
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) use self::hosts::ConnectError;
 use self::hosts::Hosts;
 use crate::limits::{
     POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
-    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_STATEMENT_TIMEOUT,
+    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_PREPARED_MAX, POSTGRES_STATEMENT_TIMEOUT,
 };
 
 pub(super) type Pool = managed::Pool<Manager>;
@@ -86,6 +86,9 @@ impl managed::Manager for Manager {
     }
 
     async fn recycle(&self, connection: &mut ClientWrapper, _: &Metrics) -> RecycleResult<ConnectError> {
+        if connection.statement_cache.size() > POSTGRES_PREPARED_MAX {
+            connection.statement_cache.clear();
+        }
         if connection.is_closed() { Err(RecycleError::message("the connection is closed")) } else { Ok(()) }
     }
 }

@@ -7,7 +7,8 @@
 //!
 //! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
 //! applies commands between the read and the write. `locks` and `lanes` control concurrency, `lease` elects
-//! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients.
+//! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients. `lookups`
+//! batches the queries whose keys `prediction` knows in advance.
 
 mod bulk;
 mod changes;
@@ -16,11 +17,14 @@ mod counters;
 mod error;
 mod failure;
 mod fence;
+mod fetch;
 mod lanes;
 mod lease;
 mod locks;
+mod lookups;
 mod migrations;
 mod poll;
+mod prediction;
 mod prefetch;
 mod rows;
 pub(crate) mod shared_content;
@@ -32,7 +36,6 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
@@ -49,7 +52,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::limits::{HOT_ROWS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
+use crate::limits::{POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
 
 pub(crate) use self::bulk::{Bulk, DatabaseState};
 pub use self::connect::{Address, AddressError};
@@ -58,6 +61,9 @@ pub use self::error::OpenError;
 use self::failure::TransactionError;
 use self::fence::Fence;
 use self::lanes::{Lanes, QueuedCommand};
+use self::lookups::Lookups;
+use self::prediction::KnownTokens;
+pub(crate) use self::prediction::Prediction;
 use self::rows::TransactionRows;
 pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::audit::CrossTenantRead;
@@ -106,9 +112,8 @@ pub(crate) struct Postgres {
     reads: Arc<Semaphore>,
     writes: Semaphore,
     lanes: Lanes,
-    /// Cache of each token's tenant, used only to choose a lock and to prefetch. Permissions are always read
-    /// from the database.
-    tenants: Mutex<HashMap<TokenHash, TenantId>>,
+    lookups: Lookups,
+    known_tokens: KnownTokens,
     /// This filer's id among those that share the database.
     filer_id: i64,
     address: String,
@@ -153,7 +158,8 @@ impl Postgres {
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
             writes: Semaphore::new(POSTGRES_WRITES_MAX),
             lanes: Lanes::default(),
-            tenants: Mutex::default(),
+            lookups: Lookups::default(),
+            known_tokens: KnownTokens::default(),
             // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
             filer_id: i64::try_from(random.u64() >> 12).unwrap_or(1),
             address: address.to_owned(),
@@ -407,21 +413,12 @@ impl Postgres {
 
     /// Returns the token's tenant, or `None` if the token is unknown.
     async fn tenant_of(self: &Arc<Self>, token: TokenHash) -> Result<Option<TenantId>, Failure> {
-        let cached = self.tenants.lock().get(&token).copied();
-        if cached.is_some() {
-            return Ok(cached);
+        if let Some(known) = self.known_tokens.get(&token) {
+            return Ok(Some(known.tenant));
         }
-        let query =
-            move |rows: &dyn Rows| Ok(read::<TokenRow>(rows, &keys::token(&token))?.map(|row| row.tenant));
-        let tenant = self.query(query).await?;
-        if let Some(tenant) = tenant {
-            let mut tenants = self.tenants.lock();
-            if tenants.len() >= HOT_ROWS_MAX {
-                tenants.clear();
-            }
-            tenants.insert(token, tenant);
-        }
-        Ok(tenant)
+        let query = move |rows: &dyn Rows| Ok(read::<TokenRow>(rows, &keys::token(&token))?);
+        let row = Box::pin(self.lookup(|prediction| _ = prediction.token(token), query)).await?;
+        Ok(row.inspect(|row| self.known_tokens.insert(token, *row)).map(|row| row.tenant))
     }
 
     /// Returns the highest state-machine version that this filer supports.

@@ -10,7 +10,7 @@ use hay_namespace::schema::values::{Row, SessionRow};
 use tokio_postgres::Row as SqlRow;
 use uuid::Uuid;
 
-use super::tables::{Column, Kind, Table};
+use super::tables::{Column, Kind, TENANT, Table};
 use super::value::Value;
 
 /// Joins a session's row with its newest stored reply. See [`with_latest_reply`].
@@ -102,6 +102,40 @@ impl Table {
         let from = if raw { format!("value FROM {}", self.name) } else { self.value_from() };
         select.sql = format!("SELECT {from} WHERE {condition}");
         select
+    }
+
+    /// Returns a `SELECT` for the rows of `keys`, and binds its parameters to `statement`. Its columns are the
+    /// same for all tables: `tag`, the key's position counted from 1, and those of [`Table::read_value`].
+    pub fn select_keys(&self, tag: usize, keys: &[Key], statement: &mut Statement) -> String {
+        let mut arrays = vec![Vec::new(); self.columns().count()];
+        for key in keys {
+            arrays.iter_mut().zip(self.split_key(key).0).for_each(|(array, value)| array.push(value));
+        }
+        let (mut conditions, mut parameters, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for (Column { name, kind }, array) in self.columns().zip(arrays) {
+            // With the tenant as a scalar, the executor opens one partition instead of all.
+            let may_be_partitioned = *name == TENANT.name && self.second_key.is_some() && names.is_empty();
+            let common =
+                array.first().filter(|first| may_be_partitioned && array.iter().all(|v| v == *first));
+            if let Some(tenant) = common {
+                conditions.push(format!("{name} = {}", statement.bind([tenant.clone()])));
+            } else {
+                conditions.push(format!("{name} = wanted.{name}"));
+                parameters.push(format!("{}::{}[]", statement.bind([Value::Array(array)]), kind.sql()));
+                names.push(*name);
+            }
+        }
+        let padding = if self.family == Some(Family::Session) { "" } else { ", NULL::bytea, NULL::bigint" };
+        // `LIMIT` keeps the planner from reordering the join, so every key is one index lookup even in a plan
+        // that was made while the table was empty.
+        format!(
+            "SELECT {tag}, wanted.n, found.*{padding} FROM unnest({}) WITH ORDINALITY AS wanted ({}, n), \
+             LATERAL (SELECT {} WHERE {} LIMIT 1) AS found",
+            parameters.join(", "),
+            names.join(", "),
+            self.value_from(),
+            conditions.join(" AND ")
+        )
     }
 
     /// Selects the rows for an array of keys. The table's key must be a single column.

@@ -70,7 +70,7 @@ const fn column(name: &'static str, kind: Kind) -> Column {
     Column { name, kind }
 }
 
-const TENANT: Column = column("tenant_id", Kind::Id);
+pub(super) const TENANT: Column = column("tenant_id", Kind::Id);
 
 const fn family_table(
     name: &'static str,

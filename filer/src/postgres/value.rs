@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use bytes::BytesMut;
-use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
+use tokio_postgres::types::{IsNull, Kind, ToSql, Type, to_sql_checked};
 use uuid::Uuid;
 
 /// One column value.
@@ -19,6 +19,8 @@ pub(super) enum Value {
     Text(String),
     /// `boolean`
     Bool(bool),
+    /// An array of one of the other types.
+    Array(Vec<Value>),
     /// NULL
     Null,
 }
@@ -38,12 +40,17 @@ impl ToSql for Value {
             Self::Number(value) => value.to_sql(kind, out),
             Self::Text(value) => value.to_sql(kind, out),
             Self::Bool(value) => value.to_sql(kind, out),
+            Self::Array(values) => values.to_sql(kind, out),
             Self::Null => Ok(IsNull::Yes),
         }
     }
 
     fn accepts(kind: &Type) -> bool {
-        [Type::UUID, Type::BYTEA, Type::INT8, Type::TEXT, Type::BOOL].contains(kind)
+        let element = match kind.kind() {
+            Kind::Array(element) => element,
+            _ => kind,
+        };
+        [Type::UUID, Type::BYTEA, Type::INT8, Type::TEXT, Type::BOOL].contains(element)
     }
 
     to_sql_checked!();

@@ -12,7 +12,7 @@ use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{ClockedRows, Rows};
 use tokio::sync::watch;
 
-use crate::postgres::{LeaseStatus, Postgres};
+use crate::postgres::{LeaseStatus, Postgres, Prediction};
 use crate::row_watch::RowWatches;
 use crate::store::{self, Effort};
 
@@ -229,6 +229,24 @@ impl Reader {
         match &self.rows {
             Storage::Store(reader) => reader.block_reads().await,
             Storage::Postgres(postgres) => postgres.block_reads().await,
+        }
+    }
+
+    /// Runs a small `query` on one snapshot. It may be rerun on another snapshot. `predict` names the rows that
+    /// it will probably read, so that a shared database can read them together with those of other lookups.
+    ///
+    /// # Errors
+    /// As [`Reader::query`].
+    pub async fn lookup<T, Q>(&self, predict: impl Fn(&mut Prediction<'_>), query: Q) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
+    {
+        let clock_ms = self.clock.wall_ms();
+        let query = move |rows: &dyn Rows| query(&ClockedRows { rows, clock_ms });
+        match &self.rows {
+            Storage::Store(reader) => reader.query(Effort::Small, query).await,
+            Storage::Postgres(postgres) => Box::pin(postgres.lookup(predict, query)).await,
         }
     }
 

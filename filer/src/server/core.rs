@@ -268,17 +268,20 @@ impl Core {
         self.backend.read_barrier().await?;
         let put = Arc::new(request);
         let checked = {
-            let put = put.clone();
+            let (path, put) = (put.path.as_str(), put.clone());
             self.reader
-                .query(Effort::Small, move |rows| {
-                    query::check_put(
-                        rows,
-                        caller,
-                        &put,
-                        ContentHint { known: content.as_ref(), size },
-                        command_id,
-                    )
-                })
+                .lookup(
+                    |rows| rows.check_put(caller, (path, content), command_id),
+                    move |rows| {
+                        query::check_put(
+                            rows,
+                            caller,
+                            &put,
+                            ContentHint { known: content.as_ref(), size },
+                            command_id,
+                        )
+                    },
+                )
                 .await
         };
         self.audit_state.count_denial_in(caller, (Attempt::WRITE, &put.path), &checked);
@@ -317,13 +320,16 @@ impl Core {
         let requests = items.clone();
         let resolved: Vec<Resolved> = self
             .reader
-            .query(Effort::Small, move |rows| {
-                let resolve = |item: &Result<ResolveItem, Failure>| match item {
-                    Ok(item) => item_result(resolve_item(item, rows)),
-                    Err(failure) => Ok(Err(failure.clone())),
-                };
-                items.iter().map(resolve).collect()
-            })
+            .lookup(
+                |rows| requests.iter().flatten().for_each(|item| rows.resolve(item)),
+                move |rows| {
+                    let resolve = |item: &Result<ResolveItem, Failure>| match item {
+                        Ok(item) => item_result(resolve_item(item, rows)),
+                        Err(failure) => Ok(Err(failure.clone())),
+                    };
+                    items.iter().map(resolve).collect()
+                },
+            )
             .await?;
         for (item, resolved) in requests.iter().zip(&resolved) {
             if let (Ok(item), Err(failure)) = (item, resolved) {

@@ -1,0 +1,123 @@
+//! Predicts the rows that a lookup will read. A wrong prediction costs a round trip and never changes a result.
+
+use std::collections::HashMap;
+
+use hay_common::ids::{SessionId, TenantId};
+use hay_metadata::lookup::ResolveItem;
+use hay_namespace::command::{Caller, NewContent, TokenHash};
+use hay_namespace::prefetch::add_path_keys;
+use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
+use hay_namespace::schema::values::{Row, TokenRow};
+use parking_lot::Mutex;
+
+use super::rows::ReadCache;
+use crate::limits::HOT_ROWS_MAX;
+
+/// Ancestors that are added with an unpredicted entry, from the innermost outwards.
+const ANCESTORS_MAX: usize = 8;
+
+/// Tokens as they were when first read. They are used only to choose a lock and to predict keys. Permissions
+/// are always read from the database.
+#[derive(Default)]
+pub(super) struct KnownTokens(Mutex<HashMap<TokenHash, TokenRow>>);
+
+impl KnownTokens {
+    pub fn get(&self, token: &TokenHash) -> Option<TokenRow> {
+        self.0.lock().get(token).copied()
+    }
+
+    /// Remembers those of `tokens` that exist in `rows`.
+    pub fn learn(&self, tokens: &[TokenHash], rows: &ReadCache) {
+        for token in tokens {
+            let row = rows.get(&keys::token(token)).and_then(Option::as_deref);
+            // The query reports a row that cannot be decoded.
+            if let Some(Ok(row)) = row.map(TokenRow::decode) {
+                self.insert(*token, row);
+            }
+        }
+    }
+
+    pub fn insert(&self, token: TokenHash, row: TokenRow) {
+        let mut known = self.0.lock();
+        if known.len() >= HOT_ROWS_MAX {
+            known.clear();
+        }
+        known.insert(token, row);
+    }
+}
+
+/// The keys that a lookup is expected to read.
+pub(crate) struct Prediction<'t> {
+    known_tokens: &'t KnownTokens,
+    pub(super) keys: Vec<Key>,
+    /// Tokens whose tenant is not known yet, so that their other keys are missing.
+    pub(super) new_tokens: Vec<TokenHash>,
+    /// True if the lookup will probably evaluate grants, which takes range scans.
+    pub(super) expects_scan: bool,
+}
+
+impl<'t> Prediction<'t> {
+    pub(super) fn new(known_tokens: &'t KnownTokens) -> Self {
+        Self { known_tokens, keys: vec![keys::log_time()], new_tokens: Vec::new(), expects_scan: false }
+    }
+
+    /// Adds the keys that resolving `item` reads.
+    pub fn resolve(&mut self, item: &ResolveItem) {
+        let tree = self.caller(item.caller);
+        match (&item.tenant, tree) {
+            (Some(_), _) => self.expects_scan = true,
+            (None, Some(tree)) => self.keys.push(keys::entry(tree, item.path.as_bytes())),
+            (None, None) => {}
+        }
+    }
+
+    /// Adds the keys that checking a put reads.
+    pub fn check_put(
+        &mut self,
+        caller: Caller,
+        (path, content): (&str, Option<NewContent>),
+        command_id: Option<(SessionId, u64)>,
+    ) {
+        if let Some((session, sequence)) = command_id {
+            self.keys.extend([keys::session(session), keys::answer(session, sequence)]);
+        }
+        let Some(tree) = self.caller(caller) else { return };
+        self.keys.push(keys::usage(tree));
+        add_path_keys(path, tree, &mut self.keys);
+        if let Some(NewContent::Chunk(content)) = content {
+            self.keys.push(keys::content_ref(tree, &content.chunk.hash));
+        }
+    }
+
+    /// Adds the token's key, and returns the token's row as it was last read.
+    pub(super) fn token(&mut self, token: TokenHash) -> Option<TokenRow> {
+        self.keys.push(keys::token(&token));
+        let known = self.known_tokens.get(&token);
+        if known.is_none() {
+            self.new_tokens.push(token);
+        }
+        known
+    }
+
+    /// Adds the keys that identify a caller, and returns the tree that it addresses, if known.
+    fn caller(&mut self, caller: Caller) -> Option<TenantId> {
+        let known = self.token(caller.token)?;
+        let tree = caller.tree.unwrap_or(known.tenant);
+        self.expects_scan |= known.is_ordinary_user() || (tree != known.tenant && !known.administrator);
+        self.keys.push(keys::tenant(tree));
+        Some(tree)
+    }
+}
+
+/// Adds a key that was not predicted. An unpredicted entry is usually the start of a search along its path, for
+/// a link or a missing parent, so its ancestors are added too.
+pub(super) fn add_missed_key(key: Key, out: &mut Vec<Key>) {
+    let is_entry = key.first() == Some(&(Family::Entry as u8));
+    if let Some(tenant) = key.get(1..=ID_BYTES).and_then(TenantId::from_slice).filter(|_| is_entry) {
+        let path = keys::entry_path(&key);
+        let slashes = path.iter().enumerate().filter(|(_, byte)| **byte == b'/').rev().take(ANCESTORS_MAX);
+        let ancestors = slashes.flat_map(|(slash, _)| [path.get(..slash), path.get(..=slash)]).flatten();
+        out.extend(ancestors.map(|ancestor| keys::entry(tenant, ancestor)));
+    }
+    out.push(key);
+}
