@@ -82,6 +82,12 @@ pub const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 8;
 pub const CACHE_SIZE_MB_DEFAULT_MAX: usize = 16 * 1_024;
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
+/// A lookup that misses the block cache and takes longer than this has probably waited for the disk.
+pub const FAST_MISS_DURATION_MAX: Duration = Duration::from_micros(250);
+/// Consecutive fast misses of the block cache after which async threads read missing blocks themselves.
+pub const FAST_MISSES_MIN: u32 = 32;
+/// Misses of the block cache that one query may read on an async thread.
+pub const INLINE_MISSES_MAX: u32 = 32;
 /// Maximum size of a database that is read in full at every start.
 pub const VERIFY_AT_OPEN_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of rows that a verification reads between two chances to pause or cancel.

@@ -122,7 +122,7 @@ impl Filer {
         }
         let machine = machine.with_supported_version(config.state_version);
         let group = start_group(&config, &deps, network, Box::new(machine)).await?;
-        let reader = reader.reporting_to(group.clone());
+        let reader = reader.reporting_to(group.clone()).with_inline_reads(deps.clock.clone());
         Self::with_backend(config, deps, Backend::Raft(group), Storage::Store(reader)).await
     }
 

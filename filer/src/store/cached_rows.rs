@@ -1,6 +1,6 @@
 //! The `Rows` views for queries and commands, which put row caches in front of the engine.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 
 use hashbrown::HashMap;
@@ -9,9 +9,10 @@ use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::{self, Family, Key};
 
 use super::engine::{EngineView, ReadMode, rows_corruption};
+use super::inline_reads::InlineReads;
 use super::shared::View;
 use super::tuple_cache::{CachedRange, read_small_range, visit_cached};
-use crate::limits::HOT_ROWS_MAX;
+use crate::limits::{HOT_ROWS_MAX, INLINE_MISSES_MAX};
 
 /// Maximum number of entry ranges whose last row is tracked. Every written row is compared with each of them.
 const RANGE_ENDS_MAX: usize = 16;
@@ -22,17 +23,30 @@ pub(super) struct SnapshotRows<'d> {
     engine_view: EngineView<'d>,
     /// The first corruption that a read met. A query may return it for one item only, or not at all.
     damage: OnceCell<String>,
+    inline_reads: Option<&'d InlineReads>,
+    /// Lookups that have missed the block cache in [`ReadMode::Memory`].
+    misses: Cell<u32>,
 }
 
 impl<'d> SnapshotRows<'d> {
     pub fn new(view: &'d View<'d>, read_mode: ReadMode) -> Self {
-        Self { view, engine_view: view.db.snapshot_view(read_mode), damage: OnceCell::new() }
+        Self::over(view, view.db.snapshot_view(read_mode))
     }
 
     /// Creates a view without a snapshot. The cache is used and filled as usual, because no cached kind of
     /// row changes while a cache token is valid.
     pub fn without_snapshot(view: &'d View<'d>, read_mode: ReadMode) -> Self {
-        Self { view, engine_view: view.db.live_view(read_mode), damage: OnceCell::new() }
+        Self::over(view, view.db.live_view(read_mode))
+    }
+
+    fn over(view: &'d View<'d>, engine_view: EngineView<'d>) -> Self {
+        Self { view, engine_view, damage: OnceCell::new(), inline_reads: None, misses: Cell::new(0) }
+    }
+
+    /// Reports the misses of the block cache to `inline_reads`. In [`ReadMode::Memory`], a lookup then reads
+    /// the missing block if `inline_reads` allows it.
+    pub fn with_inline_reads(self, inline_reads: Option<&'d InlineReads>) -> Self {
+        Self { inline_reads, ..self }
     }
 }
 
@@ -53,7 +67,28 @@ impl SnapshotRows<'_> {
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        self.engine_view.get(key).inspect_err(|error| self.record_damage(error))
+        self.look_up(key).inspect_err(|error| self.record_damage(error))
+    }
+
+    fn look_up(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        let (Some(inline_reads), EngineView::RocksDb(rocks)) = (self.inline_reads, &self.engine_view) else {
+            return self.engine_view.get(key);
+        };
+        let from_disk = || rocks.get_in(ReadMode::Disk, key);
+        match rocks.read_mode() {
+            // Try the block cache first, so that hits do not count as fast misses.
+            ReadMode::Disk => match rocks.get_in(ReadMode::Memory, key) {
+                Err(RowsError::NotCached) => inline_reads.measure(from_disk),
+                cached => cached,
+            },
+            ReadMode::Memory => match self.engine_view.get(key) {
+                Err(RowsError::NotCached) if self.misses.get() < INLINE_MISSES_MAX => {
+                    self.misses.set(self.misses.get() + 1);
+                    inline_reads.try_read(from_disk).unwrap_or(Err(RowsError::NotCached))
+                }
+                cached => cached,
+            },
+        }
     }
 
     /// Reads a permission tuple or a row keyed by tenant name. Absence is cached too, because most tuple

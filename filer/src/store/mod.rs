@@ -8,6 +8,7 @@ mod convert;
 mod engine;
 mod error;
 mod format;
+mod inline_reads;
 mod inspect;
 mod layout;
 mod machine;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_consensus::Group;
 use hay_namespace::refusal::Refusal;
@@ -10,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::cached_rows::SnapshotRows;
 use super::engine::{ReadMode, rows_corruption};
+use super::inline_reads::InlineReads;
 use super::shared::Shared;
 use crate::limits::METADATA_READS_MAX;
 use crate::row_watch::RowWatches;
@@ -21,6 +23,7 @@ pub struct Reader {
     threads: Arc<Semaphore>,
     /// The group to which corruption is reported.
     group: Option<Group>,
+    inline_reads: Option<Arc<InlineReads>>,
 }
 
 /// The expected cost of a query, which determines whether it is first tried on the async thread.
@@ -37,12 +40,22 @@ pub enum Effort {
 
 impl Reader {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, threads: Arc::new(Semaphore::new(METADATA_READS_MAX)), group: None }
+        Self {
+            shared,
+            threads: Arc::new(Semaphore::new(METADATA_READS_MAX)),
+            group: None,
+            inline_reads: None,
+        }
     }
 
     /// Makes the reader report corruption to `group`.
     pub(crate) fn reporting_to(self, group: Group) -> Self {
         Self { group: Some(group), ..self }
+    }
+
+    /// Lets async threads read blocks from the page cache. `clock` times the reads.
+    pub(crate) fn with_inline_reads(self, clock: SharedClock) -> Self {
+        Self { inline_reads: Some(Arc::new(InlineReads::new(clock))), ..self }
     }
 
     /// Returns true if corruption has been found in the current database.
@@ -79,6 +92,7 @@ impl Reader {
             } else {
                 SnapshotRows::new(&view, ReadMode::Memory)
             };
+            let rows = rows.with_inline_reads(self.inline_reads.as_deref());
             match query(&rows) {
                 Err(Refusal::Rows(RowsError::NotCached)) => {}
                 // The rerun reports the corruption.
@@ -87,10 +101,10 @@ impl Reader {
             }
         }
         // Boxed because this path is rare and would enlarge the future, which is copied when moved.
-        Box::pin(self.query_on_thread(query)).await
+        Box::pin(self.query_on_thread(effort, query)).await
     }
 
-    async fn query_on_thread<T, Q>(&self, query: Q) -> Result<T, Failure>
+    async fn query_on_thread<T, Q>(&self, effort: Effort, query: Q) -> Result<T, Failure>
     where
         T: Send + 'static,
         Q: Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
@@ -102,10 +116,12 @@ impl Reader {
             .await
             .map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?;
         let shared = self.shared.clone();
+        // Large queries often read cold rows that the small ones do not need.
+        let inline_reads = self.inline_reads.clone().filter(|_| effort != Effort::Large);
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let view = shared.view();
-            let rows = SnapshotRows::new(&view, ReadMode::Disk);
+            let rows = SnapshotRows::new(&view, ReadMode::Disk).with_inline_reads(inline_reads.as_deref());
             (query(&rows), rows.into_damage())
         });
         match work.await {

@@ -5,6 +5,7 @@ mod conversions;
 mod corruption;
 mod crashes;
 mod group;
+mod inline_reads;
 mod per_tenant;
 
 use std::path::{Path, PathBuf};

@@ -277,6 +277,16 @@ impl RocksView<'_> {
         self.db.get_pinned_opt(key, &self.point_read_options).map(copy_value).map_err(rows_error)
     }
 
+    pub fn read_mode(&self) -> ReadMode {
+        self.read_mode
+    }
+
+    /// Like [`RocksView::get`], in another mode than the view's.
+    pub fn get_in(&self, read_mode: ReadMode, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        let options = read_options(self.snapshot.as_ref(), read_mode);
+        self.db.get_pinned_opt(key, &options).map(copy_value).map_err(rows_error)
+    }
+
     /// Looks up sorted keys in one call, which visits each file only once.
     pub fn get_all(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>, RowsError> {
         let Some(default_family) = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME) else {
