@@ -98,9 +98,11 @@ pub const QUARANTINED_STATES_MAX: usize = 2;
 pub const INSPECT_RANGES_MAX: usize = 32;
 /// Leading bytes of a key that `hay fsck` varies to find the end of an unreadable range, at 255 seeks each.
 pub const INSPECT_PREFIX_BYTES_MAX: usize = 96;
-/// Size of one RocksDB memtable in the default layout. Most of its data may be staged contents.
-pub const SMALL_MEMTABLE_BYTES: usize = 4 * MIB;
-/// Maximum number of memtables of `SMALL_MEMTABLE_BYTES`, not counting the active one.
+/// Minimum size of one RocksDB memtable in the default layout. Most of its data may be staged contents.
+pub const SMALL_MEMTABLE_BYTES_MIN: usize = 4 * MIB;
+/// Maximum size of such a memtable, which it has with a large block cache.
+pub const SMALL_MEMTABLE_BYTES_MAX: usize = 16 * MIB;
+/// Maximum number of memtables in the default layout, not counting the active one.
 pub const SMALL_MEMTABLES_MAX: i32 = 12;
 /// Size of one RocksDB memtable in the per-tenant layout.
 pub const MEMTABLE_BYTES: usize = 10 * MIB;

@@ -160,7 +160,7 @@ impl Database {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open(dir)?),
             PathIndexMode::LevelDb => Self::LevelDb(Level::open(dir, blocks.bytes)?),
-            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks, compacts)?),
+            PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks, blocks.bytes, compacts)?),
             PathIndexMode::RocksDbPerTenant => {
                 Self::PerTenant(PerTenantDb::open(dir, &blocks.rocks, compacts)?)
             }

@@ -16,7 +16,9 @@ use rocksdb::{
 };
 
 use super::types::{Changes, EngineError, ReadMode};
-use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, SMALL_MEMTABLE_BYTES, SMALL_MEMTABLES_MAX};
+use crate::limits::{
+    MEMTABLE_BYTES, MEMTABLES_MAX, SMALL_MEMTABLE_BYTES_MAX, SMALL_MEMTABLE_BYTES_MIN, SMALL_MEMTABLES_MAX,
+};
 
 /// Maximum number of open files, enough for a billion paths. Reopening a file takes a millisecond. The table
 /// cache has 64 shards that fill unevenly, so this must be well above the number of files.
@@ -37,6 +39,9 @@ const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// Number of small memtables that are flushed together. Inserting into a small memtable is faster, because
 /// the keys compared on the way stay in the CPU cache.
 const SMALL_MEMTABLES_PER_FLUSH: i32 = 5;
+/// Ratio of the block cache's size to a small memtable's. Each compaction of level 0 rewrites the whole next
+/// level, so larger flushes mean fewer rewrites.
+const CACHE_BYTES_PER_MEMTABLE_BYTE: usize = 32;
 /// Fraction of a small memtable used for its Bloom filter: 16 bits per row, and more when it holds staged
 /// contents.
 const SMALL_MEMTABLE_BLOOM_RATIO: f64 = 0.02;
@@ -134,10 +139,17 @@ pub(super) fn verification_options() -> Options {
 }
 
 impl Rocks {
-    pub fn open(dir: &Path, cache: &Cache, compacts: bool) -> Result<Self, rocksdb::Error> {
+    pub fn open(
+        dir: &Path,
+        cache: &Cache,
+        cache_bytes: usize,
+        compacts: bool,
+    ) -> Result<Self, rocksdb::Error> {
+        let memtable_bytes = cache_bytes / CACHE_BYTES_PER_MEMTABLE_BYTE;
         let mut options = options(cache);
         options.set_disable_auto_compactions(!compacts);
-        options.set_write_buffer_size(SMALL_MEMTABLE_BYTES);
+        options
+            .set_write_buffer_size(memtable_bytes.clamp(SMALL_MEMTABLE_BYTES_MIN, SMALL_MEMTABLE_BYTES_MAX));
         options.set_max_write_buffer_number(SMALL_MEMTABLES_MAX);
         options.set_min_write_buffer_number_to_merge(SMALL_MEMTABLES_PER_FLUSH);
         options.set_memtable_prefix_bloom_ratio(SMALL_MEMTABLE_BLOOM_RATIO);
