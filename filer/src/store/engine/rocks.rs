@@ -31,6 +31,9 @@ const READ_ONLY_CACHE_BYTES: usize = 8 << 20;
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
 /// Size of a data block, and of a partition of a file's filter or index.
 const BLOCK_BYTES: usize = 8 << 10;
+/// Gives about 0.1% false positives. A put looks for four absent keys in up to eight files, and each false
+/// positive reads a block that is rarely cached.
+const FILTER_BITS_PER_KEY: f64 = 16.0;
 
 /// Allocation unit of memtables. The allocator would return larger blocks to the system when they are freed,
 /// so every page of the next block would fault.
@@ -71,7 +74,7 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_block_size(BLOCK_BYTES);
-    blocks.set_bloom_filter(10.0, false);
+    blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
     blocks.set_whole_key_filtering(true);
     // Partition indexes and filters so that they are cached like data. Unpartitioned, they take a MiB or more
     // per file, and with many files every lookup would reread some.
