@@ -9,8 +9,9 @@ use hay_common::ids::{ManifestId, TenantId};
 
 use super::command::{Action, ChunkRef, ClientCommand, NewContent, Op, Proposal};
 use super::compose::Compose;
-use super::staging::PutStaged;
+use super::staging::{Packed, PutStaged};
 use super::uploads::{ChunkSource, UploadOp};
+use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Key};
 
 /// Returns the client command in a proposal, if there is one.
@@ -21,10 +22,18 @@ pub fn client_command(proposal: &Proposal) -> Option<&ClientCommand> {
     }
 }
 
-/// Adds the keys of the copies that an `Op::Pack` proposal moves to volumes.
+/// Adds the keys of the copies that a proposal packs into volumes, and of the entries that get their hints.
 pub fn add_packed_keys(proposal: &Proposal, out: &mut Vec<Key>) {
-    if let Op::Pack { packed } = proposal.op.inner() {
-        out.extend(packed.iter().map(|packed| keys::copy(&packed.hash, packed.copy.id)));
+    let copy_key = |packed: &Packed| keys::copy(&packed.hash, packed.copy.id);
+    match proposal.op.inner() {
+        Op::Pack { packed } => out.extend(packed.iter().map(copy_key)),
+        Op::PackFiles { packed } => {
+            for (packed, file) in packed {
+                out.push(copy_key(packed));
+                out.extend(file.as_ref().map(FilePath::key));
+            }
+        }
+        _ => {}
     }
 }
 

@@ -10,6 +10,7 @@ use hay_namespace::schema::keys::Key;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
+use super::changes::writes;
 use super::connect::Address;
 use super::error::OpenError;
 use super::failure::TransactionError;
@@ -89,12 +90,8 @@ impl Bulk {
     /// Writes rows, blocking the thread. An error aborts the transaction.
     pub fn write(&self, rows: BTreeMap<Key, Option<Vec<u8>>>) -> Result<(), RowsError> {
         // Replies that are stored for deduplicating retries get the log time 0, because theirs is unknown.
-        let written = self.runtime.block_on(write(
-            &self.connection,
-            &rows,
-            &ReadCache::new(),
-            (LockMode::Exclusive, 0),
-        ));
+        let writes = writes(&rows, &ReadCache::new(), (LockMode::Exclusive, 0))?;
+        let written = self.runtime.block_on(write(&self.connection, &writes));
         written.map_err(|failed: TransactionError| RowsError::Engine(failed.into_failure().message.into()))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hay_common::limits::SESSION_WINDOW;
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::{Counters, LogTimeRow, Row, SessionRow};
@@ -16,12 +17,12 @@ use super::value::Value;
 /// Rows to write. `None` deletes the key.
 pub(super) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 
-/// A statement with one array parameter per column.
-#[derive(Debug)]
-pub(super) struct Write {
-    pub sql: String,
-    pub arrays: Vec<Vec<Value>>,
-}
+/// Deletes stored replies, each only if its session has a reply numbered `needed` or higher. The statement is
+/// therefore harmless after a failed commit, and can be sent before the commit's outcome is known.
+const DELETE_EXPIRED_REPLIES: &str = "DELETE FROM answers AS rows \
+     USING unnest($1::uuid[], $2::bytea[], $3::bytea[]) AS gone (session_id, sequence, needed) \
+     WHERE rows.session_id = gone.session_id AND rows.sequence = gone.sequence AND gone.needed <= \
+     (SELECT sequence FROM answers WHERE answers.session_id = gone.session_id ORDER BY sequence DESC LIMIT 1)";
 
 /// Rows for one statement, stored by column.
 #[derive(Default)]
@@ -34,6 +35,11 @@ impl ColumnArrays {
             list.push(value);
         }
     }
+
+    /// Returns `sql` with one array parameter per column.
+    fn bind_to(self, sql: String) -> Statement {
+        Statement { sql, values: self.0.into_iter().map(Value::Array).collect() }
+    }
 }
 
 /// Returns the log time after the changes.
@@ -45,16 +51,19 @@ pub(super) fn log_ms(changes: &Changes, cache: &ReadCache) -> Result<u64, RowsEr
 
 /// Removes the deletions of old stored replies from `changes` and returns a separate statement for them. See
 /// [`super::transaction`].
-pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Write> {
+pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Statement> {
     let (table, mut expired) = (table_of(Family::Answer as u8), ColumnArrays::default());
     changes.retain(|key, value| {
         let is_expired = value.is_none() && key.first() == Some(&(Family::Answer as u8));
         if is_expired {
-            expired.push(table.split_key(key).0);
+            let sequence = key.last_chunk().map_or(u64::MAX, |bytes| u64::from_be_bytes(*bytes));
+            let (mut row, _) = table.split_key(key);
+            row.push(Value::Bytes(sequence.saturating_add(SESSION_WINDOW).to_be_bytes().to_vec()));
+            expired.push(row);
         }
         !is_expired
     });
-    (!expired.0.is_empty()).then(|| Write { sql: table.delete_sql(), arrays: expired.0 })
+    (!expired.0.is_empty()).then(|| expired.bind_to(DELETE_EXPIRED_REPLIES.to_owned()))
 }
 
 /// Returns the statements that write `changes`. All transactions write tables in the same order. `cache`
@@ -63,7 +72,7 @@ pub(super) fn writes(
     changes: &Changes,
     cache: &ReadCache,
     (lock_mode, log_ms): (LockMode, u64),
-) -> Result<Vec<Write>, RowsError> {
+) -> Result<Vec<Statement>, RowsError> {
     let mut upserts: BTreeMap<(&str, bool), (&Table, ColumnArrays)> = BTreeMap::new();
     let mut deletes: BTreeMap<&str, (&Table, ColumnArrays)> = BTreeMap::new();
     for (key, value) in changes {
@@ -90,12 +99,10 @@ pub(super) fn writes(
             || !(is_family(Family::Answer) || is_family(Family::DeleteQueue) || is_new);
         upserts.entry((table.name, replace)).or_insert_with(|| (table, ColumnArrays::default())).1.push(row);
     }
-    let deletes =
-        deletes.into_values().map(|(table, arrays)| Write { sql: table.delete_sql(), arrays: arrays.0 });
-    let upserts = upserts
-        .into_iter()
-        .map(|((_, replace), (table, arrays))| Write { sql: table.insert_sql(replace), arrays: arrays.0 });
-    Ok(deletes.chain(upserts).collect())
+    let deletes = deletes.into_values().map(|(table, arrays)| arrays.bind_to(table.delete_sql()));
+    let upserts =
+        upserts.into_iter().map(|((_, replace), (table, arrays))| arrays.bind_to(table.insert_sql(replace)));
+    Ok(deletes.chain(upserts).chain(counter_update(changes, cache, lock_mode)?).collect())
 }
 
 /// Returns true if the session row has a change that cannot be derived from the session's stored replies.
@@ -106,7 +113,7 @@ fn needs_write(key: &Key, value: &[u8], cache: &ReadCache) -> Result<bool, RowsE
 }
 
 /// Returns the statement that adds the transaction's counter deltas.
-pub(super) fn counter_update(
+fn counter_update(
     changes: &Changes,
     cache: &ReadCache,
     lock_mode: LockMode,

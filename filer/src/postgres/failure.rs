@@ -2,6 +2,7 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_namespace::rows::RowsError;
+use tokio::task::JoinError;
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
@@ -42,6 +43,13 @@ impl From<RowsError> for TransactionError {
             )),
             _ => Self::Fatal(Failure::new(ErrorCode::Corrupt, format!("cannot read the metadata: {error}"))),
         }
+    }
+}
+
+impl From<JoinError> for TransactionError {
+    fn from(error: JoinError) -> Self {
+        tracing::error!(%error, "transaction panicked or was cancelled");
+        Self::Fatal(Failure::new(ErrorCode::Internal, "the command was aborted; see the filer's log"))
     }
 }
 

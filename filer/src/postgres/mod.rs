@@ -188,6 +188,7 @@ impl Postgres {
                 | Op::RecordRead(_)
                 | Op::RecordReads { .. }
                 | Op::KeyMaintenance(_)
+                | Op::RefreshHints { .. }
         );
         let fence = if is_client || needs_no_lease {
             None
@@ -201,7 +202,9 @@ impl Postgres {
             | Op::RecordRead(CrossTenantRead { tree, .. })
             | Op::RecordReads { tree, .. } => Some(*tree),
             // These affect only one tenant, so they need only that tenant's lock.
-            Op::MoveEntries { tenant, .. } | Op::DedupLeaf { tenant, .. } => Some(*tenant),
+            Op::MoveEntries { tenant, .. }
+            | Op::DedupLeaf { tenant, .. }
+            | Op::RefreshHints { tenant, .. } => Some(*tenant),
             _ => None,
         };
         // Administration and sharing commands may affect several tenants, and they write the audit log, which
@@ -301,27 +304,17 @@ impl Postgres {
         lock_mode: LockMode,
         fence: Option<Fence>,
     ) -> Result<Replies, TransactionError> {
-        let task = tokio::task::spawn_blocking(move || {
-            let connection = self.runtime.block_on(self.pool.get())?;
-            let (runtime, isolation) = (&self.runtime, self.isolation);
-            let supported_version = self.supported_version();
-            let (connection, result) = with_connection(connection, |connection| {
-                Transaction { connection, runtime, isolation, lock_mode, fence, supported_version }
-                    .run(&commands)
-            });
-            if matches!(result, Err(TransactionError::Disconnected(_))) {
-                // The connection's state is unknown, so close it.
-                drop(Object::take(connection));
-            }
-            result
-        });
-        task.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "transaction panicked or was cancelled");
-            Err(TransactionError::Fatal(Failure::new(
-                ErrorCode::Internal,
-                "the command was aborted; see the filer's log",
-            )))
-        })
+        let transaction = Transaction {
+            items: commands,
+            runtime: self.runtime.clone(),
+            isolation: self.isolation,
+            lock_mode,
+            fence,
+            supported_version: self.supported_version(),
+        };
+        // A task of its own, so that a panic does not end the queue's worker.
+        let task = tokio::spawn(async move { transaction.run(self.pool.get().await?).await });
+        task.await?
     }
 
     /// Waits until everything that was visible before the call is as durable as an acknowledged write,

@@ -48,6 +48,22 @@ pub(super) async fn run_statement(
     connection.query_raw(&prepared, &statement.values).await?.try_collect().await
 }
 
+/// Prepares a statement, and returns a future that sends it when first polled. Such futures can be joined into
+/// a pipeline, whose order a statement that is not prepared yet would upset. `None` returns no rows.
+pub(super) async fn prepare<'s>(
+    connection: &'s ClientWrapper,
+    statement: Option<&'s Statement>,
+) -> Result<impl Future<Output = Result<Vec<SqlRow>, Error>> + 's, Error> {
+    let prepared = match statement {
+        Some(statement) => Some((connection.prepare_cached(&statement.sql).await?, &statement.values)),
+        None => None,
+    };
+    Ok(async move {
+        let Some((prepared, values)) = prepared else { return Ok(Vec::new()) };
+        connection.query_raw(&prepared, values).await?.try_collect().await
+    })
+}
+
 /// The rows as one transaction sees them, with a cache of those already read.
 pub(super) struct TransactionRows<'m> {
     connection: &'m ClientWrapper,
@@ -62,6 +78,9 @@ pub(super) struct TransactionRows<'m> {
     assumed_reads: RefCell<Vec<Key>>,
     /// The error of a failed read, recorded only for queries. A write transaction fails by itself.
     failed: Cell<Option<TransactionError>>,
+    /// False on an async thread, where a read that needs the database fails with `NotCached`.
+    may_block: bool,
+    has_missed: Cell<bool>,
 }
 
 impl<'m> TransactionRows<'m> {
@@ -75,6 +94,16 @@ impl<'m> TransactionRows<'m> {
         let view = Self::begun_lazily(connection, runtime, String::new());
         view.begin_sql.take();
         Self { purpose, cache: RefCell::new(cache), ..view }
+    }
+
+    /// Sets whether a read may wait for the database.
+    pub fn with_blocking(self, may_block: bool) -> Self {
+        Self { may_block, ..self }
+    }
+
+    /// Returns true if a read failed because it was not allowed to block.
+    pub fn has_missed(&self) -> bool {
+        self.has_missed.get()
     }
 
     /// Treats `keys` as absent without looking them up. If one exists, inserting it fails.
@@ -99,6 +128,8 @@ impl<'m> TransactionRows<'m> {
             assumed_absent: HashSet::new(),
             assumed_reads: RefCell::default(),
             failed: Cell::default(),
+            may_block: true,
+            has_missed: Cell::new(false),
         }
     }
 
@@ -113,6 +144,10 @@ impl<'m> TransactionRows<'m> {
     }
 
     fn wait<T>(&self, query: impl Future<Output = Result<T, Error>>) -> Result<T, RowsError> {
+        if !self.may_block {
+            self.has_missed.set(true);
+            return Err(RowsError::NotCached);
+        }
         let result = match self.begin_sql.take() {
             None => self.runtime.block_on(query),
             // The statements are sent in this order.
@@ -139,7 +174,7 @@ impl<'m> TransactionRows<'m> {
             return Ok(None);
         }
         let Some(table) = key.first().map(|family| table_of(*family)) else { return Ok(None) };
-        let statement = table.select_one(key, false);
+        let statement = table.select_one(key);
         let query = run_statement(self.connection, &statement);
         let found = if is_family(Family::ContentRef) && self.purpose == Purpose::Query {
             self.with_copies(key, query)?
@@ -265,8 +300,7 @@ impl Rows for TransactionRows<'_> {
         keys.retain(|key| !self.cache.borrow().contains_key(key));
         let table = |key: &Key| table_of(key.first().copied().unwrap_or_default());
         for batch in keys.chunks(POSTGRES_PAGE_ROWS_MAX) {
-            let statements: Vec<Statement> =
-                batch.iter().map(|key| table(key).select_one(key, false)).collect();
+            let statements: Vec<Statement> = batch.iter().map(|key| table(key).select_one(key)).collect();
             let texts: BTreeSet<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
             let results = self.wait(async {
                 // Prepare first. Otherwise every concurrent statement would miss the cache and prepare its

@@ -25,6 +25,21 @@ pub(super) struct Statement {
 }
 
 impl Statement {
+    /// Creates a statement without parameters.
+    pub fn plain(sql: impl Into<String>) -> Self {
+        Self { sql: sql.into(), values: Vec::new() }
+    }
+
+    /// Combines inserts and deletes of different rows into one statement. Returns `None` if there are none.
+    pub fn combine(writes: Vec<Self>) -> Option<Self> {
+        let (mut clauses, mut values) = (Vec::new(), Vec::new());
+        for write in writes {
+            clauses.push(format!("w{} AS ({})", clauses.len(), shift_parameters(&write.sql, values.len())));
+            values.extend(write.values);
+        }
+        (!clauses.is_empty()).then(|| Self { sql: format!("WITH {} SELECT 1", clauses.join(", ")), values })
+    }
+
     fn bind(&mut self, values: impl IntoIterator<Item = Value>) -> String {
         let names = values.into_iter().map(|value| {
             self.values.push(value);
@@ -32,6 +47,19 @@ impl Statement {
         });
         names.collect::<Vec<_>>().join(", ")
     }
+}
+
+/// Adds `offset` to the number of every parameter in `sql`.
+fn shift_parameters(sql: &str, offset: usize) -> String {
+    let mut parts = sql.split('$');
+    let mut shifted = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
+        let number: usize =
+            part.strip_suffix(rest).and_then(|digits| digits.parse().ok()).unwrap_or_default();
+        shifted.push_str(&format!("${}{rest}", number + offset));
+    }
+    shifted
 }
 
 /// Converts key bytes to a column value, zero-padding them to the column's width.
@@ -48,7 +76,7 @@ fn value(kind: Kind, bytes: &[u8]) -> Value {
 
 /// Updates a session's highest sequence number and last use from its newest stored reply. These are not
 /// written to the session row, because all commands of a gateway would then contend on that row.
-pub(super) fn with_latest_reply(mut session: SessionRow, reply: Option<(&[u8], i64)>) -> SessionRow {
+fn with_latest_reply(mut session: SessionRow, reply: Option<(&[u8], i64)>) -> SessionRow {
     if let Some((sequence, at_ms)) = reply
         && let Ok(sequence) = sequence.try_into().map(u64::from_be_bytes)
     {
@@ -91,16 +119,15 @@ impl Table {
         (key_values, compared)
     }
 
-    /// Selects the row of one key. With `raw`, a session's row is not joined with its newest reply.
-    pub fn select_one(&self, key: &[u8], raw: bool) -> Statement {
+    /// Selects the row of one key.
+    pub fn select_one(&self, key: &[u8]) -> Statement {
         let mut select = Statement::default();
         let (key_values, _) = self.split_key(key);
         let condition = self.columns().zip(key_values);
         let condition =
             condition.map(|(column, value)| format!("{} = {}", column.name, select.bind([value])));
         let condition = condition.collect::<Vec<_>>().join(" AND ");
-        let from = if raw { format!("value FROM {}", self.name) } else { self.value_from() };
-        select.sql = format!("SELECT {from} WHERE {condition}");
+        select.sql = format!("SELECT {} WHERE {condition}", self.value_from());
         select
     }
 
@@ -216,7 +243,7 @@ impl Table {
     /// Decodes the value, which starts at column `index`.
     pub fn read_value(&self, row: &SqlRow, index: usize) -> Result<Vec<u8>, RowsError> {
         let value: &[u8] = row.try_get(index).map_err(engine_error)?;
-        if self.family != Some(Family::Session) || row.len() == index + 1 {
+        if self.family != Some(Family::Session) {
             return Ok(value.to_vec());
         }
         let sequence: Option<&[u8]> = row.try_get(index + 1).map_err(engine_error)?;

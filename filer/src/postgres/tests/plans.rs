@@ -30,7 +30,7 @@ fn queries_use_one_partition_or_the_gin_index() {
         open_filer(&url, false).await;
         let connection = address.connect().await.unwrap();
         let files = table_of(Family::Entry as u8);
-        let one = files.select_one(&keys::entry(tenant(), b"d/f"), false);
+        let one = files.select_one(&keys::entry(tenant(), b"d/f"));
         let listing = files.page(&keys::under(keys::entry(tenant(), b"d/")), Order::Forward, 100);
         let all = files.page(&keys::under(keys::entry(tenant(), b"")), Order::Reverse, 100);
         for Statement { sql, values } in [one, listing, all] {
