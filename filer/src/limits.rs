@@ -110,6 +110,12 @@ pub const MEMTABLE_BYTES: usize = 10 * MIB;
 pub const MEMTABLES_MAX: i32 = 3;
 /// Tenants that get their own column family in the per-tenant layout. Further tenants share the default one.
 pub const TENANT_FAMILIES_MAX: usize = 256;
+/// Initial size of the writer's key filter, enough for about 170,000 files.
+pub const KEY_FILTER_BYTES_MIN: usize = MIB;
+/// Ratio of the block cache's size to the maximum size of the key filter.
+pub const CACHE_BYTES_PER_KEY_FILTER_BYTE: usize = 16;
+/// Stored rows that are added to an incomplete key filter after each batch of commands.
+pub const KEY_FILTER_SCAN_ROWS: usize = 512;
 /// Maximum number of entries in each of the filer's in-memory row caches.
 pub const HOT_ROWS_MAX: usize = 16 * 1_024;
 /// Maximum number of one subject's permission tuples that are cached together as a range.
@@ -141,6 +147,8 @@ pub const POSTGRES_WRITES_MAX: usize = 8;
 /// Commands per transaction. Larger transactions are more likely to be aborted by false serialization
 /// conflicts.
 pub const POSTGRES_COMMANDS_MAX: usize = 16;
+/// Commands that one tenant may have queued on a filer. Exclusive commands have the same limit.
+pub const POSTGRES_TENANT_QUEUED_MAX: usize = hay_common::limits::PROPOSALS_QUEUED_MAX / 16;
 /// Conflicts after which a transaction is no longer retried.
 pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
 /// Files that one transaction of a shared-content index job updates.
@@ -243,3 +251,12 @@ pub const PACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub const PACK_BYTES: usize = MIB;
 /// Staged contents that the packer stores in one call. At most `RPC_BATCH_ITEMS_MAX`.
 pub const PACK_CONTENTS_MAX: usize = 512;
+
+// ---- location hints ----
+
+/// Files that wait for their location hint to be corrected. Each takes up to 1 KiB of memory.
+pub const HINT_QUEUE_MAX: usize = 4_096;
+/// Poll interval of the job that corrects hints. Reads do not wake it, so that their reports form batches.
+pub const HINT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Retry interval of that job after a failure. No client waits for it.
+pub const HINT_RETRY_DELAY: Duration = Duration::from_secs(10);

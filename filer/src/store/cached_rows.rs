@@ -8,8 +8,9 @@ use hay_namespace::permissions::DecisionKey;
 use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::{self, Family, Key};
 
-use super::engine::{EngineView, ReadMode, rows_corruption};
+use super::engine::{Database, EngineView, ReadMode, rows_corruption};
 use super::inline_reads::InlineReads;
+use super::key_filter::KeyFilter;
 use super::shared::View;
 use super::tuple_cache::{CachedRange, read_small_range, visit_cached};
 use crate::limits::{HOT_ROWS_MAX, INLINE_MISSES_MAX};
@@ -168,6 +169,9 @@ impl<'d> WriterRows<'d> {
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        if self.hot.is_absent(key) {
+            return Ok(None);
+        }
         match self.prefetched.borrow().get(key) {
             Some(value) => Ok(value.clone()),
             None => self.latest.get(key),
@@ -201,7 +205,10 @@ impl Rows for WriterRows<'_> {
     }
 
     fn prefetch(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
-        keys.retain(|key| !self.hot.has(key));
+        keys.retain(|key| !self.hot.is_absent(key) && !self.hot.has(key));
+        if keys.is_empty() {
+            return Ok(());
+        }
         keys.sort_unstable();
         keys.dedup();
         if let Some(values) = self.latest.get_all(&keys)? {
@@ -217,9 +224,27 @@ pub(super) struct HotRows {
     rows: RefCell<HashMap<Key, Vec<u8>>>,
     queue_fronts: QueueFronts,
     range_ends: RangeEnds,
+    key_filter: RefCell<KeyFilter>,
 }
 
 impl HotRows {
+    pub fn with_key_filter(bytes_max: usize) -> Self {
+        Self { key_filter: RefCell::new(KeyFilter::new(bytes_max)), ..Self::default() }
+    }
+
+    /// Does one step of the key filter's work. Every written row must have been passed to
+    /// [`HotRows::changed`].
+    pub fn maintain_key_filter(&self, db: &Database) {
+        self.key_filter.borrow_mut().maintain(|range, visit| match db.latest() {
+            EngineView::RocksDb(rows) => rows.walk_uncached(range, visit),
+            rows => rows.walk(range, Order::Forward, visit),
+        });
+    }
+
+    fn is_absent(&self, key: &[u8]) -> bool {
+        self.key_filter.borrow().is_absent(key)
+    }
+
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.rows.borrow().get(key).cloned()
     }
@@ -242,6 +267,7 @@ impl HotRows {
         if value.is_some() {
             self.queue_fronts.on_write(key);
             self.range_ends.on_write(key);
+            self.key_filter.borrow_mut().add(key);
         }
         if keys::is_hot(key) {
             match value {
@@ -258,6 +284,7 @@ impl HotRows {
         self.rows.borrow_mut().clear();
         self.queue_fronts.0.borrow_mut().clear();
         self.range_ends.0.borrow_mut().clear();
+        self.key_filter.borrow_mut().clear();
     }
 }
 
@@ -361,7 +388,7 @@ mod tests {
     use hay_common::random::SeededRandom;
     use hay_namespace::rows::MemoryRows;
 
-    use super::super::engine::{BlockCache, Changes, Database, PathIndexMode};
+    use super::super::engine::{BlockCache, Changes, PathIndexMode};
     use super::*;
 
     /// Prefetches cached, uncached and absent rows, out of order and with duplicates.

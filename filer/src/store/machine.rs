@@ -23,6 +23,7 @@ use super::layout::{LayoutError, copy_database, sync_tree};
 use super::open::create_database;
 use super::shared::Shared;
 use super::verify::{SnapshotVerifier, snapshot_database};
+use crate::limits::CACHE_BYTES_PER_KEY_FILTER_BYTE;
 
 /// Returns the subdirectory of a snapshot that holds its database. The name identifies the engine, which may
 /// differ between members.
@@ -52,7 +53,15 @@ pub struct Machine {
 
 impl Machine {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, hot: HotRows::default(), supported_version: STATE_VERSION, last_batch: None }
+        let hot = match shared.mode {
+            PathIndexMode::RocksDb => {
+                HotRows::with_key_filter(shared.blocks.bytes() / CACHE_BYTES_PER_KEY_FILTER_BYTE)
+            }
+            PathIndexMode::Memory | PathIndexMode::LevelDb | PathIndexMode::RocksDbPerTenant => {
+                HotRows::default()
+            }
+        };
+        Self { shared, hot, supported_version: STATE_VERSION, last_batch: None }
     }
 
     /// Makes the machine behave like a release that supports state-machine versions up to
@@ -192,6 +201,7 @@ impl StateMachine for Machine {
         for (key, value) in &changes {
             self.hot.changed(key, value.as_deref());
         }
+        self.hot.maintain_key_filter(&self.shared.db());
     }
 
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
@@ -293,6 +303,7 @@ impl Machine {
     /// # Errors
     /// After an engine error, some of the rows may have been loaded.
     pub fn load(&self, parts: Vec<SortedRows>) -> Result<(), StateError> {
+        self.hot.clear();
         bulk_load(&self.shared.db(), parts).map_err(engine_error)
     }
 

@@ -10,7 +10,10 @@ mod error;
 mod format;
 mod inline_reads;
 mod inspect;
+mod key_filter;
 mod layout;
+#[cfg(test)]
+pub(crate) mod lookups;
 mod machine;
 mod open;
 mod read_cache;

@@ -6,6 +6,7 @@ mod corruption;
 mod crashes;
 mod group;
 mod inline_reads;
+mod key_filter;
 mod per_tenant;
 
 use std::path::{Path, PathBuf};

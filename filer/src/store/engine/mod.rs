@@ -123,6 +123,10 @@ impl BlockCache {
         // A lock-free cache, whose size must not be zero. The 0 lets it estimate the entry size itself.
         Self { bytes, rocks: Cache::new_hyper_clock_cache(bytes.max(1 << 20), 0) }
     }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
 }
 
 /// An open database with one writer thread and any number of readers.
@@ -277,6 +281,8 @@ impl EngineView<'_> {
 
 impl Rows for EngineView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        #[cfg(test)]
+        super::lookups::record(key);
         match self {
             Self::Memory(rows) => rows.get(key),
             Self::LevelDb(rows) => rows.get(key),
@@ -287,6 +293,8 @@ impl Rows for EngineView<'_> {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        #[cfg(test)]
+        super::lookups::record(&range.start);
         match self {
             Self::Memory(rows) => rows.walk(range, order, visit),
             Self::LevelDb(rows) => rows.walk(range, order, visit),

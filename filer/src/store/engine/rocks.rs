@@ -31,8 +31,8 @@ const READ_ONLY_CACHE_BYTES: usize = 8 << 20;
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
 /// Size of a data block, and of a partition of a file's filter or index.
 const BLOCK_BYTES: usize = 8 << 10;
-/// Gives about 0.1% false positives. A put looks for four absent keys in up to eight files, and each false
-/// positive reads a block that is rarely cached.
+/// Gives about 0.1% false positives. A lookup probes up to eight files, and each false positive reads a
+/// block that may not be cached.
 const FILTER_BITS_PER_KEY: f64 = 16.0;
 
 /// Allocation unit of memtables. The allocator would return larger blocks to the system when they are freed,
@@ -314,6 +314,13 @@ impl RocksView<'_> {
     pub fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
         let options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), range);
         visit_rows(self.db.raw_iterator_opt(options), range, order, visit)
+    }
+
+    /// Like [`RocksView::walk`] in key order, but adds nothing to the block cache.
+    pub fn walk_uncached(&self, range: &Range<Key>, visit: &mut Visit<'_>) -> Result<(), RowsError> {
+        let mut options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), range);
+        options.fill_cache(false);
+        visit_rows(self.db.raw_iterator_opt(options), range, Order::Forward, visit)
     }
 }
 
