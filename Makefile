@@ -11,7 +11,7 @@ CARGO = cargo --locked
 INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package image check test test-interop test-kubernetes soak setup setup-tests setup-interop lint lint-scripts fmt deny
+.PHONY: help run cluster build install package image check test test-interop test-kubernetes soak bench setup setup-tests setup-interop setup-bench lint lint-scripts fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -41,6 +41,7 @@ check: setup-tests ## Test and lint one crate with few seeds: make check P=filer
 	@sh scripts/check.sh '$(P)' '$(T)'
 
 test: lint-scripts ## Lint and test everything, as CI does
+	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	@bash scripts/test.sh
 
 test-interop: setup-tests setup-interop ## Test against MinIO, Vault, Helm and promtool, as CI does after make test
@@ -59,6 +60,10 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 
+bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO and nginx [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
+	@python3 -B -m bench $(if $(HAY_BINARY),--hay '$(HAY_BINARY)') $(if $(BASELINE),--baseline '$(BASELINE)') \
+		$(if $(ROWS),--rows $(ROWS)) $(if $(filter-out 0,$(BENCH_LARGE)),--large) $(BENCH_ARGS)
+
 setup: ## Install system packages and build RocksDB's static library
 	@sh scripts/setup.sh
 
@@ -68,14 +73,20 @@ setup-tests:
 setup-interop:
 	@sh scripts/setup-interop.sh
 
-lint: lint-scripts ## Run rustfmt, clippy, shellcheck and ruff
+setup-bench:
+	@sh scripts/setup.sh bench
+	@sh scripts/setup-interop.sh bench
+
+lint: lint-scripts ## Run rustfmt, clippy, shellcheck, ruff and mypy
 	@sh scripts/dependency-cache.sh restore ci
 	cargo fmt --all --check
 	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
-	.cache/python/bin/ruff check --no-cache --quiet tests
+	.cache/python/bin/ruff check --no-cache --quiet tests bench
+	.cache/python/bin/ruff format --no-cache --quiet --diff bench
+	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy bench
 
 fmt: ## Format the Rust code
 	cargo fmt --all

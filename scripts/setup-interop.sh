@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the programs that `make test-interop` runs into the build cache. This does nothing
-# if they are present.
+# Installs the programs that `make test-interop` runs into the build cache. `setup-interop.sh bench` installs
+# those of `make bench` instead. This does nothing if they are present.
 set -eu
 cd "$(dirname "$0")/.."
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
@@ -25,6 +25,10 @@ provide() {
 }
 
 provide minio minio-server 2025.01.20.14.49.07
+if [ "${1:-}" = bench ]; then
+    provide seaweedfs seaweedfs 4.18
+    exit
+fi
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0
 

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
 # outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
+# `setup.sh bench` installs only the system packages that `make bench` runs.
 # It does nothing if everything is present.
 set -eu
 cd "$(dirname "$0")/.."
@@ -13,19 +14,26 @@ need() {
     shift
     "$@" >/dev/null 2>&1 || packages="$packages $package"
 }
-need g++ command -v g++
-# LevelDB is built with cmake.
-need cmake command -v cmake
-# bindgen needs libclang and its headers.
-need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
+if [ "$mode" = bench ]; then
+    need wrk command -v wrk
+    need python3 command -v python3
+else
+    need g++ command -v g++
+    # LevelDB is built with cmake.
+    need cmake command -v cmake
+    # bindgen needs libclang and its headers.
+    need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
+fi
+if [ "$mode" != build ]; then
+    need nginx test -x /usr/sbin/nginx
+    need postgresql ls /usr/lib/postgresql/*/bin/initdb
+fi
 if [ "$mode" = tests ]; then
     need curl command -v curl
-    need nginx test -x /usr/sbin/nginx
     need shellcheck command -v shellcheck
     # Tests of a full disk create a small file system.
     need e2fsprogs test -x /sbin/mkfs.ext4
     need mount command -v mount
-    need postgresql ls /usr/lib/postgresql/*/bin/initdb
     need python3-venv python3 -c 'import venv, ensurepip'
     # The Helm chart's tests parse its output.
     need python3-yaml /usr/bin/python3 -c 'import yaml'
@@ -60,6 +68,7 @@ if [ -n "$packages" ]; then
     sh -c "$install" >"$log" 2>&1 || { cat "$log" >&2; rm -f "$log"; exit 1; }
     rm -f "$log"
 fi
+[ "$mode" != bench ] || exit 0
 command -v cargo >/dev/null 2>&1 || { echo "cargo is missing: install Rust 1.95 or later (https://rustup.rs)" >&2; exit 1; }
 
 # RocksDB: about 7 minutes of C++ on two cores, once for each version and compiler.
@@ -118,8 +127,8 @@ rust_component() {
 rust_component clippy clippy
 rust_component rustfmt fmt
 
-# tuspy is a public tus client that a test uploads with. ruff lints the Python files.
-set -- tuspy==1.1.0 ruff==0.17.8
+# tuspy is a public tus client that a test uploads with. ruff and mypy check the Python files.
+set -- tuspy==1.1.0 ruff==0.17.8 mypy==2.5.0
 python=$(dirname "$cache")/python-$(echo "$@" | sha256sum | cut -c1-12)
 exec 9>"$python.lock"
 flock 9

@@ -1,0 +1,148 @@
+"""The command line."""
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from . import chart, machine, table
+from .errors import BenchError
+from .machine import progress
+from .results import Results, merge
+from .rows import GIB, ROWS, Row, disk_bytes_needed, resolve
+from .runner import Runner
+from .servers import postgres_programs
+
+ROOT = Path(__file__).resolve().parent.parent
+PAGE = ROOT / "docs/benchmarks.md"
+CHART = ROOT / "docs/benchmarks.svg"
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+def parse_arguments() -> argparse.Namespace:
+    names = [row.name for row in ROWS]
+    parser = argparse.ArgumentParser(
+        prog="python3 -m bench", description="Compares Haystore with other stores under wrk."
+    )
+    option = parser.add_argument
+    option("--rows", nargs="+", choices=names, metavar="ROW", help=f"measure only these: {', '.join(names)}")
+    option("--large", action="store_true", help="add the row with 5 million files")
+    option("--hay", type=Path, default=ROOT / "target/release/hay", help="the binary to measure")
+    option("--baseline", type=Path, help="an older hay binary to compare with")
+    option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
+    option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
+    option("--scale", type=float, default=1.0, help="multiply the file counts by this, for a smoke run")
+    option("--dir", type=Path, default=Path("/var/tmp"), help="where to keep the data (default: /var/tmp)")
+    option("--no-docs", action="store_true", help="leave docs/ unchanged, as a partial or scaled run does")
+    option("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; combine saved results")
+    arguments = parser.parse_args()
+    if arguments.slice < 1 or arguments.pairs < 1 or not 0 < arguments.scale <= 10:
+        parser.error("--slice and --pairs must be at least 1, and --scale above 0 and at most 10")
+    return arguments
+
+
+def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Results]:
+    """Selects the rows, and checks the programs and the disk before anything starts."""
+    programs = {
+        "hay": arguments.hay.resolve(),
+        "weed": ROOT / ".cache/seaweedfs/bin/weed",
+        "minio": ROOT / ".cache/minio/bin/minio",
+        "nginx": Path("/usr/sbin/nginx"),
+    }
+    if arguments.baseline:
+        programs["baseline"] = arguments.baseline.resolve()
+    names = arguments.rows or [row.name for row in ROWS if not row.is_large]
+    rows = [
+        resolve(row, set(programs), arguments.scale)
+        for row in ROWS
+        if row.name in names or (row.is_large and arguments.large)
+    ]
+    for program in {side.system.program for row in rows for side in row.sides}:
+        machine.version(program, programs[program])
+    tools = [
+        machine.version("postgres", postgres_programs() / "postgres"),
+        machine.version("wrk", Path("wrk")),
+    ]
+
+    needed = max(disk_bytes_needed(row, arguments.pairs * arguments.slice) for row in rows)
+    if (free := shutil.disk_usage(arguments.dir).free) < needed:
+        raise BenchError(
+            f"{arguments.dir} has {free / GIB:.0f} GiB free and needs {needed / GIB:.0f}; free space or set --dir"
+        )
+    setup = machine.describe(arguments.dir, tools, arguments.pairs, arguments.slice, arguments.scale)
+    if setup.file_system == "tmpfs":
+        raise BenchError(f"{arguments.dir} is in memory, where a sync costs nothing; set --dir to a disk")
+    return rows, programs, Results(setup, [])
+
+
+def measure(arguments: argparse.Namespace) -> Results:
+    rows, programs, results = plan(arguments)
+    output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
+    output.mkdir(parents=True)
+    progress(f"Results are saved in {output}")
+    failures = []
+    # The unprivileged servers must reach their directories.
+    os.umask(0o022)
+    with tempfile.TemporaryDirectory(prefix="hay-bench-", dir=arguments.dir.resolve()) as directory:
+        os.chmod(directory, 0o755)
+        runner = Runner(Path(directory), programs, arguments.pairs, arguments.slice)
+        try:
+            for index, row in enumerate(rows):
+                try:
+                    results.rows.append(runner.measure(row))
+                except BenchError as error:
+                    # The remaining rows are still worth having. They get new servers.
+                    failures.append(f"{row.name}: {error}")
+                    progress(f"FAILED {failures[-1]}")
+                    runner.save_logs(output / f"{row.name}-logs")
+                    runner.keep_only([])
+                (output / "results.json").write_text(results.to_json())
+                (output / "table.md").write_text(table.render(results), encoding="utf-8")
+                (output / "chart.svg").write_text(chart.render(results), encoding="utf-8")
+                runner.keep_only(rows[index + 1 :])
+        finally:
+            for number in STOP_SIGNALS:
+                signal.signal(number, signal.SIG_IGN)
+            runner.keep_only([])
+            print(table.render(results), end="")
+    if failures:
+        raise BenchError("\n".join([f"these rows failed; the servers' logs are in {output}", *failures]))
+    return results
+
+
+def write_docs(results: Results) -> None:
+    section = f"![Bar chart of the table below]({CHART.name})\n\n{table.render(results)}"
+    PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section), encoding="utf-8")
+    CHART.write_text(chart.render(results), encoding="utf-8")
+    progress(f"Wrote {PAGE.relative_to(ROOT)} and {CHART.relative_to(ROOT)}")
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        if arguments.report:
+            results = merge([Results.from_json(file.read_text()) for file in arguments.report])
+            print(table.render(results), end="")
+        else:
+            results = measure(arguments)
+        if arguments.no_docs or arguments.rows or results.setup.scale != 1:
+            progress("Done; docs/ is unchanged")
+        else:
+            write_docs(results)
+    except (BenchError, OSError) as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        progress("Interrupted; the servers are stopped and their data is removed")
+        return 130
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

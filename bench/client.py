@@ -1,0 +1,62 @@
+"""Single HTTP requests, for setting servers up and verifying their contents."""
+
+import hashlib
+import hmac
+import time
+from contextlib import closing
+from dataclasses import dataclass, field
+from http.client import HTTPConnection, HTTPException
+
+from .errors import BenchError
+
+TIMEOUT_SECONDS = 30
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    address: str
+    # The URL path under which files are stored.
+    prefix: str
+    authorization: str = field(default="", repr=False)
+    # Appended to a measured PUT, for a system that syncs only on request.
+    sync_query: str = ""
+
+    def send(self, method: str, path: str, body: bytes | None = None) -> bytes:
+        headers = {"Authorization": self.authorization} if self.authorization else {}
+        return send(self.address, method, self.prefix + path, body, headers)
+
+
+def send(
+    address: str, method: str, target: str, body: bytes | None = None, headers: dict[str, str] | None = None
+) -> bytes:
+    """Returns the body of a 2xx response."""
+    try:
+        with closing(HTTPConnection(address, timeout=TIMEOUT_SECONDS)) as connection:
+            connection.request(method, target, body, headers or {})
+            response = connection.getresponse()
+            answer = response.read()
+    except (OSError, HTTPException) as error:
+        raise BenchError(f"{method} {target} on {address} failed: {error}") from error
+    if response.status // 100 != 2:
+        raise BenchError(f"{method} {target} on {address} returned {response.status}: {answer[:300]!r}")
+    return answer
+
+
+def put_signed(address: str, path: str, query: str, body: bytes, access_key: str, secret_key: str) -> None:
+    """Sends a PUT with an AWS version 4 signature. `query` must be in canonical form."""
+    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    scope = [now[:8], "us-east-1", "s3", "aws4_request"]
+    digest = hashlib.sha256(body).hexdigest()
+    headers = {"host": address, "x-amz-content-sha256": digest, "x-amz-date": now}
+    names = ";".join(headers)
+    lines = [f"{name}:{value}" for name, value in headers.items()]
+    request = "\n".join(["PUT", path, query, *lines, "", names, digest])
+    text = "\n".join(["AWS4-HMAC-SHA256", now, "/".join(scope), hashlib.sha256(request.encode()).hexdigest()])
+    signature = f"AWS4{secret_key}".encode()
+    for part in [*scope, text]:
+        signature = hmac.digest(signature, part.encode(), "sha256")
+    credential = "/".join([access_key, *scope])
+    headers["authorization"] = (
+        f"AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={names}, Signature={signature.hex()}"
+    )
+    send(address, "PUT", f"{path}?{query}" if query else path, body, headers)

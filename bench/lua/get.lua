@@ -1,0 +1,22 @@
+-- Reads random files among the first `files`. With `count`, reads that many, evenly spaced, and checks each size.
+local common = require("common")
+
+function init(args)
+  local settings = common.settings(args)
+  local head, tail = "GET " .. settings.prefix, " HTTP/1.1\r\n" .. settings.headers .. "\r\n"
+  local files, count = settings.files, settings.count
+
+  if count then
+    common.drive(settings, function(n)
+      return head .. common.path(math.floor(n * files / count)) .. tail
+    end, function(status, body)
+      common.require_success(status, body)
+      if #body ~= settings.size then common.fail("a body has " .. #body .. " bytes, not " .. settings.size) end
+    end)
+  else
+    math.randomseed(settings.seed)
+    common.drive(settings, function()
+      return head .. common.path(math.random(0, files - 1)) .. tail
+    end)
+  end
+end

@@ -1,0 +1,63 @@
+"""Describes the machine and the programs, and prints progress."""
+
+import os
+import platform
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from .errors import BenchError
+from .results import Setup
+
+# For each program: its name in the report, its argument, and where the version is in its output.
+VERSIONS = {
+    "hay": ("Haystore", "--version", r"hay (.+)"),
+    "baseline": ("baseline Haystore", "--version", r"hay (.+)"),
+    "weed": ("SeaweedFS", "version", r"version \S+ (\S+)"),
+    "minio": ("MinIO", "--version", r"RELEASE\.([\d-]+)"),
+    "nginx": ("nginx", "-v", r"nginx/(\S+)"),
+    "postgres": ("PostgreSQL", "--version", r"\(PostgreSQL\) (\S+)"),
+    "wrk": ("wrk", "--version", r"wrk \D*([\d.]+)"),
+}
+
+_started = time.monotonic()
+
+
+def progress(message: str) -> None:
+    minutes, seconds = divmod(int(time.monotonic() - _started), 60)
+    print(f"{minutes}:{seconds:02} {message}", file=sys.stderr, flush=True)
+
+
+def version(program: str, path: Path) -> str:
+    """Haystore's version includes the commit from which it was built."""
+    name, argument, pattern = VERSIONS[program]
+    try:
+        finished = subprocess.run([path, argument], capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise BenchError(f"cannot run {name} at {path}: {error.strerror}") from error
+    if match := re.search(pattern, finished.stdout + finished.stderr):
+        return f"{name} {match[1]}"
+    raise BenchError(f"{path} does not print a version of {name}; check the path")
+
+
+def describe(directory: Path, tools: list[str], pairs: int, slice_seconds: int, scale: float) -> Setup:
+    model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    file_system = subprocess.check_output(["df", "--output=fstype", directory], text=True).split()[-1]
+    return Setup(
+        cpu_model=model[1].strip() if model else platform.machine(),
+        cores=len(os.sched_getaffinity(0)),
+        memory_bytes=os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
+        kernel=".".join(platform.release().split(".")[:2]),
+        file_system=file_system,
+        tools=tools,
+        pairs=pairs,
+        slice_seconds=slice_seconds,
+        scale=scale,
+    )
+
+
+def steal_seconds() -> float:
+    """CPU time that the hypervisor has given to other machines."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")

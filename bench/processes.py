@@ -1,0 +1,158 @@
+"""Starts, meters and stops the processes of one system."""
+
+import os
+import pwd
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from .errors import BenchError
+
+T = TypeVar("T")
+
+START_SECONDS_MAX = 90
+STOP_SECONDS_MAX = 10
+# Below Linux's ephemeral range, so that no outgoing connection takes a port before its server binds it.
+_ports = iter(random.sample(range(20_000, 32_000), 2_000))
+
+
+def free_port() -> int:
+    for port in _ports:
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            return port
+    raise BenchError("no loopback port between 20000 and 32000 is free")
+
+
+def free_address() -> str:
+    return f"127.0.0.1:{free_port()}"
+
+
+@dataclass(frozen=True)
+class Process:
+    name: str
+    child: subprocess.Popen[bytes]
+    stop_signal: signal.Signals
+    # Whether its CPU time counts towards the reported CPU per request.
+    is_metered: bool
+
+
+class Group:
+    """The processes of one system, and the directory that holds their data and logs."""
+
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir()
+        self.directory = directory
+        self.processes: list[Process] = []
+        # Files that the processes create outside the directory.
+        self.outside_files: list[Path] = []
+
+    def start(
+        self,
+        name: str,
+        command: Sequence[object],
+        *,
+        environment: dict[str, str] | None = None,
+        unprivileged: bool = False,
+        is_metered: bool = True,
+        stop_signal: signal.Signals = signal.SIGKILL,
+    ) -> None:
+        child = self._spawn(name, command, environment or {}, unprivileged)
+        self.processes.append(Process(name, child, stop_signal, is_metered))
+
+    def run(self, name: str, command: Sequence[object], *, unprivileged: bool = False) -> None:
+        self.start(name, command, unprivileged=unprivileged, stop_signal=signal.SIGTERM)
+        self.processes[-1].child.wait()
+        if self.processes.pop().child.returncode != 0:
+            raise BenchError(f"{name} failed:\n{self._log_tail(name)}")
+
+    def unprivileged_directory(self, name: str) -> Path:
+        directory = self.directory / name
+        directory.mkdir()
+        if user := _unprivileged_user():
+            os.chown(directory, user.pw_uid, user.pw_gid)
+        return directory
+
+    def wait_for(self, attempt: Callable[[], T]) -> T:
+        """Repeats `attempt` until it raises no error."""
+        deadline = time.monotonic() + START_SECONDS_MAX
+        while True:
+            self.require_running()
+            try:
+                return attempt()
+            except (BenchError, OSError) as error:
+                if time.monotonic() > deadline:
+                    raise BenchError(f"not ready after {START_SECONDS_MAX} s: {error}") from error
+            time.sleep(0.1)
+
+    def require_running(self) -> None:
+        for process in self.processes:
+            if (status := process.child.poll()) is not None:
+                raise BenchError(
+                    f"{process.name} exited with status {status}:\n{self._log_tail(process.name)}"
+                )
+
+    def cpu_seconds(self, *, metered_only: bool = False) -> float:
+        """CPU time of the processes and their children, including children that have exited."""
+        roots = {process.child.pid for process in self.processes if process.is_metered or not metered_only}
+        ticks = 0
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with suppress(OSError):
+                parent, own_ticks = parse_stat(Path("/proc", pid, "stat").read_bytes())
+                if int(pid) in roots or parent in roots:
+                    ticks += own_ticks
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def remove(self) -> None:
+        """Stops the processes without a clean shutdown, and deletes their data."""
+        for process in reversed(self.processes):
+            process.child.send_signal(process.stop_signal)
+            try:
+                process.child.wait(STOP_SECONDS_MAX)
+            except subprocess.TimeoutExpired:
+                os.killpg(process.child.pid, signal.SIGKILL)
+                process.child.wait()
+        for file in self.outside_files:
+            file.unlink(missing_ok=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+    def _spawn(
+        self, name: str, command: Sequence[object], environment: dict[str, str], unprivileged: bool
+    ) -> subprocess.Popen[bytes]:
+        user = _unprivileged_user() if unprivileged else None
+        with (self.directory / f"{name}.log").open("wb") as log:
+            # The caller's variables could configure a server. A separate session keeps Ctrl-C from it.
+            return subprocess.Popen(
+                [str(word) for word in command],
+                cwd=self.directory,
+                env={"PATH": os.environ["PATH"], "HOME": str(self.directory), **environment},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                user=user.pw_uid if user else None,
+                group=user.pw_gid if user else None,
+                extra_groups=[] if user else None,
+            )
+
+    def _log_tail(self, name: str) -> str:
+        return "\n".join((self.directory / f"{name}.log").read_text(errors="replace").splitlines()[-10:])
+
+
+def parse_stat(stat: bytes) -> tuple[int, int]:
+    """Returns the parent and the CPU ticks from /proc/PID/stat, whose command name may contain any character."""
+    fields = stat.rpartition(b")")[2].split()
+    return int(fields[1]), sum(map(int, fields[11:15]))
+
+
+def _unprivileged_user() -> pwd.struct_passwd | None:
+    """PostgreSQL refuses to run as root, and nginx's workers leave it."""
+    return pwd.getpwnam("nobody") if os.geteuid() == 0 else None

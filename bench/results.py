@@ -1,0 +1,112 @@
+"""Raw results, their JSON form, and the statistics over them."""
+
+import json
+from dataclasses import asdict, dataclass
+from statistics import median
+
+from .errors import BenchError
+from .rows import ROWS, Metric
+
+
+@dataclass(frozen=True)
+class Slice:
+    requests: int
+    seconds: float
+    p99_us: int
+    # CPU times run until the system has settled. The first covers the metered processes, the second all of them.
+    cpu_seconds: float
+    all_cpu_seconds: float = 0
+    wrk_cpu_seconds: float = 0
+    steal_seconds: float = 0
+    settle_seconds: float = 0
+    is_settled: bool = True
+
+    @property
+    def rate(self) -> float:
+        return self.requests / self.seconds
+
+    @property
+    def cpu_us(self) -> float:
+        return self.cpu_seconds * 1e6 / self.requests
+
+
+@dataclass(frozen=True)
+class SideResult:
+    label: str
+    version: str
+    required: float | None
+    slices: list[Slice]
+
+    @property
+    def rate(self) -> float:
+        return median(each.rate for each in self.slices)
+
+    @property
+    def p99_us(self) -> float:
+        return median(each.p99_us for each in self.slices)
+
+    @property
+    def cpu_us(self) -> float:
+        return median(each.cpu_us for each in self.slices)
+
+
+@dataclass(frozen=True)
+class RowResult:
+    name: str
+    title: str
+    size_bytes: int
+    metric: Metric
+    sides: list[SideResult]
+
+    def ratio(self, peer: SideResult) -> float:
+        """The median over the pairs of the first side's figure divided by the peer's."""
+        pairs = zip(self.sides[0].slices, peer.slices, strict=True)
+        if self.metric == "cpu":
+            return median(own.cpu_us / other.cpu_us for own, other in pairs)
+        return median(own.rate / other.rate for own, other in pairs)
+
+    def meets(self, peer: SideResult, required: float) -> bool:
+        return self.ratio(peer) <= required if self.metric == "cpu" else self.ratio(peer) >= required
+
+
+@dataclass(frozen=True)
+class Setup:
+    cpu_model: str
+    cores: int
+    memory_bytes: int
+    kernel: str
+    file_system: str
+    # Versions of the programs that are not a side of a row.
+    tools: list[str]
+    pairs: int
+    slice_seconds: int
+    scale: float
+
+
+@dataclass(frozen=True)
+class Results:
+    setup: Setup
+    rows: list[RowResult]
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self), indent=1) + "\n"
+
+    @staticmethod
+    def from_json(text: str) -> "Results":
+        try:
+            data = json.loads(text)
+            for row in data["rows"]:
+                for side in row["sides"]:
+                    side["slices"] = [Slice(**each) for each in side["slices"]]
+                row["sides"] = [SideResult(**side) for side in row["sides"]]
+            return Results(Setup(**data["setup"]), [RowResult(**row) for row in data["rows"]])
+        except (ValueError, KeyError, TypeError) as error:
+            raise BenchError(f"not a results.json of this benchmark: {error!r}") from error
+
+
+def merge(runs: list[Results]) -> Results:
+    """Combines runs in the table's order. A later run's row replaces an earlier one's."""
+    if any(run.setup != runs[0].setup for run in runs):
+        raise BenchError("the runs differ in machine, pairs, slice length or scale, and cannot share a table")
+    latest = {row.name: row for run in runs for row in run.rows}
+    return Results(runs[0].setup, [latest[row.name] for row in ROWS if row.name in latest])

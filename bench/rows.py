@@ -1,0 +1,150 @@
+"""What is measured: the systems, and the rows of the table."""
+
+from dataclasses import dataclass, replace
+from typing import Literal
+
+KIB = 1024
+MIB = 1024 * KIB
+GIB = 1024 * MIB
+
+Metric = Literal["throughput", "cpu"]
+
+
+@dataclass(frozen=True)
+class System:
+    label: str
+    # A key of `servers.LAUNCHERS`.
+    launcher: str
+    # A key of the programs that `__main__` locates. A side whose program is not given is left out.
+    program: str
+
+
+HAYSTORE = System("Haystore", "haystore", "hay")
+POSTGRES = System("Haystore on PostgreSQL", "haystore-postgres", "hay")
+CLUSTER = System("Haystore", "haystore-cluster", "hay")
+BASELINE = System("Baseline", "haystore", "baseline")
+BASELINE_POSTGRES = System("Baseline on PostgreSQL", "haystore-postgres", "baseline")
+BASELINE_CLUSTER = System("Baseline", "haystore-cluster", "baseline")
+SEAWEEDFS = System("SeaweedFS, inline", "seaweedfs", "weed")
+MINIO = System("MinIO", "minio", "minio")
+NGINX = System("nginx", "nginx", "nginx")
+
+
+@dataclass(frozen=True)
+class Side:
+    system: System
+    # Bound on the ratio of the row's first side to this one: a minimum for throughput, a maximum for CPU.
+    required: float | None = None
+    # Replace the row's values for this side.
+    files: int = 0
+    store: str = ""
+
+
+@dataclass(frozen=True)
+class Row:
+    name: str
+    title: str
+    method: Literal["GET", "PUT"]
+    size_bytes: int
+    # Rows with the same store share each system's server and its files. Within a store, reads have one
+    # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
+    store: str
+    sides: tuple[Side, ...]
+    files: int = 0
+    connections: int = 16
+    metric: Metric = "throughput"
+    is_large: bool = False
+
+
+ROWS = (
+    Row(
+        "get-50k",
+        "1 KiB GET",
+        "GET",
+        KIB,
+        "1k",
+        (Side(HAYSTORE), Side(SEAWEEDFS), Side(BASELINE, 1.0)),
+        files=50_000,
+    ),
+    Row("get-500k", "1 KiB GET", "GET", KIB, "1k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.2)), files=500_000),
+    Row(
+        "get-5m",
+        "1 KiB GET",
+        "GET",
+        KIB,
+        "1k",
+        (Side(HAYSTORE), Side(HAYSTORE, 1.5, files=50_000, store="1k-small")),
+        files=5_000_000,
+        metric="cpu",
+        is_large=True,
+    ),
+    Row(
+        "get-4k",
+        "4 KiB GET",
+        "GET",
+        4 * KIB,
+        "4k",
+        (Side(HAYSTORE), Side(SEAWEEDFS, 1.5), Side(NGINX)),
+        files=2_000,
+    ),
+    Row(
+        "postgres-get",
+        "4 KiB GET",
+        "GET",
+        4 * KIB,
+        "4k",
+        (Side(POSTGRES), Side(HAYSTORE), Side(BASELINE_POSTGRES, 2.0)),
+        files=2_000,
+    ),
+    Row("put-4k", "4 KiB PUT", "PUT", 4 * KIB, "4k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.3))),
+    Row(
+        "postgres-put",
+        "4 KiB PUT",
+        "PUT",
+        4 * KIB,
+        "4k",
+        (Side(POSTGRES), Side(HAYSTORE), Side(BASELINE_POSTGRES, 2.0)),
+    ),
+    Row(
+        "three-filers",
+        "4 KiB PUT, three filers, two replicas; CPU of the filers",
+        "PUT",
+        4 * KIB,
+        "cluster",
+        (Side(CLUSTER), Side(BASELINE_CLUSTER, 0.5)),
+        metric="cpu",
+    ),
+    Row(
+        "put-4m",
+        "4 MiB PUT, 4 clients",
+        "PUT",
+        4 * MIB,
+        "4m",
+        (Side(HAYSTORE), Side(MINIO, 1.2)),
+        connections=4,
+    ),
+)
+
+
+def resolve(row: Row, programs: set[str], scale: float) -> Row:
+    """Drops the sides without a program, scales the file counts, and gives each side its count and store."""
+
+    def scaled(files: int) -> int:
+        return max(1, round(files * scale)) if files else 0
+
+    sides = tuple(
+        replace(side, files=scaled(side.files or row.files), store=side.store or row.store)
+        for side in row.sides
+        if side.system.program in programs
+    )
+    return replace(row, sides=sides, files=scaled(row.files))
+
+
+def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
+    """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
+    if row.method == "GET":
+        data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
+    else:
+        bytes_per_second = 600 * MIB if row.size_bytes >= MIB else 100 * MIB
+        data = len(row.sides) * seconds_per_side * bytes_per_second
+    return data + 4 * GIB

@@ -1,0 +1,123 @@
+"""Measures rows in alternating slices, and owns the servers that they need."""
+
+import os
+import resource
+import shutil
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from . import contents, machine
+from .errors import BenchError
+from .machine import progress
+from .processes import Group
+from .results import RowResult, SideResult, Slice
+from .rows import Row, Side
+from .servers import LAUNCHERS
+from .store import Store
+
+SETTLE_AFTER_FILL_SECONDS_MAX = 30
+SETTLE_AFTER_SLICE_SECONDS_MAX = 5
+
+
+def store_name(side: Side) -> str:
+    return f"{side.store}-{side.system.launcher}-{side.system.program}"
+
+
+class Runner:
+    def __init__(self, directory: Path, programs: dict[str, Path], pairs: int, slice_seconds: int) -> None:
+        self.directory = directory
+        self.programs = programs
+        self.pairs = pairs
+        self.slice_seconds = slice_seconds
+        self.groups: dict[str, Group] = {}
+        self.stores: dict[str, Store] = {}
+        self.pool = os.urandom(contents.POOL_BYTES)
+        self.pool_file = directory / "pool"
+        self.pool_file.write_bytes(self.pool)
+
+    def measure(self, row: Row) -> RowResult:
+        title = row.title + (f" among {row.files:,} files" if row.files else "")
+        progress(f"{row.name}: {title}")
+        for side in row.sides:
+            with _blaming(side.system.label):
+                self._store(side)
+        sides = []
+        for side in row.sides:
+            label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
+            with _blaming(label):
+                store = self._store(side)
+                store.fill(side.files, row.size_bytes)
+                store.wait_for_volumes()
+                store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
+                store.warm_up(row)
+                store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+            version = machine.version(side.system.program, self.programs[side.system.program])
+            sides.append((store, SideResult(label, version, side.required, [])))
+        for pair in range(self.pairs):
+            # Reversing every other pair cancels a drift in the machine's speed.
+            for store, result in reversed(sides) if pair % 2 else sides:
+                with _blaming(result.label):
+                    measured = self._slice(store, row, seed=pair + 1)
+                result.slices.append(measured)
+                progress(
+                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
+                )
+        return RowResult(row.name, title, row.size_bytes, row.metric, [result for _, result in sides])
+
+    def keep_only(self, rows: Iterable[Row]) -> None:
+        """Removes the servers that none of `rows` uses."""
+        needed = {store_name(side) for row in rows for side in row.sides}
+        for name in self.groups.keys() - needed:
+            self.groups[name].remove()
+            del self.groups[name]
+            self.stores.pop(name, None)
+
+    def save_logs(self, destination: Path) -> None:
+        for name, group in self.groups.items():
+            (destination / name).mkdir(parents=True, exist_ok=True)
+            for log in group.directory.glob("*.log"):
+                shutil.copy(log, destination / name)
+
+    def _store(self, side: Side) -> Store:
+        name = store_name(side)
+        if name not in self.stores:
+            group = self.groups[name] = Group(self.directory / name)
+            endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
+            group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
+            self.stores[name] = Store(side.system.label, group, endpoint, self.pool_file, self.pool)
+        return self.stores[name]
+
+    def _slice(self, store: Store, row: Row, seed: int) -> Slice:
+        def counters() -> list[float]:
+            children = resource.getrusage(resource.RUSAGE_CHILDREN)
+            servers = [store.group.cpu_seconds(metered_only=True), store.group.cpu_seconds()]
+            return [*servers, children.ru_utime + children.ru_stime, machine.steal_seconds()]
+
+        before = counters()
+        summary, numbers = store.run_slice(row, self.slice_seconds, seed)
+        ended = time.monotonic()
+        is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+        settle_seconds = time.monotonic() - ended
+        cpu, all_cpu, wrk_cpu, steal = (now - then for then, now in zip(before, counters(), strict=True))
+        store.verify_sample(numbers, row.size_bytes)
+        return Slice(
+            summary.requests,
+            summary.seconds,
+            summary.p99_us,
+            cpu,
+            all_cpu,
+            wrk_cpu,
+            steal,
+            settle_seconds,
+            is_settled,
+        )
+
+
+@contextmanager
+def _blaming(label: str) -> Iterator[None]:
+    try:
+        yield
+    except (BenchError, OSError) as error:
+        raise BenchError(f"{label}: {error}") from error

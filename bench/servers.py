@@ -1,0 +1,177 @@
+"""How each system is configured and started. Every port is on loopback, and no server reports to its maker."""
+
+import json
+import re
+import secrets
+import signal
+from collections.abc import Callable
+from pathlib import Path
+
+from .client import Endpoint, put_signed, send
+from .errors import BenchError
+from .processes import Group, free_address, free_port
+
+NGINX_CONFIGURATION = """
+daemon off;
+worker_processes auto;
+pid nginx.pid;
+events {{}}
+http {{
+    access_log off;
+    sendfile on;
+    tcp_nopush on;
+    keepalive_requests 1000000000;
+    client_body_temp_path temp;
+    fastcgi_temp_path temp;
+    proxy_temp_path temp;
+    scgi_temp_path temp;
+    uwsgi_temp_path temp;
+    server {{
+        listen {address} reuseport;
+        root files;
+        dav_methods PUT;
+        create_full_put_path on;
+    }}
+}}
+"""
+
+
+def postgres_programs() -> Path:
+    """The directory of the newest PostgreSQL that Debian's packages installed."""
+    found = [initdb.parent for initdb in Path("/usr/lib/postgresql").glob("*/bin/initdb")]
+    if not found:
+        raise BenchError("PostgreSQL is not installed; run `make bench`, which installs it")
+    return max(found, key=lambda programs: float(programs.parent.name))
+
+
+def haystore(group: Group, hay: Path) -> Endpoint:
+    return _standalone(group, hay, [], {})
+
+
+def haystore_postgres(group: Group, hay: Path) -> Endpoint:
+    programs, port = postgres_programs(), free_port()
+    data = group.unprivileged_directory("postgres")
+    group.run(
+        "initdb",
+        [programs / "initdb", "--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8", data],
+        unprivileged=True,
+    )
+    command = [programs / "postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", ""]
+    group.start("postgres", command, unprivileged=True, stop_signal=signal.SIGQUIT)
+    group.wait_for(
+        lambda: group.run(
+            "pg_isready", [programs / "pg_isready", "-h", "127.0.0.1", "-p", port, "-U", "postgres"]
+        )
+    )
+    url = f"postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"
+    return _standalone(group, hay, ["--path-index-mode", "postgres"], {"HAY_POSTGRES_URL": url})
+
+
+def haystore_cluster(group: Group, hay: Path) -> Endpoint:
+    """A master, three volume servers, three filers and a gateway. Only the filers are metered."""
+    group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
+    master, gateway = free_address(), free_address()
+    filers = {free_address(): free_address() for _ in range(3)}
+
+    def start(role: str, name: str, flags: str) -> None:
+        command = [hay, role, *flags.split(), "--cluster-key", "cluster.key"]
+        group.start(name, command, is_metered=role == "filer")
+
+    start("master", "master", f"--dir master --listen {master} --replicas 2")
+    peers = ",".join(filers)
+    for n, (filer, operations) in enumerate(filers.items()):
+        start(
+            "volume-server",
+            f"volume-server-{n}",
+            f"--dir volume-server-{n} --listen {free_address()} --masters {master} --rack rack-{n}",
+        )
+        flags = (
+            f"--dir filer-{n} --listen {filer} --operations {operations} --masters {master} --peers {peers}"
+        )
+        start("filer", f"filer-{n}", f"{flags} --gateway http://{gateway}")
+    start("gateway", "gateway", f"--http {gateway} --masters {master} --filers {peers} --spill-dir gateway")
+
+    def require_staging() -> None:
+        metrics = b"\n".join(send(operations, "GET", "/metrics") for operations in filers.values())
+        if not re.search(rb"^hay_filer_stage_bytes_max\S* [1-9]", metrics, re.MULTILINE):
+            raise BenchError("the filers do not stage small files")
+
+    group.wait_for(require_staging)
+    return _haystore_endpoint(group, gateway)
+
+
+def _standalone(group: Group, hay: Path, flags: list[str], environment: dict[str, str]) -> Endpoint:
+    address = free_address()
+    group.start("hay", [hay, "server", "--dir", "data", "--http", address, *flags], environment=environment)
+    return _haystore_endpoint(group, address)
+
+
+def _haystore_endpoint(group: Group, address: str) -> Endpoint:
+    def token() -> str:
+        send(address, "GET", "/readyz")
+        for file in group.directory.glob("*/credentials.toml"):
+            if match := re.search(r'^token *= *"(.+)"', file.read_text(), re.MULTILINE):
+                return match[1]
+        raise BenchError("the server has written no credentials.toml")
+
+    return Endpoint(address, "/api/nfs/files", f"Bearer {group.wait_for(token)}")
+
+
+def seaweedfs(group: Group, weed: Path) -> Endpoint:
+    ports = {
+        f"{role}.port{kind}": free_port() for role in ("master", "volume", "filer") for kind in ("", ".grpc")
+    }
+    (group.directory / "data").mkdir()
+    flags = "-dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none"
+    # The filer writes its change log to volumes. At the default size, too few would fit on a small disk.
+    flags += " -master.volumeSizeLimitMB=1024 -volume.max=100"
+    flags += " -filer -filer.saveToFilerLimit=8192 -filer.localSocket=filer.sock"
+    for role in ("master", "volume", "filer"):
+        group.outside_files.append(Path(f"/tmp/seaweedfs-{role}-grpc-{ports[f'{role}.port.grpc']}.sock"))
+    group.start(
+        "weed", [weed, "server", *flags.split(), *(f"-{name}={port}" for name, port in ports.items())]
+    )
+    return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
+
+
+def minio(group: Group, program: Path) -> Endpoint:
+    address, user, password = free_address(), "bench", secrets.token_hex(16)
+    environment = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password}
+    environment |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off"}
+    group.start(
+        "minio",
+        [program, "server", "--quiet", "--address", address, group.directory / "data"],
+        environment=environment,
+    )
+    group.wait_for(lambda: put_signed(address, "/bench", "", b"", user, password))
+    statement = {
+        "Effect": "Allow",
+        "Principal": {"AWS": ["*"]},
+        "Action": ["s3:GetObject", "s3:PutObject"],
+        "Resource": ["arn:aws:s3:::bench/*"],
+    }
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
+    group.wait_for(lambda: put_signed(address, "/bench", "policy=", policy, user, password))
+    return Endpoint(address, "/bench")
+
+
+def nginx(group: Group, program: Path) -> Endpoint:
+    address, prefix = free_address(), group.unprivileged_directory("nginx")
+    (prefix / "nginx.conf").write_text(NGINX_CONFIGURATION.format(address=address))
+    group.start(
+        "nginx",
+        [program, "-p", prefix, "-c", "nginx.conf", "-e", "stderr"],
+        unprivileged=True,
+        stop_signal=signal.SIGTERM,
+    )
+    return Endpoint(address, "/bench")
+
+
+LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
+    "haystore": haystore,
+    "haystore-postgres": haystore_postgres,
+    "haystore-cluster": haystore_cluster,
+    "seaweedfs": seaweedfs,
+    "minio": minio,
+    "nginx": nginx,
+}

@@ -1,0 +1,122 @@
+"""One running system, and the load that is sent to it."""
+
+import os
+import random
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from . import contents, wrk
+from .client import Endpoint
+from .errors import BenchError
+from .machine import progress
+from .processes import Group
+from .rows import KIB, MIB, Row
+
+FILL_CONNECTIONS = 64
+FILL_BATCH_FILES = 50_000
+WARM_UP_READS_MAX = 50_000
+WARM_UP_WRITES_PER_CONNECTION = 8
+# Files whose contents are compared after a fill and after each slice.
+SAMPLE_FILES = 8
+# Measured writes are numbered from here, above all files that are read.
+FIRST_WRITE = 500_000_000
+# A system has settled once it uses at most this much CPU time in one window.
+QUIET_WINDOW_SECONDS = 0.2
+QUIET_CPU_SECONDS = 0.025
+
+
+class Store:
+    def __init__(self, label: str, group: Group, endpoint: Endpoint, pool_file: Path, pool: bytes) -> None:
+        self.label = label
+        self.group = group
+        self.endpoint = endpoint
+        self.pool_file = pool_file
+        self.pool = pool
+        self.files = 0
+        self.next_write = FIRST_WRITE
+
+    def fill(self, files: int, size_bytes: int) -> None:
+        """Adds files until there are `files`. Every write must be acknowledged."""
+        while self.files < files:
+            count, started = min(files - self.files, FILL_BATCH_FILES), time.monotonic()
+            settings = self._put_settings(self.files, size_bytes, "")
+            wrk.run_counted(self.endpoint, "put.lua", FILL_CONNECTIONS, count, settings)
+            self.files += count
+            rate = count / (time.monotonic() - started)
+            progress(f"  {self.label}: {self.files:,} of {files:,} files written, {rate:,.0f}/s")
+        if files:
+            self._verify([0, files - 1], size_bytes)
+
+    def wait_for_volumes(self) -> None:
+        """SeaweedFS creates the volumes on first use, which inline files would put off into a slice."""
+        self.group.wait_for(lambda: self.endpoint.send("PUT", "/ready", self.pool[: 64 * KIB]))
+
+    def warm_up(self, row: Row) -> None:
+        if row.method == "GET":
+            self._load_page_cache()
+            settings: wrk.Settings = {"files": self.files, "size": row.size_bytes}
+            wrk.run_counted(
+                self.endpoint, "get.lua", row.connections, min(self.files, WARM_UP_READS_MAX), settings
+            )
+        else:
+            count = row.connections * WARM_UP_WRITES_PER_CONNECTION
+            settings = self._put_settings(self.next_write, row.size_bytes, self.endpoint.sync_query)
+            wrk.run_counted(self.endpoint, "put.lua", row.connections, count, settings)
+            self.next_write += count
+
+    def run_slice(self, row: Row, seconds: int, seed: int) -> tuple[wrk.Summary, range]:
+        """Returns wrk's figures, and the numbers of files that can be verified afterwards."""
+        if row.method == "GET":
+            settings: wrk.Settings = {"files": self.files, "seed": seed}
+            summary = wrk.run_timed(
+                self.endpoint, "get.lua", row.connections, seconds, settings, row.size_bytes
+            )
+            return summary, range(self.files)
+        first = self.next_write
+        settings = self._put_settings(first, row.size_bytes, self.endpoint.sync_query)
+        summary = wrk.run_timed(self.endpoint, "put.lua", row.connections, seconds, settings, 0)
+        # wrk abandons one request on each connection at the end, and does not say which.
+        self.next_write += summary.requests + row.connections
+        return summary, range(first, first + summary.requests // 2)
+
+    def verify_sample(self, numbers: range, size_bytes: int) -> None:
+        self._verify(random.sample(numbers, min(len(numbers), SAMPLE_FILES)), size_bytes)
+
+    def settle(self, seconds_max: float) -> bool:
+        """Waits for background work to end, then flushes dirty pages. Returns whether the work ended in time."""
+        deadline = time.monotonic() + seconds_max
+        is_quiet, used = False, self.group.cpu_seconds()
+        while not is_quiet and time.monotonic() < deadline:
+            time.sleep(QUIET_WINDOW_SECONDS)
+            before, used = used, self.group.cpu_seconds()
+            is_quiet = used - before <= QUIET_CPU_SECONDS
+        os.sync()
+        self.group.require_running()
+        if not is_quiet:
+            progress(f"  {self.label}: still busy after {seconds_max:g} s")
+        return is_quiet
+
+    def _verify(self, numbers: list[int], size_bytes: int) -> None:
+        for number in numbers:
+            path = contents.path(number)
+            if self.endpoint.send("GET", path) != contents.content(self.pool, number, size_bytes):
+                raise BenchError(f"the content of {path} differs from what was written")
+
+    def _put_settings(self, first: int, size_bytes: int, query: str) -> dict[str, object]:
+        pool = {
+            "pool": self.pool_file,
+            "pool_bytes": len(self.pool),
+            "stamp_interval": contents.STAMP_INTERVAL_BYTES,
+        }
+        return {"first": first, "size": size_bytes, "query": query, **pool}
+
+    def _load_page_cache(self) -> None:
+        buffer = bytearray(MIB)
+        for path in list(self.group.directory.rglob("*")):
+            # Compaction may delete a file meanwhile.
+            with suppress(FileNotFoundError):
+                if path.is_file():
+                    with path.open("rb", buffering=0) as file:
+                        while file.readinto(buffer):
+                            pass

@@ -1,0 +1,67 @@
+"""Formats results as Markdown."""
+
+import textwrap
+
+from .errors import BenchError
+from .results import Results, RowResult, SideResult
+from .rows import GIB, MIB
+
+BEGIN = "<!-- make bench: begin -->"
+END = "<!-- make bench: end -->"
+
+
+def throughput(row: RowResult, side: SideResult) -> str:
+    if row.size_bytes >= MIB:
+        return f"{side.rate * row.size_bytes / MIB:,.0f} MiB/s"
+    return f"{side.rate:,.0f}/s"
+
+
+def cpu(side: SideResult) -> str:
+    return f"{side.cpu_us:,.0f} µs" if side.cpu_us < 10_000 else f"{side.cpu_us / 1000:,.1f} ms"
+
+
+def _comparison(row: RowResult, peer: SideResult) -> list[str]:
+    ratio = f"{row.ratio(peer):.2f}" + (" (CPU)" if row.metric == "cpu" else "")
+    if peer.required is None:
+        return [ratio, ""]
+    bound = f"{'≤' if row.metric == 'cpu' else '≥'} {peer.required:g}"
+    return (
+        [ratio, f"{bound}, met"]
+        if row.meets(peer, peer.required)
+        else [f"**{ratio}**", f"{bound}, **missed**"]
+    )
+
+
+def render(results: Results) -> str:
+    lines = [
+        "| Work | System | Throughput | p99 | CPU per request | Ratio | Required |",
+        "|---|---|--:|--:|--:|--:|---|",
+    ]
+    for row in results.rows:
+        for index, side in enumerate(row.sides):
+            cells = [
+                "" if index else row.title,
+                side.label,
+                throughput(row, side),
+                f"{side.p99_us / 1000:,.1f} ms",
+                cpu(side),
+            ]
+            cells += _comparison(row, side) if index else ["", ""]
+            lines.append(f"| {' | '.join(cells)} |")
+    setup = results.setup
+    versions = dict.fromkeys([side.version for row in results.rows for side in row.sides] + setup.tools)
+    caption = (
+        f"{setup.cpu_model}, {setup.cores} cores, {setup.memory_bytes / GIB:.0f} GiB of memory, Linux {setup.kernel}, "
+        f"{setup.file_system}. Slices per system: {setup.pairs} of {setup.slice_seconds} s. "
+        f"Versions: {', '.join(versions)}."
+    )
+    return "\n".join([*lines, "", textwrap.fill(caption, 110, break_on_hyphens=False)]) + "\n"
+
+
+def insert(page: str, section: str) -> str:
+    """Replaces the text between the page's markers."""
+    before, begin, rest = page.partition(BEGIN)
+    _, end, after = rest.partition(END)
+    if not begin or not end:
+        raise BenchError(f"the benchmarks page lacks the lines {BEGIN} and {END}; add them")
+    return f"{before}{BEGIN}\n\n{section}\n{END}{after}"

@@ -1,0 +1,67 @@
+"""The rows, the contents, and the parsing of wrk's and the kernel's output."""
+
+import json
+import random
+import unittest
+import zlib
+
+from bench import contents, wrk
+from bench.errors import BenchError
+from bench.processes import parse_stat
+from bench.rows import KIB, MIB, ROWS, resolve
+from bench.runner import store_name
+
+
+def output(requests: int = 100, size_bytes: int = 120_000, **errors: int) -> str:
+    report = {"requests": requests, "duration_us": 2_000_000, "bytes": size_bytes, "p99_us": 900}
+    return (
+        f"Running 2s test\nRequests/sec: 50.00\n{json.dumps({**report, 'errors': {'read': 0, **errors}})}\n"
+    )
+
+
+class Parsing(unittest.TestCase):
+    def test_a_clean_slice_is_parsed(self) -> None:
+        self.assertEqual(wrk.parse_timed(output(), KIB), wrk.Summary(100, 2, 900))
+
+    def test_errors_missing_bodies_and_missing_results_fail_a_slice(self) -> None:
+        for text in [
+            output(status=1),
+            output(read=1),
+            output(requests=0),
+            output(size_bytes=20_000),
+            "Running",
+        ]:
+            with self.subTest(text):
+                self.assertRaises(BenchError, wrk.parse_timed, text, KIB)
+
+    def test_a_fill_needs_every_response(self) -> None:
+        wrk.parse_counted('{"answered": 100}\n', 100)
+        self.assertRaises(BenchError, wrk.parse_counted, output(), 100)
+
+    def test_cpu_time_includes_exited_children(self) -> None:
+        self.assertEqual(parse_stat(b"9 (a) b) S 7 9 9 0 -1 0 5 5 5 5 1000 200 30 4 20 0 1"), (7, 1234))
+
+
+class Load(unittest.TestCase):
+    def test_contents_are_distinct_and_do_not_compress_together(self) -> None:
+        pool = random.Random(1).randbytes(MIB)
+        files = [contents.content(pool, number, KIB) for number in range(3000)]
+        self.assertEqual(({len(file) for file in files}, len(set(files))), ({KIB}, 3000))
+        self.assertGreater(len(zlib.compress(b"".join(files[:100]))), 99 * KIB)
+
+    def test_a_read_row_finds_exactly_its_files_in_a_shared_store(self) -> None:
+        programs = {side.system.program for row in ROWS for side in row.sides}
+        held: dict[str, tuple[float, int]] = {}
+        for row in ROWS:
+            for side in resolve(row, programs, 1).sides:
+                files, size_bytes = held.get(store_name(side), (0, row.size_bytes))
+                if row.method == "GET":
+                    self.assertLessEqual(files, side.files, row.name)
+                    self.assertEqual(size_bytes, row.size_bytes, row.name)
+                held[store_name(side)] = (side.files or float("inf"), row.size_bytes)
+
+    def test_resolve_scales_counts_and_drops_sides_without_a_program(self) -> None:
+        row = resolve(ROWS[0], {"hay", "weed"}, 0.01)
+        self.assertEqual(
+            [(side.system.program, side.files) for side in row.sides], [("hay", 500), ("weed", 500)]
+        )

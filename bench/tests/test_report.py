@@ -1,0 +1,64 @@
+"""Statistics, the table and the chart."""
+
+import unittest
+from dataclasses import replace
+from xml.etree import ElementTree
+
+from bench import chart, table
+from bench.errors import BenchError
+from bench.results import Results, RowResult, Setup, SideResult, Slice, merge
+from bench.rows import GIB, KIB, MIB
+
+SETUP = Setup("Some CPU", 2, 8 * GIB, "6.1", "ext4", ["wrk 4.1.0"], 3, 1, 1.0)
+
+
+def side(label: str, required: float | None, *requests: int) -> SideResult:
+    """Each slice lasts one second and uses one second of CPU time."""
+    return SideResult(label, f"{label} 1.0", required, [Slice(count, 1, 2500, 1) for count in requests])
+
+
+OWN = side("Own", None, 1000, 2000, 6000)
+PEER = side("A & B", 1.2, 500, 4000, 3000)
+ROW = RowResult("get-4k", "4 KiB GET among 2,000 files", 4 * KIB, "throughput", [OWN, PEER])
+
+
+class Statistics(unittest.TestCase):
+    def test_ratio_is_the_median_of_the_pairs_and_not_the_quotient_of_the_medians(self) -> None:
+        self.assertEqual((OWN.rate, PEER.rate, ROW.ratio(PEER)), (2000, 3000, 2))
+
+    def test_throughput_has_a_minimum_and_cpu_a_maximum(self) -> None:
+        self.assertEqual([ROW.meets(PEER, bound) for bound in (1.9, 2, 2.1)], [True, True, False])
+        by_cpu = replace(ROW, metric="cpu")
+        self.assertEqual([by_cpu.meets(PEER, bound) for bound in (0.4, 0.5, 0.6)], [False, True, True])
+
+    def test_results_survive_json(self) -> None:
+        results = Results(SETUP, [ROW])
+        self.assertEqual(Results.from_json(results.to_json()), results)
+        self.assertRaises(BenchError, Results.from_json, "{}")
+
+    def test_merge_keeps_the_latest_of_each_row_in_table_order(self) -> None:
+        first, again = replace(ROW, name="get-50k"), replace(ROW, title="again")
+        self.assertEqual(merge([Results(SETUP, [ROW]), Results(SETUP, [again, first])]).rows, [first, again])
+        self.assertRaises(BenchError, merge, [Results(SETUP, []), Results(replace(SETUP, cores=4), [])])
+
+
+class Output(unittest.TestCase):
+    def test_table_shows_each_side_and_whether_the_ratio_is_met(self) -> None:
+        large = replace(ROW, size_bytes=4 * MIB, sides=[OWN, replace(PEER, required=3)])
+        lines = table.render(Results(SETUP, [ROW, large])).splitlines()
+        self.assertEqual(lines[2], "| 4 KiB GET among 2,000 files | Own | 2,000/s | 2.5 ms | 500 µs |  |  |")
+        self.assertEqual(lines[3], "|  | A & B | 3,000/s | 2.5 ms | 333 µs | 2.00 | ≥ 1.2, met |")
+        self.assertEqual(
+            lines[5], "|  | A & B | 12,000 MiB/s | 2.5 ms | 333 µs | **2.00** | ≥ 3, **missed** |"
+        )
+        self.assertIn("Versions: Own 1.0, A & B 1.0, wrk 4.1.0.", " ".join(lines))
+
+    def test_insert_replaces_only_the_marked_text(self) -> None:
+        page = f"top\n{table.BEGIN}\nold\n{table.END}\nbottom\n"
+        self.assertEqual(table.insert(page, "new\n"), f"top\n{table.BEGIN}\n\nnew\n\n{table.END}\nbottom\n")
+        self.assertRaises(BenchError, table.insert, f"{table.END}\n{table.BEGIN}\n", "new\n")
+
+    def test_chart_is_xml_with_proportional_bars(self) -> None:
+        shapes = ElementTree.fromstring(chart.render(Results(SETUP, [ROW])))
+        widths = {shape.get("class"): shape.get("width") for shape in shapes}
+        self.assertEqual((widths["own"], widths["peer"]), ("267", "400"))

@@ -1,0 +1,81 @@
+"""Runs wrk with the scripts in lua/, and parses what they print."""
+
+import json
+import os
+import subprocess
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .client import Endpoint
+from .errors import BenchError
+
+SCRIPTS = Path(__file__).parent / "lua"
+REQUEST_TIMEOUT_SECONDS = 30
+# Time allowed for a fixed number of requests.
+COUNTED_SECONDS_MAX = 300
+
+Settings = Mapping[str, object]
+
+
+@dataclass(frozen=True)
+class Summary:
+    requests: int
+    seconds: float
+    p99_us: int
+
+
+def run_timed(
+    endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings, body_bytes: int
+) -> Summary:
+    return parse_timed(_run(endpoint, script, connections, seconds, settings), body_bytes)
+
+
+def run_counted(endpoint: Endpoint, script: str, connections: int, count: int, settings: Settings) -> None:
+    """Returns once each of `count` requests has had a 2xx response."""
+    parse_counted(
+        _run(endpoint, script, connections, COUNTED_SECONDS_MAX, {**settings, "count": count}), count
+    )
+
+
+def parse_timed(output: str, body_bytes: int) -> Summary:
+    """Rejects a slice with errors, or whose responses are too short to hold `body_bytes` each."""
+    report = _report(output)
+    if errors := [f"{count} {kind}" for kind, count in report["errors"].items() if count]:
+        raise BenchError(f"wrk counted errors: {', '.join(errors)}")
+    if not report["requests"]:
+        raise BenchError("no request finished within the slice; use longer slices")
+    # wrk does not count a redirect as an error.
+    if report["bytes"] < report["requests"] * body_bytes:
+        raise BenchError(f"some responses lacked their body of {body_bytes} bytes")
+    return Summary(report["requests"], report["duration_us"] / 1e6, report["p99_us"])
+
+
+def parse_counted(output: str, count: int) -> None:
+    report = _report(output)
+    if report.get("answered") != count:
+        raise BenchError(f"wrk did not finish {count} requests in {COUNTED_SECONDS_MAX} s: {report}")
+
+
+def _report(output: str) -> Any:
+    for line in output.splitlines():
+        if line.startswith("{"):
+            return json.loads(line)
+    raise BenchError(f"wrk's script printed no result: {output.strip()}")
+
+
+def _run(endpoint: Endpoint, script: str, connections: int, seconds: int, settings: Settings) -> str:
+    command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"--timeout={REQUEST_TIMEOUT_SECONDS}s"]
+    command += ["-s", script, f"http://{endpoint.address}", "--"]
+    settings = {**settings, "prefix": endpoint.prefix, "connections": connections}
+    command += [f"{name}={value}" for name, value in settings.items()]
+    environment = {"PATH": os.environ["PATH"]}
+    if endpoint.authorization:
+        environment["BENCH_AUTHORIZATION"] = endpoint.authorization
+    finished = subprocess.run(
+        command, cwd=SCRIPTS, env=environment, capture_output=True, text=True, errors="replace", check=False
+    )
+    if finished.returncode != 0 or finished.stderr:
+        raise BenchError(f"wrk failed with {script}: {finished.stderr.strip() or finished.returncode}")
+    return finished.stdout
