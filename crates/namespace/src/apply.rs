@@ -12,9 +12,9 @@ use super::command::{Action, Audited, Bootstrap, Bootstrapped, Caller, ClientCom
 use super::rows::{Batch, RowsError};
 use super::session::Admission;
 use super::{
-    audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, leaves, manifest,
-    merge, pending_renames, permissions, put, refused, rename, session, shared_namespaces, shares, staging,
-    stored_backup, sweep, tenants, uploads,
+    audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, hints, leaves,
+    manifest, merge, pending_renames, permissions, put, refused, rename, session, shared_namespaces, shares,
+    staging, stored_backup, sweep, tenants, uploads,
 };
 use crate::authentication::require_write;
 use crate::context::Context;
@@ -86,7 +86,11 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::ReleaseBackup { id } => backup::release(context, *id),
         Op::Unpin { max } => backup::unpin(context, *max),
         Op::StoreBackupPart { id, number, copy } => stored_backup::store(context, *id, *number, copy),
-        Op::Pack { packed } => staging::pack(context, packed),
+        Op::Pack { packed } => staging::pack(context, packed.iter().map(|packed| (packed, None))),
+        Op::PackFiles { packed } => {
+            staging::pack(context, packed.iter().map(|(packed, file)| (packed, file.as_ref())))
+        }
+        Op::RefreshHints { tenant, paths, scan } => hints::refresh(context, *tenant, paths, scan.as_ref()),
         Op::Load { rows } => {
             for (key, value) in rows {
                 context.batch.move_row(key.clone(), key.clone(), value.clone());
@@ -281,6 +285,9 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     let is_raised = version > context.version;
     if is_raised {
         context.batch.put(keys::log_time(), &LogTimeRow { ms: context.log_ms, version });
+    }
+    if context.version < hints::SINCE && version >= hints::SINCE {
+        hints::start_scan(context)?;
     }
     Ok(Reply::Progress { done: is_raised.into(), more: false })
 }

@@ -21,11 +21,13 @@ use super::audit::{AuditedRead, CrossTenantRead, Denial};
 use super::charging::Metering;
 use super::encryption::KeyMaintenance;
 pub use super::gc::MarkedCopy;
+use super::hints::ScanPosition;
 pub use super::merge::Merge;
 use super::prefetch::client_command;
 use super::staging::Packed;
 pub use super::tenants::{Administer, Change};
 use super::uploads::UploadOp;
+use crate::schema::hints::FilePath;
 use crate::schema::values::{Answer, DecodeRowError, Row};
 
 pub use hay_metadata::action::Action;
@@ -160,6 +162,17 @@ pub enum Op {
         denials: Vec<Denial>,
         /// Maximum number of records in each chain of denials.
         kept_max: u32,
+    },
+    /// Like [`Op::Pack`], and adds a location hint to the file that staged each copy. See
+    /// [`super::hints::SINCE`].
+    PackFiles { packed: Vec<(Packed, Option<FilePath>)> },
+    /// Corrects the location hints of a tenant's files. See [`super::hints::SINCE`].
+    RefreshHints {
+        tenant: TenantId,
+        /// The paths under which the entries are stored, without regard to pending renames.
+        paths: Vec<String>,
+        /// Set if the command is a step of the scan of all entries.
+        scan: Option<ScanPosition>,
     },
 }
 

@@ -37,15 +37,7 @@ pub(super) fn live_reference(
 }
 
 fn is_live(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
-    Ok(copy_status(rows, hash, copy)?.0)
-}
-
-/// Returns whether a copy is live, and its encryption mode.
-fn copy_status(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<(bool, Encryption), RowsError> {
-    let row = read::<CopyRow>(rows, &keys::copy(hash, copy))?;
-    Ok(row.map_or((false, Encryption::None), |CopyRow { copy, .. }| {
-        (copy.state == CopyState::Live, copy.codec.encryption())
-    }))
+    Ok(read::<CopyRow>(rows, &keys::copy(hash, copy))?.is_some_and(|row| row.copy.state == CopyState::Live))
 }
 
 /// Adds a reference from `tenant` to a chunk. Returns the encryption mode of the copy used.
@@ -54,16 +46,17 @@ pub(super) fn add_reference(
     tenant: TenantId,
     chunk_ref: &ChunkRef,
 ) -> OpResult<Encryption> {
-    add_reference_with_mode(context, tenant, chunk_ref, Encryption::None)
+    Ok(add_reference_with_mode(context, tenant, chunk_ref, Encryption::None)?.codec.encryption())
 }
 
-/// Like `add_reference`, but requires the encryption mode `min_mode` or a stricter one.
+/// Like `add_reference`, but requires the encryption mode `min_mode` or a stricter one. Returns the copy
+/// used.
 pub(super) fn add_reference_with_mode(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     chunk_ref: &ChunkRef,
     min_mode: Encryption,
-) -> OpResult<Encryption> {
+) -> OpResult<Copy> {
     let Chunk { hash, size } = chunk_ref.chunk;
     if size == 0 || size as usize > CHUNK_BYTES_MAX {
         return refuse(
@@ -78,16 +71,19 @@ pub(super) fn add_reference_with_mode(
             format!("content {hash} has {} bytes, not {size}", reference_row.size),
         ),
         Some(mut reference_row) => {
-            let (is_usable, current_mode) = copy_status(context.batch, &hash, reference_row.copy)?;
-            let used_mode = match &chunk_ref.new_copy {
+            let current =
+                context.read::<CopyRow>(&keys::copy(&hash, reference_row.copy))?.map(|row| row.copy);
+            let current_mode = current.map_or(Encryption::None, |copy| copy.codec.encryption());
+            let live = current.filter(|copy| copy.state == CopyState::Live);
+            let used = match &chunk_ref.new_copy {
                 // The row already names this copy, so the commit is a retry.
-                Some(new) if new.id == reference_row.copy => is_usable.then_some(current_mode),
-                Some(new) if is_usable && current_mode >= min_mode.max(new.codec.encryption()) => {
+                Some(new) if new.id == reference_row.copy => live,
+                Some(new) if live.is_some() && current_mode >= min_mode.max(new.codec.encryption()) => {
                     // Two uploads raced. Keep the first copy, and queue the second so that its needle does
                     // not leak.
                     check_live(new)?;
                     record_unused_copy(context, &hash, new)?;
-                    Some(current_mode)
+                    live
                 }
                 Some(new) => {
                     let required =
@@ -97,15 +93,15 @@ pub(super) fn add_reference_with_mode(
                     context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
                     let old_copy_id = std::mem::replace(&mut reference_row.copy, new.id);
                     release_copy(context, tenant, &hash, old_copy_id)?;
-                    Some(new.codec.encryption())
+                    Some(*new)
                 }
-                None => (is_usable && current_mode >= min_mode).then_some(current_mode),
+                None => live.filter(|_| current_mode >= min_mode),
             };
-            let Some(used_mode) = used_mode else { return copy_gone(&hash) };
+            let Some(used) = used else { return copy_gone(&hash) };
             reference_row.references += 1;
             context.batch.put(key, &reference_row);
             context.update_counters(|c| c.references += 1)?;
-            Ok(used_mode)
+            Ok(used)
         }
         None => {
             let new = match chunk_ref.new_copy {
@@ -127,7 +123,7 @@ pub(super) fn add_reference_with_mode(
                 c.contents_owned += 1;
                 c.references += 1;
             })?;
-            Ok(new.codec.encryption())
+            Ok(*new)
         }
     }
 }

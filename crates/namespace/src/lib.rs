@@ -34,6 +34,7 @@ pub mod encryption;
 mod entry_cache;
 pub mod feed;
 pub mod gc;
+pub mod hints;
 pub mod leaves;
 pub mod limits;
 pub mod links;

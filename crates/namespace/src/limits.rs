@@ -188,3 +188,8 @@ pub const KEY_MAINTENANCE_BATCH_MAX: usize = 256;
 /// Total bytes of a tenant's files. Every engine must be able to count them, and PostgreSQL's integers are
 /// signed.
 pub const TENANT_BYTES_MAX: u64 = i64::MAX as u64;
+
+// ---- location hints ----
+
+/// Entries whose location hints one command corrects. Each costs three lookups.
+pub const HINT_BATCH_MAX: usize = 256;

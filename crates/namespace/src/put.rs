@@ -21,7 +21,8 @@ use super::pending_renames::check_name_available;
 use super::refusal::{OpResult, refuse};
 use super::rename::track_path_size;
 use super::rows::{Rows, RowsError};
-use super::{content, encryption, links, manifest, quota};
+use super::{content, encryption, hints, links, manifest, quota};
+use crate::schema::hints::LocationHint;
 use crate::schema::keys;
 use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, FileSummary, TokenRow, TreeChange, UsageRow,
@@ -125,7 +126,7 @@ pub(super) fn put_with_share(
     let tenant = auth.tenant;
     let target = check_target(context.batch, tenant, request)?;
     let min_encryption = encryption::required_mode(context.batch, tenant, Some(&request.path))?;
-    let content = reference_content(context, tenant, (content, min_encryption))?;
+    let (content, hint) = reference_content(context, tenant, (content, min_encryption))?;
     let mut attributes = Vec::new();
     attributes.extend(request.content_type.clone().map(Attribute::ContentType));
     if !request.user_metadata.is_empty() {
@@ -135,6 +136,7 @@ pub(super) fn put_with_share(
         attributes.push(Attribute::HasGrants);
     }
     attributes.extend(source_share.map(Attribute::Imported));
+    attributes.extend(hint.filter(|_| context.version >= hints::SINCE).map(Attribute::LocationHint));
     write_entry(context, tenant, (request, target), (content, attributes), usage_before)
 }
 
@@ -183,16 +185,17 @@ pub(super) fn write_entry(
     Ok(Answer::Put { id, created, content, modified_ms: row.modified_ms })
 }
 
+/// Adds the references of a new file. Returns its content, and its location hint if it can have one.
 fn reference_content(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (request, min_encryption): (&NewContent, Encryption),
-) -> OpResult<Content> {
+) -> OpResult<(Content, Option<LocationHint>)> {
     match *request {
-        NewContent::Empty => Ok(Content::Empty),
+        NewContent::Empty => Ok((Content::Empty, None)),
         NewContent::Chunk(chunk) => {
-            content::add_reference_with_mode(context, tenant, &chunk, min_encryption)?;
-            Ok(Content::Chunk(chunk.chunk))
+            let copy = content::add_reference_with_mode(context, tenant, &chunk, min_encryption)?;
+            Ok((Content::Chunk(chunk.chunk), LocationHint::of(&copy)))
         }
         NewContent::Manifest { id, root, chunk_count, size } => {
             if size > FILE_BYTES_MAX {
@@ -202,7 +205,7 @@ fn reference_content(
                 );
             }
             manifest::publish(context, tenant, id, (root, chunk_count, size), min_encryption)?;
-            Ok(Content::Manifest { id, root, chunk_count, size })
+            Ok((Content::Manifest { id, root, chunk_count, size }, None))
         }
     }
 }

@@ -35,6 +35,7 @@ use super::shares::{check_import_readable, is_share_revoked};
 use super::staging::{staged_data, staging_totals};
 use super::{chunking, content, encryption, leaves, links, put, quota, shared_namespaces, uploads};
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
+use crate::schema::hints::{FilePath, LocationHint};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
 use crate::schema::principals;
@@ -43,7 +44,7 @@ use crate::schema::values::{
     Row, StagingRow, TenantRow, TokenRow, UsageRow,
 };
 
-pub use hay_metadata::lookup::{ChunkRange, ListQuery};
+pub use hay_metadata::lookup::{ChunkRange, HintUse, ListQuery};
 
 /// The identity behind a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -201,7 +202,19 @@ pub fn resolve(
     path: &str,
     request: ChunkRange,
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
-    let caller = caller.into();
+    resolve_reporting_hints(rows, caller.into(), (path, request), &|_| ())
+}
+
+/// Like [`resolve`], and calls `report` for a file whose location hint it finds to be missing or stale.
+///
+/// # Errors
+/// As [`resolve`].
+pub fn resolve_reporting_hints(
+    rows: &dyn Rows,
+    caller: Caller,
+    (path, request): (&str, ChunkRange),
+    report: &dyn Fn(FilePath),
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     let requester = identify(rows, caller)?;
     let cache = EntryCache::new(rows);
     let rows: &dyn Rows = if requester.has_cached_access(rows, path) {
@@ -213,22 +226,23 @@ pub fn resolve(
     let (tenant, path) = (requester.auth.tenant, EntryPath::parse(path)?);
     let tree = TreeView::new(rows, tenant)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
-        return with_chunks(&tree, &requester, (path, entry), request);
+        return with_chunks(&tree, &requester, (path, entry), request, report);
     }
     let Some(target) = links::follow(rows, caller, &requester, path)? else {
         return not_found(&tree, tenant, path);
     };
     let target_tree = TreeView::new(rows, target.tenant())?;
     let (entry, chunks) =
-        with_chunks(&target_tree, &target.requester, (path, target.entry(&target_tree)?), request)?;
+        with_chunks(&target_tree, &target.requester, (path, target.entry(&target_tree)?), request, report)?;
     Ok((EntryInfo { link: Some(Box::new(target.target(rows)?)), ..entry }, chunks))
 }
 
 fn with_chunks(
-    rows: &dyn Rows,
+    rows: &TreeView<'_>,
     requester: &Requester,
     (path, entry): (EntryPath<'_>, EntryRow),
     request: ChunkRange,
+    report: &dyn Fn(FilePath),
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
     let tenant = requester.auth.tenant;
@@ -240,7 +254,20 @@ fn with_chunks(
     let chunks = match entry.content {
         _ if request.count == 0 || offset >= size => Vec::new(),
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
-        Content::Chunk(chunk) => vec![locate_chunk(rows, tenant, 0, 0, chunk)?],
+        Content::Chunk(chunk) => match entry.hinted_copy().filter(|_| request.hints == HintUse::Accept) {
+            Some(copy) => {
+                vec![LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None }]
+            }
+            None => {
+                let located = locate_chunk(rows, tenant, 0, 0, chunk)?;
+                let is_wrong = LocationHint::of(&located.copy) != entry.hint();
+                // During a pending rename, the entry may be stored under another path.
+                if is_wrong && request.hints != HintUse::Ignore && !rows.has_pending_renames() {
+                    report(FilePath { tenant, path: path.as_str().to_owned() });
+                }
+                vec![located]
+            }
+        },
         Content::Manifest { id, chunk_count, .. } => {
             let number = chunk_at(rows, tenant, (id, chunk_count, size), offset)?;
             chunks_from(rows, tenant, id, number, request.count)?

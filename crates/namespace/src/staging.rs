@@ -24,7 +24,8 @@ use super::permissions::{RequiredAccess, authorize_for};
 use super::put::put_file;
 use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, Walk, read};
-use super::{encryption, quota};
+use super::{encryption, hints, quota};
+use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRow};
 
@@ -83,12 +84,17 @@ pub(super) fn put_staged(
     // Data with insufficient encryption is not staged. The gateway resends it encrypted.
     let is_encrypted_enough =
         required_encryption.is_none_or(|required| request.codec.encryption() >= required.encryption);
-    let new_copy = if exists || !is_encrypted_enough { None } else { stage(context, &chunk.hash, request)? };
+    let new_copy = if exists || !is_encrypted_enough {
+        None
+    } else {
+        stage(context, auth.tenant, &chunk.hash, request)?
+    };
     put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
 }
 
 fn stage(
     context: &mut Context<'_, '_>,
+    tenant: TenantId,
     hash: &ContentHash,
     request: &PutStaged,
 ) -> Result<Option<Copy>, RowsError> {
@@ -102,17 +108,20 @@ fn stage(
     let number = staging.next;
     staging = StagingRow { next: number + 1, contents: staging.contents + 1, bytes };
     context.batch.put(keys::staging(), &staging);
-    context.batch.put(keys::staged(number), &StagedRow { hash: *hash, copy: id, codec, data: data.clone() });
+    let gets_hint = context.version >= hints::SINCE && codec.encryption_params().is_none();
+    let file = gets_hint.then(|| FilePath { tenant, path: request.file.path.clone() });
+    context
+        .batch
+        .put(keys::staged(number), &StagedRow { hash: *hash, copy: id, codec, data: data.clone(), file });
     Ok(Some(Copy { id, location: location(number), codec, stored_bytes, state: CopyState::Live }))
 }
 
-/// Removes a copy's staged data.
-fn unstage(context: &mut Context<'_, '_>, number: u64, stored_bytes: u32) -> Result<(), RowsError> {
+/// Subtracts removed rows from the staging totals.
+fn count_unstaged(context: &mut Context<'_, '_>, contents: u64, bytes: u64) -> Result<(), RowsError> {
     let mut staging = staging_totals(context.batch)?;
-    staging.contents = staging.contents.saturating_sub(1);
-    staging.bytes = staging.bytes.saturating_sub(u64::from(stored_bytes));
+    staging.contents = staging.contents.saturating_sub(contents);
+    staging.bytes = staging.bytes.saturating_sub(bytes);
     context.batch.put(keys::staging(), &staging);
-    context.batch.remove(keys::staged(number));
     Ok(())
 }
 
@@ -129,20 +138,29 @@ pub(super) fn remove_if_staged(
         c.copies = c.copies.saturating_sub(1);
         c.copy_bytes = c.copy_bytes.saturating_sub(u64::from(copy.stored_bytes));
     })?;
-    unstage(context, number, copy.stored_bytes)?;
+    context.batch.remove(keys::staged(number));
+    count_unstaged(context, 1, copy.stored_bytes.into())?;
     Ok(true)
 }
 
-/// Points staged copies at their new needles. Copies that are no longer staged are left unchanged.
-pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<Reply, RowsError> {
-    let mut done = 0;
-    for Packed { hash, number, copy, fallback_copy_id } in packed {
+/// Points staged copies, and the hints of their files, at their new needles. Copies that are no longer staged
+/// are left unchanged.
+pub(super) fn pack<'p>(
+    context: &mut Context<'_, '_>,
+    packed: impl Iterator<Item = (&'p Packed, Option<&'p FilePath>)>,
+) -> Result<Reply, RowsError> {
+    let (mut done, mut bytes) = (0, 0);
+    for (Packed { hash, number, copy, fallback_copy_id }, file) in packed {
         let key = keys::copy(hash, copy.id);
         match context.read::<CopyRow>(&key)? {
             Some(mut row) if row.copy.location == location(*number) => {
                 row.copy.location = copy.location;
                 context.batch.put(key, &row);
-                unstage(context, *number, copy.stored_bytes)?;
+                context.batch.remove(keys::staged(*number));
+                if let Some(file) = file {
+                    hints::add_packed(context, file, (hash, &row.copy))?;
+                }
+                bytes += u64::from(copy.stored_bytes);
                 done += 1;
             }
             // The command is a retry.
@@ -150,6 +168,9 @@ pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<R
             // The copy was packed into another needle first, or the tenant has dropped the content.
             _ => record_unused_copy(context, hash, &Copy { id: *fallback_copy_id, ..*copy })?,
         }
+    }
+    if done > 0 {
+        count_unstaged(context, done, bytes)?;
     }
     Ok(Reply::Progress { done, more: false })
 }

@@ -6,7 +6,7 @@
 //! share the database. A filer caches nothing that another filer could change.
 //!
 //! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
-//! applies commands between the read and the write. `locks` and `lanes` control concurrency, `lease` elects
+//! applies commands between the read and the write. `locks` and `queues` control concurrency, `lease` elects
 //! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients. `lookups`
 //! batches the queries whose keys `prediction` knows in advance.
 
@@ -18,7 +18,6 @@ mod error;
 mod failure;
 mod fence;
 mod fetch;
-mod lanes;
 mod lease;
 mod locks;
 mod lookups;
@@ -26,6 +25,7 @@ mod migrations;
 mod poll;
 mod prediction;
 mod prefetch;
+mod queues;
 mod rows;
 pub(crate) mod shared_content;
 mod statements;
@@ -60,10 +60,10 @@ use self::connect::{Object, Pool, with_connection};
 pub use self::error::OpenError;
 use self::failure::TransactionError;
 use self::fence::Fence;
-use self::lanes::{Lanes, QueuedCommand};
 use self::lookups::Lookups;
 use self::prediction::KnownTokens;
 pub(crate) use self::prediction::Prediction;
+use self::queues::{QueuedCommand, Queues};
 use self::rows::TransactionRows;
 pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::audit::CrossTenantRead;
@@ -111,7 +111,7 @@ pub(crate) struct Postgres {
     random: SharedRandom,
     reads: Arc<Semaphore>,
     writes: Semaphore,
-    lanes: Lanes,
+    queues: Queues,
     lookups: Lookups,
     known_tokens: KnownTokens,
     /// This filer's id among those that share the database.
@@ -157,7 +157,7 @@ impl Postgres {
             isolation,
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
             writes: Semaphore::new(POSTGRES_WRITES_MAX),
-            lanes: Lanes::default(),
+            queues: Queues::default(),
             lookups: Lookups::default(),
             known_tokens: KnownTokens::default(),
             // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
@@ -213,25 +213,27 @@ impl Postgres {
             .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
         let lock_mode = match tenant {
             _ if needs_exclusive || self.isolation.is_distributed => LockMode::Exclusive,
-            Some(tenant) => LockMode::for_tenant(tenant),
+            Some(tenant) => LockMode::Tenant(tenant),
             // The token is unknown, so the command will be rejected.
-            None if is_client => LockMode::Lane(0),
+            None if is_client => LockMode::Tenant(TenantId(uuid::Uuid::nil())),
             None => LockMode::Exclusive,
         };
         let (reply, receiver) = oneshot::channel();
         if self
-            .lanes
+            .queues
             .push(lock_mode, QueuedCommand { command: TenantProposal { proposal, tenant }, fence, reply })?
         {
-            tokio::spawn(self.clone().run_lane(lock_mode));
+            tokio::spawn(self.clone().run_queue(lock_mode));
         }
         receiver.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
     }
 
-    /// Processes a lane until its queue is empty.
-    async fn run_lane(self: Arc<Self>, lock_mode: LockMode) {
+    /// Processes a queue until it is empty.
+    async fn run_queue(self: Arc<Self>, lock_mode: LockMode) {
         loop {
-            let waiting = self.lanes.next(lock_mode);
+            // Commands that arrive during this wait join the transaction. The semaphore is never closed.
+            let _permit = self.writes.acquire().await;
+            let waiting = self.queues.next(lock_mode);
             let Some(first) = waiting.first() else { return };
             let fence = first.fence;
             let (commands, replies): (Vec<_>, Vec<_>) =
@@ -254,8 +256,6 @@ impl Postgres {
         mut lock_mode: LockMode,
         fence: Option<Fence>,
     ) -> Result<Replies, Failure> {
-        let shutting_down = |_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down");
-        let _permit = self.writes.acquire().await.map_err(shutting_down)?;
         let (started, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
         loop {
             let failed = match self.clone().try_apply(commands.clone(), lock_mode, fence).await {

@@ -42,6 +42,7 @@ use super::backup_export::BackupExport;
 use super::feed_waiters::FeedWaiters;
 use super::free_space::FreeSpaceReserve;
 use super::gc_status::GcStatus;
+use super::jobs::hint_refresher::HintQueue;
 use super::staging::Staging;
 use super::tenant_locks::{TenantGuard, TenantLocks};
 use super::volume_clients::VolumeClients;
@@ -89,6 +90,7 @@ pub(crate) struct Core {
     pub volume_clients: Mutex<VolumeClients>,
     /// Controls whether small contents may be staged.
     pub staging: Staging,
+    pub hint_queue: HintQueue,
 }
 
 /// A client command as received.
@@ -101,13 +103,14 @@ pub struct AddressedCommand {
 
 /// Returns the entry, its chunks, and the id of the tenant that `item` names, if that is not the caller's
 /// own.
-fn resolve_item(item: &ResolveItem, rows: &dyn Rows) -> OpResult<ResolvedEntry> {
+fn resolve_item(item: &ResolveItem, rows: &dyn Rows, hint_queue: &HintQueue) -> OpResult<ResolvedEntry> {
     let tree = match &item.tenant {
         Some(name) => resolve_tree(rows, &item.caller.token, name)?,
         None => item.caller.tree,
     };
     let caller = Caller { tree, ..item.caller };
-    let (entry, chunks) = query::resolve(rows, caller, &item.path, item.chunks)?;
+    let report = |file| hint_queue.push(file);
+    let (entry, chunks) = query::resolve_reporting_hints(rows, caller, (&item.path, item.chunks), &report)?;
     Ok((entry, chunks, tree.filter(|_| item.tenant.is_some())))
 }
 
@@ -318,13 +321,14 @@ impl Core {
         self.backend.read_barrier().await?;
         let items = Arc::new(items);
         let requests = items.clone();
+        let hint_queue = self.hint_queue.clone();
         let resolved: Vec<Resolved> = self
             .reader
             .lookup(
                 |rows| requests.iter().flatten().for_each(|item| rows.resolve(item)),
                 move |rows| {
                     let resolve = |item: &Result<ResolveItem, Failure>| match item {
-                        Ok(item) => item_result(resolve_item(item, rows)),
+                        Ok(item) => item_result(resolve_item(item, rows, &hint_queue)),
                         Err(failure) => Ok(Err(failure.clone())),
                     };
                     items.iter().map(resolve).collect()

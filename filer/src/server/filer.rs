@@ -28,6 +28,7 @@ use super::jobs::denial_writer::DenialWriter;
 use super::jobs::drainer::Drainer;
 use super::jobs::feed_poller::FeedPoller;
 use super::jobs::free_space::FreeSpaceCheck;
+use super::jobs::hint_refresher::{HintQueue, HintRefresher};
 use super::jobs::manifest_dedup::ManifestDedup;
 use super::jobs::merger::Merger;
 use super::jobs::packer::{Packer, PackerConfig};
@@ -192,6 +193,7 @@ impl Filer {
             backup_wakeup: Notify::new(),
             volume_clients: Mutex::default(),
             staging: Staging::default(),
+            hint_queue: HintQueue::default(),
         });
         let (blocking_core, dir) = (core.clone(), config.dir.clone());
         let prepare = move || {
@@ -214,6 +216,7 @@ impl Filer {
         self.start_job(Drainer::new(core()));
         self.start_job(RenameMover::new(core()));
         self.start_job(ManifestDedup::new(core()));
+        self.start_job(HintRefresher::new(core()));
         self.start_job(FeedPoller::new(core()));
         self.start_job(DenialWriter::new(core()));
         self.start_job(ChargingJob::new(core()));

@@ -29,6 +29,7 @@ mod charging;
 mod collecting;
 mod conversion;
 mod feed;
+mod hints;
 mod merging;
 mod packing;
 mod reconciling;

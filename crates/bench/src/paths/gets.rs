@@ -13,7 +13,7 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, VolumeId};
 use hay_common::model::{Location, SizeClass};
 use hay_filer::store::{Effort, Reader};
-use hay_namespace::query::{self, ChunkRange};
+use hay_namespace::query::{self, ChunkRange, HintUse};
 use hay_volume_server::store::{NewNeedle, Store, StoreConfig};
 
 use super::reads::COLD_LOOKUPS;
@@ -85,7 +85,7 @@ impl PathsBench<'_> {
 
     /// Looks up the key, cookie and size of a file's needle in the metadata.
     fn locate_needle(&self, reader: &Reader, file: u64) -> Result<(NeedleKey, Cookie, usize), CommandError> {
-        let request = ChunkRange { count: 1, ..ChunkRange::default() };
+        let request = ChunkRange { count: 1, hints: HintUse::Accept, ..ChunkRange::default() };
         let resolve =
             reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, &file_path(file), request));
         let (_, chunks) = self.runtime.block_on(resolve).map_err(local_error)?;

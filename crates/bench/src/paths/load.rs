@@ -13,6 +13,7 @@ use hay_command::CommandError;
 use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, TenantId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_filer::store::{Machine, SortedRows};
+use hay_namespace::schema::hints::LocationHint;
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EmptyValue, EntryRow, Row};
 
@@ -87,15 +88,16 @@ impl GeneratedFile {
     }
 
     fn entry(&self) -> KeyAndValue {
-        let row = EntryRow {
+        let mut row = EntryRow {
             content: Content::Chunk(self.chunk),
             ..EntryRow::directory(self.entry, self.modified_ms)
         };
+        row.set_hint(LocationHint::of(&self.copy));
         (keys::entry(self.tenant, file_path(self.number).as_bytes()), row.encode())
     }
 
     fn content_ref(&self) -> KeyAndValue {
-        let row = ContentRefRow::new(FILE_BYTES, self.copy.id, 0);
+        let row = ContentRefRow::new(FILE_BYTES, self.copy.id, self.modified_ms);
         (keys::content_ref(self.tenant, &self.chunk.hash), row.encode())
     }
 
@@ -145,7 +147,7 @@ mod tests {
     use hay_namespace::rows::{Order, Rows, Walk};
     use hay_namespace::schema::keys::Family;
 
-    use super::super::{TOKEN, apply, bootstrap_tenant, open_session};
+    use super::super::{TOKEN, activate_version, apply, bootstrap_tenant, open_session};
     use super::*;
 
     const WALL_MS: u64 = 1_790_000_000_000;
@@ -174,6 +176,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let (mut machine, reader) = store::open(dir.path(), mode, 1 << 20, RealDisk::shared()).unwrap();
             bootstrap_tenant(&mut machine, &SeededRandom::shared(1), WALL_MS).unwrap();
+            activate_version(&mut machine, WALL_MS).unwrap();
             (dir, machine, reader)
         };
         let (_dir, mut machine, reader) = opened(PathIndexMode::Memory);

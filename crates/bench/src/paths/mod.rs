@@ -29,6 +29,7 @@ use hay_namespace::command::{
     Action, Bootstrap, ChunkRef, ClientCommand, Condition, NewContent, Op, Proposal, PutFile, Rename, Reply,
     decode, encode,
 };
+use hay_namespace::schema::values::STATE_VERSION;
 use tokio::runtime::Runtime;
 
 use super::store::memory;
@@ -126,6 +127,11 @@ pub(super) fn bootstrap_tenant(
     apply(machine, vec![bootstrap], wall_ms).map(drop)
 }
 
+/// Makes puts write the rows of the current release.
+fn activate_version(machine: &mut Machine, wall_ms: u64) -> Result<(), CommandError> {
+    apply(machine, vec![Op::ActivateVersion { version: STATE_VERSION }], wall_ms).map(drop)
+}
+
 pub(super) fn open_session(
     machine: &mut Machine,
     random: &SharedRandom,
@@ -168,6 +174,7 @@ impl PathsBench<'_> {
         let (mut machine, reader) = self.open()?;
         let wall_ms = self.clock.wall_ms();
         bootstrap_tenant(&mut machine, self.random, wall_ms)?;
+        activate_version(&mut machine, wall_ms)?;
         let put_count = count.min(TIMED_PUTS_MAX);
         let loaded = 0..count - put_count;
         self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;

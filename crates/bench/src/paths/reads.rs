@@ -7,7 +7,7 @@ use hay_common::error::Failure;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::random::{SeededRandom, SharedRandom};
 use hay_filer::store::{Effort, Reader};
-use hay_namespace::query::{self, ChunkRange, ListQuery};
+use hay_namespace::query::{self, ChunkRange, HintUse, ListQuery};
 
 use super::report::{Latency, Listing};
 use super::{LARGE_DIRECTORY_FILES, PathsBench, TOKEN, file_path};
@@ -59,7 +59,7 @@ impl PathsBench<'_> {
         count: u64,
         random: &SharedRandom,
     ) -> Result<Latency, CommandError> {
-        let request = ChunkRange { count: 1, ..ChunkRange::default() };
+        let request = ChunkRange { count: 1, hints: HintUse::Accept, ..ChunkRange::default() };
         self.measure_latency(count, || {
             let path = file_path(random.u64() % set.paths * set.stride);
             self.runtime

@@ -14,6 +14,7 @@ use super::follower::Follower;
 use super::*;
 use crate::limits::DRAIN_BATCH_MAX;
 use crate::pending_renames::pending;
+use crate::schema::hints::FilePath;
 
 /// The model: an independent implementation of the rules over plain maps.
 #[derive(Default, Clone)]
@@ -374,7 +375,7 @@ pub struct History<'e> {
     /// Retained backups, with the copies that were in use when each began.
     backups: BTreeMap<BackupId, BTreeSet<CopyId>>,
     /// Needles that the packer has stored but not yet reported.
-    packed: Vec<Packed>,
+    packed: Vec<(Packed, Option<FilePath>)>,
 }
 
 impl<'e> History<'e> {
@@ -721,11 +722,11 @@ impl<'e> History<'e> {
         for (number, row) in view(self.engine, |rows| staging::oldest(rows, first_number, 3, 120).unwrap()) {
             let copy = Copy { id: row.copy, ..copy(self.rng.random()) };
             let fallback_copy_id = CopyId::from_random(self.rng.random());
-            self.packed.push(Packed { hash: row.hash, number, copy, fallback_copy_id });
+            self.packed.push((Packed { hash: row.hash, number, copy, fallback_copy_id }, row.file));
         }
-        let packed: Vec<Packed> = self.packed.drain(..self.rng.random_range(0..=self.packed.len())).collect();
-        self.model.staged.retain(|copy, _| packed.iter().all(|packed| packed.copy.id != *copy));
-        let proposal = Proposal { wall_ms: self.wall_ms, op: Op::Pack { packed } };
+        let packed: Vec<_> = self.packed.drain(..self.rng.random_range(0..=self.packed.len())).collect();
+        self.model.staged.retain(|copy, _| packed.iter().all(|(packed, _)| packed.copy.id != *copy));
+        let proposal = Proposal { wall_ms: self.wall_ms, op: Op::PackFiles { packed } };
         let repetitions = self.rng.random_range(1..3);
         self.engine.apply(&vec![proposal; repetitions]);
     }
@@ -777,6 +778,11 @@ impl<'e> History<'e> {
                     let crash = self.rng.random();
                     self.engine.restart(crash);
                 }
+            }
+            if step % 20 == 0 {
+                let paths = self.model.files.keys().cloned().collect();
+                let op = Op::RefreshHints { tenant: tenant(), paths, scan: None };
+                self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
             }
             if step % 8 == 0 {
                 self.check();

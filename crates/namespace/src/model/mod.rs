@@ -276,6 +276,21 @@ fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
     visible_rows
 }
 
+/// Checks that a hint names an unencrypted copy of its entry's own content, or a copy that was collected.
+fn check_hint(all_rows: &MemoryRows, entry: &EntryRow) {
+    let Some(hinted) = entry.hinted_copy() else { return };
+    let Content::Chunk(chunk) = entry.content else { panic!("hint without a single chunk: {entry:?}") };
+    assert_eq!(hinted.codec.encryption_params(), None);
+    let hints = entry.attributes.iter().filter(|attribute| matches!(attribute, Attribute::LocationHint(_)));
+    assert_eq!(hints.count(), 1, "{entry:?}");
+    match all_rows.get(&keys::copy(&chunk.hash, hinted.id)) {
+        Some(row) => {
+            assert_eq!(hinted, Copy { state: CopyState::Live, ..CopyRow::decode(row).unwrap().copy });
+        }
+        None => assert!(all_rows.contains_key(&keys::gc_counters()), "hint to an unknown copy: {entry:?}"),
+    }
+}
+
 /// Checks that all rows are consistent with each other. Every count must be exact after every command.
 pub fn check_invariants(engine: &dyn Engine) -> Counters {
     let stored = dump(engine);
@@ -302,6 +317,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         for parent in super::path::EntryPath::parse(parents).unwrap().parents() {
             assert!(all_rows.contains_key(&keys::entry(tenant, parent.as_bytes())), "{path} has no {parent}");
         }
+        check_hint(&all_rows, entry);
         match entry.content {
             Content::Chunk(chunk) => *expected_refs.entry((tenant, chunk.hash)).or_default() += 1,
             Content::Manifest { id, .. } => *manifest_references.entry((tenant, id)).or_default() += 1,
@@ -467,7 +483,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     assert!(staged.keys().all(|number| *number < row.next));
     for (key, row) in rows_of::<CopyRow>(&all_rows, Family::Copy) {
         if let Location::Staged { group: 0, number } = row.copy.location {
-            let StagedRow { hash, copy, codec, data } =
+            let StagedRow { hash, copy, codec, data, .. } =
                 staged.remove(&number).expect("a staged copy has no data row");
             assert_eq!((hash, copy, codec), (hash_in_key(&key, AFTER_FAMILY), row.copy.id, row.copy.codec));
             assert_eq!(data.length(), row.copy.stored_bytes);

@@ -14,6 +14,7 @@ use hay_common::backup::{BackupPart, KEY_PREFIX};
 use hay_common::ids::{BackupId, ContentHash, CopyId, ManifestId, NeedleKey, TenantId, VolumeId};
 
 pub use super::audit::{audit_chain, audit_chains, audit_expiry, audit_number, audit_record, chain_in};
+pub use super::key_classes::*;
 pub use super::sessions::{
     answer, answers, expiring_idempotency, expiring_session, idempotency, idempotency_expiry, session,
     session_expiry, session_in,
@@ -43,6 +44,8 @@ pub enum Family {
     Staging = 0x08,
     /// → the start of the unprocessed part of the delete queue.
     QueueStart = 0x09,
+    /// → the cursor of the scan that adds location hints: see [`super::hints`].
+    HintScan = 0x0a,
 
     // ---- tenants and principals ----
     /// {tenant} → its name.
@@ -522,76 +525,4 @@ pub fn under(prefix: Key) -> Range<Key> {
 /// Whether a key is that of a directory.
 pub fn is_directory(key: &[u8]) -> bool {
     key.first() == Some(&(Family::Entry as u8)) && (key.len() == 1 + ID_BYTES || key.last() == Some(&b'/'))
-}
-
-/// Whether most queries read this row and few commands change it, so that it belongs in the readers' cache.
-pub fn is_cached_for_readers(key: &[u8]) -> bool {
-    match key {
-        [first, ..] if *first == Family::Entry as u8 => is_directory(key),
-        [first, ..] => {
-            const CACHED: [Family; 6] = [
-                Family::Token,
-                Family::Tenant,
-                Family::Principal,
-                Family::LogTime,
-                Family::Encryption,
-                Family::DomainKey,
-            ];
-            CACHED.iter().any(|family| *family as u8 == *first)
-        }
-        [] => false,
-    }
-}
-
-/// Whether a key is that of a permission tuple, in either index.
-pub fn is_tuple(key: &[u8]) -> bool {
-    key.first().is_some_and(|first| [Family::Grant as u8, Family::GrantIndex as u8].contains(first))
-}
-
-/// Whether this key is often looked up while absent, as tuples and tenant names are.
-pub fn caches_absence(key: &[u8]) -> bool {
-    is_tuple(key) || key.first() == Some(&(Family::TenantName as u8))
-}
-
-/// Whether a range lies within one subject's tuples in one tree, which every permission check scans.
-pub fn is_subject_range(range: &Range<Key>) -> bool {
-    range.start.first() == Some(&(Family::GrantIndex as u8)) && range.start.len() > 1 + 2 * ID_BYTES
-}
-
-/// The family byte of a key or prefix, if that family is a time-ordered queue consumed from the front.
-pub fn queue(key: &[u8]) -> Option<u8> {
-    const QUEUES: [Family; 8] = [
-        Family::ManifestExpiry,
-        Family::DrainQueue,
-        Family::DeleteQueue,
-        Family::ChangeExpiry,
-        Family::Pinned,
-        Family::SessionExpiry,
-        Family::IdempotencyExpiry,
-        Family::UploadExpiry,
-    ];
-    key.first().copied().filter(|first| QUEUES.iter().any(|family| *family as u8 == *first))
-}
-
-/// Whether this is one of the few rows that most commands read, so that it belongs in the writer's cache.
-pub fn is_hot(key: &[u8]) -> bool {
-    match key {
-        [first, ..] if *first == Family::Entry as u8 => is_directory(key),
-        [first, ..] => {
-            const HOT: [Family; 10] = [
-                Family::LogTime,
-                Family::Counters,
-                Family::Staging,
-                Family::Token,
-                Family::Tenant,
-                Family::Usage,
-                Family::Feed,
-                Family::Session,
-                Family::Encryption,
-                Family::DomainKey,
-            ];
-            HOT.iter().any(|family| *family as u8 == *first)
-        }
-        [] => false,
-    }
 }

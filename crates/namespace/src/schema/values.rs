@@ -17,6 +17,7 @@ pub use super::backups::*;
 pub use super::charging::{ContentRefRow, Meter};
 pub use super::feed::*;
 pub use super::grants::{GrantIndexRow, GrantRow};
+use super::hints::LocationHint;
 use super::hot_rows::{HotRow, hot_row};
 use super::links::StoredTarget;
 pub use super::principals::{PrincipalKind, PrincipalNameRow, PrincipalRow, Role};
@@ -65,7 +66,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// - mount paths that an invitation reserves ([`crate::shared_namespaces::RESERVED_SINCE`]);
 /// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]);
 /// - the shares through which a content was imported ([`crate::charging::shared::SOURCES_SINCE`]).
-pub const STATE_VERSION: u8 = 6;
+///
+/// Version 7 adds location hints ([`crate::hints::SINCE`]).
+pub const STATE_VERSION: u8 = 7;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
@@ -357,6 +360,8 @@ pub enum Attribute {
     StoredTarget(StoredTarget),
     /// The link cannot be written through, because an ordinary user created it.
     ReadOnly,
+    /// Where the content of a single-chunk file was last known to be stored.
+    LocationHint(LocationHint),
 }
 
 /// SHA-256 of the empty input.
@@ -433,7 +438,8 @@ impl EntryRow {
                 | Attribute::HasGrants
                 | Attribute::Imported(_)
                 | Attribute::StoredTarget(_)
-                | Attribute::ReadOnly => {}
+                | Attribute::ReadOnly
+                | Attribute::LocationHint(_) => {}
             }
         }
         EntryInfo {

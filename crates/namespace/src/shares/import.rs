@@ -416,6 +416,8 @@ fn describes_content(attribute: &Attribute) -> bool {
         Attribute::HasGrants | Attribute::Imported(_) | Attribute::StoredTarget(_) | Attribute::ReadOnly => {
             false
         }
+        // The importer may use another copy than the owner.
+        Attribute::LocationHint(_) => false,
     }
 }
 

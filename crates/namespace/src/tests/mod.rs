@@ -31,6 +31,7 @@ mod encryption;
 mod feed;
 mod gc;
 mod hash_access;
+mod hints;
 mod identities;
 mod invitations;
 mod leaves;

@@ -7,6 +7,7 @@ pub(super) mod denial_writer;
 pub(super) mod drainer;
 pub(super) mod feed_poller;
 pub(super) mod free_space;
+pub(super) mod hint_refresher;
 mod leadership;
 pub(super) mod manifest_dedup;
 pub(super) mod merge_backoff;

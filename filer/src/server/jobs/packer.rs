@@ -203,25 +203,33 @@ async fn pack(
     let (mut packed, mut first_failed) = (Vec::with_capacity(contents.len()), None);
     for ((number, row, _), result) in contents.into_iter().zip(results) {
         match result {
-            Ok(stored) => packed.push(Packed {
-                hash: row.hash,
-                number,
-                copy: Copy {
-                    id: row.copy,
-                    location: Location::Volume { volume: stored.volume, cookie: stored.cookie },
-                    codec: row.codec,
-                    stored_bytes: row.data.length(),
-                    state: CopyState::Live,
+            Ok(stored) => packed.push((
+                Packed {
+                    hash: row.hash,
+                    number,
+                    copy: Copy {
+                        id: row.copy,
+                        location: Location::Volume { volume: stored.volume, cookie: stored.cookie },
+                        codec: row.codec,
+                        stored_bytes: row.data.length(),
+                        state: CopyState::Live,
+                    },
+                    // If the copy was deleted or packed elsewhere meanwhile, the unused needle is queued for
+                    // garbage collection under this id.
+                    fallback_copy_id: CopyId::from_random(core.random.u128()),
                 },
-                // If the copy was deleted or packed elsewhere meanwhile, the unused needle is queued for
-                // garbage collection under this id.
-                fallback_copy_id: CopyId::from_random(core.random.u128()),
-            }),
+                row.file,
+            )),
             Err(failure) => first_failed = first_failed.or(Some((number, failure))),
         }
     }
     if !packed.is_empty() {
-        let Reply::Progress { done, .. } = core.propose(Op::Pack { packed }).await? else {
+        // A row names a file only if all filers know the command that writes hints.
+        let op = match packed.iter().any(|(_, file)| file.is_some()) {
+            true => Op::PackFiles { packed },
+            false => Op::Pack { packed: packed.into_iter().map(|(packed, _)| packed).collect() },
+        };
+        let Reply::Progress { done, .. } = core.propose(op).await? else {
             return Err(unexpected_reply());
         };
         metrics::counter!("hay_filer_contents_packed_total").increment(done);

@@ -173,6 +173,7 @@ async fn small_contents_are_staged_and_then_packed() {
     })
     .await;
     assert_eq!((one_left.bytes, volume.data()), (9, vec![bytes(1), bytes(3)]));
+    hints::assert_hinted(&filer, "f1").await;
     assert_eq!(staged_bytes_or_cookie(&filer, "f2").await, Ok(bytes(2)));
     *volume.failing_content.lock() = None;
     wait_for_staging(&filer, "no content is staged", |staging| {

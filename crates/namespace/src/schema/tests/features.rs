@@ -283,7 +283,10 @@ fn golden_staged_contents() {
     let (hash, data) = (ContentHash([0xab; 32]), StagedData::received("xy".into(), 300));
     check(StagingRow { next: 300, contents: 2, bytes: 500 }, "01ac0202f403");
     let codec = Codec::ZSTD;
-    check(StagedRow { hash, copy: id, codec, data: data.clone() }, &format!("01{h}10{M}01027879ac02"));
+    check(
+        StagedRow { hash, copy: id, codec, data: data.clone(), file: None },
+        &format!("01{h}10{M}01027879ac02"),
+    );
     let location = Location::Staged { group: 0, number: 300 };
     let row = CopyRow { copy: Copy { location, ..sample_copy() }, key: None };
     check(row, &format!("0110{M}0100ac0200ac020000"));
@@ -320,7 +323,8 @@ fn golden_staged_contents() {
 fn staged_content_encodes_without_reallocation() {
     let (hash, copy, codec) = (ContentHash([0xab; 32]), sample_id(CopyId::from_random), Codec::PLAIN);
     let data = StagedData::new(vec![7; 4096].into());
-    let row = StagedRow { hash, copy, codec, data: data.clone() };
+    let file = Some(FilePath { tenant: tenant(), path: "a".into() });
+    let row = StagedRow { hash, copy, codec, data: data.clone(), file };
     let put = PutStaged { file: put("a", NewContent::Empty), copy, codec, data, staged_bytes_max: 300 };
     let command = ClientCommand {
         token: TokenHash([0xab; 32]),
@@ -333,4 +337,33 @@ fn staged_content_encodes_without_reallocation() {
     // The capacity would double if the checksum after the data had made the buffer grow.
     assert!(stored.capacity() < 5_000 && sent.capacity() < 5_000);
     assert_eq!((StagedRow::decode(&stored), Proposal::decode(&sent)), (Ok(row), Ok(proposal)));
+}
+
+#[test]
+fn golden_location_hints() {
+    let (h, id, hash) = ("ab".repeat(32), sample_id(CopyId::from_random), ContentHash([0xab; 32]));
+    let mut entry = EntryRow { modified_ms: 5, attributes: Vec::new(), ..sample_entry() };
+    entry.set_hint(LocationHint::of(&sample_copy()));
+    assert_eq!(entry.hinted_copy(), Some(sample_copy()));
+    check(entry, &format!("01 10{M} 00 00 02{h}ac02 05 01 08{M}03deadbeef00ac02").replace(' ', ""));
+    assert_eq!(hex(&hint_scan()), "0a");
+    check(HintScanRow { next: vec![0x20, 7] }, "01022007");
+
+    let file = Some(FilePath { tenant: tenant(), path: "a".into() });
+    let data = StagedData::received("xy".into(), 300);
+    let row = StagedRow { hash, copy: id, codec: Codec::ZSTD, data, file: file.clone() };
+    check(row, &format!("02{h}10{M}01027879ac02 01 10{T}0161").replace(' ', ""));
+    let packed = vec![(Packed { hash, number: 300, copy: sample_copy(), fallback_copy_id: id }, file)];
+    check(
+        Proposal { wall_ms: 5, op: Op::PackFiles { packed } },
+        &format!("01051e 01 {h}ac02 10{M}0003effdb6f50d00ac0200 10{M} 01 10{T}0161").replace(' ', ""),
+    );
+    for (scan, expected) in [
+        (None, "00"),
+        (Some(ScanPosition::At(vec![0x20])), "01000120"),
+        (Some(ScanPosition::Finished), "0101"),
+    ] {
+        let op = Op::RefreshHints { tenant: tenant(), paths: vec!["a".into()], scan };
+        check(Proposal { wall_ms: 5, op }, &format!("01051f10{T}010161{expected}"));
+    }
 }

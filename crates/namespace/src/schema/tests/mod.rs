@@ -18,6 +18,7 @@ use hay_simulated_disk::{damage, each_seed};
 use proptest::prelude::*;
 
 use super::charging::{DailyUsage, PartialCharge};
+use super::hints::{FilePath, HintScanRow, LocationHint, hint_scan};
 use super::keys::{self, Family};
 use super::leaves::{self, LeafDedupRow, LeafRow, Part};
 use super::links::StoredTarget;
@@ -29,6 +30,7 @@ use super::values::*;
 use crate::audit::{Attempt, AuditedRead, CrossTenantRead, Denial, DenialGroup, DenialLog, Target};
 use crate::command::*;
 use crate::compose::{Compose, SourceFile};
+use crate::hints::ScanPosition;
 use crate::links::CreateLink;
 use crate::model::put;
 use crate::principals::{PrincipalChange, PrincipalRef};

@@ -1,0 +1,85 @@
+//! Keys and values of location hints. See [`crate::hints`].
+
+use hay_common::ids::{Cookie, CopyId, TenantId, VolumeId};
+use hay_common::model::{Codec, Copy, CopyState, Location};
+use serde::{Deserialize, Serialize};
+
+use super::keys::{Family, Key, key};
+use super::values::{Attribute, EntryRow, Row};
+
+/// The copy that held a single-chunk file's content when the hint was written. The id and the cookie are
+/// random, so they are shortest as plain bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LocationHint {
+    copy: [u8; 16],
+    volume: VolumeId,
+    cookie: [u8; 4],
+    codec: Codec,
+    stored_bytes: u32,
+}
+
+impl LocationHint {
+    /// Returns `None` unless the copy is live, unencrypted and in a volume.
+    pub fn of(copy: &Copy) -> Option<Self> {
+        let Copy { id, location, codec, stored_bytes, state } = *copy;
+        let Location::Volume { volume, cookie } = location else { return None };
+        let hint = Self { copy: *id.as_bytes(), volume, cookie: cookie.0.to_be_bytes(), codec, stored_bytes };
+        (state == CopyState::Live && codec.encryption_params().is_none()).then_some(hint)
+    }
+
+    fn to_copy(self) -> Option<Copy> {
+        let Self { copy, volume, cookie, codec, stored_bytes } = self;
+        let location = Location::Volume { volume, cookie: Cookie(u32::from_be_bytes(cookie)) };
+        Some(Copy { id: CopyId::from_slice(&copy)?, location, codec, stored_bytes, state: CopyState::Live })
+    }
+}
+
+impl EntryRow {
+    pub fn hint(&self) -> Option<LocationHint> {
+        self.attributes.iter().find_map(|attribute| match attribute {
+            Attribute::LocationHint(hint) => Some(*hint),
+            _ => None,
+        })
+    }
+
+    /// The copy that the hint describes. It may have been deleted since.
+    pub fn hinted_copy(&self) -> Option<Copy> {
+        self.hint()?.to_copy()
+    }
+
+    /// Replaces or removes the hint.
+    pub fn set_hint(&mut self, hint: Option<LocationHint>) {
+        self.attributes.retain(|attribute| !matches!(attribute, Attribute::LocationHint(_)));
+        self.attributes.extend(hint.map(Attribute::LocationHint));
+    }
+}
+
+/// Identifies a file among all trees.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FilePath {
+    pub tenant: TenantId,
+    pub path: String,
+}
+
+impl FilePath {
+    /// The key of the file's entry, unless a rename is pending.
+    pub fn key(&self) -> Key {
+        super::keys::entry(self.tenant, self.path.as_bytes())
+    }
+}
+
+/// The cursor of the scan that adds hints to older entries. The row is removed when the scan ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HintScanRow {
+    /// The entry key at which the scan continues.
+    pub next: Key,
+}
+
+impl Row for HintScanRow {
+    const NAME: &'static str = "hint-scan";
+}
+
+/// The key of [`HintScanRow`].
+pub fn hint_scan() -> Key {
+    key(Family::HintScan, &[])
+}

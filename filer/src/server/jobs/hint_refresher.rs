@@ -1,0 +1,134 @@
+//! Corrects the location hints that reads found missing or stale, and scans a store that was written without
+//! hints once (docs/design/metadata.md).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::error::Failure;
+use hay_jobs::{Job, Next, Progress};
+use hay_namespace::command::{Op, Reply};
+use hay_namespace::hints::{SINCE, next_scan_step};
+use hay_namespace::limits::HINT_BATCH_MAX;
+use hay_namespace::refusal::Refusal;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::hints::FilePath;
+use parking_lot::Mutex;
+
+use super::leadership::{Leadership, standby_if_deposed};
+use crate::limits::{HINT_POLL_INTERVAL, HINT_QUEUE_MAX, HINT_RETRY_DELAY};
+use crate::server::core::{Core, unexpected_reply};
+use crate::store::Effort;
+
+/// The files whose hint this filer's reads found missing or stale. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct HintQueue(Arc<Mutex<BTreeSet<FilePath>>>);
+
+impl HintQueue {
+    /// Drops the file if the queue is full. Its next read reports it again.
+    pub fn push(&self, file: FilePath) {
+        let mut files = self.0.lock();
+        if files.len() < HINT_QUEUE_MAX {
+            files.insert(file);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Removes a batch of one tenant's files, and returns the command that corrects their hints.
+    fn pop_batch(&self) -> Option<Op> {
+        let mut files = self.0.lock();
+        let (tenant, mut paths) = (files.first()?.tenant, Vec::new());
+        while paths.len() < HINT_BATCH_MAX && files.first().is_some_and(|file| file.tenant == tenant) {
+            paths.extend(files.pop_first().map(|file| file.path));
+        }
+        Some(Op::RefreshHints { tenant, paths, scan: None })
+    }
+}
+
+/// Only the leader scans. On PostgreSQL every filer serves reads, so each empties its own queue.
+pub(in crate::server) struct HintRefresher {
+    core: Arc<Core>,
+    leadership: Leadership,
+    /// A finished scan never starts again, so its cursor need not be polled.
+    is_scan_finished: bool,
+}
+
+impl HintRefresher {
+    pub fn new(core: Arc<Core>) -> Self {
+        Self { leadership: Leadership::watch(&core), core, is_scan_finished: false }
+    }
+
+    /// Proposes at most one command for the queue and one for the scan.
+    async fn step(&mut self) -> Result<Next, Failure> {
+        let core = &self.core;
+        let may_scan = self.leadership.is_leader() && !self.is_scan_finished;
+        if (!may_scan && core.hint_queue.is_empty()) || !core.is_version_active(SINCE).await? {
+            return Ok(Next::Idle(HINT_POLL_INTERVAL));
+        }
+        let started = core.clock.monotonic();
+        let batch = core.hint_queue.pop_batch();
+        // Files that arrive during the command wait for the next poll, so that they form a batch.
+        let mut more = !core.hint_queue.is_empty();
+        if let Some(op) = batch {
+            propose(core, op).await?;
+        }
+        if may_scan {
+            let query = |rows: &dyn Rows| next_scan_step(rows).map_err(Refusal::from);
+            match core.reader.query(Effort::Large, query).await? {
+                Some(op) => more |= propose(core, op).await?,
+                None => self.is_scan_finished = true,
+            }
+        }
+        // Pause for as long as the step took, so that client commands get at least half of the log's capacity.
+        let elapsed = core.clock.monotonic().saturating_sub(started);
+        Ok(if more { Next::Throttle(elapsed) } else { Next::Idle(HINT_POLL_INTERVAL) })
+    }
+}
+
+/// Returns whether the scan has more entries.
+async fn propose(core: &Core, op: Op) -> Result<bool, Failure> {
+    // Hints enlarge the metadata.
+    core.reserve.check()?;
+    let Reply::Progress { more, .. } = core.propose(op).await? else { return Err(unexpected_reply()) };
+    Ok(more)
+}
+
+impl Job for HintRefresher {
+    const NAME: &'static str = "location-hints";
+    type Error = Failure;
+
+    async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
+        standby_if_deposed(self.step().await, HINT_POLL_INTERVAL)
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        HINT_RETRY_DELAY
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::ids::TenantId;
+
+    use super::*;
+
+    #[test]
+    fn queue_is_bounded_and_batches_by_tenant() {
+        let queue = HintQueue::default();
+        let file =
+            |tenant: u128, n: usize| FilePath { tenant: TenantId::from_random(tenant), path: format!("{n}") };
+        for _ in 0..2 {
+            queue.push(file(1, 0));
+        }
+        (0..2 * HINT_QUEUE_MAX).for_each(|n| queue.push(file(2, n)));
+        let size = |op| match op {
+            Op::RefreshHints { paths, .. } => paths.len(),
+            other => panic!("{other:?}"),
+        };
+        let sizes: Vec<usize> = std::iter::from_fn(|| queue.pop_batch()).map(size).collect();
+        assert_eq!((sizes[0], sizes[1], sizes.iter().sum()), (1, HINT_BATCH_MAX, HINT_QUEUE_MAX));
+    }
+}
