@@ -67,11 +67,12 @@ pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Statement> {
 }
 
 /// Returns the statements that write `changes`. All transactions write tables in the same order. `cache`
-/// holds the rows that were read.
+/// holds the rows that were read, and `stripe` receives the counter deltas.
 pub(super) fn writes(
     changes: &Changes,
     cache: &ReadCache,
-    (lock_mode, log_ms): (LockMode, u64),
+    (lock_mode, stripe): (LockMode, i64),
+    log_ms: u64,
 ) -> Result<Vec<Statement>, RowsError> {
     let mut upserts: BTreeMap<(&str, bool), (&Table, ColumnArrays)> = BTreeMap::new();
     let mut deletes: BTreeMap<&str, (&Table, ColumnArrays)> = BTreeMap::new();
@@ -102,7 +103,7 @@ pub(super) fn writes(
     let deletes = deletes.into_values().map(|(table, arrays)| arrays.bind_to(table.delete_sql()));
     let upserts =
         upserts.into_iter().map(|((_, replace), (table, arrays))| arrays.bind_to(table.insert_sql(replace)));
-    Ok(deletes.chain(upserts).chain(counter_update(changes, cache, lock_mode)?).collect())
+    Ok(deletes.chain(upserts).chain(counter_update(changes, cache, stripe)?).collect())
 }
 
 /// Returns true if the session row has a change that cannot be derived from the session's stored replies.
@@ -113,16 +114,12 @@ fn needs_write(key: &Key, value: &[u8], cache: &ReadCache) -> Result<bool, RowsE
 }
 
 /// Returns the statement that adds the transaction's counter deltas.
-fn counter_update(
-    changes: &Changes,
-    cache: &ReadCache,
-    lock_mode: LockMode,
-) -> Result<Option<Statement>, RowsError> {
+fn counter_update(changes: &Changes, cache: &ReadCache, stripe: i64) -> Result<Option<Statement>, RowsError> {
     let key = keys::counters();
     let Some(Some(after)) = changes.get(&key) else { return Ok(None) };
     let before = match cache.get(&key) {
         Some(Some(before)) => Counters::decode(before)?,
         _ => Counters::default(),
     };
-    Ok(Some(counters::add(lock_mode.stripe(), &before, &Counters::decode(after)?)))
+    Ok(Some(counters::add(stripe, &before, &Counters::decode(after)?)))
 }

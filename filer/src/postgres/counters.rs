@@ -1,9 +1,9 @@
 //! Global counters, striped over rows so that no two transactions write the same row concurrently.
 //!
-//! Nearly every command changes a counter, so a single row would serialize them all. Each lane (see
-//! [`super::locks`]) has its own row, and a counter's value is the sum of all rows. A command that runs in a
-//! lane sees large placeholder values, and only its delta is stored. This is safe because no tenant command
-//! depends on a counter's value.
+//! Nearly every command changes a counter, so a single row would serialize them all. Each transaction
+//! locks a row of its own (see [`super::locks`]), and a counter's value is the sum of all rows. A tenant command
+//! sees large placeholder values, and only its delta is stored. This is safe because no tenant command depends
+//! on a counter's value.
 
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::values::Counters;

@@ -5,55 +5,67 @@
 //! 1. The global lock, shared for tenant commands and exclusive for all others. Adding a reference to a copy
 //!    thus never overlaps with marking copies for deletion.
 //!
-//! 2. The lock of its *lane*, one of a fixed number of locks to which tenants are hashed. A tenant's commands
-//!    use the same lane on every filer, so they queue instead of aborting each other.
+//! 2. For tenant commands, the lock of the tenant's *lane*, in shared mode. Older filers have no tenant locks,
+//!    and take this one of 16 locks in exclusive mode instead.
+//!
+//! 3. For tenant commands, the tenant's lock, so that they queue instead of aborting each other.
+//!
+//! 4. For tenant commands, the lock of a counter stripe that no other transaction uses.
 //!
 //! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
 //! wasted work. Only the handling of sessions depends on them.
 
 use hay_common::ids::TenantId;
 
-/// Number of lanes for tenant commands.
-pub(super) const LANES: u8 = 16;
+/// Number of lanes. It must match that of older filers.
+const LANES: u8 = 16;
 
 /// Key of the global advisory lock. Advisory locks are scoped to one database.
 const GLOBAL_LOCK_KEY: i64 = 0x6861_7973_746f_7265;
 /// First half of a lane's lock key. The second half is the lane number.
 const LANE_LOCK_KEY: i32 = 0x6861_7973;
+/// First half of a tenant's lock key. The second half is the last 31 bits of the tenant's id.
+const TENANT_LOCK_KEY: i32 = 0x6861_7974;
+/// First half of a counter stripe's lock key. The second half is the stripe number.
+const STRIPE_LOCK_KEY: i32 = 0x6861_7975;
 
 /// The concurrency mode of a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum LockMode {
-    /// Concurrent with transactions of other lanes.
-    Lane(u8),
+    /// Concurrent with transactions of other tenants.
+    Tenant(TenantId),
     /// Exclusive.
     Exclusive,
 }
 
 impl LockMode {
-    /// Returns the lane for a tenant's commands.
-    pub fn for_tenant(tenant: TenantId) -> Self {
-        let [.., last] = *tenant.as_bytes();
-        Self::Lane(last % LANES)
-    }
-
     /// Returns the SQL that takes the locks.
     pub fn lock(self) -> String {
         match self {
-            Self::Lane(lane) => {
+            Self::Tenant(tenant) => {
+                let [.., a, b, c, last] = *tenant.as_bytes();
+                let (lane, id) = (last % LANES, u32::from_be_bytes([a & 0x7f, b, c, last]));
                 format!(
-                    "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); SELECT pg_advisory_lock({LANE_LOCK_KEY}, {lane})"
+                    "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); \
+                     SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane}); \
+                     SELECT pg_advisory_lock({TENANT_LOCK_KEY}, {id})"
                 )
             }
             Self::Exclusive => format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})"),
         }
     }
 
-    /// Returns the counter stripe that the transaction writes.
-    pub fn stripe(self) -> i64 {
+    /// Returns the query that locks and returns the counter stripe that the transaction writes. It must run
+    /// before the transaction begins, so that the snapshot includes the stripe's last update.
+    pub fn lock_stripe(self) -> String {
         match self {
-            Self::Lane(lane) => 1 + i64::from(lane),
-            Self::Exclusive => 0,
+            // Older filers write the stripes up to `LANES`. The series is produced lazily, so this locks only
+            // the first free number, and there are never more stripes than concurrent transactions.
+            Self::Tenant(_) => format!(
+                "SELECT n FROM (SELECT generate_series({LANES} + 1, 1000000) AS n) AS stripes \
+                 WHERE pg_try_advisory_lock({STRIPE_LOCK_KEY}, n) LIMIT 1"
+            ),
+            Self::Exclusive => "SELECT 0".to_owned(),
         }
     }
 }

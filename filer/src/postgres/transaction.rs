@@ -72,6 +72,8 @@ struct Begun {
     cache: ReadCache,
     /// Whether the shared-content index is deployed.
     has_index: bool,
+    /// The row of the counters that the transaction has locked.
+    stripe: i64,
 }
 
 /// Applied commands, and what remains to be sent with the commit.
@@ -138,8 +140,10 @@ impl Transaction {
             rows = self.predicted_keys();
         }
         let (sessions, rows) = (Fetch::new(sessions), Fetch::new(rows));
-        let lock = self.lock_mode.lock();
-        let status = Statement::plain(format!("SELECT EXISTS ({IS_ACTIVE}), EXISTS ({IS_DEPLOYED})"));
+        let (lock, stripe) = (self.lock_mode.lock(), self.lock_mode.lock_stripe());
+        let status = Statement::plain(format!(
+            "SELECT EXISTS ({IS_ACTIVE}), EXISTS ({IS_DEPLOYED}), ({stripe})::bigint"
+        ));
         let fence = self.fence.as_ref().map(Fence::check);
         let (select_sessions, select_rows) = (sessions.statement(), rows.statement());
         let read_status = prepare(connection, Some(&status)).await?;
@@ -165,7 +169,7 @@ impl Transaction {
         }
         let mut cache = rows.decode(&found_rows?)?;
         cache.extend(sessions.decode(&found_sessions?)?);
-        Ok(Begun { cache, has_index: status.try_get(1)? })
+        Ok(Begun { cache, has_index: status.try_get(1)?, stripe: status.try_get(2)? })
     }
 
     /// Applies the commands on this thread if the prefetched rows suffice, and otherwise on a blocking thread.
@@ -281,7 +285,7 @@ impl Transaction {
     ) -> Result<Applied, TransactionError> {
         let expired_replies = if self.is_exclusive() { None } else { take_expired_replies(&mut changes) };
         let log_ms = log_ms(&changes, &cache)?;
-        let writes = writes(&changes, &cache, (self.lock_mode, log_ms))?;
+        let writes = writes(&changes, &cache, (self.lock_mode, begun.stripe), log_ms)?;
         if writes.is_empty() || !(self.is_exclusive() || begun.has_index) {
             let write = Statement::combine(writes).unwrap_or_else(|| Statement::plain(FORCE_DURABLE_COMMIT));
             return Ok(Applied { replies, last_write: Some(write), expired_replies });

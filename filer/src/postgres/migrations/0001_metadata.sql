@@ -98,7 +98,7 @@ CREATE TABLE idempotency_keys (
     PRIMARY KEY (principal_id, key)
 );
 
--- One row per command lane. A counter's value is the sum over all rows.
+-- One row per concurrent transaction. A counter's value is the sum over all rows.
 CREATE TABLE counters (
     stripe bigint PRIMARY KEY,
     contents_owned bigint NOT NULL,

@@ -149,7 +149,7 @@ impl Worker<'_> {
         let is_one_tree =
             matches!(job.kind.as_str(), "directory" | "expired") && !self.isolation.is_distributed;
         let lock_mode =
-            if is_one_tree { LockMode::for_tenant(TenantId(job.subject)) } else { LockMode::Exclusive };
+            if is_one_tree { LockMode::Tenant(TenantId(job.subject)) } else { LockMode::Exclusive };
         match self.transaction(&job, lock_mode) {
             Err(TransactionError::Conflict(_) | TransactionError::DuplicateKey(_)) => {
                 self.transaction(&job, LockMode::Exclusive).map(Some)

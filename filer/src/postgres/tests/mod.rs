@@ -3,6 +3,7 @@
 mod faults;
 mod multi_filer;
 mod plans;
+mod round_trips;
 mod scans;
 mod shared_index;
 
@@ -45,7 +46,7 @@ async fn open_filer(url: &str, is_distributed: bool) -> Arc<Postgres> {
 #[derive(Debug, Clone, Copy)]
 struct RunMode {
     is_distributed: bool,
-    /// Run client commands in a lane, as if concurrently with others.
+    /// Run client commands under their tenant's lock, as if concurrently with others.
     concurrent: bool,
     /// Apply each batch in one transaction.
     batched: bool,
@@ -68,7 +69,7 @@ impl TestEngine {
     fn transaction(&self, proposals: &[Proposal]) -> Vec<Reply> {
         let is_client = proposals.iter().all(|proposal| matches!(proposal.op, Op::Client(_)));
         let concurrent = self.mode.concurrent && is_client && !self.mode.is_distributed;
-        let lock_mode = if concurrent { LockMode::for_tenant(tenant()) } else { LockMode::Exclusive };
+        let lock_mode = if concurrent { LockMode::Tenant(tenant()) } else { LockMode::Exclusive };
         let request = proposals
             .iter()
             .map(|p| TenantProposal { proposal: p.clone(), tenant: Some(tenant()) })

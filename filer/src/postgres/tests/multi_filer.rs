@@ -1,6 +1,7 @@
 //! Tests with several filers on one database.
 
 mod races;
+mod tenants;
 
 use std::collections::BTreeMap;
 
@@ -105,7 +106,7 @@ fn concurrent_deletion_of_an_old_reply_is_no_conflict() {
         other.batch_execute(remove).await.unwrap();
         let id = TenantId::from_random(1001);
         let request = [TenantProposal { proposal: file(SESSION_WINDOW + 1), tenant: Some(id) }].into();
-        let pending = tokio::spawn(filers[0].clone().try_apply(request, LockMode::for_tenant(id), None));
+        let pending = tokio::spawn(filers[0].clone().try_apply(request, LockMode::Tenant(id), None));
         let waiting = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'";
         while !pending.is_finished() && server.psql(database, waiting).is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -233,7 +234,7 @@ fn pending_rename_does_not_block_other_tenants() {
         let id = |tenant: u8| TenantId::from_random(u128::from(tenant) + 1000);
         // Simulate an open transaction of another tenant.
         let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
-        other.batch_execute(&LockMode::for_tenant(id(2)).lock()).await.unwrap();
+        other.batch_execute(&LockMode::Tenant(id(2)).lock()).await.unwrap();
         let op = Op::MoveEntries { tenant: id(1), entries: 10 };
         let moved = filers[0].propose(Proposal { wall_ms: START_MS, op }).await.unwrap();
         assert_eq!(moved, Reply::Progress { done: 4, more: true });
@@ -260,7 +261,7 @@ fn rejected_put_does_not_block_other_tenants() {
         filers[0].propose(client(1, 9, 1, Action::PutFile(put("a", NewContent::Empty)))).await.unwrap();
         // Simulate an open transaction of another tenant.
         let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
-        other.batch_execute(&LockMode::for_tenant(TenantId::from_random(1002)).lock()).await.unwrap();
+        other.batch_execute(&LockMode::Tenant(TenantId::from_random(1002)).lock()).await.unwrap();
         for _ in 0..2 {
             let refused = client(1, 9, 2, Action::PutFile(put("a/below", with_copy(1, 100))));
             let Ok(Reply::Client(Err(failure))) = filers[0].propose(refused).await else {

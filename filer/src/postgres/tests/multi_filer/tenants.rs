@@ -1,0 +1,79 @@
+//! Tests that tenants wait for their own transactions only.
+
+use futures::future::join_all;
+
+use super::*;
+
+const WAITING: &str =
+    "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
+
+/// Two tenants whose ids end in the same four bits, so that they are in one lane.
+const FIRST: u8 = 1;
+const SECOND: u8 = 17;
+
+fn id(tenant: u8) -> TenantId {
+    TenantId::from_random(u128::from(tenant) + 1000)
+}
+
+async fn put_file(filer: Arc<Postgres>, tenant: u8, n: u64) {
+    let action = Action::PutFile(put(&format!("f{n}"), with_copy(n, n.into())));
+    let reply = filer.propose(client(tenant, 9, n, action)).await.unwrap();
+    assert!(matches!(reply, Reply::Client(Ok(Answer::Put { .. }))), "{reply:?}");
+}
+
+/// Starts a put, and returns once it waits for a lock.
+async fn blocked_put(filer: &Arc<Postgres>, url: &str, tenant: u8, n: u64) -> tokio::task::JoinHandle<()> {
+    let pending = tokio::spawn(put_file(filer.clone(), tenant, n));
+    let observer = Address::parse(url, None).unwrap().connect().await.unwrap();
+    while !pending.is_finished() && observer.query(WAITING, &[]).await.unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert!(!pending.is_finished(), "the put must wait");
+    pending
+}
+
+#[test]
+fn tenant_commits_while_another_is_blocked() {
+    let url = Server::shared().database();
+    runtime().block_on(async {
+        let filers = filers(&url, 2).await;
+        filers[0].propose(bootstrap_of(SECOND)).await.unwrap();
+        put_file(filers[0].clone(), FIRST, 1).await;
+        // Block the first tenant in the middle of its writes, when it holds all its advisory locks.
+        let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
+        other.batch_execute("BEGIN").await.unwrap();
+        other.execute("SELECT FROM feeds WHERE tenant_id = $1 FOR UPDATE", &[&id(FIRST).0]).await.unwrap();
+        let pending = blocked_put(&filers[0], &url, FIRST, 2).await;
+        put_file(filers[0].clone(), SECOND, 3).await;
+        put_file(filers[1].clone(), SECOND, 4).await;
+        assert!(!pending.is_finished());
+        other.batch_execute("ROLLBACK").await.unwrap();
+        pending.await.unwrap();
+        // One lookup of two tenants' rows, in a partitioned table too.
+        let files = |tenant: u8, path: &'static [u8]| {
+            let (usage, entry) = (keys::usage(id(tenant)), keys::entry(id(tenant), path));
+            let predicted = [usage.clone(), entry.clone()];
+            let query = move |rows: &dyn Rows| {
+                Ok((read::<UsageRow>(rows, &usage)?.map(|row| row.files), rows.get(&entry)?.is_some()))
+            };
+            filers[1].lookup(move |rows| rows.keys.extend(predicted.clone()), query)
+        };
+        let found = join_all([files(FIRST, b"f2"), files(SECOND, b"f2"), files(SECOND, b"f3")]).await;
+        assert_eq!(found, [Ok((Some(2), true)), Ok((Some(2), false)), Ok((Some(2), true))]);
+    });
+    assert_eq!(verify_counters(&reopen(&url), &url).references, 4);
+}
+
+#[test]
+fn tenant_waits_for_the_lane_lock_of_an_older_filer() {
+    let url = Server::shared().database();
+    runtime().block_on(async {
+        let filers = filers(&url, 1).await;
+        let older_filer = Address::parse(&url, None).unwrap().connect().await.unwrap();
+        let lane = id(FIRST).as_bytes()[15] % 16;
+        older_filer.batch_execute(&format!("SELECT pg_advisory_lock(1751218547, {lane})")).await.unwrap();
+        let pending = blocked_put(&filers[0], &url, FIRST, 1).await;
+        older_filer.batch_execute(UNLOCK).await.unwrap();
+        pending.await.unwrap();
+    });
+}
