@@ -11,6 +11,7 @@ mod candidacy;
 mod change_members;
 pub mod check;
 mod checked_file;
+mod commit_pacer;
 mod compaction;
 mod config;
 mod disk_space;

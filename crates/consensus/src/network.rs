@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::candidacy::{hide_log_position, is_blocked};
+use crate::commit_pacer::{CommitPacer, Plan};
 use crate::election::ElectionFlags;
 use crate::error::Malformed;
 use crate::group_id::{GroupIdStore, PeerState};
@@ -165,7 +166,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
-        PeerClient { network: self.clone(), target, address: node.addr.clone(), pending: None }
+        PeerClient::new(self.clone(), target, node.addr.clone())
     }
 }
 
@@ -175,6 +176,7 @@ pub(crate) struct PeerClient {
     target: u64,
     address: String,
     pending: Option<PendingAppend>,
+    pacer: CommitPacer,
 }
 
 /// An `AppendEntries` call in flight. openraft abandons a call after one heartbeat, so a large call over a
@@ -194,13 +196,8 @@ impl Drop for PendingAppend {
 }
 
 impl PeerClient {
-    fn detached_clone(&self) -> Self {
-        Self {
-            network: self.network.clone(),
-            target: self.target,
-            address: self.address.clone(),
-            pending: None,
-        }
+    fn new(network: Network, target: u64, address: String) -> Self {
+        Self { network, target, address, pending: None, pacer: CommitPacer::default() }
     }
 
     /// Waits for the call in flight. Returns its response and the id of the last entry that it sent.
@@ -276,9 +273,13 @@ impl PeerClient {
 impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types>,
+        mut rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
+        match self.pacer.plan(&rpc, self.network.clock.monotonic()) {
+            Plan::Send(committed) => rpc.leader_commit = committed,
+            Plan::Skip => return Ok(AppendEntriesResponse::Success),
+        }
         if rpc.entries.is_empty() {
             return self.call(CallKind::Append, wire::encode_append(&rpc), option.hard_ttl()).await;
         }
@@ -286,7 +287,7 @@ impl RaftNetwork<Types> for PeerClient {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         let is_retry_of = |pending: &PendingAppend| pending.vote == vote && pending.previous == previous;
         if self.pending.as_ref().is_none_or(|pending| !is_retry_of(pending)) {
-            let client = self.detached_clone();
+            let client = Self::new(self.network.clone(), self.target, self.address.clone());
             let body = wire::encode_append(&rpc);
             let response =
                 tokio::spawn(async move { client.call(CallKind::Append, body, RPC_TIMEOUT).await });
@@ -296,6 +297,10 @@ impl RaftNetwork<Types> for PeerClient {
             // The retry may contain more entries than the original call sent.
             (AppendEntriesResponse::Success, sent) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(sent))
+            }
+            (AppendEntriesResponse::Success, _) => {
+                self.pacer.on_acknowledged(last);
+                Ok(AppendEntriesResponse::Success)
             }
             (response, _) => Ok(response),
         }

@@ -1,9 +1,11 @@
 //! Tests with leaders that crash or are partitioned.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use hay_common::model::Durability;
 
 use super::{Cluster, eventually};
@@ -33,6 +35,36 @@ async fn failover_keeps_acknowledged_writes() {
     let mut applied_commands = cluster.applied_commands(0);
     applied_commands.dedup();
     assert_eq!(applied_commands, expected);
+    cluster.stop().await;
+}
+
+/// Concurrent writes make the leader withhold its commit index, and answer its own announcements.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn withheld_commits_reach_followers_and_confirm_no_read() {
+    let cluster = Cluster::bootstrapped(3, 9).await;
+    let all = [0, 1, 2];
+    let write_concurrently = async |prefix: &str| {
+        for round in 0..10 {
+            let commands: Vec<String> = (0..8).map(|n| format!("{prefix}{round}.{n}")).collect();
+            join_all(commands.iter().map(|command| cluster.write_among(&all, command))).await;
+        }
+    };
+    write_concurrently("a").await;
+    cluster.wait_converged(&all).await;
+
+    write_concurrently("b").await;
+    let old = cluster.leader().await;
+    let others: Vec<usize> = all.into_iter().filter(|n| *n != old).collect();
+    let address = |n: usize| cluster.slots[n].address.as_str();
+    cluster.network.partition(&[address(old)], &[address(others[0]), address(others[1])]);
+    let isolated = cluster.group(old);
+    tokio::select! {
+        biased;
+        Ok(()) = isolated.read_barrier() => panic!("the isolated leader confirmed a read"),
+        applied = cluster.read_among(&others) => {
+            assert_eq!(applied.into_iter().collect::<BTreeSet<_>>().len(), 2 * 10 * 8);
+        }
+    }
     cluster.stop().await;
 }
 
