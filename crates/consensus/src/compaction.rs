@@ -9,7 +9,10 @@ use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
 use openraft::{BasicNode, RaftMetrics};
 
 use crate::integrity::Guardian;
-use crate::limits::{LOG_RETAINED_BYTES_MAX, LOG_RETAINED_ENTRIES_MAX, RAFT_SNAPSHOT_STALL_TIMEOUT};
+use crate::limits::{
+    LOG_ENTRIES_PURGED_MIN, LOG_RETAINED_BYTES_MAX, LOG_RETAINED_ENTRIES_MAX, METRICS_POLL_INTERVAL,
+    RAFT_SNAPSHOT_STALL_TIMEOUT,
+};
 use crate::log::LogHandle;
 use crate::members::Members;
 use crate::types::Raft;
@@ -38,9 +41,9 @@ impl LogCompactor {
         let (mut last_snapshot, mut bytes_at_snapshot) = (metrics.borrow().snapshot, self.log_bytes());
         let mut purged = None;
         loop {
-            let (snapshot, upto) = {
+            let (snapshot, last_index, upto) = {
                 let current = metrics.borrow_and_update();
-                (current.snapshot, self.purgeable(&current))
+                (current.snapshot, current.last_log_index.unwrap_or(0), self.purgeable(&current))
             };
             // The entry count or an operator can also trigger a snapshot, which restarts the byte count.
             let bytes = self.log_bytes();
@@ -59,6 +62,10 @@ impl LogCompactor {
                 if let Err(error) = self.raft.trigger().purge_log(upto).await {
                     tracing::warn!(group = self.group, %error, "log purge failed");
                 }
+            }
+            // Follow every change only after a snapshot, when a purge is likely to become possible.
+            if last_index.saturating_sub(snapshot.map_or(0, |id| id.index)) > LOG_ENTRIES_PURGED_MIN {
+                tokio::time::sleep(METRICS_POLL_INTERVAL).await;
             }
             if metrics.changed().await.is_err() {
                 return;

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::RaftMetrics;
+use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 
 use crate::error::MembersError;
 use crate::integrity::Health;
-use crate::limits::RAFT_BACKOFF_MAX;
+use crate::limits::{METRICS_POLL_INTERVAL, RAFT_BACKOFF_MAX};
 use crate::members::Members;
-use crate::types::{Batch, Raft};
+use crate::types::{Batch, Raft, Vote};
 
 /// State of the task that tracks leadership.
 pub(crate) struct Leadership {
@@ -41,11 +41,12 @@ impl Leadership {
         let mut metrics = self.raft.metrics();
         let mut caught_up = None;
         loop {
-            let (term, alone, may_serve, stopped) = {
+            let (role, term, alone, may_serve, stopped) = {
                 let current = metrics.borrow_and_update();
                 let leader_term = current.state.is_leader().then_some(current.current_term);
                 let alone = current.membership_config.voter_ids().all(|id| id == current.id);
                 (
+                    (current.state, current.vote),
                     leader_term,
                     alone,
                     alone || (self.has_quorum_contact(&current) && self.health.serves_reads()),
@@ -64,6 +65,9 @@ impl Leadership {
                 }
             }
             self.publish(caught_up.filter(|_| term == caught_up && may_serve));
+            if term.is_none() || (term == caught_up && may_serve) {
+                self.pause_while(role).await;
+            }
             let changed = match tokio::time::timeout(self.quorum_timeout, metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
@@ -79,6 +83,13 @@ impl Leadership {
                 break;
             }
         }
+    }
+
+    /// Waits for [`METRICS_POLL_INTERVAL`], unless this member's role or vote changes or the group stops.
+    async fn pause_while(&self, role: (ServerState, Vote)) {
+        let mut server = self.raft.server_metrics();
+        let has_changed = server.wait_for(|current| (current.state, current.vote) != role);
+        let _ = tokio::time::timeout(METRICS_POLL_INTERVAL, has_changed).await;
     }
 
     fn publish(&self, term: Option<u64>) {
