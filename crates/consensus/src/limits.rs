@@ -36,8 +36,9 @@ pub const LOG_CACHE_BYTES: usize = 16 * MIB;
 pub const REPLICATION_MESSAGE_BYTES_MAX: usize = 2 * MIB;
 /// Size of the first log segment. Each later one is four times larger, up to `LOG_SEGMENT_BYTES`.
 pub const LOG_SEGMENT_BYTES_FIRST: u64 = MIB as u64;
-/// Maximum empty log segments kept for reuse.
-pub const LOG_SEGMENTS_SPARE: usize = 2;
+/// Maximum empty log segments kept for reuse: as many as [`SNAPSHOT_EVERY_LOG_BYTES`] fill. With fewer, a busy
+/// log deletes segments at each purge and then has to fill new ones with zeros.
+pub const LOG_SEGMENTS_SPARE: usize = 8;
 /// Maximum files kept with bytes that were cut from the log. The oldest is deleted first.
 pub const LOG_CUT_FILES_MAX: usize = 4;
 /// Maximum size of one command.
