@@ -56,8 +56,10 @@ pub const PLAIN_HTTP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub const CHUNK_BUDGET_GROWING_PERCENT: usize = 25;
 /// Percentage of the chunk budget for compression and encryption output. It is taken from the slots.
 pub const CHUNK_BUDGET_CODEC_PERCENT: usize = 12;
-/// Full-size chunk buffers kept for reuse, within the budget.
-pub const CHUNK_BUFFERS_SPARE_MAX: usize = 2;
+/// Total size of the chunk buffers kept for reuse, within the budget.
+pub const CHUNK_BUFFERS_SPARE_BYTES_MAX: usize = 32 * MIB;
+/// The smallest chunk buffer that is reused. Larger ones are reused if their size is a power of two.
+pub const CHUNK_BUFFER_REUSED_BYTES_MIN: usize = MIB;
 /// Spare buffers are freed after being unused for this long.
 pub const CHUNK_BUFFERS_SPARE_TTL: Duration = Duration::from_secs(1);
 /// Maximum concurrent encoding threads, and also decoding threads. Each needs a context of about 200 KiB

@@ -354,12 +354,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn buffer_never_exceeds_the_declared_length() {
+    async fn short_buffer_never_exceeds_the_declared_length() {
         let (mut chunker, gauge) =
             chunker(vec![vec![1; 70_000], vec![2; 10_000]], Some(80_000), CHUNK_BYTES_MAX);
         assert!(matches!(chunker.start().await.unwrap(), Start::Large));
         assert_eq!(chunker.next().await.unwrap().unwrap().data.len(), 80_000);
         assert!(chunker.next().await.unwrap().is_none());
         assert_eq!(gauge.peak(), 150_000, "the peak is the buffer plus one frame");
+    }
+
+    #[tokio::test]
+    async fn next_body_of_a_similar_size_reuses_the_buffer() {
+        let (first, gauge) = chunker(Vec::new(), None, CHUNK_BYTES_MAX);
+        let mut addresses = Vec::new();
+        for (byte, len) in [(1, 4 * MIB - 5), (2, 4 * MIB), (3, 2 * MIB + 1)] {
+            let bytes = vec![byte; len];
+            let frames = bytes.chunks(32 << 10).map(<[u8]>::to_vec).collect();
+            let (mut chunker, _) = chunker(frames, Some(len as u64), CHUNK_BYTES_MAX);
+            chunker.memory = first.memory.clone();
+            assert!(matches!(chunker.start().await.unwrap(), Start::Large));
+            let chunk = chunker.next().await.unwrap().unwrap();
+            assert!(chunk.data == bytes);
+            assert_eq!(gauge.held(), 4 * MIB as u64);
+            addresses.push(chunk.data.as_ptr());
+        }
+        let spare = first.memory.new_allocation().take_spare(4 * MIB).unwrap();
+        assert_eq!(addresses, [spare.as_ptr(); 3]);
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use hay_common::limits::{CHUNK_BYTES_MAX, KIB, MIB};
 
 use super::spill::{SpillError, SpillFile};
-use super::uploads::{Allocation, Evicted, GrowError, Reclaim, UploadMemory};
+use super::uploads::{Allocation, Evicted, GrowError, Reclaim, UploadMemory, reusable_capacity};
 use crate::limits::{SMALL_BODY_BYTES_MAX, SPILL_TAIL_BYTES};
 
 /// Growth steps of a buffer, in bytes. A stalled client holds little memory, and a chunk is copied less than
@@ -77,17 +77,16 @@ impl ChunkBuffer {
         if needed > self.tail.capacity() {
             let first_step = self.spilled.as_ref().map(|_| SPILL_TAIL_BYTES);
             let step = first_step.into_iter().chain(STEPS).find(|s| *s >= needed).unwrap_or(needed);
-            // Never exceed the rest of the body or the chunk size.
+            // Exceed the rest of the body or the chunk size only to make the buffer reusable.
             let body_remaining =
                 expected.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
             let size_max = body_remaining.min(limit.saturating_sub(self.len() - self.tail.len()));
-            let size = step.min(size_max).max(needed);
+            let reusable = reusable_capacity(size_max).filter(|_| self.spilled.is_none());
+            let size = step.min(reusable.unwrap_or(size_max)).max(needed);
             self.allocation.grow(size).await?;
             let is_worth_switching = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
-            // Reuse a spare full-size buffer if the client may send a whole chunk.
-            match (is_worth_switching && size_max == CHUNK_BYTES_MAX)
-                .then(|| self.allocation.take_spare())
-                .flatten()
+            // A spare buffer for the whole chunk saves the page faults and copies of the remaining steps.
+            match reusable.filter(|_| is_worth_switching).and_then(|bytes| self.allocation.take_spare(bytes))
             {
                 Some(mut spare_buffer) => {
                     spare_buffer.extend_from_slice(&self.tail);

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::gauge::{BufferGauge, GaugeGuard};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
 use super::spill::SpillDir;
-use crate::limits::{CHUNK_BUFFERS_SPARE_MAX, CHUNK_BUFFERS_SPARE_TTL};
+use crate::limits::{CHUNK_BUFFER_REUSED_BYTES_MIN, CHUNK_BUFFERS_SPARE_BYTES_MAX, CHUNK_BUFFERS_SPARE_TTL};
 
 /// While bodies wait, one task rechecks the ledger at this interval, since idle timeouts expire without an
 /// event.
@@ -43,6 +43,13 @@ pub(crate) enum GrowError {
     OutOfMemory,
 }
 
+/// The capacity of a reusable buffer for a chunk of up to `bytes`. Returns `None` if the chunk would fill at
+/// most half of the smallest one.
+pub(super) fn reusable_capacity(bytes: usize) -> Option<usize> {
+    let capacity = bytes.checked_next_power_of_two()?;
+    (CHUNK_BUFFER_REUSED_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&capacity).then_some(capacity)
+}
+
 /// A gateway's upload memory.
 #[derive(Clone)]
 pub(crate) struct UploadMemory {
@@ -59,7 +66,7 @@ struct Inner {
     /// Total budget in bytes. `allocated_bytes` is the part in use.
     budget: usize,
     allocated_bytes: AtomicUsize,
-    /// Spare full-size chunk buffers. Together with `allocated_bytes`, they never exceed the budget.
+    /// Spare chunk buffers. Together with `allocated_bytes`, they never exceed the budget.
     spare_buffers: Buffers,
 }
 
@@ -117,7 +124,7 @@ impl UploadMemory {
             spill_count: AtomicU64::new(0),
             budget: limits.small_bytes + limits.growing_bytes + limits.slots * CHUNK_BYTES_MAX,
             allocated_bytes: AtomicUsize::new(0),
-            spare_buffers: Buffers::new(CHUNK_BYTES_MAX, 0),
+            spare_buffers: Buffers::with_capacities(CHUNK_BUFFER_REUSED_BYTES_MIN..=CHUNK_BYTES_MAX, 0),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -190,8 +197,8 @@ impl Inner {
                     - (old_bytes - new_bytes)
             }
         };
-        let spare_buffers_max = self.budget.saturating_sub(allocated_bytes) / CHUNK_BYTES_MAX;
-        self.spare_buffers.limit(spare_buffers_max.min(CHUNK_BUFFERS_SPARE_MAX));
+        self.spare_buffers
+            .limit(self.budget.saturating_sub(allocated_bytes).min(CHUNK_BUFFERS_SPARE_BYTES_MAX));
     }
 
     /// Starts the task that frees spare buffers once they go unused.
@@ -297,21 +304,22 @@ impl Allocation {
         Ok(())
     }
 
-    /// Takes a spare full-size chunk buffer, if there is one and no other body is waiting for the memory.
-    pub(crate) fn take_spare(&mut self) -> Option<Vec<u8>> {
-        let mut buffer = self.inner().spare_buffers.take()?;
-        if !self.inner().state.lock().ledger.try_grow(self.memory_guard.id, CHUNK_BYTES_MAX) {
+    /// Takes a spare buffer of `capacity` bytes, if there is one and no other body is waiting for the memory.
+    /// The reservation must not be larger than that.
+    pub(crate) fn take_spare(&mut self, capacity: usize) -> Option<Vec<u8>> {
+        let mut buffer = self.inner().spare_buffers.take(capacity)?;
+        if !self.inner().state.lock().ledger.try_grow(self.memory_guard.id, capacity) {
             self.inner().spare_buffers.give(buffer);
             return None;
         }
-        self.memory_guard.resize(CHUNK_BYTES_MAX);
+        self.memory_guard.resize(capacity);
         buffer.clear();
         Some(buffer)
     }
 
-    /// Converts a complete chunk to `Bytes`. A full-size buffer is recycled when they are dropped.
+    /// Converts a complete chunk to `Bytes`. A buffer of a reusable size is recycled when they are dropped.
     pub(crate) fn to_recyclable_bytes(&self, chunk: Vec<u8>) -> Bytes {
-        if chunk.capacity() != CHUNK_BYTES_MAX {
+        if reusable_capacity(chunk.capacity()) != Some(chunk.capacity()) {
             return chunk.into();
         }
         self.memory_guard.inner.schedule_trim();
@@ -499,19 +507,19 @@ mod tests {
         let (memory, _) = memory(3 * CHUNK_BYTES_MAX, 0);
         let mut first = memory.new_allocation();
         first.grow(CHUNK_BYTES_MAX).await.unwrap();
-        assert!(first.take_spare().is_none());
+        assert!(first.take_spare(CHUNK_BYTES_MAX).is_none());
         let buffer = Vec::with_capacity(CHUNK_BYTES_MAX);
         let address = buffer.as_ptr();
         drop((first.to_recyclable_bytes(buffer), first));
         let mut second = memory.new_allocation();
         second.grow(1_000).await.unwrap();
-        let reused = second.take_spare().unwrap();
+        let reused = second.take_spare(CHUNK_BYTES_MAX).unwrap();
         assert_eq!((reused.as_ptr(), reused.len()), (address, 0));
         assert_eq!(memory.inner.gauge.held(), CHUNK_BYTES_MAX as u64, "the buffer is charged to the budget");
         drop(second.to_recyclable_bytes(reused));
         let mut greedy = memory.new_allocation();
         greedy.grow(2 * CHUNK_BYTES_MAX).await.unwrap();
-        assert!(second.take_spare().is_none());
+        assert!(second.take_spare(CHUNK_BYTES_MAX).is_none());
     }
 
     #[tokio::test]
