@@ -15,6 +15,12 @@ use hay_common::limits::{HEARTBEAT_INTERVAL, KIB, MIB, NEEDLE_BYTES_MAX};
 pub const ZERO_AHEAD_BYTES_INITIAL: u64 = 4 * MIB as u64;
 /// Maximum size of one group commit.
 pub const APPEND_BATCH_BYTES_MAX: usize = 16 * MIB;
+/// A synced batch of large needles bypasses the page cache from this size on.
+pub const DIRECT_BATCH_BYTES_MIN: u64 = MIB as u64;
+/// The buffer of an appender's direct writes: 2 MiB for each write, and slack for aligning it.
+pub const DIRECT_BUFFER_BYTES: usize = 2 * MIB + 4 * KIB;
+/// The number of those buffers that a server keeps for reuse.
+pub const DIRECT_BUFFERS_POOLED: usize = 4;
 /// Maximum bytes of appends queued for one volume.
 pub const APPENDS_WAITING_BYTES_MAX: usize = 64 * MIB;
 /// Bytes written by one step of zeroing. A concurrent append's sync waits for at most this much.

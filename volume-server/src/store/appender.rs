@@ -26,7 +26,7 @@ use super::housekeeping;
 use super::queue::{AppendResults, Control, NewNeedle, Submission, Work};
 use super::rules::{Rule, is_disabled};
 use super::volume::Volume;
-use crate::limits::ASYNC_SYNC_EVERY;
+use crate::limits::{ASYNC_SYNC_EVERY, DIRECT_BATCH_BYTES_MIN};
 
 /// Starts the appender of a writable volume.
 pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
@@ -286,7 +286,7 @@ impl Appender {
         if is_synced && is_preallocated && !is_disabled(Rule::SyncBeforeAck) {
             return self.write_synced(builder);
         }
-        if let Err(error) = volume.data.write_all_at(&builder.slices(), builder.start()) {
+        if let Err(error) = self.write(builder, is_synced) {
             return Err(self.write_failed(&error, builder));
         }
         if volume.class == SizeClass::Large {
@@ -296,6 +296,20 @@ impl Appender {
             self.sync(builder.end())?;
         }
         Ok(())
+    }
+
+    /// Writes a batch without syncing it. Small needles stay in the page cache, because they are read soon,
+    /// and so does a batch whose callers do not wait for the disk.
+    fn write(&self, builder: &BatchBuilder, is_synced: bool) -> io::Result<()> {
+        let (volume, start) = (&self.volume, builder.start());
+        let is_direct =
+            is_synced && volume.class == SizeClass::Large && builder.end() - start >= DIRECT_BATCH_BYTES_MIN;
+        let mut buffer = is_direct.then(|| volume.shared.direct_buffers.filled());
+        let written = volume.data.append_at(&builder.slices(), start, buffer.as_deref_mut());
+        if let Some(buffer) = buffer {
+            volume.shared.direct_buffers.give(buffer);
+        }
+        written
     }
 
     fn write_synced(&mut self, builder: &BatchBuilder) -> Result<(), AppendError> {

@@ -6,6 +6,7 @@
 //! Calls that modify the disk record their call site with `#[track_caller]`. These sites are the crash
 //! points: a test disk kills the process at each of them (see docs/design/volume-store.md).
 
+mod direct;
 mod publish;
 mod real;
 mod uncached;
@@ -103,6 +104,18 @@ pub trait DiskFile: Send + Sync {
     #[track_caller]
     fn write_synced_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         write_then_sync(self, parts, offset)
+    }
+    /// Like [`DiskFile::write_all_at`], for a caller that is the file's only writer. If `direct_buffer` is
+    /// given and `offset` is the end of the file, the data is copied through that buffer and bypasses the page
+    /// cache where possible. The call then waits for the disk, but the data still needs a sync.
+    #[track_caller]
+    fn append_at(
+        &self,
+        parts: &[io::IoSlice<'_>],
+        offset: u64,
+        _direct_buffer: Option<&mut [u8]>,
+    ) -> io::Result<()> {
+        self.write_all_at(parts, offset)
     }
     /// Calls `fdatasync`. After an error the file's unsynced content is unknown, so a failed sync must never
     /// be retried.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::direct::DirectAppend;
 use super::uncached::UncachedFile;
 use super::{DirLock, Disk, DiskFile, OpenMode, SharedDisk, Space, SyncedWriteError, write_then_sync};
 
@@ -117,6 +118,8 @@ struct RealFile {
     writes_in_place: bool,
     /// The file system is in memory, so reads never wait for a disk.
     is_memory: bool,
+    /// The file system's block size or the page size, whichever is larger.
+    block_bytes: usize,
 }
 
 /// Magic numbers of file systems that overwrite in place: ext2/3/4 and XFS.
@@ -127,9 +130,11 @@ const IN_MEMORY: [u64; 2] = [0x0102_1994, 0x8584_58f6];
 impl RealFile {
     fn new(file: File) -> Self {
         // If `fstatfs` fails, assume neither kind.
-        let kind = rustix::fs::fstatfs(&file).map(|stat| stat.f_type as u64);
+        let stat = rustix::fs::fstatfs(&file);
+        let kind = stat.map(|stat| stat.f_type as u64);
+        let block_bytes = stat.map_or(0, |stat| stat.f_bsize as usize).max(rustix::param::page_size());
         let is_one_of = |kinds: [u64; 2]| kind.is_ok_and(|kind| kinds.contains(&kind));
-        Self { writes_in_place: is_one_of(IN_PLACE), is_memory: is_one_of(IN_MEMORY), file }
+        Self { writes_in_place: is_one_of(IN_PLACE), is_memory: is_one_of(IN_MEMORY), block_bytes, file }
     }
 }
 
@@ -201,6 +206,22 @@ impl DiskFile for RealFile {
                 write_then_sync(self, parts, offset)
             }
             Err(error) => Err(SyncedWriteError::Sync(error.into())),
+        }
+    }
+
+    /// Only ext4 and XFS get direct writes. Other file systems ignore them, or skip their own compression.
+    fn append_at(
+        &self,
+        parts: &[IoSlice<'_>],
+        offset: u64,
+        direct_buffer: Option<&mut [u8]>,
+    ) -> io::Result<()> {
+        let direct = direct_buffer
+            .filter(|_| self.writes_in_place && self.len().is_ok_and(|len| len == offset))
+            .and_then(|buffer| DirectAppend::open(&self.file, self.block_bytes, buffer));
+        match direct {
+            Some(direct) => direct.write(parts, offset),
+            None => self.write_all_at(parts, offset),
         }
     }
 

@@ -10,8 +10,8 @@ use rustix::fs::OFlags;
 
 use super::DiskFile;
 
-/// Alignment of direct reads, both in the file and in memory. No disk requires more.
-const ALIGN_BYTES: usize = 4096;
+/// Alignment of direct I/O, both in the file and in memory. No disk requires more.
+pub(super) const ALIGN_BYTES: usize = 4096;
 
 /// A read-only file that uses direct I/O where possible.
 pub(super) struct UncachedFile {
@@ -32,7 +32,7 @@ impl UncachedFile {
     }
 }
 
-fn is_unsupported(error: &io::Error) -> bool {
+pub(super) fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 

@@ -215,6 +215,17 @@ impl DiskFile for LimitedFile {
         self.inner.write_synced_at(parts, offset)
     }
 
+    fn append_at(
+        &self,
+        parts: &[IoSlice<'_>],
+        offset: u64,
+        direct_buffer: Option<&mut [u8]>,
+    ) -> io::Result<()> {
+        let _writing = self.charge.resizing.read();
+        self.charge.grow_to(end_offset(parts, offset))?;
+        self.inner.append_at(parts, offset, direct_buffer)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.inner.sync_data()
     }

@@ -8,6 +8,7 @@ mod checks;
 mod compactions;
 mod crash_points;
 mod crashes;
+mod direct;
 pub(crate) mod disk;
 mod faults;
 mod fills;

@@ -20,7 +20,8 @@ const KILLED_AT_VAR: &str = "HAY_KILLED_AT";
 const HIT_COUNTS_FILE: &str = "passed";
 
 /// The source text of the calls of `hay_common::disk` that modify the disk.
-const CHANGES: [&str; 12] = [
+const CHANGES: [&str; 13] = [
+    ".append_at(",
     ".write_all_at(",
     ".write_synced_at(",
     ".sync_data(",
