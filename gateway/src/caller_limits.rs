@@ -23,7 +23,8 @@ impl App {
         if let Some(tenant) = self.tenant_cache.get(&token) {
             return Ok(tenant);
         }
-        let tenant = self.whoami(caller).await?.principal.tenant;
+        // Boxed, so that this rare call does not enlarge the future of every request.
+        let tenant = Box::pin(self.whoami(caller)).await?.principal.tenant;
         if !caller.is_external() {
             self.tenant_cache.insert(token, tenant);
         }

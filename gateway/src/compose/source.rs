@@ -80,7 +80,7 @@ impl ByteSource {
         let modified_ms = entry.modified_ms;
         let version =
             SourceFile { tree: caller.tree(), path: path.clone(), entry: entry.id, hash, modified_ms };
-        let file = FileRef { path, content_hash: Some(hash), manifest: entry.manifest };
+        let file = FileRef { path, content_hash: Some(hash), manifest: entry.manifest, is_hinted: false };
         Ok((Arc::new(Self { file, caller, size: entry.size, content: content_of(entry) }), version))
     }
 
@@ -167,7 +167,7 @@ impl<'a> ChunkIterator<'a> {
     pub(super) async fn begin(app: &'a App, source_range: &'a SourceRange) -> Result<Self, Failure> {
         let mut chunk_iter =
             Self { app, source_range, fetched: VecDeque::new(), next: None, position: source_range.start };
-        let FileRef { path, content_hash, manifest } = &source_range.source.file;
+        let FileRef { path, content_hash, manifest, .. } = &source_range.source.file;
         if source_range.start == 0 && manifest.is_some() {
             chunk_iter.next = Some(0);
         } else if source_range.start < source_range.end {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
+use hay_client::filer::{ChunkRange, HintUse};
 use hay_client::volume::{Data, NeedleRange, Parts};
 use hay_client::{ReplicaAddresses, VolumeClient};
 use hay_common::codec::Frames;
@@ -41,6 +42,9 @@ pub(crate) struct FileRef {
     pub(crate) path: String,
     pub(crate) content_hash: Option<ContentHash>,
     pub(crate) manifest: Option<ManifestId>,
+    /// Whether the chunk's location may come from a hint. A read then fails with `copy_gone`, before its first
+    /// byte, if the location is unreadable and the file has changed since the lookup.
+    pub(crate) is_hinted: bool,
 }
 
 /// Downloads a range of a chunk into one buffer. The range must fit one internal message.
@@ -58,7 +62,8 @@ pub(crate) async fn read_whole(
     loop {
         match reader.try_whole().await {
             Ok(bytes) => return Ok(bytes),
-            Err(failure) => reader.recover(failure).await?,
+            // Boxed, so that this rare path does not enlarge the future of every read.
+            Err(failure) => Box::pin(reader.recover(failure)).await?,
         }
     }
 }
@@ -80,6 +85,8 @@ pub(crate) struct Reader<'a> {
     frames: Option<Frames>,
     /// If nonzero, selects the single replica to try next after a decoding failure.
     replica_index: usize,
+    /// Whether the location may be a stale hint: it has neither returned data nor been checked.
+    is_unverified: bool,
     /// Failures since data last arrived. `failing_since` is the time of the first.
     attempt: u32,
     failing_since: Option<Duration>,
@@ -104,6 +111,7 @@ impl<'a> Reader<'a> {
             stream: None,
             frames: None,
             replica_index: 0,
+            is_unverified: source.is_hinted,
             attempt: 0,
             failing_since: None,
         }
@@ -137,6 +145,7 @@ impl<'a> Reader<'a> {
                     self.range.start += received;
                     self.attempt = 0;
                     self.failing_since = None;
+                    self.is_unverified = false;
                     return Ok(Some(bytes));
                 }
                 Err(failure) => {
@@ -217,7 +226,7 @@ impl<'a> Reader<'a> {
 
     async fn try_whole(&mut self) -> Result<Bytes, Failure> {
         if self.is_encoded()? {
-            let bytes = self.next_decoded().await?;
+            let bytes = Box::pin(self.next_decoded()).await?;
             return self.check_length(bytes);
         }
         if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
@@ -326,8 +335,30 @@ impl<'a> Reader<'a> {
         READ_RETRY.pause(self.attempt, self.app.deps.random.as_ref()).filter(|_| is_retryable)
     }
 
+    /// Replaces a location that may come from a hint with the current one. Returns whether it has changed.
+    async fn replace_hint(&mut self) -> Result<bool, Failure> {
+        match relocate(self.app, self.caller, self.source, &self.range.located, HintUse::Stale).await {
+            Ok(Some(located)) => {
+                let has_moved = located.copy.location != self.range.located.copy.location;
+                self.range.located = located;
+                Ok(has_moved)
+            }
+            Err(failure) if matches!(failure.code.remedy(), Remedy::Refresh | Remedy::RetryLater) => {
+                Err(failure)
+            }
+            // No grace period protects the hinted needle, so its absence must not be reported as damage.
+            Ok(None) | Err(_) => {
+                Err(Failure::new(ErrorCode::CopyGone, "the file changed during the read; try again"))
+            }
+        }
+    }
+
     /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
+        if std::mem::take(&mut self.is_unverified) && self.replace_hint().await? {
+            self.replica_index = 0;
+            return Ok(());
+        }
         self.attempt += 1;
         let Some(pause) = self.retry_delay(failure.code) else { return Err(self.final_error(failure).await) };
         if let Location::Volume { volume, .. } = self.range.located.copy.location {
@@ -337,7 +368,8 @@ impl<'a> Reader<'a> {
         // moved.
         if self.attempt > 1 {
             tokio::time::sleep(pause).await;
-            let found = relocate(self.app, self.caller, self.source, &self.range.located).await;
+            let found =
+                relocate(self.app, self.caller, self.source, &self.range.located, HintUse::Ignore).await;
             match found {
                 Ok(Some(located)) => self.range.located = located,
                 Ok(None) => {}
@@ -390,12 +422,13 @@ async fn relocate(
     caller: &Authenticated,
     source: &FileRef,
     old: &LocatedChunk,
+    hints: HintUse,
 ) -> Result<Option<LocatedChunk>, Failure> {
     let filer = &app.deps.filer;
     let chunks = match source.manifest {
         Some(manifest) => filer.read_manifest(token(caller), manifest, old.number, 1).await?,
         None => {
-            let range = hay_client::filer::ChunkRange { offset: old.offset, count: 1, ..Default::default() };
+            let range = ChunkRange { offset: old.offset, suffix: None, count: 1, hints };
             let resolved = filer.resolve(token(caller), source.path.clone(), range).await?;
             if resolved.entry.content_hash != source.content_hash {
                 return Ok(None);

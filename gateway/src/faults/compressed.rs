@@ -43,7 +43,7 @@ async fn put_and_locate(app: &Arc<App>, services: &FakeServices, bytes: &Bytes) 
 }
 
 pub(super) fn source() -> FileRef {
-    FileRef { path: "a/file".into(), content_hash: None, manifest: None }
+    FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false }
 }
 
 #[tokio::test]

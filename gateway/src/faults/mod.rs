@@ -5,6 +5,7 @@ mod compressed;
 mod deleted;
 mod encrypted;
 mod handshakes;
+mod hints;
 mod services;
 mod sockets;
 mod staged;
@@ -363,7 +364,7 @@ async fn failed_read_is_retried() {
         staged: None,
         key_material: None,
     };
-    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
+    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
     let range = ChunkSlice { located, start: 2, end: 5 };
     services.0.lock().read_failures.push_back(ErrorCode::VolumeNotFound);
     assert_eq!(&read_whole(&app, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
@@ -416,7 +417,7 @@ fn download(app: &Arc<App>, services: &FakeServices) -> Download {
         }
     };
     let plan = Plan::new(0, 4 * chunk_bytes as u64, (0..4).map(located).collect());
-    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
+    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
     Download { app: app.clone(), caller: caller(), source, plan }
 }
 

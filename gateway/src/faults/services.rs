@@ -56,6 +56,7 @@ pub(super) struct FakeState {
     pub(super) manifest_read_failure: Option<ErrorCode>,
     /// If set, path lookups fail with this code.
     pub(super) resolve_failure: Option<ErrorCode>,
+    pub(super) lookups: super::hints::Lookups,
     /// Each open read stream holds a clone.
     pub(super) open_reads: Arc<()>,
     /// Length of each unary read.
@@ -94,6 +95,10 @@ pub(super) struct FakeServices(pub(super) Arc<Mutex<FakeState>>);
 
 fn failure(code: ErrorCode) -> Failure {
     Failure::new(code, "injected failure")
+}
+
+fn absent() -> Failure {
+    failure(ErrorCode::NotFound)
 }
 
 fn unimplemented_call<T>() -> RpcResult<T> {
@@ -249,11 +254,11 @@ impl Filer for FakeServices {
         let stage_bytes_max = self.0.lock().stage_bytes_max;
         Ok(Response::new(v1::CommitBatchReply { outcomes, stage_bytes_max }))
     }
-    async fn resolve_batch(&self, _: Request<v1::ResolveBatchRequest>) -> RpcResult<v1::ResolveBatchReply> {
-        match self.0.lock().resolve_failure {
-            Some(code) => Err(to_status(failure(code))),
-            None => unimplemented_call(),
-        }
+    async fn resolve_batch(
+        &self,
+        call: Request<v1::ResolveBatchRequest>,
+    ) -> RpcResult<v1::ResolveBatchReply> {
+        super::hints::resolve(&mut self.0.lock(), call.get_ref()).map_err(|code| to_status(failure(code)))
     }
     async fn read_manifest(
         &self,
@@ -406,9 +411,10 @@ impl Volume for FakeServices {
                 return v1::ReadResult { tier: tier.into(), ..Default::default() };
             }
             let (from, length) = (item.offset as usize, item.length as usize);
-            let data =
-                fake_state.needles.get(&(item.volume, item.cookie)).unwrap().slice(from..from + length);
-            v1::ReadResult { data, ..Default::default() }
+            match fake_state.needles.get(&(item.volume, item.cookie)) {
+                Some(data) => v1::ReadResult { data: data.slice(from..from + length), ..Default::default() },
+                None => v1::ReadResult { failure: Some(absent().into()), ..Default::default() },
+            }
         };
         let results = request.get_ref().items.iter().map(read).collect();
         Ok(Response::new(v1::ReadBatchReply { results }))
@@ -419,7 +425,8 @@ impl Volume for FakeServices {
         let item = request.into_inner();
         fake_state.read_weights.push(item.weight);
         let range = item.offset as usize..(item.offset + item.length) as usize;
-        let data = fake_state.needles.get(&(item.volume, item.cookie)).unwrap().slice(range);
+        let data = fake_state.needles.get(&(item.volume, item.cookie)).ok_or_else(|| to_status(absent()))?;
+        let data = data.slice(range);
         let parts: Vec<Result<_, Status>> = data
             .chunks(MIB)
             .map(|p| Ok(v1::ReadPart { data: data.slice_ref(p), ..Default::default() }))
@@ -438,34 +445,25 @@ impl Volume for FakeServices {
     async fn replicate_batch(
         &self,
         _: Request<v1::ReplicateBatchRequest>,
-    ) -> Result<Response<v1::ReplicateBatchReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    ) -> RpcResult<v1::ReplicateBatchReply> {
+        unimplemented_call()
     }
 
-    async fn replicate(
-        &self,
-        _: Request<Streaming<v1::AppendPart>>,
-    ) -> Result<Response<v1::ReplicateReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn replicate(&self, _: Request<Streaming<v1::AppendPart>>) -> RpcResult<v1::ReplicateReply> {
+        unimplemented_call()
     }
 
-    async fn list_needles(
-        &self,
-        _: Request<v1::ListNeedlesRequest>,
-    ) -> Result<Response<v1::ListNeedlesReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn list_needles(&self, _: Request<v1::ListNeedlesRequest>) -> RpcResult<v1::ListNeedlesReply> {
+        unimplemented_call()
     }
 
     /// Runs a maintenance task.
-    async fn chore(&self, _: Request<v1::ChoreRequest>) -> Result<Response<v1::ChoreReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn chore(&self, _: Request<v1::ChoreRequest>) -> RpcResult<v1::ChoreReply> {
+        unimplemented_call()
     }
 
-    async fn delete_batch(
-        &self,
-        _: Request<v1::DeleteBatchRequest>,
-    ) -> Result<Response<v1::DeleteBatchReply>, Status> {
-        Err(Status::unimplemented("not implemented by the fake"))
+    async fn delete_batch(&self, _: Request<v1::DeleteBatchRequest>) -> RpcResult<v1::DeleteBatchReply> {
+        unimplemented_call()
     }
 }
 

@@ -39,7 +39,7 @@ impl TestServer {
     }
 
     /// Sends a request and returns everything received until the connection closes.
-    async fn request(&self, head: &str, body: &[u8]) -> String {
+    pub(super) async fn request(&self, head: &str, body: &[u8]) -> String {
         let head = format!("{head}\r\nConnection: close\r\n\r\n");
         let mut stream = self.open(&[head.as_bytes(), body].concat()).await;
         read_until_closed(&mut stream).await

@@ -143,7 +143,7 @@ async fn staged_content_is_read_without_another_call() {
     let app = app(&services);
     let bytes: Bytes = (0..4000).flat_map(|n: u32| (n / 9).to_be_bytes()).take(8000).collect();
     let compressed = Encoder::default().encode(&bytes).unwrap();
-    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
+    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
     for (codec, data) in [(Codec::PLAIN, bytes.clone()), (Codec::ZSTD, compressed.into())] {
         for (start, end) in [(0, 8000), (100, 250), (7999, 8000)] {
             let located = located(&bytes, codec, StagedData::new(data.clone()));

@@ -223,7 +223,8 @@ impl Issuers {
         let issuer = issuer.ok_or_else(|| unauthenticated("its issuer is not configured"))?;
         // Do the cheap checks first, so that an expired token never triggers a fetch.
         let expires_ms = jwt.expires_ms(&issuer.audiences, self.clock.wall_ms()).map_err(unauthenticated)?;
-        if !jwt.is_signed_by(issuer.find_key(&jwt.key, &self.wait_permits).await?.as_ref()) {
+        // Boxed, so that it does not enlarge the future of every request.
+        if !jwt.is_signed_by(Box::pin(issuer.find_key(&jwt.key, &self.wait_permits)).await?.as_ref()) {
             return Err(unauthenticated("its signature does not match"));
         }
         let identity = Identity { issuer: jwt.claims.iss, subject: jwt.claims.sub };

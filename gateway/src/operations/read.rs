@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRange, ResolveItem, Resolved};
+use hay_client::filer::{ChunkRange, HintUse, ResolveItem, Resolved};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{KIB, REFS_PER_ROW_MAX};
 use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
@@ -47,12 +47,14 @@ pub(crate) struct ChunkPage {
     offset: u64,
     suffix: Option<u64>,
     limit: u32,
+    hints: HintUse,
 }
 
 impl ChunkPage {
     /// A full page, starting with the chunk that contains byte `offset`.
     pub(crate) fn at(offset: u64) -> Self {
-        Self { offset, suffix: None, limit: u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX) }
+        let limit = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
+        Self { offset, suffix: None, limit, hints: HintUse::Ignore }
     }
 
     /// A full page, starting `bytes` before the end of the file.
@@ -64,6 +66,11 @@ impl ChunkPage {
     pub(crate) fn limit(self, limit: u32) -> Self {
         Self { limit, ..self }
     }
+
+    /// With [`HintUse::Accept`], the caller must start again if [`read_range`] fails with `copy_gone`.
+    pub(crate) fn hints(self, hints: HintUse) -> Self {
+        Self { hints, ..self }
+    }
 }
 
 /// An entry with the requested chunks.
@@ -74,6 +81,8 @@ pub(crate) struct FoundEntry {
     /// The path and caller for further filer calls. They differ from the lookup's if a link was followed.
     pub(crate) path: String,
     pub(crate) caller: Authenticated,
+    /// Whether the location of the only chunk may come from a hint.
+    pub(crate) is_hinted: bool,
 }
 
 /// The bytes of a range.
@@ -88,7 +97,7 @@ pub(crate) enum FileData {
 
 impl From<ChunkPage> for ChunkRange {
     fn from(page: ChunkPage) -> Self {
-        Self { offset: page.offset, suffix: page.suffix, count: page.limit, ..Self::default() }
+        Self { offset: page.offset, suffix: page.suffix, count: page.limit, hints: page.hints }
     }
 }
 
@@ -104,7 +113,8 @@ pub(crate) async fn look_up(
 ) -> Result<Option<FoundEntry>, Failure> {
     let Lookup { path, caller, tenant } = lookup;
     if path.is_empty() {
-        app.whoami(&caller).await?;
+        // Rare paths are boxed, because a future is as large as its largest state and gets moved.
+        Box::pin(app.whoami(&caller)).await?;
         return Ok(None);
     }
     let tenant = Some(tenant).filter(|name| !name.is_empty());
@@ -124,7 +134,8 @@ pub(crate) async fn look_up(
         Some(link) => (link.path.clone(), caller.in_tree(link.tenant)),
         None => (path, caller),
     };
-    Ok(Some(FoundEntry { entry, chunks, path, caller }))
+    let is_hinted = page.hints == HintUse::Accept && entry.manifest.is_none();
+    Ok(Some(FoundEntry { entry, chunks, path, caller, is_hinted }))
 }
 
 /// Opens a non-empty byte range of a file.
@@ -136,13 +147,13 @@ pub(crate) async fn read_range(
     file: FoundEntry,
     Range { start, end }: Range<u64>,
 ) -> Result<FileData, Failure> {
-    let FoundEntry { entry, mut chunks, path, caller } = file;
+    let FoundEntry { entry, mut chunks, path, caller, is_hinted } = file;
     let length = end - start;
-    let source = FileRef { path, content_hash: entry.content_hash, manifest: entry.manifest };
+    let source = FileRef { path, content_hash: entry.content_hash, manifest: entry.manifest, is_hinted };
     // The lookup's page may start before or after this range.
     chunks.retain(|chunk| end_of(chunk) > start);
     if chunks.first().is_none_or(|chunk| chunk.offset > start) {
-        chunks = fetch_chunks(app, &caller, &source, start).await?;
+        chunks = Box::pin(fetch_chunks(app, &caller, &source, start)).await?;
     }
     app.meters.sent_bytes.increment(length);
     let mut plan = Plan::new(start, end, chunks);
@@ -151,7 +162,7 @@ pub(crate) async fn read_range(
         return read_buffered(app, &caller, &source, &mut plan, length).await.map(FileData::Buffered);
     }
     let download = Download { app: Arc::clone(app), caller, source, plan };
-    Ok(FileData::Streamed { length, stream: download.start().await? })
+    Ok(FileData::Streamed { length, stream: Box::pin(download.start()).await? })
 }
 
 /// Fetches the chunks from `start` on, and checks that the file has not been replaced.

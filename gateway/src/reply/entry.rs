@@ -32,6 +32,9 @@ const SENT_ETAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-et
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
 
+/// The number of headers in a range response for a file without user metadata.
+const FILE_HEADERS: usize = 12;
+
 /// Formats a link's destination as a path of the file routes.
 fn link_path(link: &LinkTarget) -> String {
     // A shared namespace is named by its mount path instead of a tenant name.
@@ -57,6 +60,8 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
 
 /// Adds the headers of every response to a file read, including 304.
 pub(crate) fn file_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
+    // Growing the map step by step would cost as much as filling it.
+    headers.reserve(FILE_HEADERS);
     validators(entry.content_hash, entry.modified_ms, headers);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     // A browser may keep the bytes, but must revalidate before each use, so that access is checked every

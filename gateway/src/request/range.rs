@@ -49,6 +49,10 @@ impl RangeRequest {
         self.0.is_empty()
     }
 
+    pub(crate) fn has_several(&self) -> bool {
+        self.0.len() > 1
+    }
+
     /// The first requested range.
     pub(crate) fn first(&self) -> Option<Span> {
         self.0.first().copied()

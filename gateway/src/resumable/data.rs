@@ -58,7 +58,7 @@ pub(super) async fn add_to_upload(
 
 /// Returns an upload's data as a download source.
 pub(crate) fn source_of(upload: &Upload) -> FileRef {
-    FileRef { path: String::new(), content_hash: None, manifest: Some(manifest_of(upload)) }
+    FileRef { path: String::new(), content_hash: None, manifest: Some(manifest_of(upload)), is_hinted: false }
 }
 
 /// Returns a reader for one whole chunk of an upload.

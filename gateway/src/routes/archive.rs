@@ -146,7 +146,8 @@ impl ArchiveSource {
         let body = match entry.size {
             0 => ReplyBody::empty(),
             size => {
-                let file = FoundEntry { entry: entry.clone(), chunks, path, caller: self.caller };
+                let file =
+                    FoundEntry { entry: entry.clone(), chunks, path, caller: self.caller, is_hinted: false };
                 read_range(&self.app, file, 0..size).await?.into()
             }
         };

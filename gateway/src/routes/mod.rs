@@ -45,8 +45,8 @@ mod write_reply;
 
 use std::sync::{Arc, LazyLock};
 
+use http::Request;
 use http::request::Parts;
-use http::{Method, Request};
 use hyper::body::Incoming;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -54,7 +54,6 @@ use crate::app::{App, FairLimits};
 use crate::auth::Authenticated;
 use crate::fair_share::SharePermit;
 use crate::grpc;
-use crate::meters::RouteLabel;
 use crate::reply::{HttpError, Reply};
 use crate::request::IsUpload;
 use crate::request::envelope;
@@ -110,29 +109,24 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     ])
 });
 
-/// Returns the metrics label of a request, or `None` if its path matches no route.
-pub(crate) fn label(method: &Method, path: &str) -> Option<RouteLabel> {
-    let found = TABLE.find(path)?;
-    Some(found.route.operation(method).map_or(RouteLabel::Refused, |operation| operation.label))
-}
-
 /// Handles any request. The first error determines the response. `permit` is the request's concurrency
 /// permit, held for as long as its body is in use.
 pub(crate) async fn answer(
     app: &Arc<App>,
     in_flight: &InFlight,
     permit: Option<Arc<OwnedSemaphorePermit>>,
+    found: Option<RouteMatch<'static, '_>>,
     request: Request<Incoming>,
 ) -> Reply {
+    // Rare paths are boxed, because a future is as large as its largest state and gets moved.
     if grpc::is_call(&request) {
-        return grpc::answer(app, request).await;
+        return Box::pin(grpc::answer(app, request)).await;
     }
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
-    // These clones are cheap, because the URI shares its bytes.
-    let (method, uri) = (head.method.clone(), head.uri.clone());
+    let method = head.method.clone();
     let mut request = HttpRequest { head, body };
-    let result = match TABLE.find(uri.path()) {
+    let result = match found {
         Some(found) if found.route.is_public(app.config.metrics_open) => {
             let HttpRequest { head, body } = request;
             // Dropping the body returns it to `unread_body`, which then drains what the client still sends.
@@ -199,7 +193,7 @@ pub(crate) async fn dispatch_authenticated(
                     handler(Call { app, caller, params, request }).await
                 }
                 Ok(Some(Handler::Public(handler))) => {
-                    app.administrator(&caller).await?;
+                    Box::pin(app.administrator(&caller)).await?;
                     handler(app, &request.head.headers).await
                 }
                 Ok(None) => Err(HttpError::new(ErrorCode::Internal, "this operation has no handler")),
@@ -214,7 +208,7 @@ pub(crate) async fn dispatch_authenticated(
     };
     // A caller with an invalid token gets only 401, and learns neither what exists nor what is wrong with the
     // request.
-    match app.whoami(&caller).await {
+    match Box::pin(app.whoami(&caller)).await {
         Ok(_) => Err(error),
         Err(failure) => Err(error.replaced_by(failure)),
     }

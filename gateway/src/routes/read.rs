@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use hay_client::filer::HintUse;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
@@ -83,6 +84,25 @@ pub(super) async fn read(
     raw_path: &str,
     request: &HttpRequest,
 ) -> Result<Reply, HttpError> {
+    let mut hints = HintUse::Accept;
+    loop {
+        match read_once(app, caller, raw_path, request, hints).await {
+            // The hint was stale and the file has changed, so the response describes its new state.
+            Err(error) if error.code() == ErrorCode::CopyGone && hints == HintUse::Accept => {
+                hints = HintUse::Ignore;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn read_once(
+    app: &Arc<App>,
+    caller: Authenticated,
+    raw_path: &str,
+    request: &HttpRequest,
+    hints: HintUse,
+) -> Result<Reply, HttpError> {
     let lookup = parse_lookup(app, caller, raw_path).await?;
     let headers = &request.head.headers;
     let conditions = Conditions::parse(headers)?;
@@ -94,6 +114,8 @@ pub(super) async fn read(
         Some(Span::From(first, _)) => ChunkPage::at(first),
         Some(Span::Suffix(count)) => ChunkPage::suffix(count),
     };
+    // Later parts of a multipart response are read after the status has been sent, too late to start again.
+    let page = if range.has_several() { page } else { page.hints(hints) };
     let Some(file) = look_up(app, lookup, page).await? else {
         return directory_reply(request.is_head(), &conditions);
     };
@@ -123,7 +145,7 @@ pub(super) async fn read(
     let (status, part) = match selection {
         Selection::Whole => (StatusCode::OK, 0..entry.size),
         Selection::Part(part) => (StatusCode::PARTIAL_CONTENT, part),
-        Selection::Parts(parts) => return Ok(multipart_reply(app, file, parts).await?),
+        Selection::Parts(parts) => return Ok(Box::pin(multipart_reply(app, file, parts)).await?),
         Selection::Unsatisfiable => return Err(HttpError::range(entry.size)),
     };
     let mut reply = Response::new(ReplyBody::empty());

@@ -334,6 +334,11 @@ impl Route {
         for_method(method).or_else(|| for_method(&Method::GET).filter(|_| *method == Method::HEAD))
     }
 
+    /// Returns the metrics label of a request with this method.
+    pub(crate) fn label(&self, method: &Method) -> RouteLabel {
+        self.operation(method).map_or(RouteLabel::Refused, |operation| operation.label)
+    }
+
     /// Whether the route is served without a token.
     pub(crate) fn is_public(&self, metrics_are_public: bool) -> bool {
         let is_public = |operation: &Operation| {

@@ -29,11 +29,13 @@ pub(super) async fn open_for_write(
 /// See [`open_for_write`].
 pub(super) async fn parse_lookup(app: &App, caller: Authenticated, raw: &str) -> Result<Lookup, Failure> {
     let path = TreePath::parse(raw)?;
-    let tenant_name = path.tenant().filter(|_| !path.is_root() && path.depth_below_mounts().is_none());
-    match tenant_name.map(str::to_owned) {
-        Some(tenant) => Ok(Lookup { path: path.into_string(), caller, tenant }),
-        None => open(app, caller, path).await.map(|(path, caller)| Lookup::new(path.into_string(), caller)),
+    if path.depth_below_mounts().is_some() || (path.is_root() && path.tenant().is_some()) {
+        // Boxed, so that these rare calls do not enlarge the future of every read.
+        let (path, caller) = Box::pin(open(app, caller, path)).await?;
+        return Ok(Lookup::new(path.into_string(), caller));
     }
+    let tenant = path.tenant().unwrap_or_default().to_owned();
+    Ok(Lookup { path: path.into_string(), caller, tenant })
 }
 
 /// Switches the caller to the tenant's tree or shared namespace that contains the path, for a read.

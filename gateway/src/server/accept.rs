@@ -55,7 +55,8 @@ pub(crate) async fn run(
                     connection_permit = limit.take(&activity) => connection_permit,
                 };
                 let (task_app, builder, tls) = (Arc::clone(&app), Arc::clone(&builder), tls.clone());
-                let shutdown = shutdown.clone();
+                // Each request polls this token, which takes its lock. A child has a lock of its own.
+                let shutdown = shutdown.child_token();
                 app.tasks.spawn(async move {
                     task_app.meters.connections.increment(1.0);
                     connection(&task_app, &builder, (stream, tls), activity, shutdown).await;
@@ -78,9 +79,8 @@ pub(crate) async fn run(
 
 fn builder(idle_timeout: Duration) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // hyper starts this timer when the previous response ends, so it is the idle timeout. `idleness` enforces
-    // the shorter limit on a connection's first request.
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(idle_timeout);
+    // `idleness` limits the wait for headers. hyper would register a new timer for each request.
+    builder.http1().header_read_timeout(None);
     // This also caps the body data that a connection buffers. hyper itself rejects more than 100 headers.
     builder.http1().max_buf_size(HTTP_HEADER_BYTES_MAX);
     builder
@@ -115,6 +115,13 @@ fn idleness(app: &App, activity: &Activity) -> Idleness {
     } else {
         Idleness::Active
     }
+}
+
+/// Returns the delay until a connection's next check, which is no later than its idle timeout.
+fn check_delay(app: &App, activity: &Activity) -> Duration {
+    let interval = STALL_CHECK_INTERVAL.min(app.config.header_timeout);
+    let left = app.config.idle_timeout.saturating_sub(activity.idle_for());
+    if left.is_zero() { interval } else { interval.min(left) }
 }
 
 async fn connection(
@@ -169,8 +176,8 @@ async fn connection(
         }
     });
     let (mut is_shutting_down, mut is_closing) = (false, false);
-    let check_interval = STALL_CHECK_INTERVAL.min(app.config.header_timeout);
     let result = loop {
+        let delay = if is_shutting_down { SHUTDOWN_CHECK_INTERVAL } else { check_delay(app, &activity) };
         tokio::select! {
             result = connection.as_mut() => break result,
             () = &mut stop, if !is_shutting_down => {
@@ -186,7 +193,7 @@ async fn connection(
                 }
                 false => break Ok(()),
             },
-            () = tokio::time::sleep(if is_shutting_down { SHUTDOWN_CHECK_INTERVAL } else { check_interval }) => {
+            () = tokio::time::sleep(delay) => {
                 let stall_timeout = if is_shutting_down { SHUTDOWN_STALL_TIMEOUT } else { HTTP_WRITE_STALL_TIMEOUT };
                 if stall_timer.stalled_for() >= stall_timeout {
                     tracing::info!("closing connection of stalled client");

@@ -2,17 +2,18 @@
 //! headers.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version};
 use hyper::body::Incoming;
 use tracing::Instrument;
 
 use super::activity::InFlight;
-use super::request_id::{REQUEST_ID, request_id};
+use super::request_id::{REQUEST_ID, id_digits, request_id};
 use crate::app::App;
 use crate::fair_share::try_acquire;
 use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
@@ -20,6 +21,8 @@ use crate::meters::RouteLabel;
 use crate::reply::{HttpError, Reply};
 use crate::request::IsUpload;
 use crate::request::unread::RequestBody;
+use crate::routes::TABLE;
+use crate::routes::table::RouteMatch;
 use crate::{grpc, routes};
 
 /// Serves one request. Never fails, because errors become responses.
@@ -32,23 +35,28 @@ pub(crate) async fn serve(
     let id = request_id(request.headers(), app.deps.random.as_ref());
     let is_head = request.method() == Method::HEAD;
     let fallback_label = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
-    let label = routes::label(request.method(), request.uri().path()).unwrap_or(fallback_label);
+    // The clone shares the URI's bytes.
+    let uri = request.uri().clone();
+    let found = TABLE.find(uri.path());
+    let label = found.map_or(fallback_label, |found| found.route.label(request.method()));
     // Health checks are always admitted, since they matter most under load.
     let always_admit = label == RouteLabel::Operations;
     let context = RequestContext::new(id);
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
     let is_upload = label == RouteLabel::Put || request.method() == Method::PUT;
-    let mut reply =
-        admit_and_route(&app, &in_flight, (always_admit, is_upload), request, context.clone(), span.clone())
-            .await;
+    let mut reply = {
+        // Pinned, so that the wrappers move a pointer instead of the whole future.
+        let reply = pin!(admit_and_route(&app, &in_flight, (always_admit, is_upload), found, request));
+        context.clone().scope(reply).instrument(span.clone()).await
+    };
     reply.body_mut().hold_connection(in_flight);
     if is_head {
         into_length_only(&mut reply);
     }
     // Without this header, a browser may reuse a response for another token.
     reply.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    if let Ok(value) = HeaderValue::try_from(id.to_string()) {
-        reply.headers_mut().insert(HeaderName::from_static(REQUEST_ID), value);
+    if let Ok(value) = HeaderValue::from_bytes(&id_digits(id)) {
+        reply.headers_mut().insert(REQUEST_ID, value);
     }
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     app.meters.record_request(label, reply.status(), elapsed, context.calls());
@@ -74,9 +82,8 @@ async fn admit_and_route(
     app: &Arc<App>,
     in_flight: &InFlight,
     (always_admit, is_upload): (bool, bool),
+    found: Option<RouteMatch<'static, '_>>,
     mut request: Request<Incoming>,
-    context: RequestContext,
-    span: tracing::Span,
 ) -> Reply {
     if let Err(refusal) = check_headers(request.headers()).and_then(|()| check_message(&request)) {
         return refusal.into_reply();
@@ -98,8 +105,7 @@ async fn admit_and_route(
             return reply;
         }
     };
-    let response = routes::answer(app, in_flight, permit.clone(), request);
-    let mut reply = context.scope(response).instrument(span).await;
+    let mut reply = routes::answer(app, in_flight, permit.clone(), found, request).await;
     // Hold the permit until the last byte has been handed to the connection.
     reply.body_mut().keep(permit);
     reply

@@ -16,7 +16,7 @@ use hay_common::tiers::Tier;
 use hay_proto::convert::WireId;
 use hay_proto::rpc::{BoxStream, to_status};
 use hay_proto::v1;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::failure;
 use crate::limits::{READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
@@ -102,36 +102,35 @@ impl VolumeServer {
             return Ok(Box::pin(self.read_cold_items(cold, &items, is_client)).await);
         }
         // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
-        let mut reply_bytes_left = 2 * RPC_MESSAGE_BYTES_MAX;
+        let mut planned_bytes_left = 2 * RPC_MESSAGE_BYTES_MAX;
+        // A message has additional space for its ids and texts.
+        let mut reply_bytes_left = RPC_MESSAGE_BYTES_MAX;
+        // A gateway sends one item, which needs no queue of concurrent reads.
+        if let [item] = items.as_slice() {
+            let planned = plan(self, item, is_client, &mut planned_bytes_left).await;
+            let _budget = self.reserve_batch(planned.as_ref().map_or(0, Planned::buffer_bytes)).await?;
+            return Ok(vec![fit_into_reply(self.read_planned(planned).await, &mut reply_bytes_left)]);
+        }
         let mut planned = Vec::with_capacity(items.len());
         for item in &items {
-            planned.push(plan(self, item, is_client, &mut reply_bytes_left).await);
+            planned.push(plan(self, item, is_client, &mut planned_bytes_left).await);
         }
-        let buffer_bytes = planned.iter().flatten().map(Planned::buffer_bytes).sum::<usize>();
-        let buffer_bytes = buffer_bytes.min(self.store.config().memory.scale(READ_BATCHES_BYTES_MAX));
-        // Acquire the whole budget at once, because batches holding partial budgets could deadlock. It is
-        // released when the reply is returned to the caller, which then owns the bytes.
-        let budget = self.batch_budget.acquire_many(buffer_bytes as u32).await;
-        let _budget = budget.map_err(|_| failure::read(ReadError::Closing))?;
+        let _budget = self.reserve_batch(planned.iter().flatten().map(Planned::buffer_bytes).sum()).await?;
         let mut results = Vec::with_capacity(planned.len());
         let mut reads =
             stream::iter(planned).map(|planned| self.read_planned(planned)).buffered(CONCURRENT_READS_MAX);
-        // A message has additional space for its ids and texts.
-        let mut reply_bytes_left = RPC_MESSAGE_BYTES_MAX;
         while let Some(read) = reads.next().await {
-            let read = read.and_then(|read| match reply_bytes_left.checked_sub(read.data.len()) {
-                Some(rest) => {
-                    reply_bytes_left = rest;
-                    Ok(read)
-                }
-                None => Err(reply_too_large()),
-            });
-            results.push(read.unwrap_or_else(|failure| v1::ReadResult {
-                failure: Some(failure.into()),
-                ..v1::ReadResult::default()
-            }));
+            results.push(fit_into_reply(read, &mut reply_bytes_left));
         }
         Ok(results)
+    }
+
+    /// Acquires a batch's whole budget at once, because batches holding partial budgets could deadlock. It is
+    /// released when the reply is returned to the caller, which then owns the bytes.
+    async fn reserve_batch(&self, buffer_bytes: usize) -> Result<SemaphorePermit<'_>, Failure> {
+        let buffer_bytes = buffer_bytes.min(self.store.config().memory.scale(READ_BATCHES_BYTES_MAX));
+        let budget = self.batch_budget.acquire_many(buffer_bytes as u32).await;
+        budget.map_err(|_| failure::read(ReadError::Closing))
     }
 
     async fn read_planned(&self, planned: Result<Planned, Failure>) -> Result<v1::ReadResult, Failure> {
@@ -351,6 +350,15 @@ pub(super) fn reply_too_large() -> Failure {
         "the reply would exceed {RPC_MESSAGE_BYTES_MAX} bytes; request less data or use the streaming Read call"
     );
     Failure::new(ErrorCode::TooLarge, text)
+}
+
+/// Returns an item's result, and subtracts its data from `reply_bytes_left`.
+fn fit_into_reply(read: Result<v1::ReadResult, Failure>, reply_bytes_left: &mut usize) -> v1::ReadResult {
+    let read = read.and_then(|read| {
+        *reply_bytes_left = reply_bytes_left.checked_sub(read.data.len()).ok_or_else(reply_too_large)?;
+        Ok(read)
+    });
+    read.unwrap_or_else(|failure| v1::ReadResult { failure: Some(failure.into()), ..Default::default() })
 }
 
 /// Locates an item using only the index, and subtracts its maximum reply size from `reply_bytes_left`.

@@ -74,9 +74,10 @@ impl FilerClient {
     /// Like `resolve`, but may name another tenant's tree. Also returns that tenant's id if it is not the
     /// caller's own.
     pub async fn resolve_item(&self, item: ResolveItem) -> Result<(Resolved, Option<TenantId>), Failure> {
-        let request = v1::ResolveBatchRequest { items: vec![item.into()] };
-        // The item's own failure may also call for a retry.
-        self.with_retries(request, |request| async move {
+        // The item's own failure may also call for a retry. Each attempt builds its own message, because
+        // cloning one allocates for every field.
+        self.with_retries(&item, |item| async move {
+            let request = v1::ResolveBatchRequest { items: vec![item.clone().into()] };
             let reply = into_reply(self.0.filer.resolve_batch(Request::new(request)).await)?;
             single_result(reply.items, "resolve_batch")?.try_into()
         })

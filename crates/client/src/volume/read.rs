@@ -72,12 +72,18 @@ impl VolumeClient {
             return Ok(Bytes::new());
         }
         let addresses = addresses.into();
-        let order = self.peers.order(&addresses, range.key);
+        match addresses.all() {
+            [only] => self.record_outcome(only, self.read_batch(only, range).await),
+            // Boxed, because a future is as large as its largest state and gets moved.
+            _ => Box::pin(self.read_hedged(&addresses, range)).await,
+        }
+    }
+
+    /// Reads from the preferred replica, and from the others if it fails or is slow.
+    async fn read_hedged(&self, addresses: &ReplicaAddresses, range: NeedleRange) -> Result<Bytes, Failure> {
+        let order = self.peers.order(addresses, range.key);
         let Some((first, others)) = order.split_first() else { return Err(no_replica(range.volume)) };
         let mut call = pin!(self.read_batch(first, range));
-        if others.is_empty() {
-            return self.record_outcome(first, call.await);
-        }
         self.hedges.record_call(range.length as usize);
         match tokio::time::timeout(READ_HEDGE_AFTER, call.as_mut()).await {
             Ok(Ok(data)) => Ok(data),
