@@ -1,11 +1,15 @@
 //! The server-side layer, which every call passes through before its handler.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
+use futures::future::{Either, select};
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
+use tokio::task::coop::unconstrained;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -136,35 +140,23 @@ impl Guard {
             .ok_or_else(|| overloaded(rpc, self.calls_max))?;
         Ok((caller, permit))
     }
+}
 
-    async fn run<Q, R, F, Fut>(
-        &self,
-        rpc: Rpc,
-        request: Request<Q>,
-        permit: CallPermit,
-        next: F,
-    ) -> Result<Response<R>, Status>
-    where
-        Q: Payload,
-        R: Payload,
-        F: FnOnce(Request<Q>) -> Fut + Send,
-        Fut: Future<Output = Result<Response<R>, Status>> + Send,
-    {
-        let limit = timeout(request.metadata(), lifetime(rpc).limit());
-        let started = self.clock.monotonic();
-        let reply = match tokio::time::timeout(limit, next(request)).await {
-            Ok(reply) => reply,
-            Err(_) => Err(deadline_exceeded(rpc)),
-        }?;
-        check_message_size(rpc, reply.get_ref().size())?;
-        let time_left = match lifetime(rpc) {
-            Lifetime::LongLived => None,
-            Lifetime::Call | Lifetime::Bulk => {
-                Some(limit.saturating_sub(self.clock.monotonic().saturating_sub(started)))
-            }
-        };
-        Ok(reply.map(|payload| payload.attach_scope(CallScope { rpc, permit, time_left })))
-    }
+/// Runs a handler for at most `limit`, and checks the size of its reply.
+async fn run<R: Payload>(
+    rpc: Rpc,
+    limit: Duration,
+    handler: impl Future<Output = Result<Response<R>, Status>>,
+) -> Result<Response<R>, Status> {
+    // The timer is created only if the handler has to wait, which a cached read does not. It is unconstrained,
+    // so that it fires even if the handler uses up the task's budget on every poll.
+    let expired = unconstrained(async { tokio::time::sleep(limit).await });
+    let reply = match select(pin!(handler), pin!(expired)).await {
+        Either::Left((reply, _)) => reply?,
+        Either::Right(_) => return Err(deadline_exceeded(rpc)),
+    };
+    check_message_size(rpc, reply.get_ref().size())?;
+    Ok(reply)
 }
 
 impl Layer for Guard {
@@ -181,30 +173,36 @@ impl Layer for Guard {
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         let started = self.clock.monotonic();
+        let limit = timeout(request.metadata(), lifetime(rpc).limit());
         let reply = match self.admit(rpc, &mut request) {
             Ok((Caller { peer, request_id }, permit)) => {
                 // The span is disabled at the default level. It would cost more than many calls do, and each
                 // log line already includes the request id.
                 let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = %peer.role, node = %peer.node);
-                let call = async {
-                    let reply = self.run(rpc, request, permit, next).await;
+                // Pinned, so that the wrappers move a pointer instead of the whole future.
+                let call = pin!(async {
+                    let reply = run(rpc, limit, next(request)).await;
                     reply.inspect_err(|status| log_failure(rpc, Some(peer), status))
-                };
-                match request_id {
+                });
+                let reply = match request_id {
                     Some(id) => RequestContext::new(id).scope(call.instrument(span)).await,
                     None => call.instrument(span).await,
-                }
+                };
+                reply.map(|reply| (reply, permit))
             }
             Err(status) => {
                 log_failure(rpc, None, &status);
                 Err(status)
             }
         };
-        self.call_metrics.record_reply(rpc, self.clock.monotonic().saturating_sub(started));
-        if let Err(status) = &reply {
-            self.call_metrics.record_failure(rpc, status);
-        }
-        reply
+        let elapsed = self.clock.monotonic().saturating_sub(started);
+        self.call_metrics.record_reply(rpc, elapsed);
+        let (reply, permit) = reply.inspect_err(|status| self.call_metrics.record_failure(rpc, status))?;
+        let time_left = match lifetime(rpc) {
+            Lifetime::LongLived => None,
+            Lifetime::Call | Lifetime::Bulk => Some(limit.saturating_sub(elapsed)),
+        };
+        Ok(reply.map(|payload| payload.attach_scope(CallScope { rpc, permit, time_left })))
     }
 }
 
