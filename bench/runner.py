@@ -5,10 +5,10 @@ import resource
 import shutil
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from . import contents, machine
+from . import contents, machine, page_cache
 from .errors import BenchError
 from .machine import progress
 from .processes import Group
@@ -38,6 +38,10 @@ class Runner:
         self.pool_file.write_bytes(self.pool)
 
     def measure(self, row: Row) -> RowResult:
+        with ExitStack() as pins:
+            return self._measure(row, pins)
+
+    def _measure(self, row: Row, pins: ExitStack) -> RowResult:
         title = row.title + (f" among {row.files:,} files" if row.files else "")
         progress(f"{row.name}: {title}")
         for side in row.sides:
@@ -51,6 +55,8 @@ class Runner:
                 store.fill(side.files, row.size_bytes)
                 store.wait_for_volumes()
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
+                if row.method == "GET":
+                    pins.enter_context(page_cache.pinned(store.group.directory))
                 store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
             version = machine.version(side.system.program, self.programs[side.system.program])

@@ -3,7 +3,6 @@
 import os
 import random
 import time
-from contextlib import suppress
 from pathlib import Path
 
 from . import contents, wrk
@@ -11,7 +10,7 @@ from .client import Endpoint
 from .errors import BenchError
 from .machine import progress
 from .processes import Group
-from .rows import KIB, MIB, Row
+from .rows import KIB, Row
 
 FILL_CONNECTIONS = 64
 FILL_BATCH_FILES = 50_000
@@ -54,7 +53,6 @@ class Store:
 
     def warm_up(self, row: Row) -> None:
         if row.method == "GET":
-            self._load_page_cache()
             settings: wrk.Settings = {"files": self.files, "size": row.size_bytes}
             wrk.run_counted(
                 self.endpoint, "get.lua", row.connections, min(self.files, WARM_UP_READS_MAX), settings
@@ -110,13 +108,3 @@ class Store:
             "stamp_interval": contents.STAMP_INTERVAL_BYTES,
         }
         return {"first": first, "size": size_bytes, "query": query, **pool}
-
-    def _load_page_cache(self) -> None:
-        buffer = bytearray(MIB)
-        for path in list(self.group.directory.rglob("*")):
-            # Compaction may delete a file meanwhile.
-            with suppress(FileNotFoundError):
-                if path.is_file():
-                    with path.open("rb", buffering=0) as file:
-                        while file.readinto(buffer):
-                            pass
