@@ -179,7 +179,7 @@ spec:
           imagePullPolicy: IfNotPresent
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           command: ["hay","filer","--operations=0.0.0.0:7100","--dir=/data","--listen=0.0.0.0:7003","--advertise=$(POD).filer:7003","--cluster-key=/cluster-key/cluster.key","--insecure-no-tls","--masters=master-0.master:7001,master-1.master:7001,master-2.master:7001","--gateway=http://gateway:8080","--peers=filer-0.filer:7003,filer-1.filer:7003,filer-2.filer:7003"]
-          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"512Mi"}}
           env:
             - {"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}
             - {"name":"HAY_CREDENTIALS","value":"/data/credentials.toml"}

@@ -83,7 +83,7 @@ pub const CACHE_SIZE_MB_DEFAULT_MAX: usize = 16 * 1_024;
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
 /// A lookup that misses the block cache and takes longer than this has probably waited for the disk.
-pub const FAST_MISS_DURATION_MAX: Duration = Duration::from_micros(250);
+pub const FAST_MISS_DURATION_MAX: Duration = Duration::from_micros(100);
 /// Consecutive fast misses of the block cache after which async threads read missing blocks themselves.
 pub const FAST_MISSES_MIN: u32 = 32;
 /// Misses of the block cache that one query may read on an async thread.
@@ -110,13 +110,19 @@ pub const MEMTABLE_BYTES: usize = 10 * MIB;
 pub const MEMTABLES_MAX: i32 = 3;
 /// Tenants that get their own column family in the per-tenant layout. Further tenants share the default one.
 pub const TENANT_FAMILIES_MAX: usize = 256;
-/// Initial size of the writer's key filter, enough for about 170,000 files.
+/// Minimum size of the writer's key filter, enough for about 170,000 files.
 pub const KEY_FILTER_BYTES_MIN: usize = MIB;
-/// Ratio of the block cache's size to the maximum size of the key filter.
+/// Ratio of `--cache-size-mb` to the maximum size of the key filter.
 pub const CACHE_BYTES_PER_KEY_FILTER_BYTE: usize = 16;
 /// Stored rows that are added to an incomplete key filter after each batch of commands.
 pub const KEY_FILTER_SCAN_ROWS: usize = 512;
-/// Maximum number of entries in each of the filer's in-memory row caches.
+/// The part of `--cache-size-mb` that only the block cache gets. The entry cache gets half of the rest.
+pub const BLOCK_CACHE_ONLY_BYTES: usize = 64 * MIB;
+/// Maximum size of one shard of the entry cache. About 10,000 rows move when its table is resized.
+pub const ENTRY_CACHE_SHARD_BYTES: usize = 2 * MIB;
+/// Maximum size of the key and value of a row in the entry cache.
+pub const CACHED_ENTRY_BYTES_MAX: usize = KIB;
+/// Maximum number of entries in each of the filer's other in-memory row caches.
 pub const HOT_ROWS_MAX: usize = 16 * 1_024;
 /// Maximum number of one subject's permission tuples that are cached together as a range.
 pub const CACHED_RANGE_TUPLES_MAX: usize = 32;
@@ -128,8 +134,8 @@ pub const IMPORT_STEP_ITEMS_MAX: u32 = 250;
 
 // ---- filer, on PostgreSQL ----
 
-/// Size of a filer's connection pool.
-pub const POSTGRES_CONNECTIONS_MAX: usize = POSTGRES_READS_MAX + POSTGRES_WRITES_MAX + 2;
+/// Size of a filer's connection pool. Exclusive commands, the lease and the change poll have one each.
+pub const POSTGRES_CONNECTIONS_MAX: usize = POSTGRES_READS_MAX + POSTGRES_WRITES_MAX + 3;
 /// Concurrent read queries per filer. Further ones wait.
 pub const POSTGRES_READS_MAX: usize = 10;
 /// Lookups by key that are queued for a statement or being read. Further ones wait.
@@ -138,12 +144,14 @@ pub const POSTGRES_LOOKUPS_MAX: usize = 1_024;
 pub const POSTGRES_LOOKUP_BATCH_MAX: usize = 32;
 /// Concurrent statements of lookups per filer. Each counts as a read query.
 pub const POSTGRES_LOOKUP_WORKERS_MAX: usize = 6;
+/// Time for which lookups wait behind a slow statement before they are sent on another connection.
+pub const POSTGRES_LOOKUP_STALL: Duration = Duration::from_millis(5);
 /// Statements after which a lookup that still lacks a row gets a transaction of its own.
 pub const POSTGRES_LOOKUP_ROUNDS_MAX: u32 = 4;
 /// Prepared statements that an idle connection keeps. Each combination of tables needs its own.
 pub const POSTGRES_PREPARED_MAX: usize = 256;
-/// Concurrent write transactions per filer. Further ones wait.
-pub const POSTGRES_WRITES_MAX: usize = 8;
+/// Concurrent write transactions per filer, besides that of an exclusive command. Further ones wait.
+pub const POSTGRES_WRITES_MAX: usize = 7;
 /// Commands per transaction. Larger transactions are more likely to be aborted by false serialization
 /// conflicts.
 pub const POSTGRES_COMMANDS_MAX: usize = 16;

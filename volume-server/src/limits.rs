@@ -17,10 +17,12 @@ pub const ZERO_AHEAD_BYTES_INITIAL: u64 = 4 * MIB as u64;
 pub const APPEND_BATCH_BYTES_MAX: usize = 16 * MIB;
 /// A synced batch of large needles bypasses the page cache from this size on.
 pub const DIRECT_BATCH_BYTES_MIN: u64 = MIB as u64;
-/// The buffer of an appender's direct writes: 2 MiB for each write, and slack for aligning it.
-pub const DIRECT_BUFFER_BYTES: usize = 2 * MIB + 4 * KIB;
-/// The number of those buffers that a server keeps for reuse.
-pub const DIRECT_BUFFERS_POOLED: usize = 4;
+/// Bytes of a batch that one buffer for direct writes holds.
+pub const DIRECT_BUFFER_BYTES: usize = 256 * KIB;
+/// Extra bytes of such a buffer, for aligning it in memory.
+pub const DIRECT_BUFFER_SLACK_BYTES: usize = 4 * KIB;
+/// The number of those buffers in a store: enough for four chunks of 4 MiB with their headers.
+pub const DIRECT_BUFFERS_MAX: usize = 68;
 /// Maximum bytes of appends queued for one volume.
 pub const APPENDS_WAITING_BYTES_MAX: usize = 64 * MIB;
 /// Bytes written by one step of zeroing. A concurrent append's sync waits for at most this much.

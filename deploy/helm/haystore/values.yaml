@@ -83,8 +83,9 @@ filer:
     # Flags for `hay filer find-backup` and for `hay filer restore`.
     findArgs: []
     restoreArgs: []
-  # The metadata cache takes 64 MiB, plus an eighth of the memory limit beyond 1Gi.
-  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  # The metadata cache takes 64 MiB, plus an eighth of the memory limit beyond 1Gi, or of the node's memory if
+  # there is no limit. With its write buffers that is up to 276 MiB here. Raise the request with the limit.
+  resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 2Gi}}
   extraArgs: []
   extraEnv: []
   extraVolumes: []
@@ -118,7 +119,8 @@ gateway:
 server:
   storage: {size: 100Gi, className: ""}
   maintenance: false
-  resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 2Gi}}
+  # The metadata cache follows the memory limit, as for `filer`.
+  resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 2Gi}}
   extraArgs: []
   extraEnv: []
   extraVolumes: []

@@ -27,6 +27,7 @@ pub(super) struct SnapshotRows<'d> {
     inline_reads: Option<&'d InlineReads>,
     /// Lookups that have missed the block cache in [`ReadMode::Memory`].
     misses: Cell<u32>,
+    fills_entry_cache: bool,
 }
 
 impl<'d> SnapshotRows<'d> {
@@ -41,7 +42,19 @@ impl<'d> SnapshotRows<'d> {
     }
 
     fn over(view: &'d View<'d>, engine_view: EngineView<'d>) -> Self {
-        Self { view, engine_view, damage: OnceCell::new(), inline_reads: None, misses: Cell::new(0) }
+        Self {
+            view,
+            engine_view,
+            damage: OnceCell::new(),
+            inline_reads: None,
+            misses: Cell::new(0),
+            fills_entry_cache: true,
+        }
+    }
+
+    /// Sets whether the entries that this view reads from the engine are cached.
+    pub fn filling_entry_cache(self, fills_entry_cache: bool) -> Self {
+        Self { fills_entry_cache, ..self }
     }
 
     /// Reports the misses of the block cache to `inline_reads`. In [`ReadMode::Memory`], a lookup then reads
@@ -92,6 +105,19 @@ impl SnapshotRows<'_> {
         }
     }
 
+    /// Reads a row that the `ReadCache` does not hold. The entry cache ignores all but the entries of files.
+    fn entry_or_stored(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
+        let View { entries, write_count, .. } = self.view;
+        if let Some(value) = entries.get(*write_count, key) {
+            return Ok(Some(value));
+        }
+        let value = self.stored(key)?;
+        if let Some(value) = value.as_ref().filter(|_| self.fills_entry_cache) {
+            entries.insert(*write_count, key, value);
+        }
+        Ok(value)
+    }
+
     /// Reads a permission tuple or a row keyed by tenant name. Absence is cached too, because most tuple
     /// lookups find nothing.
     fn tuple(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
@@ -123,7 +149,7 @@ impl Rows for SnapshotRows<'_> {
             return self.tuple(key);
         }
         if !keys::is_cached_for_readers(key) {
-            return self.stored(key);
+            return self.entry_or_stored(key);
         }
         let View { cache, cache_token, .. } = self.view;
         if let Some(value) = cache.get(*cache_token, key) {
@@ -235,7 +261,11 @@ impl HotRows {
     /// Does one step of the key filter's work. Every written row must have been passed to
     /// [`HotRows::changed`].
     pub fn maintain_key_filter(&self, db: &Database) {
-        self.key_filter.borrow_mut().maintain(|range, visit| match db.latest() {
+        let estimate = || match db.latest() {
+            EngineView::RocksDb(rows) => rows.estimated_rows(),
+            _ => 0,
+        };
+        self.key_filter.borrow_mut().maintain(estimate, |range, visit| match db.latest() {
             EngineView::RocksDb(rows) => rows.walk_uncached(range, visit),
             rows => rows.walk(range, Order::Forward, visit),
         });

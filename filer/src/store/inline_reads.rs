@@ -2,7 +2,7 @@
 //!
 //! A read from the page cache costs a fraction of a hand-off to a blocking thread, but RocksDB cannot limit a
 //! read to the page cache. Recent misses serve as the evidence: they are read inline only after many in a row
-//! were fast. A cold disk therefore never delays an async thread, and a partly cold one does so rarely.
+//! were fast. The read that ends such a run still blocks its async thread until the disk answers.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

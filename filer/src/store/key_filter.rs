@@ -22,16 +22,18 @@ const LAST_FAMILY: Family = Family::Copy;
 const KEYS_PER_WORD: usize = 4;
 /// The factor by which a full filter grows.
 const GROWTH: usize = 4;
+/// A new filter has space for this many times the stored rows.
+const HEADROOM: usize = 2;
 
 /// The default filter is disabled.
 #[derive(Default)]
 pub(super) struct KeyFilter {
-    /// Empty while the filter is disabled.
+    /// Empty until the scan begins, and while the filter is disabled.
     words: Vec<u64>,
     words_max: usize,
     /// The number of added keys that set a bit. Deleted keys still count.
     keys: usize,
-    /// The keys that remain to be scanned, or `None` once the scan is complete.
+    /// The keys that remain to be scanned, or `None` if the scan is complete or the filter is disabled.
     unscanned: Option<Range<Key>>,
     hasher: DefaultHashBuilder,
 }
@@ -49,13 +51,18 @@ impl KeyFilter {
 
     /// Forgets everything, after rows were written without the filter's knowledge.
     pub fn clear(&mut self) {
-        self.restart(KEY_FILTER_BYTES_MIN / size_of::<u64>());
+        (self.words, self.keys) = (Vec::new(), 0);
+        self.unscanned =
+            (self.words_max > 0).then(|| keys::all(FIRST_FAMILY).start..keys::all(LAST_FAMILY).end);
     }
 
     fn restart(&mut self, words: usize) {
-        self.words = vec![0; words.min(self.words_max)];
-        self.keys = 0;
-        self.unscanned = Some(keys::all(FIRST_FAMILY).start..keys::all(LAST_FAMILY).end);
+        self.clear();
+        self.words = vec![0; words.max(KEY_FILTER_BYTES_MIN / size_of::<u64>()).min(self.words_max)];
+    }
+
+    fn disable(&mut self) {
+        (self.words, self.keys, self.unscanned) = (Vec::new(), 0, None);
     }
 
     /// Returns the index of a key's word, and its bits.
@@ -86,15 +93,28 @@ impl KeyFilter {
         }
     }
 
-    /// Replaces a full filter, or continues the scan. `walk` visits the latest rows of a range in key order.
-    pub fn maintain(&mut self, walk: impl FnOnce(&Range<Key>, &mut Visit<'_>) -> Result<(), RowsError>) {
-        let words = self.words.len();
-        if self.keys > words * KEYS_PER_WORD {
-            // If the largest filter fills during its scan, the stored keys alone are too many.
-            let is_outgrown = words == self.words_max && self.unscanned.is_some();
-            self.restart(if is_outgrown { 0 } else { words * GROWTH });
+    /// Replaces a full filter, or continues the scan. `estimate` returns the approximate number of stored rows
+    /// of all families, or 0. `walk` visits the latest rows of a range in key order.
+    pub fn maintain(
+        &mut self,
+        estimate: impl FnOnce() -> usize,
+        walk: impl FnOnce(&Range<Key>, &mut Visit<'_>) -> Result<(), RowsError>,
+    ) {
+        let (words, is_scanning) = (self.words.len(), self.unscanned.is_some());
+        let is_full = self.keys > words * KEYS_PER_WORD;
+        if words == 0 && is_scanning {
+            self.restart(estimate() / KEYS_PER_WORD * HEADROOM);
+        } else if is_full && words == self.words_max && is_scanning {
+            // The stored keys alone are too many. The estimate cannot show this, because it counts other rows.
+            tracing::info!(
+                size_bytes = words * size_of::<u64>(),
+                "too many files for the key filter; it is disabled, and a larger --cache-size-mb would speed up writes"
+            );
+            self.disable();
+        } else if is_full {
+            self.restart(words * GROWTH);
         }
-        let Some(range) = self.unscanned.clone().filter(|_| !self.words.is_empty()) else { return };
+        let Some(range) = self.unscanned.clone() else { return };
         let (mut rows, mut next) = (0, None);
         let walked = walk(&range, &mut |key, _| {
             if rows == KEY_FILTER_SCAN_ROWS {
@@ -111,7 +131,7 @@ impl KeyFilter {
             Err(error) => {
                 let source = std::error::Error::source(&error).map(tracing::field::display);
                 tracing::warn!(%error, source, "cannot scan the metadata; the key filter is disabled");
-                self.restart(0);
+                self.disable();
             }
         }
     }
@@ -130,7 +150,7 @@ mod tests {
     }
 
     fn maintain(filter: &mut KeyFilter, rows: &MemoryRows) {
-        filter.maintain(|range, visit| rows.walk(range, Order::Forward, visit));
+        filter.maintain(|| rows.len(), |range, visit| rows.walk(range, Order::Forward, visit));
     }
 
     /// Adds and deletes rows while the filter scans, fills and starts again.
@@ -157,8 +177,23 @@ mod tests {
     }
 
     #[test]
+    fn first_size_follows_the_estimate() {
+        let mut filter = KeyFilter::new(8 << 20);
+        for (rows, bytes) in [(0, KEY_FILTER_BYTES_MIN), (1 << 20, 4 << 20), (usize::MAX, 8 << 20)] {
+            filter.clear();
+            assert!(!filter.is_absent(&key(1)));
+            filter.maintain(|| rows, |_, _| Ok(()));
+            assert!(
+                size_of_val(filter.words.as_slice()) == bytes && filter.is_absent(&key(1)),
+                "{rows} rows"
+            );
+        }
+    }
+
+    #[test]
     fn full_filter_grows() {
         let (mut filter, rows) = (KeyFilter::new(2 * KEY_FILTER_BYTES_MIN), MemoryRows::new());
+        maintain(&mut filter, &rows);
         let words = filter.words.len();
         filter.keys = words * KEYS_PER_WORD + 1;
         maintain(&mut filter, &rows);
@@ -169,7 +204,7 @@ mod tests {
     fn too_many_rows_or_a_failed_scan_disable_the_filter() {
         let rows: MemoryRows = (0..5_000).map(|n| (key(n), vec![1])).collect();
         let (mut outgrown, mut failed) = (KeyFilter::new(1_024), KeyFilter::new(1 << 20));
-        failed.maintain(|_, _| Err(RowsError::Engine("unreadable".into())));
+        failed.maintain(|| 0, |_, _| Err(RowsError::Engine("unreadable".into())));
         for filter in [&mut outgrown, &mut failed] {
             (0..10).for_each(|_| maintain(filter, &rows));
             assert!(filter.words.is_empty() && (5_000..5_100).all(|n| !filter.is_absent(&key(n))));

@@ -182,7 +182,7 @@ impl StateMachine for Machine {
         drop(base);
         // Invalidate before any reply is sent, so that a request after a revocation sees it.
         let is_invalidated = self.shared.cache.invalidate(changes.keys());
-        if let Err(error) = db.write(&changes) {
+        if let Err(error) = self.shared.entries.write_through(&changes, || db.write(&changes)) {
             // The write may or may not have happened, so no cached row can be trusted.
             self.hot.clear();
             return Err(engine_error(error));
@@ -289,7 +289,7 @@ impl Machine {
     fn replace_database(&self, db: Database, number: u64) -> Arc<Database> {
         let shared = &self.shared;
         shared.cache.invalidate_all();
-        let old = std::mem::replace(&mut *shared.db.write(), Arc::new(db));
+        let old = shared.entries.clear_for(|| std::mem::replace(&mut *shared.db.write(), Arc::new(db)));
         shared.cache.enable();
         shared.watches.wake_all();
         *shared.number.lock() = number;
@@ -304,7 +304,7 @@ impl Machine {
     /// After an engine error, some of the rows may have been loaded.
     pub fn load(&self, parts: Vec<SortedRows>) -> Result<(), StateError> {
         self.hot.clear();
-        bulk_load(&self.shared.db(), parts).map_err(engine_error)
+        self.shared.entries.clear_for(|| bulk_load(&self.shared.db(), parts)).map_err(engine_error)
     }
 
     /// Copies the snapshot in `dir` to `target`, converting it to this machine's engine if necessary, and

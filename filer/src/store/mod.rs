@@ -6,6 +6,7 @@ mod backup;
 mod cached_rows;
 mod convert;
 mod engine;
+mod entry_cache;
 mod error;
 mod format;
 mod inline_reads;

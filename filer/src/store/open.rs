@@ -10,6 +10,7 @@ use hay_namespace::schema::values::{FORMAT_VERSION, FormatRow, Row};
 use parking_lot::{Mutex, RwLock};
 
 use super::engine::{BlockCache, Changes, Database, EngineError, PathIndexMode, Tail, Unopened, check_files};
+use super::entry_cache::EntryCache;
 use super::error::OpenStoreError;
 use super::format::check_format;
 use super::layout::{Layout, LayoutError};
@@ -106,7 +107,8 @@ pub(crate) fn open_local(
         false => None,
     };
     check_mode(dir, mode, disk.as_ref())?;
-    let blocks = BlockCache::new(cache_bytes);
+    let entry_cache_bytes = EntryCache::share_of(cache_bytes, mode);
+    let blocks = BlockCache::with_reserve(cache_bytes, entry_cache_bytes);
     let (number, (db, damage)) = match layout.current(disk.as_ref()) {
         Ok(Some((number, _))) => (number, open_current(&layout, disk.as_ref(), number, mode, &blocks)?),
         Ok(None) => {
@@ -127,6 +129,7 @@ pub(crate) fn open_local(
     let shared = Arc::new(Shared {
         db: RwLock::new(Arc::new(db)),
         cache: ReadCache::default(),
+        entries: EntryCache::new(entry_cache_bytes),
         watches: RowWatches::default(),
         number: Mutex::new(number),
         damage: Mutex::new(damage),

@@ -53,9 +53,11 @@ impl Reader {
         Self { group: Some(group), ..self }
     }
 
-    /// Lets async threads read blocks from the page cache. `clock` times the reads.
+    /// Lets async threads read blocks from the page cache. `clock` times the reads. Has no effect if the
+    /// runtime has only one worker, where a stalled read would stop Raft's heartbeats and every call.
     pub(crate) fn with_inline_reads(self, clock: SharedClock) -> Self {
-        Self { inline_reads: Some(Arc::new(InlineReads::new(clock))), ..self }
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        Self { inline_reads: (workers > 1).then(|| Arc::new(InlineReads::new(clock))), ..self }
     }
 
     /// Returns true if corruption has been found in the current database.
@@ -121,7 +123,9 @@ impl Reader {
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let view = shared.view();
-            let rows = SnapshotRows::new(&view, ReadMode::Disk).with_inline_reads(inline_reads.as_deref());
+            let rows = SnapshotRows::new(&view, ReadMode::Disk)
+                .with_inline_reads(inline_reads.as_deref())
+                .filling_entry_cache(effort != Effort::Large);
             (query(&rows), rows.into_damage())
         });
         match work.await {

@@ -6,6 +6,7 @@ use hay_common::disk::SharedDisk;
 use parking_lot::{Mutex, RwLock};
 
 use super::engine::{BlockCache, Database, PathIndexMode};
+use super::entry_cache::{EntryCache, WriteCount};
 use super::layout::Layout;
 use super::read_cache::{CacheToken, ReadCache};
 use crate::row_watch::RowWatches;
@@ -14,6 +15,7 @@ use crate::row_watch::RowWatches;
 pub(super) struct Shared {
     pub db: RwLock<Arc<Database>>,
     pub cache: ReadCache,
+    pub entries: EntryCache,
     pub watches: RowWatches,
     /// The N of the current database's directory, `state-N`.
     pub number: Mutex<u64>,
@@ -34,7 +36,8 @@ impl Shared {
     pub fn view(&self) -> View<'_> {
         // Take the token first: cached rows are valid only for snapshots that are not older than the token.
         let cache_token = self.cache.cache_token();
-        View { cache: &self.cache, cache_token, db: self.db() }
+        let write_count = self.entries.write_count();
+        View { cache: &self.cache, cache_token, entries: &self.entries, write_count, db: self.db() }
     }
 }
 
@@ -42,5 +45,7 @@ impl Shared {
 pub(super) struct View<'s> {
     pub cache: &'s ReadCache,
     pub cache_token: CacheToken,
+    pub entries: &'s EntryCache,
+    pub write_count: WriteCount,
     pub db: Arc<Database>,
 }

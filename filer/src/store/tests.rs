@@ -4,6 +4,7 @@ mod access_cache;
 mod conversions;
 mod corruption;
 mod crashes;
+mod entry_cache;
 mod group;
 mod inline_reads;
 mod key_filter;

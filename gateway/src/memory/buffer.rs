@@ -81,7 +81,9 @@ impl ChunkBuffer {
             let body_remaining =
                 expected.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
             let size_max = body_remaining.min(limit.saturating_sub(self.len() - self.tail.len()));
-            let reusable = reusable_capacity(size_max).filter(|_| self.spilled.is_none());
+            let reusable = reusable_capacity(size_max).filter(|bytes| {
+                self.spilled.is_none() && (*bytes == size_max || self.allocation.can_round_up(*bytes))
+            });
             let size = step.min(reusable.unwrap_or(size_max)).max(needed);
             self.allocation.grow(size).await?;
             let is_worth_switching = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;

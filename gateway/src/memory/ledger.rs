@@ -247,6 +247,15 @@ impl Ledger {
         true
     }
 
+    /// Whether a buffer may take `bytes` although it needs fewer: it has a slot, or no body is waiting and half
+    /// of the growing pool stays free.
+    pub(crate) fn can_round_up(&self, id: HolderId, bytes: usize) -> bool {
+        let Some(holder) = self.holders.get(&id) else { return false };
+        let own_bytes = if holder.pool == Pool::Growing { holder.bytes } else { 0 };
+        let is_plentiful = self.growing_used - own_bytes + bytes <= self.limits.growing_bytes / 2;
+        holder.pool == Pool::Slot || (is_plentiful && self.large_queue.is_empty())
+    }
+
     /// Grants a holder's pending request, moving it to a pool in which it fits.
     fn try_grant(&mut self, id: HolderId) -> bool {
         let Some(holder) = self.holders.get(&id).copied() else { return false };

@@ -304,6 +304,11 @@ impl Allocation {
         Ok(())
     }
 
+    /// Whether memory is so plentiful that the buffer may take `bytes` although it needs fewer.
+    pub(crate) fn can_round_up(&self, bytes: usize) -> bool {
+        self.inner().state.lock().ledger.can_round_up(self.memory_guard.id, bytes)
+    }
+
     /// Takes a spare buffer of `capacity` bytes, if there is one and no other body is waiting for the memory.
     /// The reservation must not be larger than that.
     pub(crate) fn take_spare(&mut self, capacity: usize) -> Option<Vec<u8>> {

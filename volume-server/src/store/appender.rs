@@ -26,7 +26,9 @@ use super::housekeeping;
 use super::queue::{AppendResults, Control, NewNeedle, Submission, Work};
 use super::rules::{Rule, is_disabled};
 use super::volume::Volume;
-use crate::limits::{ASYNC_SYNC_EVERY, DIRECT_BATCH_BYTES_MIN};
+use crate::limits::{
+    ASYNC_SYNC_EVERY, DIRECT_BATCH_BYTES_MIN, DIRECT_BUFFER_BYTES, DIRECT_BUFFER_SLACK_BYTES,
+};
 
 /// Starts the appender of a writable volume.
 pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
@@ -299,15 +301,22 @@ impl Appender {
     }
 
     /// Writes a batch without syncing it. Small needles stay in the page cache, because they are read soon,
-    /// and so does a batch whose callers do not wait for the disk.
+    /// and so does a batch whose callers do not wait for the disk, or for which too few buffers are idle.
     fn write(&self, builder: &BatchBuilder, is_synced: bool) -> io::Result<()> {
-        let (volume, start) = (&self.volume, builder.start());
-        let is_direct =
-            is_synced && volume.class == SizeClass::Large && builder.end() - start >= DIRECT_BATCH_BYTES_MIN;
-        let mut buffer = is_direct.then(|| volume.shared.direct_buffers.filled());
-        let written = volume.data.append_at(&builder.slices(), start, buffer.as_deref_mut());
-        if let Some(buffer) = buffer {
-            volume.shared.direct_buffers.give(buffer);
+        let (volume, len) = (&self.volume, builder.end() - builder.start());
+        let mut buffers = Vec::new();
+        if is_synced && volume.class == SizeClass::Large && len >= DIRECT_BATCH_BYTES_MIN {
+            let mut idle = volume.shared.direct_buffers.lock();
+            if let Some(left) = idle.len().checked_sub((len as usize).div_ceil(DIRECT_BUFFER_BYTES)) {
+                buffers = idle.split_off(left);
+            }
+        }
+        for buffer in buffers.iter_mut().filter(|buffer| buffer.is_empty()) {
+            *buffer = vec![0; DIRECT_BUFFER_BYTES + DIRECT_BUFFER_SLACK_BYTES];
+        }
+        let written = volume.data.append_at(&builder.slices(), builder.start(), &mut buffers);
+        if !buffers.is_empty() {
+            volume.shared.direct_buffers.lock().append(&mut buffers);
         }
         written
     }

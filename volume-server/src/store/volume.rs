@@ -34,9 +34,7 @@ use super::rules::{Rule, is_disabled};
 use super::space::FreeSpace;
 use super::tombstones::Journal;
 use super::zero::Preallocator;
-use crate::limits::{
-    BLOCKING_READS_MAX, DIRECT_BUFFER_BYTES, DIRECT_BUFFERS_POOLED, READ_PART_BUFFERS_POOLED, READ_PART_BYTES,
-};
+use crate::limits::{BLOCKING_READS_MAX, DIRECT_BUFFERS_MAX, READ_PART_BUFFERS_POOLED, READ_PART_BYTES};
 
 /// State shared by all volumes of a store.
 pub(crate) struct Shared {
@@ -49,8 +47,8 @@ pub(crate) struct Shared {
     pub reads: Arc<Semaphore>,
     /// A buffer pool for parts of large needles.
     pub buffers: Buffers,
-    /// A buffer pool for appends that bypass the page cache.
-    pub direct_buffers: Buffers,
+    /// The idle buffers for appends that bypass the page cache. Each is empty until its first use.
+    pub direct_buffers: Mutex<Vec<Vec<u8>>>,
     pub metrics: StoreMetrics,
     /// The index database, if indexes are on disk.
     pub index_db: Option<Arc<IndexDb>>,
@@ -66,7 +64,7 @@ impl Shared {
     ) -> Self {
         let (polls, reads) = (ReadPolling::default(), Arc::new(Semaphore::new(BLOCKING_READS_MAX)));
         let buffers = Buffers::new(READ_PART_BYTES, READ_PART_BUFFERS_POOLED);
-        let direct_buffers = Buffers::new(DIRECT_BUFFER_BYTES, DIRECT_BUFFERS_POOLED);
+        let direct_buffers = Mutex::new(vec![Vec::new(); DIRECT_BUFFERS_MAX]);
         let metrics = StoreMetrics::new();
         Self { config, disk, clock, space, polls, reads, buffers, direct_buffers, metrics, index_db }
     }

@@ -105,15 +105,15 @@ pub trait DiskFile: Send + Sync {
     fn write_synced_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         write_then_sync(self, parts, offset)
     }
-    /// Like [`DiskFile::write_all_at`], for a caller that is the file's only writer. If `direct_buffer` is
-    /// given and `offset` is the end of the file, the data is copied through that buffer and bypasses the page
-    /// cache where possible. The call then waits for the disk, but the data still needs a sync.
+    /// Like [`DiskFile::write_all_at`], for a caller that is the file's only writer. If `offset` is the end of
+    /// the file and the data fits in the aligned blocks of `direct_buffers`, it is copied there and bypasses
+    /// the page cache where possible. The call then waits for the disk, but the data still needs a sync.
     #[track_caller]
     fn append_at(
         &self,
         parts: &[io::IoSlice<'_>],
         offset: u64,
-        _direct_buffer: Option<&mut [u8]>,
+        _direct_buffers: &mut [Vec<u8>],
     ) -> io::Result<()> {
         self.write_all_at(parts, offset)
     }

@@ -146,6 +146,26 @@ static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
 /// Bytes of zeros written between syncs. Other writers' syncs queue behind them.
 const ZEROS_PER_SYNC: usize = 2 << 20;
 
+/// Writes all of `parts`, in one system call if possible.
+pub(super) fn write_vectored(file: &File, parts: &[IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+    let mut parts = parts.to_vec();
+    let mut remaining: &mut [IoSlice<'_>] = &mut parts;
+    IoSlice::advance_slices(&mut remaining, 0);
+    while !remaining.is_empty() {
+        let batch = remaining.get(..remaining.len().min(PARTS_MAX)).unwrap_or(remaining);
+        match rustix::io::pwritev(file, batch, offset) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(n) => {
+                offset += n as u64;
+                IoSlice::advance_slices(&mut remaining, n);
+            }
+            Err(Errno::INTR) => {}
+            Err(e) => return Err(e.into()),
+        }
+    }
+    Ok(())
+}
+
 impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         loop {
@@ -171,23 +191,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let mut offset = offset;
-        let mut parts = parts.to_vec();
-        let mut remaining: &mut [IoSlice<'_>] = &mut parts;
-        IoSlice::advance_slices(&mut remaining, 0);
-        while !remaining.is_empty() {
-            let batch = remaining.get(..remaining.len().min(PARTS_MAX)).unwrap_or(remaining);
-            match rustix::io::pwritev(&self.file, batch, offset) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    offset += n as u64;
-                    IoSlice::advance_slices(&mut remaining, n);
-                }
-                Err(Errno::INTR) => {}
-                Err(e) => return Err(e.into()),
-            }
-        }
-        Ok(())
+        write_vectored(&self.file, parts, offset)
     }
 
     /// Writes and syncs in one system call, which waits only for its own bytes. `fdatasync` would wait for
@@ -214,12 +218,15 @@ impl DiskFile for RealFile {
         &self,
         parts: &[IoSlice<'_>],
         offset: u64,
-        direct_buffer: Option<&mut [u8]>,
+        direct_buffers: &mut [Vec<u8>],
     ) -> io::Result<()> {
-        let direct = direct_buffer
-            .filter(|_| self.writes_in_place && self.len().is_ok_and(|len| len == offset))
-            .and_then(|buffer| DirectAppend::open(&self.file, self.block_bytes, buffer));
-        match direct {
+        let is_direct =
+            !direct_buffers.is_empty() && self.writes_in_place && self.len().is_ok_and(|len| len == offset);
+        if !is_direct {
+            return self.write_all_at(parts, offset);
+        }
+        let len = parts.iter().map(|part| part.len()).sum();
+        match DirectAppend::open(&self.file, self.block_bytes, direct_buffers, len) {
             Some(direct) => direct.write(parts, offset),
             None => self.write_all_at(parts, offset),
         }

@@ -219,11 +219,11 @@ impl DiskFile for LimitedFile {
         &self,
         parts: &[IoSlice<'_>],
         offset: u64,
-        direct_buffer: Option<&mut [u8]>,
+        direct_buffers: &mut [Vec<u8>],
     ) -> io::Result<()> {
         let _writing = self.charge.resizing.read();
         self.charge.grow_to(end_offset(parts, offset))?;
-        self.inner.append_at(parts, offset, direct_buffer)
+        self.inner.append_at(parts, offset, direct_buffers)
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -64,7 +64,7 @@ fn write_beyond_limit_fails_without_effect() {
     let disk = limited(dir.path());
     let (file, parts) = (create(&disk, "a"), [IoSlice::new(b"x")]);
     assert!(is_full(&file.write_all_at(&parts, LIMIT).unwrap_err()));
-    assert!(is_full(&file.append_at(&parts, LIMIT, Some(&mut [0; 8192])).unwrap_err()));
+    assert!(is_full(&file.append_at(&parts, LIMIT, &mut [vec![0; 8192]]).unwrap_err()));
     assert!(is_full(&file.preallocate_zeros(0, LIMIT).unwrap_err()));
     assert!(is_full(&file.set_len(u64::MAX).unwrap_err()));
     assert!(matches!(file.write_synced_at(&parts, LIMIT), Err(SyncedWriteError::Write(e)) if is_full(&e)));

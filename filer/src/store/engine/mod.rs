@@ -115,13 +115,21 @@ pub(super) fn check_files(mode: PathIndexMode, dir: &Path, tail: Tail) -> Result
 /// The memory budget for block caches. RocksDB's cache is shared between a database and its replacement.
 pub(super) struct BlockCache {
     bytes: usize,
+    /// `bytes` without the part that another cache uses.
+    block_bytes: usize,
     rocks: Cache,
 }
 
 impl BlockCache {
     pub fn new(bytes: usize) -> Self {
+        Self::with_reserve(bytes, 0)
+    }
+
+    /// Leaves `reserved_bytes` of the budget to another cache. Memtables are sized by the whole budget.
+    pub fn with_reserve(bytes: usize, reserved_bytes: usize) -> Self {
+        let block_bytes = bytes.saturating_sub(reserved_bytes);
         // A lock-free cache, whose size must not be zero. The 0 lets it estimate the entry size itself.
-        Self { bytes, rocks: Cache::new_hyper_clock_cache(bytes.max(1 << 20), 0) }
+        Self { bytes, block_bytes, rocks: Cache::new_hyper_clock_cache(block_bytes.max(1 << 20), 0) }
     }
 
     pub fn bytes(&self) -> usize {
@@ -163,7 +171,7 @@ impl Database {
     ) -> Result<Self, EngineError> {
         Ok(match mode {
             PathIndexMode::Memory => Self::Memory(Memory::open(dir)?),
-            PathIndexMode::LevelDb => Self::LevelDb(Level::open(dir, blocks.bytes)?),
+            PathIndexMode::LevelDb => Self::LevelDb(Level::open(dir, blocks.block_bytes)?),
             PathIndexMode::RocksDb => Self::RocksDb(Rocks::open(dir, &blocks.rocks, blocks.bytes, compacts)?),
             PathIndexMode::RocksDbPerTenant => {
                 Self::PerTenant(PerTenantDb::open(dir, &blocks.rocks, compacts)?)

@@ -292,6 +292,12 @@ impl RocksView<'_> {
         self.db.get_pinned_opt(key, &self.point_read_options).map(copy_value).map_err(rows_error)
     }
 
+    /// The approximate number of rows in the database, or 0 if it is unknown.
+    pub fn estimated_rows(&self) -> usize {
+        let rows = self.db.property_int_value(rocksdb::properties::ESTIMATE_NUM_KEYS).ok().flatten();
+        rows.and_then(|rows| usize::try_from(rows).ok()).unwrap_or_default()
+    }
+
     pub fn read_mode(&self) -> ReadMode {
         self.read_mode
     }

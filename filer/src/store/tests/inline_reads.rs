@@ -35,14 +35,27 @@ async fn is_inline(reader: &Reader, numbers: std::ops::Range<u32>) -> bool {
     read(reader, numbers).now_or_never() == Some(Ok(()))
 }
 
-#[tokio::test]
-async fn misses_are_read_inline_after_fast_ones_and_still_find_corruption() {
-    let dir = tempfile::tempdir().unwrap();
-    let (machine, reader) = open_store(PathIndexMode::RocksDb, dir.path()).unwrap();
-    let reader = reader.with_inline_reads(ManualClock::at(0));
+/// Opens a store whose rows are all missing from the block cache, and whose reads are all fast.
+fn uncached_store(dir: &Path) -> (Machine, Reader) {
+    let (machine, reader) = open_store(PathIndexMode::RocksDb, dir).unwrap();
     let db = reader.shared.db();
     db.write(&(0..ROWS).map(|n| (key(n), Some(value(n)))).collect()).unwrap();
     db.flush().unwrap();
+    (machine, reader.with_inline_reads(ManualClock::at(0)))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn only_worker_never_reads_inline() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_machine, reader) = uncached_store(dir.path());
+    read(&reader, 0..2 * FAST_MISSES_MIN).await.unwrap();
+    assert!(!is_inline(&reader, 100..101).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn misses_are_read_inline_after_fast_ones_and_still_find_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let (machine, reader) = uncached_store(dir.path());
 
     // The second query hits the cache for all rows but the last, and hits do not count.
     read(&reader, 0..FAST_MISSES_MIN - 2).await.unwrap();

@@ -31,11 +31,8 @@ struct TightBudget {
     _dir: tempfile::TempDir,
 }
 
-fn tight_budget() -> TightBudget {
-    let (clock, gauge, disk) = (ManualClock::at(0), BufferGauge::default(), FaultyDisk::new());
-    let dir = tempfile::tempdir().unwrap();
-    let spill_dir = SpillDir::open(Arc::new(disk.clone()), dir.path().to_owned(), 0).unwrap();
-    let limits = LedgerLimits {
+fn tight_limits() -> LedgerLimits {
+    LedgerLimits {
         small_bytes: SMALL_BODY_BYTES_MAX,
         small_buffer_max: SMALL_BODY_BYTES_MAX,
         growing_bytes: GROWING_POOL_BYTES,
@@ -50,8 +47,14 @@ fn tight_budget() -> TightBudget {
             buffer_max: CHUNK,
             pause: Duration::from_secs(1),
         },
-    };
-    let memory = UploadMemory::new(limits, clock.clone(), gauge.clone(), Some(spill_dir));
+    }
+}
+
+fn tight_budget() -> TightBudget {
+    let (clock, gauge, disk) = (ManualClock::at(0), BufferGauge::default(), FaultyDisk::new());
+    let dir = tempfile::tempdir().unwrap();
+    let spill_dir = SpillDir::open(Arc::new(disk.clone()), dir.path().to_owned(), 0).unwrap();
+    let memory = UploadMemory::new(tight_limits(), clock.clone(), gauge.clone(), Some(spill_dir));
     TightBudget { memory, clock, gauge, disk, _dir: dir }
 }
 
@@ -250,4 +253,21 @@ async fn dropped_body_releases_memory_and_spill_file() {
     assert!(received.await.is_err());
     assert_eq!(tight_budget.memory.spilled_bytes(), 0);
     drop(sender);
+}
+
+#[tokio::test]
+async fn buffers_are_rounded_up_only_while_half_of_the_pool_is_free() {
+    const BODY: usize = MIB + MIB / 10;
+    let limits = LedgerLimits { growing_bytes: 8 * MIB, ..tight_limits() };
+    let memory = UploadMemory::new(limits, ManualClock::at(0), BufferGauge::default(), None);
+    let mut buffers = Vec::new();
+    for _ in 0..5 {
+        let mut buffer = ChunkBuffer::new(&memory);
+        let mut body = Bytes::from(vec![1; BODY]);
+        let filled = futures::FutureExt::now_or_never(buffer.fill_from(&mut body, CHUNK_BYTES_MAX, Some(0)));
+        assert_eq!(filled, Some(Ok(())));
+        buffers.push(buffer);
+    }
+    let capacities: Vec<_> = buffers.iter().map(|buffer| buffer.tail.capacity()).collect();
+    assert_eq!(capacities, [2 * MIB, 2 * MIB, BODY, BODY, BODY]);
 }

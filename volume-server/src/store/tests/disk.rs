@@ -30,8 +30,8 @@ impl DiskFile for UnsyncedFile {
         self.0.write_all_at(parts, offset)
     }
 
-    fn append_at(&self, parts: &[io::IoSlice<'_>], offset: u64, buffer: Option<&mut [u8]>) -> io::Result<()> {
-        self.0.append_at(parts, offset, buffer)
+    fn append_at(&self, parts: &[io::IoSlice<'_>], offset: u64, buffers: &mut [Vec<u8>]) -> io::Result<()> {
+        self.0.append_at(parts, offset, buffers)
     }
 
     fn sync_data(&self) -> io::Result<()> {
