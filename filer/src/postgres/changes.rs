@@ -66,8 +66,8 @@ pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Statement> {
     (!expired.0.is_empty()).then(|| expired.bind_to(DELETE_EXPIRED_REPLIES.to_owned()))
 }
 
-/// Returns the statements that write `changes`. All transactions write tables in the same order. `cache`
-/// holds the rows that were read, and `stripe` receives the counter deltas.
+/// Returns the statements that write `changes`. Their order is the same in all releases, to avoid deadlocks.
+/// `cache` holds the rows that were read, and `stripe` receives the counter deltas.
 pub(super) fn writes(
     changes: &Changes,
     cache: &ReadCache,

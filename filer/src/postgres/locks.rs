@@ -8,12 +8,15 @@
 //! 2. For tenant commands, the lock of the tenant's *lane*, in shared mode. Older filers have no tenant locks,
 //!    and take this one of 16 locks in exclusive mode instead.
 //!
-//! 3. For tenant commands, the tenant's lock, so that they queue instead of aborting each other.
+//! 3. For tenant commands, the tenant's lock, so that they queue instead of aborting each other. Tenants of one
+//!    lane can share a transaction, which takes their locks in ascending order.
 //!
 //! 4. For tenant commands, the lock of a counter stripe that no other transaction uses.
 //!
 //! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
 //! wasted work. Only the handling of sessions depends on them.
+
+use std::collections::BTreeSet;
 
 use hay_common::ids::TenantId;
 
@@ -29,6 +32,9 @@ const TENANT_LOCK_KEY: i32 = 0x6861_7974;
 /// First half of a counter stripe's lock key. The second half is the stripe number.
 const STRIPE_LOCK_KEY: i32 = 0x6861_7975;
 
+/// The tenant whose lock a command with an unknown token takes.
+pub(super) const UNKNOWN_TENANT: TenantId = TenantId(uuid::Uuid::nil());
+
 /// The concurrency mode of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum LockMode {
@@ -39,20 +45,33 @@ pub(super) enum LockMode {
 }
 
 impl LockMode {
+    /// Returns the tenant's lane.
+    pub fn lane(self) -> Option<u8> {
+        let Self::Tenant(tenant) = self else { return None };
+        tenant.as_bytes().last().map(|last| last % LANES)
+    }
+
     /// Returns the SQL that takes the locks.
     pub fn lock(self) -> String {
-        match self {
-            Self::Tenant(tenant) => {
-                let [.., a, b, c, last] = *tenant.as_bytes();
-                let (lane, id) = (last % LANES, u32::from_be_bytes([a & 0x7f, b, c, last]));
-                format!(
-                    "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); \
-                     SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane}); \
-                     SELECT pg_advisory_lock({TENANT_LOCK_KEY}, {id})"
-                )
-            }
-            Self::Exclusive => format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})"),
-        }
+        self.lock_with([])
+    }
+
+    /// Like [`LockMode::lock`], and also locks `others`, which must be in the same lane.
+    pub fn lock_with(self, others: impl IntoIterator<Item = TenantId>) -> String {
+        let (Self::Tenant(tenant), Some(lane)) = (self, self.lane()) else {
+            return format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})");
+        };
+        let id = |tenant: TenantId| {
+            let [.., a, b, c, d] = *tenant.as_bytes();
+            u32::from_be_bytes([a & 0x7f, b, c, d])
+        };
+        let ids: BTreeSet<u32> = others.into_iter().chain([tenant]).map(id).collect();
+        let mut sql = format!(
+            "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); \
+             SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane})"
+        );
+        sql.extend(ids.iter().map(|id| format!("; SELECT pg_advisory_lock({TENANT_LOCK_KEY}, {id})")));
+        sql
     }
 
     /// Returns the query that locks and returns the counter stripe that the transaction writes. It must run

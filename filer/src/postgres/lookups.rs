@@ -26,7 +26,8 @@ use super::prediction::{Prediction, add_missed_key};
 use super::rows::{ReadCache, run_statement};
 use super::{Postgres, QUERY_ATTEMPTS_MAX};
 use crate::limits::{
-    POSTGRES_LOOKUP_BATCH_MAX, POSTGRES_LOOKUP_ROUNDS_MAX, POSTGRES_LOOKUP_WORKERS_MAX, POSTGRES_LOOKUPS_MAX,
+    POSTGRES_LOOKUP_BATCH_MAX, POSTGRES_LOOKUP_ROUNDS_MAX, POSTGRES_LOOKUP_STALL,
+    POSTGRES_LOOKUP_WORKERS_MAX, POSTGRES_LOOKUPS_MAX,
 };
 use crate::store::to_failure;
 
@@ -41,6 +42,10 @@ struct Queue {
     waiting: VecDeque<Waiting>,
     /// The number of running workers. Each checks the queue again before it stops.
     workers: usize,
+    /// True while [`Postgres::watch_lookups`] runs.
+    is_watched: bool,
+    /// True if a batch was dequeued since the last check for a stall.
+    has_advanced: bool,
 }
 
 struct Waiting {
@@ -55,16 +60,39 @@ impl Default for Lookups {
     }
 }
 
+/// A task that the queue needs.
+enum Start {
+    Worker,
+    Watchdog,
+}
+
 impl Lookups {
-    /// Enqueues a lookup. Returns true if the caller must start a worker. A further worker starts only for a
-    /// full batch, because a statement costs much more than a key.
-    fn push(&self, lookup: Waiting) -> bool {
+    /// Enqueues a lookup. A further worker starts at once only for a full batch, because a statement costs much
+    /// more than a key.
+    fn push(&self, lookup: Waiting) -> Option<Start> {
         let mut queue = self.queue.lock();
         queue.waiting.push_back(lookup);
-        let needs_worker = queue.workers < POSTGRES_LOOKUP_WORKERS_MAX
-            && queue.waiting.len() > queue.workers * POSTGRES_LOOKUP_BATCH_MAX;
+        if queue.workers < POSTGRES_LOOKUP_WORKERS_MAX
+            && queue.waiting.len() > queue.workers * POSTGRES_LOOKUP_BATCH_MAX
+        {
+            queue.workers += 1;
+            return Some(Start::Worker);
+        }
+        if queue.is_watched {
+            return None;
+        }
+        (queue.is_watched, queue.has_advanced) = (true, false);
+        Some(Start::Watchdog)
+    }
+
+    /// Returns whether the queue has stalled and the watchdog must start a worker, or `None` if it must stop.
+    fn check_stall(&self) -> Option<bool> {
+        let mut queue = self.queue.lock();
+        queue.is_watched = !queue.waiting.is_empty();
+        let has_stalled = queue.is_watched && !std::mem::take(&mut queue.has_advanced);
+        let needs_worker = has_stalled && queue.workers < POSTGRES_LOOKUP_WORKERS_MAX;
         queue.workers += usize::from(needs_worker);
-        needs_worker
+        queue.is_watched.then_some(needs_worker)
     }
 
     /// Dequeues the next batch. An empty result means that the worker must stop.
@@ -72,6 +100,7 @@ impl Lookups {
         let mut queue = self.queue.lock();
         let count = queue.waiting.len().min(POSTGRES_LOOKUP_BATCH_MAX);
         queue.workers -= usize::from(count == 0);
+        queue.has_advanced = true;
         queue.waiting.drain(..count).collect()
     }
 }
@@ -155,10 +184,24 @@ impl Postgres {
         }
         let slot = self.lookups.slots.clone().acquire_owned().await.map_err(|_| shutting_down())?;
         let (reply, receiver) = oneshot::channel();
-        if self.lookups.push(Waiting { keys, reply, _slot: slot }) {
-            tokio::spawn(self.clone().run_lookups());
+        match self.lookups.push(Waiting { keys, reply, _slot: slot }) {
+            Some(Start::Worker) => drop(tokio::spawn(self.clone().run_lookups())),
+            Some(Start::Watchdog) => drop(tokio::spawn(self.clone().watch_lookups())),
+            None => {}
         }
         receiver.await.map_err(|_| shutting_down())?
+    }
+
+    /// Adds workers while lookups wait behind slow statements. One timer serves all lookups.
+    async fn watch_lookups(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(POSTGRES_LOOKUP_STALL).await;
+            match self.lookups.check_stall() {
+                Some(true) => drop(tokio::spawn(self.clone().run_lookups())),
+                Some(false) => {}
+                None => return,
+            }
+        }
     }
 
     /// Serves batches of lookups until the queue is empty.
@@ -166,6 +209,8 @@ impl Postgres {
         loop {
             // Let the requests that have already arrived join the batch. An idle runtime resumes at once.
             tokio::task::yield_now().await;
+            // So do those that arrive during this wait. The semaphore is never closed.
+            let _permit = self.reads.acquire().await;
             let mut batch = self.lookups.next();
             if batch.is_empty() {
                 return;
@@ -179,7 +224,6 @@ impl Postgres {
 
     async fn read_batch(&self, fetch: Fetch) -> Result<ReadCache, TransactionError> {
         let Some(statement) = fetch.statement() else { return Ok(ReadCache::new()) };
-        let _permit = self.reads.acquire().await.map_err(|_| TransactionError::Fatal(shutting_down()))?;
         let mut attempt = 0;
         loop {
             attempt += 1;

@@ -52,7 +52,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::limits::{POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
+use crate::limits::{POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
 
 pub(crate) use self::bulk::{Bulk, DatabaseState};
 pub use self::connect::{Address, AddressError};
@@ -73,7 +73,7 @@ use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{STATE_VERSION, TokenRow};
 
-use self::locks::{Isolation, LockMode, UNLOCK, reader_lock};
+use self::locks::{Isolation, LockMode, UNKNOWN_TENANT, UNLOCK, reader_lock};
 use self::transaction::{FORCE_DURABLE_COMMIT, Replies, TenantProposal, Transaction};
 use crate::row_watch::RowWatches;
 use crate::store::to_failure;
@@ -111,7 +111,9 @@ pub(crate) struct Postgres {
     random: SharedRandom,
     reads: Arc<Semaphore>,
     writes: Semaphore,
-    queues: Queues,
+    tenant_queues: Queues,
+    /// Has a connection of its own, so that a revocation does not queue behind tenants' writes.
+    exclusive_queue: Queues,
     lookups: Lookups,
     known_tokens: KnownTokens,
     /// This filer's id among those that share the database.
@@ -157,7 +159,8 @@ impl Postgres {
             isolation,
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
             writes: Semaphore::new(POSTGRES_WRITES_MAX),
-            queues: Queues::default(),
+            tenant_queues: Queues::new(POSTGRES_WRITES_MAX, POSTGRES_COMMANDS_MAX),
+            exclusive_queue: Queues::new(1, 1),
             lookups: Lookups::default(),
             known_tokens: KnownTokens::default(),
             // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
@@ -215,26 +218,37 @@ impl Postgres {
             _ if needs_exclusive || self.isolation.is_distributed => LockMode::Exclusive,
             Some(tenant) => LockMode::Tenant(tenant),
             // The token is unknown, so the command will be rejected.
-            None if is_client => LockMode::Tenant(TenantId(uuid::Uuid::nil())),
+            None if is_client => LockMode::Tenant(UNKNOWN_TENANT),
             None => LockMode::Exclusive,
         };
         let (reply, receiver) = oneshot::channel();
-        if self
-            .queues
-            .push(lock_mode, QueuedCommand { command: TenantProposal { proposal, tenant }, fence, reply })?
-        {
-            tokio::spawn(self.clone().run_queue(lock_mode));
-        }
+        let command = QueuedCommand { command: TenantProposal { proposal, tenant }, fence, reply };
+        self.queues(lock_mode).push(lock_mode, command)?;
+        self.start_workers(lock_mode);
         receiver.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
     }
 
-    /// Processes a queue until it is empty.
-    async fn run_queue(self: Arc<Self>, lock_mode: LockMode) {
-        loop {
-            // Commands that arrive during this wait join the transaction. The semaphore is never closed.
-            let _permit = self.writes.acquire().await;
-            let waiting = self.queues.next(lock_mode);
-            let Some(first) = waiting.first() else { return };
+    fn queues(&self, lock_mode: LockMode) -> &Queues {
+        match lock_mode {
+            LockMode::Tenant(_) => &self.tenant_queues,
+            LockMode::Exclusive => &self.exclusive_queue,
+        }
+    }
+
+    /// Starts the workers that are due for the exclusive queue or for the tenants' queues, as `kind` selects.
+    fn start_workers(self: &Arc<Self>, kind: LockMode) {
+        for _ in 0..self.queues(kind).claim_workers() {
+            tokio::spawn(self.clone().run_worker(kind));
+        }
+    }
+
+    /// Runs one transaction of queued commands.
+    async fn run_worker(self: Arc<Self>, kind: LockMode) {
+        // Commands that arrive during this wait join the transaction. The semaphore is never closed.
+        let permit = if kind == LockMode::Exclusive { None } else { self.writes.acquire().await.ok() };
+        // Tenants share a transaction only if they would otherwise wait for a connection.
+        let (taken, waiting) = self.queues(kind).next(self.writes.available_permits() == 0);
+        if let (Some(&lock_mode), Some(first)) = (taken.first(), waiting.first()) {
             let fence = first.fence;
             let (commands, replies): (Vec<_>, Vec<_>) =
                 waiting.into_iter().map(|w| (w.command, w.reply)).unzip();
@@ -246,6 +260,9 @@ impl Postgres {
                 Err(failure) => replies.into_iter().for_each(|reply| drop(reply.send(Err(failure.clone())))),
             }
         }
+        drop(permit);
+        self.queues(kind).finish(taken);
+        self.start_workers(kind);
     }
 
     /// Applies commands in one transaction, with retries. Retrying is safe: client commands are deduplicated

@@ -24,7 +24,7 @@ use super::error::describe;
 use super::failure::TransactionError;
 use super::fence::{Fence, IS_ACTIVE, inactive_error};
 use super::fetch::Fetch;
-use super::locks::{Isolation, LockMode, UNLOCK};
+use super::locks::{Isolation, LockMode, UNKNOWN_TENANT, UNLOCK};
 use super::prefetch::{client_command, new_copies, predicted_keys};
 use super::rows::{Purpose, ReadCache, TransactionRows, prepare, run_statement};
 use super::shared_content::files::Updater;
@@ -123,7 +123,7 @@ impl Transaction {
         self.items.iter().filter_map(|item| client_command(&item.proposal))
     }
 
-    /// Takes the locks, begins the transaction and prefetches the rows of tenant commands, in one pipeline.
+    /// Takes the locks, begins the transaction and prefetches the predicted rows, in one pipeline.
     ///
     /// Sessions and stored replies are read before the transaction begins. Every command of a gateway inserts
     /// a reply next to the previous one, so reading them inside the transaction would make all commands
@@ -132,15 +132,18 @@ impl Transaction {
     /// same sequence number, the second fails to insert its reply.
     async fn begin(&self, connection: &ClientWrapper) -> Result<Begun, TransactionError> {
         let (mut sessions, mut rows) = (BTreeSet::new(), BTreeSet::new());
-        // A distributed database, on which all transactions are exclusive, cannot run a `Fetch`.
         if !self.is_exclusive() {
             for ClientCommand { session, sequence, .. } in self.commands() {
                 sessions.extend([keys::session(*session), keys::answer(*session, *sequence)]);
             }
+        }
+        // A distributed database, on which all transactions are exclusive, cannot run a `Fetch`.
+        if !self.isolation.is_distributed {
             rows = self.predicted_keys();
         }
         let (sessions, rows) = (Fetch::new(sessions), Fetch::new(rows));
-        let (lock, stripe) = (self.lock_mode.lock(), self.lock_mode.lock_stripe());
+        let tenants = self.items.iter().map(|item| item.tenant.unwrap_or(UNKNOWN_TENANT));
+        let (lock, stripe) = (self.lock_mode.lock_with(tenants), self.lock_mode.lock_stripe());
         let status = Statement::plain(format!(
             "SELECT EXISTS ({IS_ACTIVE}), EXISTS ({IS_DEPLOYED}), ({stripe})::bigint"
         ));
@@ -206,7 +209,9 @@ impl Transaction {
 
     fn apply_blocking(&self, connection: &ClientWrapper, begun: &Begun) -> Result<Applied, TransactionError> {
         let view = self.view(connection, begun)?;
-        view.prefetch(self.predicted_keys().into_iter().collect())?;
+        if self.isolation.is_distributed {
+            view.prefetch(self.predicted_keys().into_iter().collect())?;
+        }
         let outcome = self.apply_commands(&view)?;
         self.write_changes(connection, begun, outcome, view.into_cache())
     }

@@ -52,6 +52,20 @@ fn queries_use_one_partition_or_the_gin_index() {
     });
 }
 
+/// Older filers send the writes one by one. In another order, the two could deadlock.
+#[test]
+fn combined_writes_run_in_their_order() {
+    let address = Address::parse(&Server::shared().database(), None).unwrap();
+    runtime().block_on(async {
+        let connection = address.connect().await.unwrap();
+        connection.batch_execute("CREATE TABLE written (turn serial, n integer)").await.unwrap();
+        let writes = (1..=3).map(|n| Statement::plain(format!("INSERT INTO written (n) VALUES ({n})")));
+        connection.batch_execute(&Statement::combine(writes.collect()).unwrap().sql).await.unwrap();
+        let order = connection.query_one("SELECT array_agg(n ORDER BY turn) FROM written", &[]).await;
+        assert_eq!(order.unwrap().get::<_, Vec<i32>>(0), [1, 2, 3]);
+    });
+}
+
 #[test]
 fn tls_requires_a_trusted_certificate() {
     let (_server, port, certificate) = Server::start_with_tls();

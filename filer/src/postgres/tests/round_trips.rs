@@ -129,9 +129,30 @@ async fn put_takes_three_round_trips_and_get_one() {
     assert_eq!(fixture.count(async |run| get(2 + run, HintUse::Accept).await).await, (1, 1));
     let sixteen_gets = async |_| drop(join_all((10..26).map(|n| get(n, HintUse::Accept))).await);
     assert_eq!(fixture.count(sixteen_gets).await, (1, 1), "concurrent gets share their round trip");
+    let staggered_gets = async |_| {
+        let all_permits = fixture.filer.block_reads().await;
+        let late = async {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            futures::join!(get(3, HintUse::Accept), async { drop(all_permits) })
+        };
+        futures::join!(get(2, HintUse::Accept), late);
+    };
+    assert_eq!(fixture.count(staggered_gets).await, (1, 1), "gets that wait for a connection share it");
     assert_eq!(fixture.count(async |run| get(2 + run, HintUse::Ignore).await).await, (3, 3));
     let missing = async |_| assert_eq!(fixture.get(9, HintUse::Accept).await, Err(ErrorCode::NotFound));
     assert_eq!(fixture.count(missing).await, (3, 3));
+}
+
+#[tokio::test]
+async fn exclusive_command_reads_predicted_rows_with_its_lock() {
+    let fixture = Fixture::new().await;
+    // The version is active already, so the command reads only the log time and writes nothing.
+    let activate = async |_| {
+        let proposal = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };
+        let request = [TenantProposal { proposal, tenant: None }].into();
+        fixture.filer.apply(request, LockMode::Exclusive, None).await.unwrap();
+    };
+    assert_eq!(fixture.count(activate).await.0, 2);
 }
 
 #[tokio::test]

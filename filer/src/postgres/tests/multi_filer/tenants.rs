@@ -1,5 +1,6 @@
 //! Tests that tenants wait for their own transactions only.
 
+use futures::FutureExt;
 use futures::future::join_all;
 
 use super::*;
@@ -62,6 +63,68 @@ fn tenant_commits_while_another_is_blocked() {
         assert_eq!(found, [Ok((Some(2), true)), Ok((Some(2), false)), Ok((Some(2), true))]);
     });
     assert_eq!(verify_counters(&reopen(&url), &url).references, 4);
+}
+
+#[test]
+fn tenants_share_transactions_and_exclusive_commands_pass_when_connections_are_busy() {
+    let url = Server::shared().database();
+    runtime().block_on(async {
+        let filer = filers(&url, 1).await.remove(0);
+        for tenant in TENANTS..32 {
+            filer.propose(bootstrap_of(tenant)).await.unwrap();
+        }
+        let mut permits = filer.writes.acquire_many(POSTGRES_WRITES_MAX as u32).await.unwrap();
+        let mut puts = Vec::new();
+        for tenant in 0..32 {
+            // With a known token, the first poll queues the command.
+            filer.tenant_of(token(tenant)).await.unwrap();
+            let mut pending = Box::pin(put_file(filer.clone(), tenant, u64::from(tenant) + 1));
+            assert!(pending.as_mut().now_or_never().is_none());
+            puts.push(pending);
+        }
+        filer.propose(bootstrap_of(32)).await.unwrap();
+
+        // Tenants 0 and 16 share the first transaction, which must take both locks.
+        let other = Address::parse(&url, None).unwrap().connect().await.unwrap();
+        other.batch_execute(&LockMode::Tenant(id(16)).lock()).await.unwrap();
+        drop(permits.split(1));
+        while other.query(WAITING, &[]).await.unwrap().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let transactions = async || {
+            let count = other.query_one("SELECT count(DISTINCT xmin::text) FROM answers", &[]).await;
+            count.unwrap().get::<_, i64>(0)
+        };
+        assert_eq!(transactions().await, 0);
+        other.batch_execute(UNLOCK).await.unwrap();
+        join_all(puts).await;
+        assert_eq!(transactions().await, 16, "one transaction per lane");
+    });
+    assert_eq!(verify_counters(&reopen(&url), &url).references, 32);
+}
+
+#[test]
+fn lookup_passes_a_blocked_one() {
+    let url = Server::shared().database();
+    runtime().block_on(async {
+        let filer = filers(&url, 1).await.remove(0);
+        let exists = async |filer: Arc<Postgres>, key: keys::Key| {
+            let predicted = key.clone();
+            let query = move |rows: &dyn Rows| Ok(rows.get(&key)?.is_some());
+            filer.lookup(move |rows| rows.keys.push(predicted.clone()), query).await
+        };
+        let address = Address::parse(&url, None).unwrap();
+        let (other, observer) = (address.connect().await.unwrap(), address.connect().await.unwrap());
+        other.batch_execute("BEGIN; LOCK TABLE files").await.unwrap();
+        let mut blocked = Box::pin(exists(filer.clone(), keys::entry(id(FIRST), b"f")));
+        assert!(blocked.as_mut().now_or_never().is_none());
+        while observer.query(WAITING, &[]).await.unwrap().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(exists(filer, keys::tenant(id(FIRST))).await, Ok(true));
+        other.batch_execute("ROLLBACK").await.unwrap();
+        assert_eq!(blocked.await, Ok(false), "the statement must not have timed out");
+    });
 }
 
 #[test]
