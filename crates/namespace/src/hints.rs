@@ -27,6 +27,12 @@ pub enum ScanPosition {
     Finished,
 }
 
+/// A tenant that has ever used encryption uses no hints, because they could name a plaintext copy that it has
+/// replaced with an encrypted one. Its older hints stay in place, and reads ignore them.
+pub(super) fn are_used_by(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
+    Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| !row.is_encrypted))
+}
+
 /// Schedules the scan of the entries that were written before [`SINCE`], unless no content is stored.
 pub(super) fn start_scan(context: &mut Context<'_, '_>) -> Result<(), RowsError> {
     if first(context.batch, &keys::all(Family::Copy), Order::Forward)?.is_some() {
@@ -66,22 +72,25 @@ fn corrected(
     tenant: TenantId,
     entries: Vec<(Key, EntryRow)>,
 ) -> Result<Vec<(Key, EntryRow)>, RowsError> {
-    let with_hash = |(key, entry): (Key, EntryRow)| match entry.content {
-        Content::Chunk(chunk) => Some((chunk.hash, key, entry)),
+    if !are_used_by(rows, tenant)? {
+        return Ok(Vec::new());
+    }
+    let with_chunk = |(key, entry): (Key, EntryRow)| match entry.content {
+        Content::Chunk(chunk) => Some((chunk, key, entry)),
         _ => None,
     };
-    let files: Vec<_> = entries.into_iter().filter_map(with_hash).collect();
-    rows.prefetch(files.iter().map(|(hash, ..)| keys::content_ref(tenant, hash)).collect())?;
+    let files: Vec<_> = entries.into_iter().filter_map(with_chunk).collect();
+    rows.prefetch(files.iter().map(|(chunk, ..)| keys::content_ref(tenant, &chunk.hash)).collect())?;
     let mut with_copies = Vec::with_capacity(files.len());
-    for (hash, key, entry) in files {
-        if let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
-            with_copies.push((keys::copy(&hash, reference_row.copy), key, entry));
+    for (chunk, key, entry) in files {
+        if let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &chunk.hash))? {
+            with_copies.push((keys::copy(&chunk.hash, reference_row.copy), chunk, key, entry));
         }
     }
     rows.prefetch(with_copies.iter().map(|(copy_key, ..)| copy_key.clone()).collect())?;
     let mut changed = Vec::new();
-    for (copy_key, key, mut entry) in with_copies {
-        let hint = read::<CopyRow>(rows, &copy_key)?.and_then(|row| LocationHint::of(&row.copy));
+    for (copy_key, chunk, key, mut entry) in with_copies {
+        let hint = read::<CopyRow>(rows, &copy_key)?.and_then(|row| LocationHint::of(&chunk, &row.copy));
         if hint != entry.hint() {
             entry.set_hint(hint);
             changed.push((key, entry));
@@ -104,7 +113,11 @@ pub(super) fn refresh(
     for key in entry_keys {
         entries.extend(context.read::<EntryRow>(&key)?.map(|entry| (key, entry)));
     }
-    let done = write_corrected(context, tenant, entries)?;
+    let changed = corrected(context.batch, tenant, entries)?;
+    let done = changed.len() as u64;
+    for (key, entry) in changed {
+        context.batch.put(key, &entry);
+    }
     match scan {
         Some(ScanPosition::At(next)) => context.batch.put(hint_scan(), &HintScanRow { next: next.clone() }),
         Some(ScanPosition::Finished) => context.batch.remove(hint_scan()),
@@ -113,34 +126,22 @@ pub(super) fn refresh(
     Ok(Reply::Progress { done, more: matches!(scan, Some(ScanPosition::At(_))) })
 }
 
-fn write_corrected(
-    context: &mut Context<'_, '_>,
-    tenant: TenantId,
-    entries: Vec<(Key, EntryRow)>,
-) -> Result<u64, RowsError> {
-    let changed = corrected(context.batch, tenant, entries)?;
-    let count = changed.len() as u64;
-    for (key, entry) in changed {
-        context.batch.put(key, &entry);
-    }
-    Ok(count)
-}
-
 /// Adds the hint for a copy that was just packed, if the file that staged it still has that content.
 pub(super) fn add_packed(
     context: &mut Context<'_, '_>,
     file: &FilePath,
     (hash, copy): (&ContentHash, &Copy),
 ) -> Result<(), RowsError> {
-    let Some(hint) = LocationHint::of(copy) else { return Ok(()) };
+    if !are_used_by(context.batch, file.tenant)? {
+        return Ok(());
+    }
     let key = file.key();
-    let has_content =
-        |entry: &EntryRow| matches!(entry.content, Content::Chunk(chunk) if chunk.hash == *hash);
-    let Some(mut entry) = context.read::<EntryRow>(&key)?.filter(has_content) else { return Ok(()) };
-    if context.read::<TenantRow>(&keys::tenant(file.tenant))?.is_some_and(|row| row.is_encrypted) {
-        // The tenant may have moved to an encrypted copy, while an importer kept this one.
-        write_corrected(context, file.tenant, vec![(key, entry)])?;
-    } else if entry.hint().is_none() {
+    if let Some(mut entry) = context.read::<EntryRow>(&key)?
+        && let Content::Chunk(chunk) = entry.content
+        && chunk.hash == *hash
+        && entry.hint().is_none()
+        && let Some(hint) = LocationHint::of(&chunk, copy)
+    {
         entry.set_hint(Some(hint));
         context.batch.put(key, &entry);
     }

@@ -193,3 +193,7 @@ pub const TENANT_BYTES_MAX: u64 = i64::MAX as u64;
 
 /// Entries whose location hints one command corrects. Each costs three lookups.
 pub const HINT_BATCH_MAX: usize = 256;
+/// Bytes in the largest read that may use a hint. It must fit one RPC part, because no grace period keeps a
+/// hinted needle for a second one. Changing this value needs a new state-machine version.
+pub const HINTED_READ_BYTES_MAX: usize = MIB;
+const _: () = assert!(HINTED_READ_BYTES_MAX <= hay_common::limits::RPC_BULK_PART_BYTES);

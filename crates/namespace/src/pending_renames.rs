@@ -50,7 +50,15 @@ enum Storage<'l> {
 impl RenameOverlay {
     /// Returns a tenant's overlay, or `None` in the common case that no rename is pending.
     pub fn load(rows: &dyn Rows, tenant: TenantId) -> Result<Option<Self>, RowsError> {
-        if !read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.has_pending_renames) {
+        Self::load_for(rows, tenant, read::<TenantRow>(rows, &keys::tenant(tenant))?.as_ref())
+    }
+
+    fn load_for(
+        rows: &dyn Rows,
+        tenant: TenantId,
+        row: Option<&TenantRow>,
+    ) -> Result<Option<Self>, RowsError> {
+        if !row.is_some_and(|row| row.has_pending_renames) {
             return Ok(None);
         }
         let row: PendingRenamesRow = read(rows, &keys::pending_renames(tenant))?.unwrap_or_default();
@@ -203,12 +211,16 @@ impl KeyMapping {
 pub struct TreeView<'r> {
     rows: &'r dyn Rows,
     overlay: Option<RenameOverlay>,
+    /// [`TenantRow::is_encrypted`], so that a query need not read that row again.
+    pub(super) is_encrypted: bool,
 }
 
 impl<'r> TreeView<'r> {
     /// Creates the view for a tenant.
     pub fn new(rows: &'r dyn Rows, tenant: TenantId) -> Result<Self, RowsError> {
-        Ok(Self { rows, overlay: RenameOverlay::load(rows, tenant)? })
+        let row: Option<TenantRow> = read(rows, &keys::tenant(tenant))?;
+        let overlay = RenameOverlay::load_for(rows, tenant, row.as_ref())?;
+        Ok(Self { rows, overlay, is_encrypted: row.is_some_and(|row| row.is_encrypted) })
     }
 
     /// Whether the tree has pending renames.

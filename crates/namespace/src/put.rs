@@ -136,7 +136,12 @@ pub(super) fn put_with_share(
         attributes.push(Attribute::HasGrants);
     }
     attributes.extend(source_share.map(Attribute::Imported));
-    attributes.extend(hint.filter(|_| context.version >= hints::SINCE).map(Attribute::LocationHint));
+    if let Some(hint) = hint
+        && context.version >= hints::SINCE
+        && hints::are_used_by(context.batch, tenant)?
+    {
+        attributes.push(Attribute::LocationHint(hint));
+    }
     write_entry(context, tenant, (request, target), (content, attributes), usage_before)
 }
 
@@ -195,7 +200,7 @@ fn reference_content(
         NewContent::Empty => Ok((Content::Empty, None)),
         NewContent::Chunk(chunk) => {
             let copy = content::add_reference_with_mode(context, tenant, &chunk, min_encryption)?;
-            Ok((Content::Chunk(chunk.chunk), LocationHint::of(&copy)))
+            Ok((Content::Chunk(chunk.chunk), LocationHint::of(&chunk.chunk, &copy)))
         }
         NewContent::Manifest { id, root, chunk_count, size } => {
             if size > FILE_BYTES_MAX {

@@ -35,7 +35,7 @@ use super::shares::{check_import_readable, is_share_revoked};
 use super::staging::{staged_data, staging_totals};
 use super::{chunking, content, encryption, leaves, links, put, quota, shared_namespaces, uploads};
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
-use crate::schema::hints::{FilePath, LocationHint};
+use crate::schema::hints::{FilePath, LocationHint, is_read_in_one_part};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
 use crate::schema::principals;
@@ -226,21 +226,22 @@ pub fn resolve_reporting_hints(
     let (tenant, path) = (requester.auth.tenant, EntryPath::parse(path)?);
     let tree = TreeView::new(rows, tenant)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
-        return with_chunks(&tree, &requester, (path, entry), request, report);
+        return with_chunks(&tree, &requester, (path.as_str(), entry), request, report);
     }
     let Some(target) = links::follow(rows, caller, &requester, path)? else {
         return not_found(&tree, tenant, path);
     };
     let target_tree = TreeView::new(rows, target.tenant())?;
-    let (entry, chunks) =
-        with_chunks(&target_tree, &target.requester, (path, target.entry(&target_tree)?), request, report)?;
-    Ok((EntryInfo { link: Some(Box::new(target.target(rows)?)), ..entry }, chunks))
+    let file = (target.path.as_str(), target.entry(&target_tree)?);
+    let (entry, chunks) = with_chunks(&target_tree, &target.requester, file, request, report)?;
+    let link = Some(Box::new(target.target(rows)?));
+    Ok((EntryInfo { path: path.as_str().to_owned(), link, ..entry }, chunks))
 }
 
 fn with_chunks(
     rows: &TreeView<'_>,
     requester: &Requester,
-    (path, entry): (EntryPath<'_>, EntryRow),
+    (path, entry): (&str, EntryRow),
     request: ChunkRange,
     report: &dyn Fn(FilePath),
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
@@ -251,19 +252,22 @@ fn with_chunks(
         Some(suffix) => size.saturating_sub(suffix),
         None => request.offset,
     };
+    // See `hints::are_used_by`.
+    let hints = if rows.is_encrypted { HintUse::Ignore } else { request.hints };
+    let hinted_copy = entry.hinted_copy().filter(|_| hints == HintUse::Accept);
     let chunks = match entry.content {
         _ if request.count == 0 || offset >= size => Vec::new(),
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
-        Content::Chunk(chunk) => match entry.hinted_copy().filter(|_| request.hints == HintUse::Accept) {
+        Content::Chunk(chunk) => match hinted_copy.filter(|copy| is_read_in_one_part(&chunk, copy)) {
             Some(copy) => {
                 vec![LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None }]
             }
             None => {
                 let located = locate_chunk(rows, tenant, 0, 0, chunk)?;
-                let is_wrong = LocationHint::of(&located.copy) != entry.hint();
+                let is_wrong = LocationHint::of(&chunk, &located.copy) != entry.hint();
                 // During a pending rename, the entry may be stored under another path.
-                if is_wrong && request.hints != HintUse::Ignore && !rows.has_pending_renames() {
-                    report(FilePath { tenant, path: path.as_str().to_owned() });
+                if is_wrong && hints != HintUse::Ignore && !rows.has_pending_renames() {
+                    report(FilePath { tenant, path: path.to_owned() });
                 }
                 vec![located]
             }
@@ -273,7 +277,7 @@ fn with_chunks(
             chunks_from(rows, tenant, id, number, request.count)?
         }
     };
-    Ok((entry.into_info(path.as_str().to_owned()), chunks))
+    Ok((entry.into_info(path.to_owned()), chunks))
 }
 
 /// Returns the error that explains why a path has no entry.

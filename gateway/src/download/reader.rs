@@ -297,6 +297,13 @@ impl<'a> Reader<'a> {
     /// corruption and must not look like a missing file. Reports the copy as damaged, so that the next PUT of
     /// the content stores a new one.
     async fn final_error(&mut self, failure: Failure) -> Failure {
+        if self.is_unverified {
+            let message = format!(
+                "cannot read the file ({}), and the filer did not confirm its location; try again",
+                failure.message
+            );
+            return Failure::new(ErrorCode::Unavailable, message);
+        }
         if !matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt) {
             return failure;
         }
@@ -325,26 +332,30 @@ impl<'a> Reader<'a> {
     fn retry_delay(&mut self, code: ErrorCode) -> Option<Duration> {
         let now = self.app.deps.clock.monotonic();
         let failing_for = now.saturating_sub(*self.failing_since.get_or_insert(now));
+        let has_time = failing_for < READ_RETRY_TIMEOUT;
         let is_retryable = match code {
-            ErrorCode::NotFound | ErrorCode::Corrupt => self.attempt < DAMAGED_ATTEMPTS_MAX,
-            code => {
-                matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater)
-                    && failing_for < READ_RETRY_TIMEOUT
+            // While the location is unverified, each attempt also waits for an unreachable filer.
+            ErrorCode::NotFound | ErrorCode::Corrupt => {
+                self.attempt < DAMAGED_ATTEMPTS_MAX && (has_time || !self.is_unverified)
             }
+            code => matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater) && has_time,
         };
         READ_RETRY.pause(self.attempt, self.app.deps.random.as_ref()).filter(|_| is_retryable)
     }
 
-    /// Replaces a location that may come from a hint with the current one. Returns whether it has changed.
+    /// Replaces a location that may come from a hint with the current one. Returns whether it has changed. If
+    /// the filer is unavailable, the location stays unverified.
     async fn replace_hint(&mut self) -> Result<bool, Failure> {
         match relocate(self.app, self.caller, self.source, &self.range.located, HintUse::Stale).await {
             Ok(Some(located)) => {
                 let has_moved = located.copy.location != self.range.located.copy.location;
                 self.range.located = located;
+                self.is_unverified = false;
                 Ok(has_moved)
             }
             Err(failure) if matches!(failure.code.remedy(), Remedy::Refresh | Remedy::RetryLater) => {
-                Err(failure)
+                tracing::debug!(code = %failure.code, "cannot verify chunk location");
+                Ok(false)
             }
             // No grace period protects the hinted needle, so its absence must not be reported as damage.
             Ok(None) | Err(_) => {
@@ -355,8 +366,8 @@ impl<'a> Reader<'a> {
 
     /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
-        if std::mem::take(&mut self.is_unverified) && self.replace_hint().await? {
-            self.replica_index = 0;
+        if self.is_unverified && self.replace_hint().await? {
+            (self.replica_index, self.attempt, self.failing_since) = (0, 0, None);
             return Ok(());
         }
         self.attempt += 1;
@@ -368,6 +379,10 @@ impl<'a> Reader<'a> {
         // moved.
         if self.attempt > 1 {
             tokio::time::sleep(pause).await;
+            if self.is_unverified {
+                // The filer has just failed to answer. The next failed read asks it again.
+                return Ok(());
+            }
             let found =
                 relocate(self.app, self.caller, self.source, &self.range.located, HintUse::Ignore).await;
             match found {

@@ -86,10 +86,9 @@ fn assert_lookups_without_damage(server: &TestServer, expected: &[HintUse]) {
     assert!(!state.calls.contains(&"report"), "a stale hint is not damage");
 }
 
-/// Texts that are read into one buffer, streamed from one call, and streamed in parts.
-fn texts(alphabet: &str) -> [String; 3] {
-    [100, 2 * DOWNLOAD_PIECE_BYTES, 2 * RPC_BULK_PART_BYTES]
-        .map(|bytes| alphabet.repeat(bytes / alphabet.len()))
+/// Texts that are read into one buffer, and streamed from one call.
+fn texts(alphabet: &str) -> [String; 2] {
+    [100, 2 * DOWNLOAD_PIECE_BYTES].map(|bytes| alphabet.repeat(bytes / alphabet.len()))
 }
 
 #[tokio::test]
@@ -161,6 +160,48 @@ async fn missing_needle_at_the_current_location_is_damage() {
     let (status, _, body) = get(&server, "").await;
     assert!(status == 500 && body.contains("corrupt"), "{status} {body}");
     assert!(server.services.0.lock().calls.contains(&"report"));
+}
+
+#[tokio::test]
+async fn read_recovers_from_volume_errors_while_the_filer_is_unavailable() {
+    let server = serve("hello", [Ok(file("hello", CURRENT)), Err(ErrorCode::Unavailable)]).await;
+    server.services.0.lock().read_failures.extend([ErrorCode::Unavailable; 2]);
+    assert_eq!(get(&server, "").await.2, "hello");
+}
+
+#[tokio::test]
+async fn hint_is_checked_again_after_a_failed_lookup() {
+    let replies = [Ok(file("hello", DELETED)), Err(ErrorCode::Overloaded), Ok(file("hello", CURRENT))];
+    let server = serve("hello", replies).await;
+    assert_eq!(get(&server, "").await.2, "hello");
+    assert_lookups_without_damage(&server, &[HintUse::Accept, HintUse::Stale, HintUse::Stale]);
+}
+
+#[tokio::test]
+async fn missing_needle_at_an_unverified_location_is_not_damage() {
+    let server = serve("hello", [Ok(file("hello", DELETED)), Err(ErrorCode::Unavailable)]).await;
+    let (status, _, body) = get(&server, "").await;
+    assert!(status == 503 && body.contains("did not confirm"), "{status} {body}");
+    assert!(!server.services.0.lock().calls.contains(&"report"));
+}
+
+#[tokio::test]
+async fn file_of_several_parts_keeps_its_grace_period() {
+    let text = "x".repeat(RPC_BULK_PART_BYTES + 1);
+    let server = serve(&text, [Ok(file(&text, CURRENT)), Err(ErrorCode::NotFound)]).await;
+    server.services.0.lock().read_failures.push_back(ErrorCode::Unavailable);
+    assert_eq!(get(&server, "\r\nRange: bytes=0-2").await.2, "xxx");
+    assert_lookups_without_damage(&server, &[HintUse::Accept]);
+}
+
+#[tokio::test]
+async fn restarted_read_counts_its_bytes_once() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let server = serve("newer", [Ok(file("old", DELETED)), Ok(file("newer", CURRENT))]).await;
+    assert_eq!(get(&server, "").await.2, "newer");
+    let rendered = recorder.handle().render();
+    assert!(rendered.lines().any(|line| line == "hay_http_sent_bytes_total 5"), "{rendered}");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_client::filer::{ChunkRange, HintUse, ResolveItem, Resolved};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{KIB, REFS_PER_ROW_MAX};
+use hay_common::limits::{KIB, REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
 use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
 
 use crate::app::{App, token};
@@ -134,7 +134,8 @@ pub(crate) async fn look_up(
         Some(link) => (link.path.clone(), caller.in_tree(link.tenant)),
         None => (path, caller),
     };
-    let is_hinted = page.hints == HintUse::Accept && entry.manifest.is_none();
+    let is_hinted =
+        page.hints == HintUse::Accept && entry.manifest.is_none() && entry.size <= RPC_BULK_PART_BYTES as u64;
     Ok(Some(FoundEntry { entry, chunks, path, caller, is_hinted }))
 }
 
@@ -155,14 +156,16 @@ pub(crate) async fn read_range(
     if chunks.first().is_none_or(|chunk| chunk.offset > start) {
         chunks = Box::pin(fetch_chunks(app, &caller, &source, start)).await?;
     }
-    app.meters.sent_bytes.increment(length);
     let mut plan = Plan::new(start, end, chunks);
     // With very small chunks, the filer may not have listed all of them. Only a `Download` fetches the rest.
-    if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.first_unfetched().is_none() {
-        return read_buffered(app, &caller, &source, &mut plan, length).await.map(FileData::Buffered);
-    }
-    let download = Download { app: Arc::clone(app), caller, source, plan };
-    Ok(FileData::Streamed { length, stream: Box::pin(download.start()).await? })
+    let data = if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.first_unfetched().is_none() {
+        FileData::Buffered(read_buffered(app, &caller, &source, &mut plan, length).await?)
+    } else {
+        let download = Download { app: Arc::clone(app), caller, source, plan };
+        FileData::Streamed { length, stream: Box::pin(download.start()).await? }
+    };
+    app.meters.sent_bytes.increment(length);
+    Ok(data)
 }
 
 /// Fetches the chunks from `start` on, and checks that the file has not been replaced.

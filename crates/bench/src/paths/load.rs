@@ -92,7 +92,7 @@ impl GeneratedFile {
             content: Content::Chunk(self.chunk),
             ..EntryRow::directory(self.entry, self.modified_ms)
         };
-        row.set_hint(LocationHint::of(&self.copy));
+        row.set_hint(LocationHint::of(&self.chunk, &self.copy));
         (keys::entry(self.tenant, file_path(self.number).as_bytes()), row.encode())
     }
 

@@ -1,11 +1,12 @@
 //! Keys and values of location hints. See [`crate::hints`].
 
 use hay_common::ids::{Cookie, CopyId, TenantId, VolumeId};
-use hay_common::model::{Codec, Copy, CopyState, Location};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key};
 use super::values::{Attribute, EntryRow, Row};
+use crate::limits::HINTED_READ_BYTES_MAX;
 
 /// The copy that held a single-chunk file's content when the hint was written. The id and the cookie are
 /// random, so they are shortest as plain bytes.
@@ -19,12 +20,13 @@ pub struct LocationHint {
 }
 
 impl LocationHint {
-    /// Returns `None` unless the copy is live, unencrypted and in a volume.
-    pub fn of(copy: &Copy) -> Option<Self> {
+    /// Returns `None` unless the copy is live, unencrypted, in a volume and read in one part.
+    pub fn of(chunk: &Chunk, copy: &Copy) -> Option<Self> {
         let Copy { id, location, codec, stored_bytes, state } = *copy;
         let Location::Volume { volume, cookie } = location else { return None };
         let hint = Self { copy: *id.as_bytes(), volume, cookie: cookie.0.to_be_bytes(), codec, stored_bytes };
-        (state == CopyState::Live && codec.encryption_params().is_none()).then_some(hint)
+        let is_usable = state == CopyState::Live && codec.encryption_params().is_none();
+        (is_usable && is_read_in_one_part(chunk, copy)).then_some(hint)
     }
 
     fn to_copy(self) -> Option<Copy> {
@@ -32,6 +34,12 @@ impl LocationHint {
         let location = Location::Volume { volume, cookie: Cookie(u32::from_be_bytes(cookie)) };
         Some(Copy { id: CopyId::from_slice(&copy)?, location, codec, stored_bytes, state: CopyState::Live })
     }
+}
+
+/// A part of a compressed chunk counts both its stored and its decoded bytes.
+pub(crate) fn is_read_in_one_part(chunk: &Chunk, copy: &Copy) -> bool {
+    let compressed_bytes = if copy.codec == Codec::PLAIN { 0 } else { copy.stored_bytes };
+    chunk.size.saturating_add(compressed_bytes) as usize <= HINTED_READ_BYTES_MAX
 }
 
 impl EntryRow {

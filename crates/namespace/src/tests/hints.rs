@@ -3,18 +3,38 @@
 use std::cell::RefCell;
 
 use hay_common::encryption::Encryption;
+use hay_common::model::Codec;
+use hay_permissions::Relation;
 
 use super::*;
 use crate::hints::{SINCE, next_scan_step};
 use crate::model::encryption_suite::{key, sealed};
+use crate::model::link_suite::{grant, link};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
 use crate::query::HintUse;
-use crate::schema::hints::hint_scan;
+use crate::schema::hints::{FilePath, hint_scan};
 use crate::schema::keys::Family;
 use crate::staging::{Packed, oldest};
 
 fn hinted(engine: &dyn Engine, tenant: TenantId, path: &str) -> Option<Copy> {
     EntryRow::decode(&dump(engine)[&keys::entry(tenant, path.as_bytes())]).unwrap().hinted_copy()
+}
+
+/// Returns the copy that a read gets, and the files whose hint it reports as wrong.
+fn read_reporting(
+    driver: &MultiTenant<'_>,
+    tenant: u8,
+    path: &str,
+    hints: HintUse,
+) -> Result<(CopyId, Vec<FilePath>), ErrorCode> {
+    let (caller, reported) = (Caller { token: token(tenant), tree: None }, RefCell::new(Vec::new()));
+    let request = ChunkRange { count: 1, hints, ..ChunkRange::default() };
+    let report = |file| reported.borrow_mut().push(file);
+    let (entry, chunks) = view(driver.engine, |rows| {
+        with_error_code(query::resolve_reporting_hints(rows, caller, (path, request), &report))
+    })?;
+    assert_eq!(entry.path, path);
+    Ok((chunks[0].copy.id, reported.into_inner()))
 }
 
 /// Returns the copy that a read gets, and whether the read reports the file's hint as wrong.
@@ -24,15 +44,9 @@ fn read(
     path: &str,
     hints: HintUse,
 ) -> Result<(CopyId, bool), ErrorCode> {
-    let (caller, reported) = (Caller { token: token(tenant), tree: None }, RefCell::new(Vec::new()));
-    let request = ChunkRange { count: 1, hints, ..ChunkRange::default() };
-    let report = |file| reported.borrow_mut().push(file);
-    let (_, chunks) = view(driver.engine, |rows| {
-        with_error_code(query::resolve_reporting_hints(rows, caller, (path, request), &report))
-    })?;
-    let reported = reported.into_inner();
+    let (copy, reported) = read_reporting(driver, tenant, path, hints)?;
     assert!(reported.iter().all(|file| file.key() == keys::entry(tenant_id(tenant), path.as_bytes())));
-    Ok((chunks[0].copy.id, !reported.is_empty()))
+    Ok((copy, !reported.is_empty()))
 }
 
 /// Returns the number of corrected hints, and checks that nothing else has changed.
@@ -107,7 +121,7 @@ fn packing_hints_only_a_file_that_still_has_the_content() {
 }
 
 #[test]
-fn encrypted_copies_get_no_hint() {
+fn tenant_with_encryption_uses_no_hints() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.put(1, "older", with_copy(1, 100));
@@ -122,9 +136,62 @@ fn encrypted_copies_get_no_hint() {
     assert_eq!(read(&driver, 1, "secret", HintUse::Accept), Ok((copy(101).id, false)));
     assert_eq!(read(&driver, 1, "staged", HintUse::Accept), Ok((copy(201).id, false)));
 
-    assert_eq!(read(&driver, 1, "older", HintUse::Stale), Ok((copy(101).id, true)));
-    assert_eq!(refresh(&mut driver, 1, &["older", "secret"]), 1);
-    assert_eq!(read(&driver, 1, "older", HintUse::Accept), Ok((copy(101).id, false)));
+    // The hint names the plaintext copy that `secret` replaced.
+    assert_eq!(hinted(driver.engine, tenant_id(1), "older"), Some(copy(100)));
+    for hints in [HintUse::Accept, HintUse::Stale] {
+        assert_eq!(read(&driver, 1, "older", hints), Ok((copy(101).id, false)));
+    }
+
+    driver.set_encryption(1, "", None, None).unwrap();
+    driver.put(1, "plain", with_copy(3, 300));
+    assert_eq!(read(&driver, 1, "plain", HintUse::Accept), Ok((copy(300).id, false)));
+    assert_eq!(refresh(&mut driver, 1, &["older", "secret", "staged", "plain"]), 0);
+    for path in ["secret", "staged", "plain"] {
+        assert_eq!(hinted(driver.engine, tenant_id(1), path), None, "{path}");
+    }
+}
+
+#[test]
+fn read_through_a_link_reports_the_target() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    // Only the first file gets a hint from packing.
+    for (copy_id, path) in [(100, "d/first"), (101, "d/twin")] {
+        driver.act(1, Action::PutStaged(staged(path, 1, copy_id))).unwrap();
+    }
+    let packed = pack_all(&mut driver)[0].id;
+    driver.act(1, grant("d/", 2, Relation::VIEWER)).unwrap();
+    driver.act(2, link(1, "d/", "directory", 1)).unwrap();
+    driver.act(2, link(1, "d/twin", "file", 2)).unwrap();
+    let target = FilePath { tenant: tenant_id(1), path: "d/twin".to_owned() };
+    for path in ["directory/twin", "file"] {
+        assert_eq!(read_reporting(&driver, 2, path, HintUse::Accept), Ok((packed, vec![target.clone()])));
+    }
+    assert_eq!(refresh(&mut driver, 1, &[&target.path]), 1);
+    for path in ["directory/twin", "file"] {
+        assert_eq!(read(&driver, 2, path, HintUse::Accept), Ok((packed, false)));
+    }
+}
+
+#[test]
+fn only_chunks_that_are_read_in_one_part_get_a_hint() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 1);
+    let max = HINTED_READ_BYTES_MAX as u32;
+    let cases = [
+        (Codec::PLAIN, max, max, true),
+        (Codec::PLAIN, max + 1, max + 1, false),
+        (Codec::ZSTD, max - 50, 50, true),
+        (Codec::ZSTD, max - 50, 51, false),
+    ];
+    for (number, (codec, size, stored_bytes, has_hint)) in (1..).zip(cases) {
+        let new = Copy { codec, stored_bytes, ..copy(u128::from(number) * 100) };
+        let chunk = Chunk { size, ..chunk(number) };
+        driver.put(1, "file", NewContent::Chunk(ChunkRef { chunk, new_copy: Some(new) }));
+        assert_eq!(hinted(driver.engine, tenant_id(1), "file"), has_hint.then_some(new), "case {number}");
+        assert_eq!(read(&driver, 1, "file", HintUse::Accept), Ok((new.id, false)));
+        assert_eq!(refresh(&mut driver, 1, &["file"]), 0);
+    }
 }
 
 #[test]

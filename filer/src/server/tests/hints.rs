@@ -107,8 +107,18 @@ async fn wait_for_hint(filer: &Filer, tenant: TenantId, path: &str, copy: Copy) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_get_makes_one_engine_lookup() {
+    assert_entry_lookups(64, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_get_makes_no_engine_lookup_with_the_entry_cache() {
+    assert_entry_lookups(66, 0).await;
+}
+
+/// Asserts that a GET of a new file looks up its entry `count` times in the engine, and nothing else.
+async fn assert_entry_lookups(cache_size_mb: usize, count: usize) {
     let dir = tempfile::tempdir().unwrap();
-    let mut tenants = Tenants::start(config(dir.path())).await;
+    let mut tenants = Tenants::start(FilerConfig { cache_size_mb, ..config(dir.path()) }).await;
     tenants.put(1, "d/e/first", model::with_copy(1, 100)).await;
     tenants.administer(create(1, "ann", PrincipalKind::User(Role::Member))).await;
     tenants.administer(create_user_key(1, "ann", Access::Read)).await;
@@ -125,11 +135,11 @@ async fn small_get_makes_one_engine_lookup() {
         for reader in readers {
             let (copy, lookups) = recorded(locate(&tenants.filer, reader, &path, HintUse::Accept)).await;
             assert_eq!(copy, model::copy(copy_id));
-            assert_eq!(lookups, [keys::entry(tenant_id(1), path.as_bytes())]);
+            assert_eq!(lookups, vec![keys::entry(tenant_id(1), path.as_bytes()); count]);
         }
     }
     let (_, lookups) = recorded(locate(&tenants.filer, token(1), "d/e/2", HintUse::Ignore)).await;
-    assert_eq!(lookups.len(), 3, "the entry, the content reference and the copy");
+    assert_eq!(lookups.len(), count + 2, "also the content reference and the copy");
     tenants.filer.shutdown().await.unwrap();
 }
 

@@ -343,7 +343,7 @@ fn staged_content_encodes_without_reallocation() {
 fn golden_location_hints() {
     let (h, id, hash) = ("ab".repeat(32), sample_id(CopyId::from_random), ContentHash([0xab; 32]));
     let mut entry = EntryRow { modified_ms: 5, attributes: Vec::new(), ..sample_entry() };
-    entry.set_hint(LocationHint::of(&sample_copy()));
+    entry.set_hint(LocationHint::of(&crate::model::chunk(1), &sample_copy()));
     assert_eq!(entry.hinted_copy(), Some(sample_copy()));
     check(entry, &format!("01 10{M} 00 00 02{h}ac02 05 01 08{M}03deadbeef00ac02").replace(' ', ""));
     assert_eq!(hex(&hint_scan()), "0a");
