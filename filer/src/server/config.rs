@@ -39,7 +39,7 @@ pub struct FilerConfig {
     pub durability: Durability,
     /// The metadata storage engine.
     pub path_index_mode: PathIndexMode,
-    /// Size of the engine's block cache, in MiB.
+    /// Size of the block cache and the entry cache together, in MiB.
     pub cache_size_mb: usize,
     /// When free space is below this, commands that grow the store are refused.
     pub free_space_reserve_bytes: u64,

@@ -103,7 +103,7 @@ pub struct FilerArgs {
     /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
     pub path_index_layout: LayoutFlag,
-    /// Size of the metadata block cache, in MiB [default: about 1/8 of the memory or its limit, at most 16GiB]
+    /// Size of the metadata caches, in MiB [default: about 1/8 of the memory or its limit, at most 16GiB]
     #[arg(long, value_name = "MIB", env = "HAY_CACHE_SIZE_MB")]
     pub cache_size_mb: Option<usize>,
     /// PostgreSQL connection settings.

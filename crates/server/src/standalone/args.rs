@@ -98,7 +98,7 @@ pub struct Args {
     /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
-    /// Size of the metadata block cache, in MiB [default: about 1/8 of the memory or its limit, at most 16GiB]
+    /// Size of the metadata caches, in MiB [default: about 1/8 of the memory or its limit, at most 16GiB]
     #[arg(long, value_name = "MIB")]
     pub cache_size_mb: Option<usize>,
     /// The schedule of metadata backups.
