@@ -60,9 +60,12 @@ impl OperationLog {
         Self(File::options().create(true).append(true).open(dir.join("oplog")).unwrap())
     }
 
-    /// Uses a single write, so that a kill leaves no partial line.
+    /// A kill or a concurrent read can split a write at a page boundary. Every line is therefore 32 bytes long,
+    /// so that none crosses one.
     fn note(&self, label: &str, volume: VolumeId, keys: &[u128]) {
-        let lines: String = keys.iter().map(|key| format!("{label} {volume} {key}\n")).collect();
+        let line = |key| format!("{:<31}\n", format!("{label} {volume} {key}"));
+        let lines: String = keys.iter().map(line).collect();
+        assert_eq!(lines.len(), 32 * keys.len());
         (&self.0).write_all(lines.as_bytes()).unwrap();
     }
 
@@ -71,7 +74,8 @@ impl OperationLog {
         let text = std::fs::read_to_string(dir.join("oplog")).unwrap_or_default();
         let (mut states, mut compactions) = (NeedleStates::new(), 0);
         for line in text.lines() {
-            let [label, volume, key] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line:?}") };
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let [label, volume, key] = fields[..] else { panic!("{line:?}") };
             let state = states.entry((VolumeId(volume.parse().unwrap()), key.parse().unwrap()));
             match label {
                 "sends" => _ = state.or_default(),
