@@ -1,7 +1,6 @@
 //! The `hay` binary.
 //!
-//! It uses the system allocator on purpose: with mimalloc, the server used two to four times as much memory
-//! for the same work and was no faster.
+//! It uses the system allocator, on which the memory bounds rely. docs/benchmarks.md compares it with others.
 
 use std::process::ExitCode;
 
