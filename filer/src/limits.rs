@@ -78,7 +78,7 @@ pub const CHARGING_THROTTLE_FACTOR: u32 = 4;
 pub const CHARGING_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// The default block cache grows by one byte for this many bytes of memory beyond `FULL_SIZE_MEMORY_BYTES`.
 pub const MEMORY_BYTES_PER_CACHE_BYTE: u64 = 8;
-/// Maximum default size of the block cache, in MiB. It holds the entries of about 100 million files.
+/// Maximum default size of the block cache and the entry cache together, in MiB.
 pub const CACHE_SIZE_MB_DEFAULT_MAX: usize = 16 * 1_024;
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;

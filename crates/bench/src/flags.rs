@@ -195,7 +195,7 @@ pub struct AuthBenchArgs {
     /// Number of checks of each kind
     #[arg(long, default_value = "100000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Size of the engine's block cache, in MiB
+    /// Size of the metadata caches, in MiB
     #[arg(long, default_value = "64", value_name = "MIB")]
     pub cache_size_mb: NonZeroUsize,
     /// Keep the files afterwards, in DIR/volumes
@@ -267,7 +267,7 @@ pub struct PathsBenchArgs {
     /// Number of paths to store
     #[arg(long, default_value = "1000000", value_name = "N")]
     pub count: NonZeroU64,
-    /// Size of the engine's block cache, in MiB
+    /// Size of the metadata caches, in MiB
     #[arg(long, default_value = "64", value_name = "MIB")]
     pub cache_size_mb: NonZeroUsize,
     /// Run only this part of the benchmark

@@ -34,7 +34,7 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The size of the metadata block cache in MiB: `configured`, or else the default for the usable memory.
+/// The size of the metadata caches in MiB: `configured`, or else the default for the usable memory.
 pub fn cache_size_mb(configured: Option<usize>) -> usize {
     configured.unwrap_or_else(|| {
         let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();

@@ -62,10 +62,10 @@ pub struct FilerConfig {
     pub state_version: u8,
 }
 
-/// Default size of the block cache in MiB, with 1 GiB of memory or an unknown amount.
+/// Default size of both caches in MiB, with 1 GiB of memory or an unknown amount.
 pub const CACHE_SIZE_MB_DEFAULT: usize = 64;
 
-/// Returns the default size of the block cache in MiB, for a process that may use `memory_bytes`. The first
+/// Returns the default size of both caches in MiB, for a process that may use `memory_bytes`. The first
 /// GiB adds nothing, because the buffers of the other roles need it.
 pub fn default_cache_size_mb(memory_bytes: Option<u64>) -> usize {
     let spare_bytes = memory_bytes.unwrap_or_default().saturating_sub(FULL_SIZE_MEMORY_BYTES);

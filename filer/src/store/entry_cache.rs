@@ -1,4 +1,4 @@
-//! The readers' cache of the entry rows of files. It stays in use while writes go on.
+//! The readers' cache of the entry rows of files. Readers can use it during writes.
 //!
 //! The cache always matches the reader's own snapshot. A counter is odd during each write, and a reader notes
 //! it before it takes its snapshot.
