@@ -238,6 +238,20 @@ impl master_server::Master for MasterCore {
         self.reply(self.maintenance_status())
     }
 
+    async fn list_volume_faults(
+        &self,
+        _: Request<v1::ListVolumeFaultsRequest>,
+    ) -> Result<Response<v1::ListVolumeFaultsReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn abandon_volume(
+        &self,
+        _: Request<v1::AbandonVolumeRequest>,
+    ) -> Result<Response<v1::AbandonVolumeReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn cluster_status(
         &self,
         _request: Request<v1::ClusterStatusRequest>,

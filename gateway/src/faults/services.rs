@@ -587,6 +587,18 @@ impl Master for FakeServices {
     async fn set_replicas(&self, _: Request<v1::SetReplicasRequest>) -> RpcResult<v1::ReplicaChange> {
         unimplemented_call()
     }
+    async fn list_volume_faults(
+        &self,
+        _: Request<v1::ListVolumeFaultsRequest>,
+    ) -> RpcResult<v1::ListVolumeFaultsReply> {
+        unimplemented_call()
+    }
+    async fn abandon_volume(
+        &self,
+        _: Request<v1::AbandonVolumeRequest>,
+    ) -> RpcResult<v1::AbandonVolumeReply> {
+        unimplemented_call()
+    }
     async fn get_maintenance_status(
         &self,
         _: Request<v1::MaintenanceStatusRequest>,

@@ -68,6 +68,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::MasterLeaseWrite => &[Gateway, Filer],
         Rpc::MasterVolumeMap | Rpc::MasterWatchVolumeMap => &[Gateway, VolumeServer, Filer, Admin],
         Rpc::MasterClusterStatus => &[Master, Gateway, VolumeServer, Filer, Admin],
+        Rpc::MasterListVolumeFaults | Rpc::MasterAbandonVolume => &[Gateway, Filer, Admin],
         Rpc::MasterRepairVolume
         | Rpc::MasterChangeMasters
         | Rpc::MasterScrubMasters
@@ -167,6 +168,8 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::MasterSetMaintenanceWindow
         | Rpc::MasterBalanceVolumes
         | Rpc::MasterSetReplicas
+        | Rpc::MasterListVolumeFaults
+        | Rpc::MasterAbandonVolume
         | Rpc::MasterGetMaintenanceStatus => Lifetime::Call,
     }
 }

@@ -8,10 +8,11 @@ use hay_common::random::SharedRandom;
 use hay_proto::rpc::{BoxStream, Credentials, DynMaster, Role, remote_master};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, Balance, BalanceVolumesRequest, ChangeJobRequest,
-    ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply,
-    CreateVolumesRequest, Drain, DrainServerRequest, ForgetServerReply, ForgetServerRequest,
-    HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest, MaintenanceStatus,
+    AbandonVolumeReply, AbandonVolumeRequest, AdoptVolumesReply, AdoptVolumesRequest, Balance,
+    BalanceVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
+    ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, Drain, DrainServerRequest,
+    ForgetServerReply, ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList,
+    LeaseWriteRequest, ListJobsRequest, ListVolumeFaultsReply, ListVolumeFaultsRequest, MaintenanceStatus,
     MaintenanceStatusRequest, MaintenanceWindow, MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest,
     ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
@@ -200,6 +201,22 @@ impl Master for Masters {
     ) -> Result<Response<ReplicaChange>, Status> {
         let next_request = request_factory(request);
         self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.set_replicas(next_request())).await
+    }
+
+    async fn list_volume_faults(
+        &self,
+        request: Request<ListVolumeFaultsRequest>,
+    ) -> Result<Response<ListVolumeFaultsReply>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.list_volume_faults(next_request())).await
+    }
+
+    async fn abandon_volume(
+        &self,
+        request: Request<AbandonVolumeRequest>,
+    ) -> Result<Response<AbandonVolumeReply>, Status> {
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.abandon_volume(next_request())).await
     }
 
     async fn get_maintenance_status(

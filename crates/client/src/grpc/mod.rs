@@ -1,6 +1,7 @@
 //! Calls to the masters and volume servers, with the conversions of their messages. The filer's messages are
 //! converted in `hay_proto::convert`.
 
+pub(crate) mod losses;
 pub(crate) mod maintenance;
 pub(crate) mod master;
 pub(crate) mod members;

@@ -2,6 +2,7 @@
 
 mod lease;
 mod locations;
+mod losses;
 mod maintenance;
 mod tiers;
 pub mod types;

@@ -152,6 +152,27 @@ pub struct AdoptedVolumes {
     pub unresponsive_servers: Vec<String>,
 }
 
+/// A volume in which the read of an acknowledged needle may fail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeFault {
+    pub volume: VolumeId,
+    /// No replica can serve reads now: its servers are down, its files are gone or the bucket is unreachable.
+    /// Otherwise replicas answer, but all of them may have lost some needles.
+    pub offline: bool,
+    /// The cause, for operators.
+    pub reason: String,
+    /// Changes when the set of unreadable needles may have changed, but not with appends, deletes or a new
+    /// leader of the masters.
+    pub fingerprint: u64,
+}
+
+/// How the masters accept a volume's loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Abandonment {
+    /// The volume leaves the map. Otherwise its readable needles stay.
+    pub dropped: bool,
+}
+
 /// A page of the volume map, sorted by id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumePage {

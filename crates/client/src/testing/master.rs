@@ -341,6 +341,20 @@ impl Master for FakeMaster {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn list_volume_faults(
+        &self,
+        _: Request<hay_proto::v1::ListVolumeFaultsRequest>,
+    ) -> Result<Response<hay_proto::v1::ListVolumeFaultsReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn abandon_volume(
+        &self,
+        _: Request<hay_proto::v1::AbandonVolumeRequest>,
+    ) -> Result<Response<hay_proto::v1::AbandonVolumeReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn get_maintenance_status(
         &self,
         _: Request<hay_proto::v1::MaintenanceStatusRequest>,

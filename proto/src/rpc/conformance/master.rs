@@ -195,6 +195,20 @@ impl Master for FakeService {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn list_volume_faults(
+        &self,
+        _: Request<crate::v1::ListVolumeFaultsRequest>,
+    ) -> Result<Response<crate::v1::ListVolumeFaultsReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
+    async fn abandon_volume(
+        &self,
+        _: Request<crate::v1::AbandonVolumeRequest>,
+    ) -> Result<Response<crate::v1::AbandonVolumeReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn get_maintenance_status(
         &self,
         _: Request<crate::v1::MaintenanceStatusRequest>,

@@ -9,10 +9,11 @@ use hay_master::MasterCore;
 use hay_proto::rpc::{BoxStream, in_process};
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::{
-    AdoptVolumesReply, AdoptVolumesRequest, Balance, BalanceVolumesRequest, ChangeJobRequest,
-    ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply, ClusterStatusRequest, CreateVolumesReply,
-    CreateVolumesRequest, Drain, DrainServerRequest, ForgetServerReply, ForgetServerRequest,
-    HeartbeatCommand, HeartbeatReport, Job, JobList, LeaseWriteRequest, ListJobsRequest, MaintenanceStatus,
+    AbandonVolumeReply, AbandonVolumeRequest, AdoptVolumesReply, AdoptVolumesRequest, Balance,
+    BalanceVolumesRequest, ChangeJobRequest, ChangeMembersReply, ChangeMembersRequest, ClusterStatusReply,
+    ClusterStatusRequest, CreateVolumesReply, CreateVolumesRequest, Drain, DrainServerRequest,
+    ForgetServerReply, ForgetServerRequest, HeartbeatCommand, HeartbeatReport, Job, JobList,
+    LeaseWriteRequest, ListJobsRequest, ListVolumeFaultsReply, ListVolumeFaultsRequest, MaintenanceStatus,
     MaintenanceStatusRequest, MaintenanceWindow, MoveVolumeRequest, RepairVolumeReply, RepairVolumeRequest,
     ReplicaChange, SealVolumeReply, SealVolumeRequest, SetMaintenanceWindowRequest, SetReplicasRequest,
     TierStatusReply, TierStatusRequest, VolumeMapReply, VolumeMapRequest, WatchVolumeMapRequest, WriteLease,
@@ -191,6 +192,20 @@ impl Master for RecordingMaster {
         request: Request<SetReplicasRequest>,
     ) -> Result<Response<ReplicaChange>, Status> {
         Master::set_replicas(self.inner.as_ref(), request).await
+    }
+
+    async fn list_volume_faults(
+        &self,
+        request: Request<ListVolumeFaultsRequest>,
+    ) -> Result<Response<ListVolumeFaultsReply>, Status> {
+        Master::list_volume_faults(self.inner.as_ref(), request).await
+    }
+
+    async fn abandon_volume(
+        &self,
+        request: Request<AbandonVolumeRequest>,
+    ) -> Result<Response<AbandonVolumeReply>, Status> {
+        Master::abandon_volume(self.inner.as_ref(), request).await
     }
 
     async fn get_maintenance_status(

@@ -224,6 +224,20 @@ impl Master for TestMaster {
         Err(Status::unimplemented("not used in these tests"))
     }
 
+    async fn list_volume_faults(
+        &self,
+        _: Request<v1::ListVolumeFaultsRequest>,
+    ) -> Result<Response<v1::ListVolumeFaultsReply>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
+    async fn abandon_volume(
+        &self,
+        _: Request<v1::AbandonVolumeRequest>,
+    ) -> Result<Response<v1::AbandonVolumeReply>, Status> {
+        Err(Status::unimplemented("not used in these tests"))
+    }
+
     async fn get_maintenance_status(
         &self,
         _: Request<v1::MaintenanceStatusRequest>,
