@@ -41,6 +41,31 @@ pub const MERGE_THROTTLE_FACTOR: u32 = 4;
 /// Age at which a needle that no metadata refers to counts as an orphan. It exceeds the lifetime of any
 /// session that could still commit the needle, plus any plausible clock error.
 pub const ORPHAN_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
+/// Interval at which the leader asks the masters which volumes cannot be read.
+pub const FAULT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the masters have no answer. Until they have, uploads may rely on lost copies.
+pub const FAULT_POLL_RETRY: Duration = Duration::from_millis(200);
+/// Changes to the record of losses in one command.
+pub const LOSS_CHANGES_MAX: usize = 256;
+/// Copies examined in one step of an audit of losses.
+pub const LOSS_AUDIT_COPIES_MAX: usize = 1_024;
+/// After each step, an audit pauses for this multiple of the step's duration.
+pub const LOSS_AUDIT_THROTTLE_FACTOR: u32 = 3;
+/// How often a step of an audit is repeated before the audit starts again.
+pub const LOSS_AUDIT_ATTEMPTS_MAX: u32 = 5;
+/// How long an audit uses the members of a volume before it looks them up again.
+pub const LOSS_AUDIT_LOCATION_AGE: Duration = Duration::from_secs(1);
+/// Minimum pause between audits while data is unreadable.
+pub const LOSS_AUDIT_FAILING_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum pause between audits while all lost data is abandoned.
+pub const LOSS_AUDIT_SETTLED_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between the audits that also sample the volumes without a known fault.
+pub const LOSS_AUDIT_COMPLETE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// How long a report of the losses waits for the masters and for an audit.
+pub const LOSS_REPORT_WAIT: Duration = Duration::from_secs(1);
+/// Volumes that a report of the losses lists.
+pub const LOSS_REPORT_VOLUMES_MAX: usize = 100;
+
 /// Copies that one consistency check call reads to verify that they exist.
 pub const CHECK_COPIES_MAX: usize = 256;
 /// Concurrent reads during one consistency check call.

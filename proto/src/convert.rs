@@ -42,6 +42,7 @@ mod usage;
 pub use caller::decode_caller;
 pub use encryption::{chunking, codec, encryption};
 pub use maintenance::replica_count;
+pub use s3::{decode as from_postcard, encode as to_postcard};
 pub use tiers::job_action;
 
 /// An invalid field in an incoming message.
@@ -180,7 +181,8 @@ impl From<model::Copy> for v1::Copy {
             stored_bytes: copy.stored_bytes,
             // On the wire, `condemned` means marked for deletion.
             condemned: copy.state == model::CopyState::PendingDeletion,
-            damaged: copy.state == model::CopyState::Damaged,
+            damaged: !matches!(copy.state, model::CopyState::Live | model::CopyState::PendingDeletion),
+            abandoned: copy.state == model::CopyState::Abandoned,
         }
     }
 }
@@ -196,6 +198,7 @@ impl TryFrom<v1::Copy> for model::Copy {
             stored_bytes: copy.stored_bytes,
             state: match (copy.condemned, copy.damaged) {
                 (true, _) => model::CopyState::PendingDeletion,
+                (false, true) if copy.abandoned => model::CopyState::Abandoned,
                 (false, true) => model::CopyState::Damaged,
                 (false, false) => model::CopyState::Live,
             },

@@ -9,7 +9,7 @@ use hay_proto::rpc::DynMaster;
 
 use crate::addresses::ReplicaAddresses;
 use crate::grpc;
-use crate::master::VolumeInfo;
+use crate::master::{VolumeFault, VolumeInfo};
 use crate::peers::Peers;
 use crate::volume::{Data, NeedleRange, VolumeClient};
 
@@ -84,6 +84,11 @@ impl ReplicaReader {
                 return Ok(volumes);
             }
         }
+    }
+
+    /// See [`MasterClient::volume_faults`](crate::MasterClient::volume_faults).
+    pub async fn faults(&self) -> Result<Vec<VolumeFault>, Failure> {
+        grpc::losses::faults(&self.master).await
     }
 
     /// Lists the next page of a sealed volume's needles on the server at `address`. Restarts from the

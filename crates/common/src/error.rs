@@ -144,6 +144,8 @@ codes! {
     KeyUnavailable = "key_unavailable", 503, GiveUp;
     /// A source file kept changing while a new file was being built from it.
     SourceChanged = "source_changed", 503, RetryLater;
+    /// The file's data is lost, and an operator has given it up. Uploading the file again restores it.
+    DataLost = "data_lost", 410, GiveUp;
 }
 
 impl fmt::Display for ErrorCode {

@@ -46,6 +46,10 @@ pub enum CopyState {
     /// A read found it corrupt. It may be the only copy, so it is kept for repair, but it gains no new
     /// references: the next write of the content stores a new copy.
     Damaged,
+    /// Like `Damaged`, but found by the filer, which makes the copy live again if it becomes readable.
+    Unreadable,
+    /// Like `Unreadable`, and an operator has accepted the loss. Reads fail without trying.
+    Abandoned,
 }
 
 /// The metadata's record of one stored instance of a content, normally a needle.

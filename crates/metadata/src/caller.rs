@@ -19,7 +19,7 @@ impl fmt::Debug for TokenHash {
 }
 
 /// The caller of a request and the tree that it addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Caller {
     pub token: TokenHash,
     /// The tenant whose tree is addressed, if it is not the token's own. Requires a grant or an

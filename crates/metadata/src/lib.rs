@@ -13,6 +13,7 @@ pub mod feed;
 pub mod files;
 pub mod keys;
 pub mod lookup;
+pub mod losses;
 pub mod namespaces;
 pub mod permissions;
 pub mod policies;

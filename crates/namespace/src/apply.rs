@@ -13,7 +13,7 @@ use super::rows::{Batch, RowsError};
 use super::session::Admission;
 use super::{
     audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, hints, leaves,
-    manifest, merge, pending_renames, permissions, presigned, put, refused, rename, s3, session,
+    losses, manifest, merge, pending_renames, permissions, presigned, put, refused, rename, s3, session,
     shared_namespaces, shares, staging, stored_backup, sweep, tenants, uploads,
 };
 use crate::authentication::require_write;
@@ -119,6 +119,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             }
             Ok(Reply::Progress { more: removed.is_err(), done: removed.unwrap_or_default() })
         }
+        Op::RecordLosses(changes) => losses::apply(context, changes),
         Op::AcrossTenants(op) => {
             context.across_tenants = true;
             dispatch(context, op)

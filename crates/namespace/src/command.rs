@@ -177,6 +177,8 @@ pub enum Op {
     /// Removes what a bucket's lifecycle rules have expired. See [`super::s3::SINCE`]. In the reply, `more`
     /// means that an item could not be removed, and that the command therefore had no effect.
     Lifecycle(super::s3::lifecycle::Expiry),
+    /// Updates the record of losses. See [`super::losses::SINCE`].
+    RecordLosses(Vec<super::losses::LossChange>),
 }
 
 impl Op {

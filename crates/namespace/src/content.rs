@@ -18,13 +18,13 @@ use super::command::ChunkRef;
 use super::context::Context;
 use super::refusal::{OpResult, refuse};
 use super::rows::{Order, Rows, RowsError, first, read};
-use super::{cross_tenant, encryption, staging};
+use super::{cross_tenant, encryption, losses, staging};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
 use crate::schema::keys;
 use crate::schema::values::{Answer, ContentRefRow, CopyRow, EmptyValue, TokenRow};
 
-/// Returns the tenant's reference row for a content, if its copy is live.
+/// Returns the tenant's reference row for a content, if a write may rely on its copy.
 pub(super) fn live_reference(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -37,7 +37,17 @@ pub(super) fn live_reference(
 }
 
 fn is_live(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
-    Ok(read::<CopyRow>(rows, &keys::copy(hash, copy))?.is_some_and(|row| row.copy.state == CopyState::Live))
+    read::<CopyRow>(rows, &keys::copy(hash, copy))?
+        .map_or(Ok(false), |row| losses::is_trusted(rows, &row.copy))
+}
+
+/// Whether the tenant's copy of a content is live, but its entire volume cannot be read.
+pub(super) fn is_offline(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<bool, RowsError> {
+    let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else {
+        return Ok(false);
+    };
+    let row = read::<CopyRow>(rows, &keys::copy(hash, reference_row.copy))?;
+    row.map_or(Ok(false), |row| Ok(row.copy.state == CopyState::Live && !losses::is_usable(rows, &row.copy)?))
 }
 
 /// Adds a reference from `tenant` to a chunk. Returns the encryption mode of the copy used.
@@ -75,10 +85,11 @@ pub(super) fn add_reference_with_mode(
                 context.read::<CopyRow>(&keys::copy(&hash, reference_row.copy))?.map(|row| row.copy);
             let current_mode = current.map_or(Encryption::None, |copy| copy.codec.encryption());
             let live = current.filter(|copy| copy.state == CopyState::Live);
+            let is_trusted = || live.map_or(Ok(false), |copy| losses::is_trusted(context.batch, &copy));
             let used = match &chunk_ref.new_copy {
                 // The row already names this copy, so the commit is a retry.
                 Some(new) if new.id == reference_row.copy => live,
-                Some(new) if live.is_some() && current_mode >= min_mode.max(new.codec.encryption()) => {
+                Some(new) if current_mode >= min_mode.max(new.codec.encryption()) && is_trusted()? => {
                     // Two uploads raced. Keep the first copy, and queue the second so that its needle does
                     // not leak.
                     check_live(new)?;
@@ -95,7 +106,10 @@ pub(super) fn add_reference_with_mode(
                     release_copy(context, tenant, &hash, old_copy_id)?;
                     Some(*new)
                 }
-                None => live.filter(|_| current_mode >= min_mode),
+                None => match live.filter(|_| current_mode >= min_mode) {
+                    Some(copy) if losses::is_usable(context.batch, &copy)? => Some(copy),
+                    _ => None,
+                },
             };
             let Some(used) = used else { return copy_gone(&hash) };
             reference_row.references += 1;
@@ -353,13 +367,8 @@ pub(super) fn report_damaged(
     if reference_row.is_none_or(|reference_row| reference_row.copy != copy) {
         return Ok(Answer::Reported);
     }
-    let key = keys::copy(hash, copy);
-    if let Some(mut row) = context.read::<CopyRow>(&key)?
-        && row.copy.state == CopyState::Live
-    {
-        row.copy.state = CopyState::Damaged;
-        context.batch.put(key, &row);
-        let volume = match row.copy.location {
+    if let Some(marked) = losses::mark(context, hash, copy, CopyState::Damaged)? {
+        let volume = match marked.location {
             Location::Volume { volume, .. } => Some(volume.0),
             Location::Staged { .. } => None,
         };

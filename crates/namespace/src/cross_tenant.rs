@@ -35,6 +35,9 @@ pub(super) fn find_shareable_copy(
         Ok(if copies.len() < MERGE_COPIES_MAX { Walk::Continue } else { Walk::Stop })
     })?;
     for copy in copies {
+        if !crate::losses::is_trusted(rows, &copy)? {
+            continue;
+        }
         // An unreferenced copy is about to be collected.
         let Some((holder, _)) = first(rows, &keys::holders(copy.id), Order::Forward)? else { continue };
         let tenant = keys::holder_tenant(&holder).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;

@@ -39,6 +39,7 @@ pub mod leaves;
 pub mod limits;
 pub mod links;
 pub mod log_state;
+pub mod losses;
 mod manifest;
 pub mod merge;
 pub mod path;

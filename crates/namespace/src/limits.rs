@@ -262,3 +262,6 @@ pub const MULTIPART_DIGEST_BYTES_MAX: usize = 32;
 pub const MULTIPART_INLINE_PARTS_MAX: usize = 4;
 /// Parts in one page of a listing.
 pub const MULTIPART_PAGE_MAX: usize = 1_000;
+
+/// Entries and chunks that one page of a listing of lost files examines.
+pub const LOST_FILES_LOOKUPS_MAX: usize = 1_024;

@@ -6,7 +6,7 @@
 //! is a needle that no copy refers to.
 
 use hay_common::ids::{ContentHash, Cookie, NeedleKey, VolumeId};
-use hay_common::model::{Copy, CopyState, Location};
+use hay_common::model::{Copy, Location};
 
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_copy, encrypted_needles};
@@ -54,15 +54,11 @@ fn is_referenced(
     Ok(false)
 }
 
-/// Copies that are not marked for deletion, and the last content hash as a cursor (`None` at the end).
-pub type ExpectedCopies = (Vec<(ContentHash, Copy)>, Option<ContentHash>);
+/// Copies, and the last content hash as a cursor (`None` at the end).
+pub type CopyPage = (Vec<(ContentHash, Copy)>, Option<ContentHash>);
 
 /// Returns about `max` copies of the contents after `after`. A content's copies are never split across pages.
-pub fn expected_copies(
-    rows: &dyn Rows,
-    after: Option<ContentHash>,
-    max: usize,
-) -> Result<ExpectedCopies, RowsError> {
+pub fn copies_after(rows: &dyn Rows, after: Option<ContentHash>, max: usize) -> Result<CopyPage, RowsError> {
     let all = keys::all(Family::Copy);
     let from = after.map_or(all.start, |hash| keys::copies(&hash).end);
     let (mut copies, mut last, mut more) = (Vec::new(), None, false);
@@ -73,10 +69,7 @@ pub fn expected_copies(
             return Ok(Walk::Stop);
         }
         last = Some(hash);
-        let row = CopyRow::decode(value)?;
-        if row.copy.state != CopyState::PendingDeletion {
-            copies.push((hash, row.copy));
-        }
+        copies.push((hash, CopyRow::decode(value)?.copy));
         Ok(Walk::Continue)
     })?;
     Ok((copies, last.filter(|_| more)))

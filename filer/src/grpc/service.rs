@@ -10,13 +10,14 @@ use hay_metadata::backups::{Backup, BackupsChange};
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::files::{BeginPut, BeginResult};
 use hay_metadata::lookup::{ManifestQuery, Page, Resolved};
+use hay_metadata::losses::LossRequest;
 use hay_metadata::policies::PolicyQuery;
 use hay_metadata::shares::ShareQuery;
 use hay_metadata::uploads::UploadQuery;
 use hay_metadata::usage::UsageQuery;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
-use hay_proto::convert::{WireId, array, decode_caller, optional};
+use hay_proto::convert::{WireId, array, decode_caller, from_postcard, optional, to_postcard};
 use hay_proto::rpc::{to_status, with_leader};
 use hay_proto::v1;
 use tonic::Request;
@@ -145,6 +146,15 @@ impl v1::filer_server::Filer for Filer {
     ) -> Result<Response<v1::CheckContentsReply>, Status> {
         let after = optional("check_contents.after", &request.get_ref().after)?;
         self.reply(Filer::check_contents(self, after).await)
+    }
+
+    async fn losses(&self, request: Request<v1::LossesRequest>) -> Result<Response<v1::LossesReply>, Status> {
+        let reply = match from_postcard("losses.request", &request.get_ref().request).map_err(to_status)? {
+            LossRequest::Report(volume) => self.loss_report(volume).await.map(|report| to_postcard(&report)),
+            LossRequest::Files(query) => self.lost_files(query).await.map(|files| to_postcard(&files)),
+            LossRequest::Abandon(volume) => self.abandon_copies(volume).await.map(|()| Bytes::new()),
+        };
+        self.reply(reply.map(|reply| v1::LossesReply { reply }))
     }
 
     async fn backups(

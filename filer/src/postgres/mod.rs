@@ -195,6 +195,7 @@ impl Postgres {
                 | Op::RecordRead(_)
                 | Op::RecordReads { .. }
                 | Op::KeyMaintenance(_)
+                | Op::RecordLosses(_)
                 | Op::RefreshHints { .. }
         );
         let fence = if is_client || needs_no_lease {

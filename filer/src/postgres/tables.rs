@@ -208,7 +208,7 @@ fn copy_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
         CopyState::Live => "live",
         // The released column value for a copy that awaits deletion.
         CopyState::PendingDeletion => "condemned",
-        CopyState::Damaged => "damaged",
+        CopyState::Damaged | CopyState::Unreadable | CopyState::Abandoned => "damaged",
     };
     Ok(vec![volume, Value::Number(copy.stored_bytes.into()), Value::Text(state.to_owned())])
 }

@@ -45,6 +45,7 @@ use super::feed_waiters::FeedWaiters;
 use super::free_space::FreeSpaceReserve;
 use super::gc_status::GcStatus;
 use super::jobs::hint_refresher::HintQueue;
+use super::losses::LossAudit;
 use super::staging::Staging;
 use super::tenant_locks::{TenantGuard, TenantLocks};
 use super::volume_clients::VolumeClients;
@@ -93,6 +94,7 @@ pub(crate) struct Core {
     /// Controls whether small contents may be staged.
     pub staging: Staging,
     pub hint_queue: HintQueue,
+    pub loss_audit: LossAudit,
 }
 
 /// A client command as received.
@@ -179,6 +181,15 @@ impl Core {
         // moved.
         if let Some(version) = required_version(&addressed.command.action) {
             Box::pin(self.require_version(version)).await?;
+        }
+        let completed = match &addressed.command.action {
+            Action::Upload(UploadOp::Complete(complete)) => vec![complete.upload],
+            Action::Upload(UploadOp::Join(join)) => join.parts.iter().map(|part| part.upload).collect(),
+            _ => Vec::new(),
+        };
+        if !completed.is_empty() {
+            let caller = Caller { token: addressed.command.token, tree: addressed.tree };
+            Box::pin(self.check_uploads(caller, completed)).await?;
         }
         let changes_encryption = matches!(&addressed.command.action, Action::Administer(request) if matches!(request.change, Change::Encryption(_)));
         if changes_encryption {

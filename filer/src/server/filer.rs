@@ -30,11 +30,13 @@ use super::jobs::feed_poller::FeedPoller;
 use super::jobs::free_space::FreeSpaceCheck;
 use super::jobs::hint_refresher::{HintQueue, HintRefresher};
 use super::jobs::lifecycle::Lifecycle;
+use super::jobs::losses::{FaultPoller, LossAuditor};
 use super::jobs::manifest_dedup::ManifestDedup;
 use super::jobs::merger::Merger;
 use super::jobs::packer::{Packer, PackerConfig};
 use super::jobs::rename_mover::RenameMover;
 use super::jobs::ticker::Ticker;
+use super::losses::LossAudit;
 use super::staging::Staging;
 use super::state_version::query_version;
 use super::tenant_locks::TenantLocks;
@@ -195,6 +197,7 @@ impl Filer {
             volume_clients: Mutex::default(),
             staging: Staging::default(),
             hint_queue: HintQueue::default(),
+            loss_audit: LossAudit::default(),
         });
         let (blocking_core, dir) = (core.clone(), config.dir.clone());
         let prepare = move || {
@@ -248,6 +251,13 @@ impl Filer {
     pub fn merge(&self, replicas: Arc<dyn ReadReplicas>, interval: Duration) {
         self.core.volume_clients.lock().replicas = Some(replicas.clone());
         self.start_job(Merger::new(self.core.clone(), replicas, interval));
+    }
+
+    /// Starts the jobs that keep the record of losses. They stop with the filer.
+    pub fn audit_losses(&self, replicas: Arc<dyn ReadReplicas>) {
+        self.core.loss_audit.replicas.get_or_init(|| replicas.clone());
+        self.start_job(FaultPoller::new(self.core.clone(), replicas.clone()));
+        self.start_job(LossAuditor::new(self.core.clone(), replicas));
     }
 
     /// Starts the packer, which moves small contents from the metadata to volumes. It stops with the filer.

@@ -13,21 +13,22 @@ use futures::StreamExt;
 use futures::stream;
 use hay_client::master::VolumeInfo;
 use hay_client::replicas::{ListCursor, ListedNeedle};
-use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
-use hay_common::model::{Copy, Location, VolumeState};
+use hay_common::ids::{BackupId, ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
+use hay_common::model::{CopyState, Location, VolumeState};
 use hay_metadata::status::{ContentsCheck, ReconcilerTotals, UnreadableCopy, VolumeCheck};
 use hay_namespace::encryption::check::missing_metadata;
 use hay_namespace::gc::is_held;
 use hay_namespace::log_state::log_time;
-use hay_namespace::reconcile::{expected_copies, needles_referenced};
+use hay_namespace::losses::{self, LossChange};
+use hay_namespace::reconcile::{copies_after, needles_referenced};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::stored_backup::is_retained_part;
 
 use super::core::Core;
 use super::filer::Filer;
+use super::probe::{is_lost, probe};
 use super::volume_clients::ReadReplicas;
 use crate::limits::{CHECK_COPIES_MAX, CHECK_PAUSE_MAX, CHECK_READS_MAX, GC_BATCH_MAX, ORPHAN_AGE};
 use crate::store::Effort;
@@ -140,18 +141,22 @@ impl Filer {
         tokio::time::sleep(self.core.clock.monotonic().saturating_sub(started).min(CHECK_PAUSE_MAX)).await;
     }
 
+    /// Returns the backup from which the metadata was restored, unless an operator has released it.
+    pub(super) async fn restored_from(&self) -> Result<Option<BackupId>, Failure> {
+        let (retained, _) = self.retained_backups().await?;
+        // Only a restored backup has no expiry. This also finds one from an earlier restore.
+        Ok(retained.iter().find(|backup| backup.row.expires_ms.is_none()).map(|backup| backup.id))
+    }
+
     /// Refuses to remove orphans after a restore. Contents stored since the backup have no metadata, and must
     /// be kept until an operator releases the backup.
     async fn check_orphans_removable(&self) -> Result<(), Failure> {
-        let (retained, _) = self.retained_backups().await?;
-        // Only a restored backup has no expiry. This also finds one from an earlier restore.
-        match retained.iter().find(|backup| backup.row.expires_ms.is_none()) {
+        match self.restored_from().await? {
             None => Ok(()),
             Some(source) => {
                 let text = format!(
-                    "cannot remove orphans: the metadata was restored or force-recovered (backup {0}), so they may be \
-                     files stored after that point. If those are not needed, run `hay filer backup --release {0}`",
-                    source.id
+                    "cannot remove orphans: the metadata was restored or force-recovered (backup {source}), so they may be \
+                     files stored after that point. If those are not needed, run `hay filer backup --release {source}`"
                 );
                 Err(Failure::new(ErrorCode::PreconditionFailed, text))
             }
@@ -165,7 +170,9 @@ impl Filer {
         self.core.backend.read_barrier().await?;
         let replicas = self.core.volume_clients.lock().replicas.clone().ok_or_else(no_volume_clients)?;
         let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
-            let (copies, next) = expected_copies(rows, after, CHECK_COPIES_MAX)?;
+            let (mut copies, next) = copies_after(rows, after, CHECK_COPIES_MAX)?;
+            copies
+                .retain(|(_, copy)| !matches!(copy.state, CopyState::PendingDeletion | CopyState::Abandoned));
             let key_problems = copies.iter().map(|(hash, copy)| missing_metadata(rows, hash, copy));
             Ok((key_problems.collect::<Result<Vec<_>, _>>()?, copies, next))
         };
@@ -181,19 +188,29 @@ impl Filer {
         let count = copies.len() as u64;
         let (replicas, volumes) = (replicas.as_ref(), &volumes);
         let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problem)| async move {
-            let unreadable = match (key_problem, copy.location) {
+            let Location::Volume { volume, .. } = copy.location else { return None };
+            let failure = match (key_problem, volumes.get(&volume)?) {
                 // The copy's encryption metadata is incomplete, so it counts as lost without reading its
                 // bytes.
-                (Some(problem), Location::Volume { volume, .. }) => {
-                    Some(UnreadableCopy { hash, volume, lost: true, problem })
-                }
-                _ => probe_copy(replicas, volumes, hash, &copy).await,
+                (Some(problem), _) => Failure::new(ErrorCode::Corrupt, problem),
+                (None, Ok(info)) => probe(replicas, info, &hash, &copy, false).await.err()?,
+                (None, Err(failure)) => failure.clone(),
             };
-            unreadable.map(|unreadable| (copy.id, unreadable))
+            Some((
+                copy.id,
+                UnreadableCopy { hash, volume, lost: is_lost(&failure), problem: failure.message },
+            ))
         });
         let unreadable: Vec<(CopyId, UnreadableCopy)> =
             stream::iter(reads).buffered(CHECK_READS_MAX).filter_map(std::future::ready).collect().await;
         let unreadable = self.still_needed(unreadable).await?;
+        if self.core.is_version_active(losses::SINCE).await? {
+            let lost = unreadable.iter().filter(|(_, copy)| copy.lost);
+            let found: Vec<_> =
+                lost.map(|(id, copy)| LossChange::Found { hash: copy.hash, copy: *id }).collect();
+            self.core.record_losses(&found).await?;
+        }
+        let unreadable: Vec<UnreadableCopy> = unreadable.into_iter().map(|(_, copy)| copy).collect();
         for copy in unreadable.iter().filter(|copy| copy.lost) {
             tracing::error!(hash = %copy.hash, volume = %copy.volume, problem = copy.problem, "referenced content is unreadable on all replicas");
         }
@@ -210,7 +227,7 @@ impl Filer {
     async fn still_needed(
         &self,
         unreadable: Vec<(CopyId, UnreadableCopy)>,
-    ) -> Result<Vec<UnreadableCopy>, Failure> {
+    ) -> Result<Vec<(CopyId, UnreadableCopy)>, Failure> {
         if unreadable.is_empty() {
             return Ok(Vec::new());
         }
@@ -224,7 +241,7 @@ impl Filer {
         };
         let needed = self.core.reader.query(Effort::Large, query).await?;
         let needed = unreadable.into_iter().zip(needed).filter(|(_, is_needed)| *is_needed);
-        Ok(needed.map(|((_, unreadable), _)| unreadable).collect())
+        Ok(needed.map(|(unreadable, _)| unreadable).collect())
     }
 }
 
@@ -273,39 +290,4 @@ async fn find_orphans(
         }
     }
     Ok(orphans)
-}
-
-/// Returns the problem if a copy is unreadable. Only the first byte is read, because the volume servers'
-/// scrubbing verifies the rest.
-async fn probe_copy(
-    replicas: &dyn ReadReplicas,
-    volumes: &HashMap<VolumeId, Result<VolumeInfo, Failure>>,
-    hash: ContentHash,
-    copy: &Copy,
-) -> Option<UnreadableCopy> {
-    let Location::Volume { volume, cookie } = copy.location else { return None };
-    let unreadable = |lost, problem: String| Some(UnreadableCopy { hash, volume, lost, problem });
-    let info = match volumes.get(&volume)? {
-        Ok(info) => info,
-        Err(failure) => {
-            return unreadable(failure.code == ErrorCode::VolumeNotFound, failure.message.clone());
-        }
-    };
-    let (mut is_lost, mut problem) = (true, "the volume has no replicas".to_owned());
-    for member in &info.members {
-        let range = NeedleRange { volume, key: copy.codec.needle_key(&hash), cookie, offset: 0, length: 1 };
-        let read = match member.alive {
-            true => replicas.read(&member.address, range).await,
-            // Do not contact a dead server, which would cost a timeout for every content.
-            false => Err(Failure::new(ErrorCode::Unavailable, "the volume server is down")),
-        };
-        let Err(failure) = read else { return None };
-        if is_lost {
-            // Report the first failure that leaves open whether the needle exists, as it is the most
-            // informative.
-            problem = format!("{}: {}", member.address, failure.message);
-        }
-        is_lost &= matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt);
-    }
-    unreadable(is_lost && !info.members.is_empty(), problem)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use hay_client::Remover;
-use hay_client::master::VolumeInfo;
+use hay_client::master::{VolumeFault, VolumeInfo};
 use hay_client::replicas::{ListCursor, ListedPage};
 use hay_client::volume::NeedleRange;
 use hay_client::writer::{BatchItem, Stored};
@@ -53,6 +53,9 @@ pub trait ReadReplicas: Send + Sync {
     /// Fails if the volume does not exist or the masters are unavailable.
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>>;
 
+    /// Returns the volumes in which, as far as the masters know, a read may fail.
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>>;
+
     /// Reads a needle's data from the server at `address`.
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>>;
 
@@ -69,6 +72,10 @@ pub trait ReadReplicas: Send + Sync {
 impl ReadReplicas for hay_client::ReplicaReader {
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
         Box::pin(hay_client::ReplicaReader::volume(self, id))
+    }
+
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<VolumeFault>, Failure>> {
+        Box::pin(hay_client::ReplicaReader::faults(self))
     }
 
     fn read<'a>(&'a self, address: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {

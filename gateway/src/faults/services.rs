@@ -337,6 +337,9 @@ impl Filer for FakeServices {
     async fn query_s3(&self, _: Request<v1::QueryS3Request>) -> RpcResult<v1::QueryS3Reply> {
         unimplemented_call()
     }
+    async fn losses(&self, _: Request<v1::LossesRequest>) -> RpcResult<v1::LossesReply> {
+        unimplemented_call()
+    }
     /// Maintenance of encryption keys.
     async fn keep_keys(&self, _: Request<v1::KeepKeysRequest>) -> RpcResult<v1::KeepKeysReply> {
         unimplemented_call()

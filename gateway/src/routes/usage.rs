@@ -268,7 +268,7 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
             CopyState::Live => "live",
             // The released JSON name of this state.
             CopyState::PendingDeletion => "condemned",
-            CopyState::Damaged => "damaged",
+            CopyState::Damaged | CopyState::Unreadable | CopyState::Abandoned => "damaged",
         }
         .to_owned(),
         tenants: labelled

@@ -11,13 +11,14 @@ use super::WireId;
 use crate::limits::S3_MESSAGE_BYTES_TYPICAL;
 use crate::v1;
 
-pub(super) fn encode(value: &impl Serialize) -> Bytes {
+/// Encodes a value for a field that holds postcard.
+pub fn encode(value: &impl Serialize) -> Bytes {
     // These types always serialize. If one did not, the receiver would reject the empty field.
     postcard::to_extend(value, Vec::with_capacity(S3_MESSAGE_BYTES_TYPICAL)).unwrap_or_default().into()
 }
 
 /// An unknown variant comes from a newer release, so the request may succeed once the upgrade is complete.
-pub(super) fn decode<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Result<T, Failure> {
+pub fn decode<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Result<T, Failure> {
     let (code, cause) = match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => return Ok(value),
         Err(postcard::Error::SerdeDeCustom) => {

@@ -54,6 +54,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
         | Rpc::FilerQueryS3
+        | Rpc::FilerLosses
         | Rpc::FilerCheckVolume
         | Rpc::FilerCheckContents
         | Rpc::FilerBackups
@@ -134,6 +135,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
         | Rpc::FilerQueryS3
+        | Rpc::FilerLosses
         | Rpc::FilerChangeFilers
         | Rpc::FilerScrubFilers
         | Rpc::MasterScrubMasters

@@ -89,7 +89,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         ErrorCode::QuotaExceeded | ErrorCode::StorageFull | ErrorCode::Overloaded => Code::ResourceExhausted,
         ErrorCode::Unavailable => Code::Unavailable,
         ErrorCode::DeadlineExceeded => Code::DeadlineExceeded,
-        ErrorCode::Corrupt => Code::DataLoss,
+        ErrorCode::Corrupt | ErrorCode::DataLost => Code::DataLoss,
         ErrorCode::Internal => Code::Internal,
     }
 }

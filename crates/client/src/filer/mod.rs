@@ -3,6 +3,7 @@
 //! The request and reply types are those of `hay_metadata`, re-exported here.
 
 mod commands;
+mod loss_calls;
 mod maintenance;
 mod queries;
 mod s3_calls;
@@ -32,6 +33,7 @@ pub use hay_metadata::feed::*;
 pub use hay_metadata::files::*;
 pub use hay_metadata::keys::*;
 pub use hay_metadata::lookup::*;
+pub use hay_metadata::losses;
 pub use hay_metadata::namespaces::*;
 pub use hay_metadata::permissions::*;
 pub use hay_metadata::policies::*;

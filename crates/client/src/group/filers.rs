@@ -75,6 +75,14 @@ macro_rules! calls {
                 self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
             }
 
+            async fn losses(
+                &self,
+                request: Request<v1::LossesRequest>,
+            ) -> Result<Response<v1::LossesReply>, Status> {
+                let next_request = request_factory(request);
+                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.losses(next_request())).await
+            }
+
             async fn scrub_filers(
                 &self,
                 request: Request<v1::ScrubMembersRequest>,

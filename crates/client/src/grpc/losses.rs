@@ -9,17 +9,23 @@ use tonic::Request;
 use super::into_reply;
 use crate::master::{Abandonment, VolumeFault};
 
-/// Returns a page of the faults of volumes with ids above `after`, and whether more follow.
-pub(crate) async fn faults(master: &DynMaster, after: VolumeId) -> Result<(Vec<VolumeFault>, bool), Failure> {
-    let request = v1::ListVolumeFaultsRequest { after: after.0 };
-    let reply = into_reply(master.list_volume_faults(Request::new(request)).await)?;
-    let faults = reply.faults.into_iter().map(|fault| VolumeFault {
-        volume: VolumeId(fault.volume),
-        offline: fault.offline,
-        reason: fault.reason,
-        fingerprint: fault.fingerprint,
-    });
-    Ok((faults.collect(), reply.more))
+/// Returns the faults of all volumes, in id order.
+pub(crate) async fn faults(master: &DynMaster) -> Result<Vec<VolumeFault>, Failure> {
+    let mut faults: Vec<VolumeFault> = Vec::new();
+    loop {
+        let request = v1::ListVolumeFaultsRequest { after: faults.last().map_or(0, |fault| fault.volume.0) };
+        let reply = into_reply(master.list_volume_faults(Request::new(request)).await)?;
+        let is_last = !reply.more || reply.faults.is_empty();
+        faults.extend(reply.faults.into_iter().map(|fault| VolumeFault {
+            volume: VolumeId(fault.volume),
+            offline: fault.offline,
+            reason: fault.reason,
+            fingerprint: fault.fingerprint,
+        }));
+        if is_last {
+            return Ok(faults);
+        }
+    }
 }
 
 pub(crate) async fn abandon(

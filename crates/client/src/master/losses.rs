@@ -10,16 +10,7 @@ impl MasterClient {
     /// Lists, in id order, the volumes in which the read of an acknowledged needle may fail. Fails with
     /// `unavailable` while a new leader has not heard from the volume servers.
     pub async fn volume_faults(&self) -> Result<Vec<VolumeFault>, Failure> {
-        let mut faults: Vec<VolumeFault> = Vec::new();
-        loop {
-            let after = faults.last().map_or(VolumeId(0), |fault| fault.volume);
-            let (page, more) = grpc::faults(&self.0.master, after).await?;
-            let is_last = !more || page.is_empty();
-            faults.extend(page);
-            if is_last {
-                return Ok(faults);
-            }
-        }
+        grpc::faults(&self.0.master).await
     }
 
     /// Accepts the loss of a volume, or of its unreadable needles. Does nothing if the volume has no fault or

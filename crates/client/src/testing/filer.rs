@@ -305,6 +305,13 @@ impl Filer for FakeFiler {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn losses(
+        &self,
+        _: Request<hay_proto::v1::LossesRequest>,
+    ) -> Result<Response<hay_proto::v1::LossesReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn keep_keys(
         &self,
         _: Request<hay_proto::v1::KeepKeysRequest>,

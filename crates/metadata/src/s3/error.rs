@@ -47,6 +47,7 @@ codes! {
     BucketAlreadyExists = 409, AlreadyExists;
     BucketAlreadyOwnedByYou = 409, AlreadyExists;
     BucketNotEmpty = 409, DirectoryNotEmpty;
+    DataLost = 410, DataLost;
     EntityTooLarge = 400, TooLarge;
     EntityTooSmall = 400, InvalidArgument;
     IllegalVersioningConfigurationException = 400, InvalidArgument;
@@ -142,6 +143,7 @@ impl S3Code {
             ErrorCode::QuotaExceeded => Self::QuotaExceeded,
             ErrorCode::TooSlow => Self::RequestTimeout,
             ErrorCode::Overloaded => Self::SlowDown,
+            ErrorCode::DataLost => Self::DataLost,
             code => match code.http_status() {
                 400 => Self::InvalidArgument,
                 401..500 => Self::InvalidRequest,

@@ -7,7 +7,7 @@
 
 use hay_common::encryption::{Encryption, RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, TenantId};
-use hay_common::model::{Codec, CopyState};
+use hay_common::model::Codec;
 
 use super::{key_material_for, mode_for_new_copy, required_mode, secret_for, tree_row, upload_encryption};
 use crate::authentication::authenticate;
@@ -29,7 +29,7 @@ use crate::tenants::require_administrator;
 
 pub use hay_metadata::policies::{ClusterEncryption, SecretDependency, TreeEncryption};
 
-/// Returns the tenant's row for a content, whether its copy is live, and the copy's encryption mode.
+/// Returns the tenant's row for a content, whether a write may rely on its copy, and the copy's encryption mode.
 fn content_status(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -38,8 +38,10 @@ fn content_status(
     let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else {
         return Ok(None);
     };
-    let copy = read::<CopyRow>(rows, &keys::copy(hash, reference_row.copy))?.map(|row| row.copy);
-    Ok(copy.map(|copy| (reference_row, copy.state == CopyState::Live, copy.codec.encryption())))
+    let Some(CopyRow { copy, .. }) = read(rows, &keys::copy(hash, reference_row.copy))? else {
+        return Ok(None);
+    };
+    Ok(Some((reference_row, crate::losses::is_trusted(rows, &copy)?, copy.codec.encryption())))
 }
 
 /// Prepares a write to `path`. Returns whether the tenant already has the content `known` with sufficient

@@ -212,6 +212,10 @@ pub enum Family {
     MultipartCount = 0x9a,
     /// {tenant}{manifest} → the parts of the objects that use the manifest.
     PartList = 0x9b,
+
+    // ---- known losses: see [`super::losses`] ----
+    /// {volume} → what the volume has lost, or may have.
+    VolumeLoss = 0xa0,
 }
 
 /// Bytes of an id in a key.

@@ -13,6 +13,7 @@ mod key_classes;
 pub mod keys;
 pub mod leaves;
 pub mod links;
+pub mod losses;
 pub mod policy;
 pub mod principals;
 pub mod refused;

@@ -73,7 +73,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 8 adds the S3 API ([`crate::s3::SINCE`]).
 ///
 /// Version 9 adds the audit records of presigned URLs ([`crate::presigned::SINCE`]).
-pub const STATE_VERSION: u8 = 9;
+///
+/// Version 10 adds the record of losses ([`crate::losses::SINCE`]).
+pub const STATE_VERSION: u8 = 10;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 

@@ -220,7 +220,9 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     }
     directory.mark_started(env.disk.as_ref())?;
     let peers = Peers::new(Some(signer.clone()));
-    filer.merge(Arc::new(ReplicaReader::new(masters.clone(), peers.clone())), args.merge_every);
+    let replicas = Arc::new(ReplicaReader::new(masters.clone(), peers.clone()));
+    filer.merge(replicas.clone(), args.merge_every);
+    filer.audit_losses(replicas);
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
     filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());

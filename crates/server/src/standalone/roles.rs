@@ -133,7 +133,9 @@ impl Roles {
             );
         }
         let filer_peers = volumes::peers(&volumes, &guard, as_filer);
-        filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone())), args.merge_every);
+        let replicas = Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone()));
+        filer.merge(replicas.clone(), args.merge_every);
+        filer.audit_losses(replicas);
         let needles = Arc::new(Remover::new(masters.clone(), filer_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());

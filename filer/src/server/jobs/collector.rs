@@ -14,6 +14,7 @@ use hay_jobs::{Job, Next, Progress};
 use hay_namespace::backup::has_unpinnable;
 use hay_namespace::command::{MarkedCopy, Op, Reply};
 use hay_namespace::gc::{Cursor, is_due, marked_copies, needles};
+use hay_namespace::losses::is_abandoned;
 use hay_namespace::refusal::Refusal;
 
 use crate::limits::{
@@ -197,6 +198,11 @@ async fn delete(
             needles.into_iter().map(|(copy, key)| ((key, copy.cookie), copy)).unzip();
         let removed = match config.needles.remove(volume, &needle_ids).await {
             Ok(removed) => removed,
+            Err(_)
+                if core.reader.query(Effort::Small, move |rows| Ok(is_abandoned(rows, volume)?)).await? =>
+            {
+                vec![Ok(()); needle_ids.len()]
+            }
             Err(failure) => {
                 round.record_blocked(copies.len(), failure);
                 from = Cursor::after(volume);

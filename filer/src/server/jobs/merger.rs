@@ -10,6 +10,7 @@ use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
 use hay_jobs::{Job, Next, Progress};
@@ -251,8 +252,14 @@ async fn is_replaceable(
     is_same || !is_encrypted
 }
 
-async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Result<u64, Failure> {
-    let merge = Merge { hash: chunk.hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
+/// Moves all references from `loser` to `winner`, and returns the number of tenants moved.
+pub(in crate::server) async fn move_holders(
+    core: &Core,
+    hash: ContentHash,
+    winner: &Copy,
+    loser: &Copy,
+) -> Result<u64, Failure> {
+    let merge = Merge { hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
     let mut tenants = 0;
     loop {
         let Reply::Progress { done, more } = core.propose(Op::Merge(merge)).await? else {
@@ -260,9 +267,13 @@ async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) ->
         };
         tenants += done;
         if !more || done == 0 {
-            break;
+            return Ok(tenants);
         }
     }
+}
+
+async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Result<u64, Failure> {
+    let tenants = move_holders(core, chunk.hash, winner, loser).await?;
     if tenants > 0 {
         update_status(core, |status| {
             status.merged += 1;

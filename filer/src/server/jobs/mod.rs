@@ -10,6 +10,7 @@ pub(super) mod free_space;
 pub(super) mod hint_refresher;
 mod leadership;
 pub(super) mod lifecycle;
+pub(super) mod losses;
 pub(super) mod manifest_dedup;
 pub(super) mod merge_backoff;
 pub(super) mod merger;

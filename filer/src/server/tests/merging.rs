@@ -47,6 +47,10 @@ fn caller(tenant: usize) -> Option<v1::Caller> {
 }
 
 impl ReadReplicas for Servers {
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
         let member = |address| VolumeMember {
             node: NodeId::from_random(1),

@@ -29,6 +29,10 @@ struct Server {
 }
 
 impl ReadReplicas for Server {
+    fn faults(&self) -> BoxFuture<'_, Result<Vec<hay_client::master::VolumeFault>, Failure>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     fn volume(&self, id: VolumeId) -> BoxFuture<'_, Result<VolumeInfo, Failure>> {
         let member = VolumeMember {
             node: NodeId::from_random(1),

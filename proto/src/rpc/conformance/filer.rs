@@ -218,6 +218,14 @@ impl Filer for FakeService {
         Ok(Response::new(crate::v1::QueryS3Reply::default()))
     }
 
+    async fn losses(
+        &self,
+        request: Request<crate::v1::LossesRequest>,
+    ) -> Result<Response<crate::v1::LossesReply>, Status> {
+        self.control.enter(&request).await?;
+        Ok(Response::new(crate::v1::LossesReply::default()))
+    }
+
     async fn keep_keys(
         &self,
         request: Request<crate::v1::KeepKeysRequest>,
@@ -347,6 +355,7 @@ async fn only_gateways_act_for_principals(fixture: &Fixture) {
             client.usage(Request::new(Default::default())).await.err(),
             client.encryption(Request::new(Default::default())).await.err(),
             client.query_s3(Request::new(Default::default())).await.err(),
+            client.losses(Request::new(Default::default())).await.err(),
             client.keep_keys(Request::new(Default::default())).await.err(),
             client.uploads(Request::new(Default::default())).await.err(),
         ];

@@ -21,6 +21,7 @@ use crate::limits::{MANIFEST_TTL, MULTIPART_INLINE_PARTS_MAX, UPLOAD_RESULT_RETE
 use crate::manifest::{STRICTEST_ENCRYPTION, row_before};
 use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::Rows;
+use crate::rows::Rows;
 use crate::s3::{Bucket, objects, transfer};
 use crate::schema::keys;
 use crate::schema::s3::multipart::{self as schema, MultipartResultRow, MultipartRow, PartList, PartListRow};
@@ -87,7 +88,7 @@ pub(super) fn complete(
     let bucket = with_conditions(bucket, &conditions);
     let written =
         objects::publish(context, &bucket, &object, &content, digests.clone(), part_list, &usage_before)
-            .map_err(explain_unusable_copy)?;
+            .map_err(|refusal| explain_unusable_copy(context.batch, tenant, chunk, refusal))?;
 
     let (key, expires_ms) = (schema::result_of(&key), context.expiry_after(UPLOAD_RESULT_RETENTION));
     context.batch.put(schema::expiry(expires_ms, &key), &EmptyValue);
@@ -174,13 +175,21 @@ fn manifest_lost<T>() -> OpResult<T> {
 }
 
 /// After `copy_gone`, a gateway normally sends the data. Here only the client has it.
-fn explain_unusable_copy(refusal: Refusal) -> Refusal {
-    match refusal {
-        Refusal::Failure(failure) if failure.code == ErrorCode::CopyGone => {
+fn explain_unusable_copy(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk, refusal: Refusal) -> Refusal {
+    if !matches!(&refusal, Refusal::Failure(failure) if failure.code == ErrorCode::CopyGone) {
+        return refusal;
+    }
+    match content::is_offline(rows, tenant, &chunk.hash) {
+        Ok(true) => {
+            let text =
+                "a part is stored in a volume that is offline; try again later, or upload the parts again";
+            S3Code::SlowDown.failure(text).into()
+        }
+        Ok(false) => {
             let text = "a part is damaged, or was stored before the current encryption policy applied; \
                  upload the parts again";
             S3Code::InvalidPart.failure(text).into()
         }
-        other => other,
+        Err(error) => error.into(),
     }
 }

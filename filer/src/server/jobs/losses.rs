@@ -1,0 +1,169 @@
+//! The two jobs that keep the record of losses. One copies the masters' faults into it. The other audits the
+//! recorded volumes, which can take hours and must not delay the first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_jobs::{Job, Next, Progress};
+use hay_metadata::losses::{Extent, VolumeLoss};
+use hay_namespace::losses::{Record, SINCE};
+
+use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
+use crate::limits::{
+    FAULT_POLL_INTERVAL, FAULT_POLL_RETRY, LOSS_AUDIT_ATTEMPTS_MAX, LOSS_AUDIT_COMPLETE_INTERVAL,
+    LOSS_AUDIT_FAILING_INTERVAL, LOSS_AUDIT_SETTLED_INTERVAL, LOSS_AUDIT_THROTTLE_FACTOR,
+};
+use crate::server::core::Core;
+use crate::server::losses::audit::Audit;
+use crate::server::volume_clients::ReadReplicas;
+
+/// Updates the record from the masters. Returns `None` if the filers or the masters are not ready for that,
+/// which is normal during an upgrade or an election and which the cluster's status reports itself.
+async fn current_record(core: &Core, replicas: &dyn ReadReplicas, progress: &Progress) -> Option<Record> {
+    let update = async {
+        core.require_version(SINCE).await?;
+        core.record_faults(replicas).await
+    };
+    update.await.inspect_err(|failure| progress.set_detail(format!("waiting: {}", failure.message))).ok()
+}
+
+fn publish(record: &Record) {
+    let sum = |value: fn(&VolumeLoss) -> u64| record.values().map(value).sum::<u64>() as f64;
+    metrics::gauge!("hay_filer_unreadable_volumes").set(sum(|row| row.is_failing().into()));
+    metrics::gauge!("hay_filer_unreadable_contents").set(sum(|row| row.unreadable));
+    metrics::gauge!("hay_filer_abandoned_contents").set(sum(|row| row.abandoned));
+}
+
+pub(in crate::server) struct FaultPoller {
+    core: Arc<Core>,
+    replicas: Arc<dyn ReadReplicas>,
+    leadership: Leadership,
+}
+
+impl FaultPoller {
+    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>) -> Self {
+        Self { leadership: Leadership::watch(&core), core, replicas }
+    }
+}
+
+impl Job for FaultPoller {
+    const NAME: &'static str = "volume-faults";
+    type Error = Failure;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        if !self.leadership.is_leader() {
+            publish(&Record::new());
+            return Ok(STANDBY);
+        }
+        let Some(record) = current_record(&self.core, self.replicas.as_ref(), progress).await else {
+            publish(&self.core.loss_record().await?);
+            return Ok(Next::Throttle(FAULT_POLL_RETRY));
+        };
+        publish(&record);
+        if record.values().any(|row| !row.is_audited) || self.core.loss_audit.latest.borrow().is_none() {
+            self.core.loss_audit.wakeup.notify_one();
+        }
+        Ok(Next::Idle(FAULT_POLL_INTERVAL))
+    }
+
+    async fn wakeup(&mut self) {
+        self.leadership.changed().await;
+    }
+}
+
+pub(in crate::server) struct LossAuditor {
+    core: Arc<Core>,
+    replicas: Arc<dyn ReadReplicas>,
+    leadership: Leadership,
+    /// When the next audit of all volumes is due, on the monotonic clock.
+    complete_at: Duration,
+}
+
+impl LossAuditor {
+    pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>) -> Self {
+        Self { leadership: Leadership::watch(&core), core, replicas, complete_at: Duration::ZERO }
+    }
+
+    async fn audit(&self, record: Record, is_complete: bool, progress: &Progress) -> Result<(), Failure> {
+        let mut audit = Audit::new(&self.core, self.replicas.as_ref(), record, is_complete);
+        let mut failures = 0;
+        loop {
+            let started = self.core.clock.monotonic();
+            let pause = match audit.step().await {
+                Ok(false) => return audit.finish().await,
+                Ok(true) => {
+                    failures = 0;
+                    self.core.clock.monotonic().saturating_sub(started) * LOSS_AUDIT_THROTTLE_FACTOR
+                }
+                // A brief failure must not restart a long audit.
+                Err(failure)
+                    if failures < LOSS_AUDIT_ATTEMPTS_MAX && failure.code != ErrorCode::NotLeader =>
+                {
+                    failures += 1;
+                    RETRY_DELAY
+                }
+                Err(failure) => return Err(failure),
+            };
+            progress.throttle(pause).await;
+            if !self.core.backend.status().leading {
+                return Err(Failure::new(ErrorCode::NotLeader, "another filer runs the background jobs"));
+            }
+        }
+    }
+
+    async fn run_as_leader(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        let began = self.core.clock.monotonic();
+        let Some(record) = current_record(&self.core, self.replicas.as_ref(), progress).await else {
+            return Ok(Next::Idle(FAULT_POLL_INTERVAL));
+        };
+        let is_complete = began >= self.complete_at;
+        if is_complete || record.values().any(needs_audits) {
+            progress.set_detail("looking for unreadable copies");
+            self.audit(record, is_complete, progress).await?;
+        }
+        let (record, now) = (self.core.loss_record().await?, self.core.clock.monotonic());
+        if is_complete {
+            self.complete_at = now + LOSS_AUDIT_COMPLETE_INTERVAL;
+        }
+        publish(&record);
+        let took = now.saturating_sub(began);
+        if record.values().any(|row| !row.is_audited) {
+            return Ok(Next::Throttle(took));
+        }
+        self.core.loss_audit.latest.send_replace(Some(began));
+        // Audits also notice the files that were replaced or deleted, and the copies that have returned.
+        Ok(Next::Idle(if record.values().any(VolumeLoss::is_failing) {
+            LOSS_AUDIT_FAILING_INTERVAL.max(took * 10)
+        } else if record.values().any(needs_audits) {
+            LOSS_AUDIT_SETTLED_INTERVAL.max(took * 100)
+        } else {
+            self.complete_at.saturating_sub(now)
+        }))
+    }
+}
+
+fn needs_audits(row: &VolumeLoss) -> bool {
+    row.may_affect_files() || row.extent == Extent::Missing
+}
+
+impl Job for LossAuditor {
+    const NAME: &'static str = "loss-audit";
+    type Error = Failure;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
+        if !self.leadership.is_leader() {
+            self.complete_at = Duration::ZERO;
+            self.core.loss_audit.latest.send_replace(None);
+            return Ok(STANDBY);
+        }
+        standby_if_deposed(self.run_as_leader(progress).await, RETRY_DELAY)
+    }
+
+    async fn wakeup(&mut self) {
+        tokio::select! {
+            () = self.leadership.changed() => {}
+            () = self.core.loss_audit.wakeup.notified() => {}
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! One audit: a scan of all copies that finds and counts the unreadable ones in the recorded volumes.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use hay_client::master::VolumeInfo;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, VolumeId};
+use hay_common::model::{Copy, CopyState, Location};
+use hay_common::tiers::Tier;
+use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
+use hay_namespace::gc::is_held;
+use hay_namespace::losses::{LossChange, Record};
+use hay_namespace::reconcile::copies_after;
+use hay_namespace::refusal::Refusal;
+use hay_namespace::rows::Rows;
+
+use super::rules::{self, Findings};
+use crate::limits::{CHECK_READS_MAX, LOSS_AUDIT_COPIES_MAX, LOSS_AUDIT_LOCATION_AGE};
+use crate::server::core::Core;
+use crate::server::jobs::merger::move_holders;
+use crate::server::probe::{is_lost, probe};
+use crate::server::volume_clients::ReadReplicas;
+use crate::store::Effort;
+
+/// A copy in a volume.
+#[derive(Clone, Copy)]
+struct Needle {
+    hash: ContentHash,
+    volume: VolumeId,
+    copy: Copy,
+}
+
+/// The result of examining a referenced copy.
+struct Verdict {
+    needle: Needle,
+    /// Why it cannot be read, if so.
+    failure: Option<Failure>,
+}
+
+pub(in crate::server) struct Audit<'a> {
+    core: &'a Core,
+    replicas: &'a dyn ReadReplicas,
+    /// The record when the audit began.
+    record: Record,
+    /// Set if the audit also looks for losses in other volumes. Holds the volumes that it has sampled.
+    sampled: Option<HashSet<VolumeId>>,
+    /// The volumes that were looked up since `locations_since`. `None` if the masters do not have one.
+    locations: HashMap<VolumeId, Option<VolumeInfo>>,
+    locations_since: Duration,
+    findings: BTreeMap<VolumeId, Findings>,
+    after: Option<ContentHash>,
+}
+
+impl<'a> Audit<'a> {
+    /// With `is_complete`, the audit also reads one copy of every other volume. This finds volumes that the
+    /// masters do not have, or that are not the ones in which the metadata's copies were stored.
+    pub fn new(core: &'a Core, replicas: &'a dyn ReadReplicas, record: Record, is_complete: bool) -> Self {
+        Self {
+            core,
+            replicas,
+            record,
+            sampled: is_complete.then(HashSet::new),
+            locations: HashMap::new(),
+            locations_since: core.clock.monotonic(),
+            findings: BTreeMap::new(),
+            after: None,
+        }
+    }
+
+    /// Examines the next page of copies, and returns whether more follow. A page that failed can be repeated.
+    pub async fn step(&mut self) -> Result<bool, Failure> {
+        let after = self.after;
+        let query = move |rows: &dyn Rows| Ok(copies_after(rows, after, LOSS_AUDIT_COPIES_MAX)?);
+        let (copies, next) = self.core.reader.query(Effort::Large, query).await?;
+        let in_volume = |(hash, copy): (ContentHash, Copy)| match copy.location {
+            Location::Volume { volume, .. } => Some(Needle { hash, volume, copy }),
+            Location::Staged { .. } => None,
+        };
+        let page: Vec<Needle> = copies.into_iter().filter_map(in_volume).collect();
+        let (recorded, others): (Vec<_>, Vec<_>) =
+            page.iter().partition(|needle| self.record.contains_key(&needle.volume));
+        self.sample(others).await?;
+        for needle in &recorded {
+            self.find_extent(needle.volume).await?;
+        }
+        let recorded = self.referenced(recorded).await?;
+        let examined = stream::iter(recorded).map(|needle| self.examine(needle));
+        let verdicts: Vec<Verdict> = examined.buffered(CHECK_READS_MAX).try_collect().await?;
+        let mut remaining = Vec::new();
+        for verdict in verdicts {
+            if verdict.failure.is_none() || !self.heal(&verdict.needle, &page).await? {
+                remaining.push(verdict);
+            }
+        }
+        self.store(remaining).await?;
+        self.after = next;
+        Ok(next.is_some())
+    }
+
+    /// Writes the counts to the record.
+    pub async fn finish(mut self) -> Result<(), Failure> {
+        let mut changes = Vec::new();
+        for (volume, row) in self.record {
+            let after = rules::audited(&row, self.findings.remove(&volume).unwrap_or_default());
+            if let Some(after) = after.as_ref().filter(|after| after.unreadable > row.unreadable) {
+                tracing::error!(%volume, contents = after.unreadable, reason = after.reason, "stored data is unreadable");
+            }
+            if after.as_ref() != Some(&row) {
+                changes.push(LossChange::Volume { volume, before: Some(row), after });
+            }
+        }
+        self.core.record_losses(&changes).await
+    }
+
+    async fn locate(&mut self, volume: VolumeId) -> Result<Option<&VolumeInfo>, Failure> {
+        if !self.locations.contains_key(&volume) {
+            let info = match self.replicas.volume(volume).await {
+                Err(failure) if failure.code == ErrorCode::VolumeNotFound => None,
+                result => Some(result?),
+            };
+            self.locations.insert(volume, info);
+        }
+        Ok(self.location(volume))
+    }
+
+    fn location(&self, volume: VolumeId) -> Option<&VolumeInfo> {
+        self.locations.get(&volume)?.as_ref()
+    }
+
+    /// Determines a recorded volume's extent when the audit first meets it.
+    async fn find_extent(&mut self, volume: VolumeId) -> Result<(), Failure> {
+        let is_offline = self.record.get(&volume).is_some_and(|row| row.extent == Extent::Offline);
+        let extent = match self.locate(volume).await? {
+            None => Extent::Missing,
+            Some(_) if is_offline => Extent::Offline,
+            Some(_) => Extent::Partial,
+        };
+        self.findings.entry(volume).or_default().extent.get_or_insert(extent);
+        Ok(())
+    }
+
+    async fn referenced(&self, needles: Vec<Needle>) -> Result<Vec<Needle>, Failure> {
+        if needles.is_empty() {
+            return Ok(needles);
+        }
+        let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
+            let mut referenced = Vec::new();
+            for needle in &needles {
+                referenced.extend(is_held(rows, needle.copy.id)?.then_some(*needle));
+            }
+            Ok(referenced)
+        };
+        self.core.reader.query(Effort::Large, query).await
+    }
+
+    /// Adds volumes to the record that turn out to need an audit. `needles` are in volumes without a row.
+    async fn sample(&mut self, mut needles: Vec<Needle>) -> Result<(), Failure> {
+        let now = self.core.clock.monotonic();
+        if now.saturating_sub(self.locations_since) > LOSS_AUDIT_LOCATION_AGE {
+            (self.locations, self.locations_since) = (HashMap::new(), now);
+        }
+        let Some(sampled) = &self.sampled else { return Ok(()) };
+        let mut met = HashSet::new();
+        needles.retain(|Needle { volume, copy, .. }| match copy.state {
+            CopyState::PendingDeletion => false,
+            CopyState::Live => !sampled.contains(volume) && met.insert(*volume),
+            CopyState::Damaged | CopyState::Unreadable | CopyState::Abandoned => true,
+        });
+        let mut changes = Vec::new();
+        for Needle { hash, volume, copy } in self.referenced(needles).await? {
+            let replicas = self.replicas;
+            let is_suspected = match self.locate(volume).await? {
+                None => true,
+                Some(_) if copy.state != CopyState::Live => true,
+                // The cold tier's servers audit their bucket themselves, and its requests cost money.
+                Some(info) if Tier::from_label(&info.tier) == Some(Tier::Cold) => false,
+                Some(info) => probe(replicas, info, &hash, &copy, false).await.is_err_and(|e| is_lost(&e)),
+            };
+            if is_suspected {
+                let after =
+                    Some(VolumeLoss::suspected("a needle that the metadata refers to cannot be read"));
+                changes.push(LossChange::Volume { volume, before: None, after });
+            }
+            self.sampled.get_or_insert_default().insert(volume);
+        }
+        self.core.record_losses(&changes).await
+    }
+
+    fn extent(&self, volume: VolumeId) -> Option<Extent> {
+        self.findings.get(&volume)?.extent
+    }
+
+    /// Reads a copy, unless the result is already known.
+    async fn examine(&self, needle: Needle) -> Result<Verdict, Failure> {
+        let Needle { hash, volume, copy } = &needle;
+        let verdict = |failure| Ok(Verdict { needle, failure });
+        let (Some(Extent::Partial), Some(info), Some(row)) =
+            (self.extent(*volume), self.location(*volume), self.record.get(volume))
+        else {
+            return verdict(Some(Failure::new(ErrorCode::Unavailable, "no replica can be read")));
+        };
+        let is_live = copy.state == CopyState::Live;
+        if is_live && row.is_audited && row.extent == Extent::Partial {
+            return verdict(None);
+        }
+        // The masters know that an object in the bucket is bad, but not which needles that affects.
+        let in_full = row.fault.is_some() && Tier::from_label(&info.tier) == Some(Tier::Cold);
+        match probe(self.replicas, info, hash, copy, in_full).await {
+            Err(failure) if failure.code == ErrorCode::Overloaded => Err(failure),
+            // The masters see no fault, so the failure is temporary, or they are about to report it.
+            Err(failure) if is_live && !is_lost(&failure) && row.fault.is_none() => Err(failure),
+            result => verdict(result.err()),
+        }
+    }
+
+    /// Moves the references of an unreadable copy to an intact copy of the same content, such as one that
+    /// another tenant has uploaded again. Returns whether it did. `page` has all copies of the content.
+    async fn heal(&mut self, lost: &Needle, page: &[Needle]) -> Result<bool, Failure> {
+        let replicas_min = match self.extent(lost.volume) {
+            // An outage must not lower the redundancy for good.
+            Some(Extent::Offline) => self.location(lost.volume).map_or(0, |info| info.members.len()),
+            _ => 0,
+        };
+        let siblings = page.iter().skip(page.partition_point(|needle| needle.hash.0 < lost.hash.0));
+        for Needle { hash, volume, copy } in siblings.take_while(|needle| needle.hash == lost.hash) {
+            let is_candidate = copy.state == CopyState::Live
+                && copy.id != lost.copy.id
+                && copy.codec.encryption_params() == lost.copy.codec.encryption_params()
+                && self.record.get(volume).is_none_or(|row| row.extent == Extent::Partial);
+            let replicas = self.replicas;
+            if is_candidate
+                && let Some(info) = self.locate(*volume).await?
+                && info.members.len() >= replicas_min
+                && probe(replicas, info, hash, copy, true).await.is_ok()
+                && move_holders(self.core, *hash, copy, &lost.copy).await? > 0
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Records the copies' new states, and counts them.
+    async fn store(&mut self, verdicts: Vec<Verdict>) -> Result<(), Failure> {
+        let (mut changes, mut states) = (Vec::new(), Vec::new());
+        let mut corrupt: BTreeMap<VolumeId, Vec<_>> = BTreeMap::new();
+        for Verdict { needle: Needle { hash, volume, copy }, failure } in &verdicts {
+            let is_requested =
+                self.record.get(volume).is_some_and(|row| row.abandonment == Abandonment::Requested);
+            let state = match (failure, copy.state) {
+                // The gateway may have been unable to decode the data, which the filer cannot test.
+                (None, CopyState::Damaged) => CopyState::Damaged,
+                (None, _) => CopyState::Live,
+                (Some(_), CopyState::Abandoned) => CopyState::Abandoned,
+                (Some(_), _) if is_requested => CopyState::Abandoned,
+                // The volume's row covers the copy.
+                (Some(_), CopyState::Live) if self.extent(*volume) != Some(Extent::Partial) => {
+                    CopyState::Live
+                }
+                (Some(_), _) => CopyState::Unreadable,
+            };
+            if state != copy.state {
+                changes.push(LossChange::Copy { hash: *hash, copy: copy.id, state });
+            }
+            if let (CopyState::Abandoned, Some(failure), Location::Volume { cookie, .. }) =
+                (state, failure, copy.location)
+                && failure.code == ErrorCode::Corrupt
+            {
+                corrupt.entry(*volume).or_default().push((copy.codec.needle_key(hash), cookie));
+            }
+            states.push(state);
+        }
+        self.core.record_losses(&changes).await?;
+        // A corrupt needle keeps its volume from being moved. A later audit repeats a delete that fails.
+        let remover = self.core.volume_clients.lock().needles.clone();
+        for (volume, needles) in &corrupt {
+            for batch in needles.chunks(crate::limits::GC_BATCH_MAX) {
+                if let Some(remover) = &remover
+                    && let Err(failure) = remover.remove(*volume, batch).await
+                {
+                    tracing::debug!(%volume, reason = failure.message, "abandoned needles not deleted yet");
+                }
+            }
+        }
+        for (Verdict { needle, failure }, state) in verdicts.into_iter().zip(states) {
+            let (Some(failure), Some(findings)) = (failure, self.findings.get_mut(&needle.volume)) else {
+                continue;
+            };
+            if state == CopyState::Abandoned {
+                findings.abandoned += 1;
+            } else {
+                findings.unreadable += 1;
+                findings.problem.get_or_insert(failure.message);
+            }
+        }
+        Ok(())
+    }
+}

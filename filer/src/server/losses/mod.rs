@@ -1,0 +1,133 @@
+//! Maintains and reports the record of losses (docs/design/losses.md).
+
+pub(super) mod audit;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{UploadId, VolumeId};
+use hay_metadata::losses::{LossReport, LostFiles, LostFilesQuery};
+use hay_namespace::audit::Attempt;
+use hay_namespace::command::{Caller, Op};
+use hay_namespace::losses::files::{check_upload, lost_files};
+use hay_namespace::losses::{self, LossChange, Record};
+use hay_namespace::refusal::Refusal;
+use tokio::sync::{Notify, watch};
+
+use super::core::Core;
+use super::filer::Filer;
+use super::volume_clients::ReadReplicas;
+use crate::limits::{LOSS_CHANGES_MAX, LOSS_REPORT_WAIT};
+use crate::store::Effort;
+
+/// Connects the audit job with the requests that wait for it.
+#[derive(Default)]
+pub(crate) struct LossAudit {
+    pub(super) wakeup: Notify,
+    /// When the latest complete audit of this leader began, on the monotonic clock.
+    pub(super) latest: watch::Sender<Option<Duration>>,
+    /// The client of the volume servers, if this filer keeps the record.
+    pub(super) replicas: std::sync::OnceLock<Arc<dyn ReadReplicas>>,
+}
+
+impl Core {
+    pub(super) async fn loss_record(&self) -> Result<Record, Failure> {
+        self.reader.query(Effort::Large, |rows| losses::record(rows).map_err(Refusal::from)).await
+    }
+
+    pub(super) async fn record_losses(&self, changes: &[LossChange]) -> Result<(), Failure> {
+        for batch in changes.chunks(LOSS_CHANGES_MAX) {
+            self.propose(Op::RecordLosses(batch.to_vec())).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the masters' list of faults into the record, and returns the record.
+    pub(super) async fn record_faults(&self, replicas: &dyn ReadReplicas) -> Result<Record, Failure> {
+        // The record is read first, so that an outdated list cannot replace a row made from a newer one.
+        let record = self.loss_record().await?;
+        let faults = replicas.faults().await?;
+        let mut faults: BTreeMap<_, _> = faults.iter().map(|fault| (fault.volume, Some(fault))).collect();
+        for volume in record.keys() {
+            faults.entry(*volume).or_default();
+        }
+        let change = |(volume, fault)| {
+            let before = record.get(&volume).cloned();
+            let after = rules::with_fault(before.clone(), fault);
+            (after != before).then_some(LossChange::Volume { volume, before, after })
+        };
+        let changes: Vec<_> = faults.into_iter().filter_map(change).collect();
+        if changes.is_empty() {
+            return Ok(record);
+        }
+        self.record_losses(&changes).await?;
+        self.loss_record().await
+    }
+
+    /// Refuses to complete uploads whose data cannot be read any more.
+    pub(super) async fn check_uploads(&self, caller: Caller, uploads: Vec<UploadId>) -> Result<(), Failure> {
+        let check = move |rows: &dyn hay_namespace::rows::Rows| {
+            uploads.iter().try_for_each(|upload| check_upload(rows, caller, *upload))
+        };
+        self.reader.query(Effort::Large, check).await
+    }
+}
+
+impl Filer {
+    /// Reports the record, after bringing it up to date as far as [`LOSS_REPORT_WAIT`] allows.
+    pub(crate) async fn loss_report(&self, volume: Option<VolumeId>) -> Result<LossReport, Failure> {
+        let (core, audit) = (&self.core, &self.core.loss_audit);
+        let replicas = self.loss_replicas().await?;
+        let (requested, mut has_faults) = (core.clock.monotonic(), false);
+        let refresh = async {
+            let Ok(record) = core.record_faults(replicas.as_ref()).await else { return };
+            has_faults = true;
+            let is_outdated = record.values().any(|row| !row.is_audited || row.is_failing());
+            if is_outdated || audit.latest.borrow().is_none() {
+                let mut latest = audit.latest.subscribe();
+                audit.wakeup.notify_one();
+                // The sender lives as long as the filer.
+                let _ = latest.wait_for(|began| *began >= Some(requested)).await;
+            }
+        };
+        // The record is reported as it is if the masters or the audit are slow.
+        let _ = tokio::time::timeout(LOSS_REPORT_WAIT, refresh).await;
+        let is_restore_unaudited = audit.latest.borrow().is_none() && self.restored_from().await?.is_some();
+        let mut record = core.loss_record().await?;
+        record.retain(|id, _| volume.is_none_or(|volume| volume == *id));
+        let report = rules::report(record);
+        Ok(LossReport { is_restore_unaudited, covers_faults: has_faults && report.covers_faults, ..report })
+    }
+
+    pub(crate) async fn lost_files(&self, query: LostFilesQuery) -> Result<LostFiles, Failure> {
+        self.core.backend.read_barrier().await?;
+        let (caller, scope) = (query.caller, query.scope.clone());
+        let found = self.core.reader.query(Effort::Large, move |rows| lost_files(rows, &query)).await;
+        if let (Err(failure), hay_metadata::losses::LossScope::Path(path)) = (&found, &scope) {
+            self.core.count_denied_lookup(caller, Attempt::READ, (None, path), failure).await;
+        }
+        found
+    }
+
+    pub(crate) async fn abandon_copies(&self, volume: VolumeId) -> Result<(), Failure> {
+        self.loss_replicas().await?;
+        self.core.record_losses(&[LossChange::Abandon { volume }]).await?;
+        self.core.loss_audit.wakeup.notify_one();
+        Ok(())
+    }
+
+    /// Succeeds on the filer that keeps the record.
+    async fn loss_replicas(&self) -> Result<&Arc<dyn ReadReplicas>, Failure> {
+        self.core.backend.check_leader()?;
+        self.core.backend.read_barrier().await?;
+        if !self.core.is_version_active(losses::SINCE).await? {
+            let text = "the record of losses requires all filers to run the current release; upgrade them";
+            return Err(Failure::new(ErrorCode::PreconditionFailed, text));
+        }
+        let text = "this filer keeps no record of losses, because it is read-only or has no masters";
+        self.core.loss_audit.replicas.get().ok_or_else(|| Failure::new(ErrorCode::PreconditionFailed, text))
+    }
+}
