@@ -58,3 +58,10 @@ pub const SECRET_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum files and directories on each side of `hay sync`, which holds both listings in memory.
 pub const SYNC_ENTRIES_MAX: usize = 5_000_000;
+
+/// Lost files that `hay fsck --cluster` and `hay volume abandon` list. `hay lost` lists all.
+pub const LOST_FILES_SHOWN_MAX: usize = 1_000;
+/// How long these commands wait for the filer's audit, which continues without them.
+pub const LOSS_AUDIT_WAIT: Duration = Duration::from_secs(120);
+/// Interval at which they ask whether it has ended.
+pub const LOSS_AUDIT_POLL: Duration = Duration::from_millis(200);

@@ -169,6 +169,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         })),
         Command::Tree(args) => block_on(files::tree(args, context(&global, out)?)),
         Command::Find(args) => block_on(files::find(args, context(&global, out)?)),
+        Command::Lost(args) => block_on(files::lost::lost(args, context(&global, out)?)),
         Command::Du(args) => block_on(files::disk_usage(args, context(&global, out)?)),
         Command::Stat(args) => block_on(files::stat(args, context(&global, out)?)),
         Command::Rm(args) => block_on(files::remove(args, context(&global, out)?)),
@@ -246,6 +247,9 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         }
         Command::Volume(VolumeCommand::Create { class, count }) => {
             block_on(admin::volume_create(class, count, context(&global, out)?))
+        }
+        Command::Volume(VolumeCommand::Abandon { ids, dry_run, yes }) => {
+            block_on(admin::volume_abandon(&ids, dry_run, yes, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::Seal { ids, dry_run, yes }) => {
             block_on(admin::volume_seal(&ids, dry_run, yes, context(&global, out)?))

@@ -12,6 +12,7 @@ import { Audit } from './views/audit.js';
 import { Files } from './views/files.js';
 import { Jobs } from './views/jobs.js';
 import { Keys } from './views/keys.js';
+import { Lost } from './views/lost.js';
 import { Overview } from './views/overview.js';
 import { Servers } from './views/servers.js';
 import { SharedByMe } from './views/shared-by-me.js';
@@ -38,6 +39,7 @@ const VIEWS = [
   { id: 'files', group: 'Storage', title: 'Files', icon: 'folder', view: Files, isShown: always },
   { id: 'shared', group: 'Storage', title: 'Shared with me', icon: 'inbox', view: SharedWithMe, isShown: always },
   { id: 'sharing', group: 'Storage', title: 'Shared by me', icon: 'share-2', view: SharedByMe, isShown: managesTenant },
+  { id: 'lost', group: 'Storage', title: 'Lost files', icon: 'ban', view: Lost, isShown: managesTenant },
   { id: 'usage', group: 'Account', title: 'Usage', icon: 'chart-area', view: Usage, isShown: managesTenant },
   { id: 'keys', group: 'Account', title: 'Access keys', icon: 'key-round', view: Keys, isShown: managesKeys },
   { id: 'audit', group: 'Account', title: 'Audit log', icon: 'scroll-text', view: Audit, isShown: managesTenant },

@@ -301,3 +301,6 @@ pub const BACKUP_EXPORT_POLL: Duration = Duration::from_millis(200);
 
 /// Maximum size of a file with a token or with CA certificates.
 pub(crate) const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Volumes with unreadable data that get a warning of their own in the status.
+pub(crate) const LOSS_WARNINGS_MAX: usize = 5;

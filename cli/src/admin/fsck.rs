@@ -2,12 +2,14 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
 use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 use serde_json::json;
 
+use super::abandon::LostFiles;
 use super::display::{print, text};
 use super::metadata_scrub::{Scrubbed, scrub_metadata};
 use super::paging::select_volumes;
@@ -59,6 +61,7 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         context.out.note(format_args!("the first scan found {found}"));
     }
     let contents = if is_damaged { ContentScan::default() } else { scan_contents(&context).await? };
+    let lost = if is_damaged { None } else { lost_files(&context).await? };
     let result = json!({
         "metadata": metadata,
         "volumes": volumes.len(),
@@ -75,6 +78,7 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         // The number of unreadable copies, and a sample of them.
         "unread_copies": contents.unreadable,
         "unread": contents.sample,
+        "lost_files": lost,
     });
     let rest = match is_damaged {
         true => {
@@ -82,10 +86,26 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         }
         false => report(&scan, volumes.len(), &contents),
     };
-    let lines: Vec<String> = metadata.iter().flat_map(Scrubbed::lines).chain([rest]).collect();
+    let lines: Vec<String> = metadata
+        .iter()
+        .flat_map(Scrubbed::lines)
+        .chain([rest])
+        .chain(lost.iter().map(LostFiles::text))
+        .collect();
     print(context.out, &result, |_| lines.join("\n"))?;
-    let is_consistent = scan.orphans <= scan.removed && contents.unreadable == 0 && scan.problems.is_empty();
+    let is_readable =
+        contents.unreadable == 0 && lost.is_none_or(|lost| lost.unreadable == 0 && !lost.incomplete);
+    let is_consistent = scan.orphans <= scan.removed && is_readable && scan.problems.is_empty();
     Ok(if is_consistent && !metadata.iter().any(Scrubbed::has_problem) { Exit::Ok } else { Exit::Failed })
+}
+
+/// Returns `None` during an upgrade, while some servers keep no record of losses.
+async fn lost_files(context: &Context) -> Result<Option<LostFiles>, CommandError> {
+    let older = [ErrorCode::NotFound, ErrorCode::PreconditionFailed];
+    match LostFiles::list(None, context).await {
+        Err(error) if older.iter().any(|code| error.code == code.as_str()) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Returns the ids of all sealed volumes, following pagination to the end.

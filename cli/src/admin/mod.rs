@@ -1,5 +1,6 @@
 //! Administration commands. Most call a gateway; a few generate keys locally.
 
+mod abandon;
 mod adopt;
 mod audit;
 mod audit_list;
@@ -47,6 +48,7 @@ mod volume_move;
 mod wait;
 mod whoami;
 
+pub use abandon::volume_abandon;
 pub use adopt::adopt_volumes;
 pub use audit::audit_verify;
 pub use audit_list::audit_list;

@@ -16,6 +16,7 @@ mod list;
 mod listed;
 mod local;
 mod local_error;
+pub(crate) mod lost;
 mod mkdir;
 mod overwrite;
 mod presign;

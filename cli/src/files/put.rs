@@ -2,6 +2,7 @@
 
 mod sources;
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use self::sources::PlannedSource;
 use super::destination::Destination;
 use super::listed::ListingCursor;
+use super::lost;
 use super::rename::resolve_destination;
 use super::stream::upload_stream;
 use super::totals::{Summary, Totals};
@@ -261,10 +263,10 @@ impl DirectoryPut<'_> {
 
     async fn send_directory(&mut self, source: PathBuf, target: &RemotePath) {
         let mut entries = walk_in_background(source, self.args.follow, self.progress.clone());
-        let mut listing = ListingCursor::new(target);
+        let (mut listing, mut lost) = (ListingCursor::new(target), None);
         while self.fatal_error.is_none() {
             let Some(next) = entries.recv().await else { break };
-            self.process(next, target, &mut listing).await;
+            self.process(next, target, &mut listing, &mut lost).await;
             self.wait_for_slot().await;
         }
     }
@@ -275,14 +277,30 @@ impl DirectoryPut<'_> {
         }
     }
 
-    async fn process(&mut self, entry: WalkEntry, target: &RemotePath, listing: &mut ListingCursor) {
+    /// `lost` holds the stored files whose data is lost, once the first stored file has been found.
+    async fn process(
+        &mut self,
+        entry: WalkEntry,
+        target: &RemotePath,
+        listing: &mut ListingCursor,
+        lost: &mut Option<BTreeSet<String>>,
+    ) {
         match entry {
             WalkEntry::File { local, relative, .. } => match target.join(&relative) {
                 Ok(path) => {
-                    let existing = match self.args.force {
+                    let mut existing = match self.args.force {
                         true => Existing::Nothing,
                         false => listing.find(&self.context.client, &relative).await,
                     };
+                    if lost.is_none() && matches!(existing, Existing::Listed(_)) {
+                        match lost::relative_paths(&self.context.client, &target.as_directory()).await {
+                            Ok(paths) => *lost = Some(paths),
+                            Err(error) => return self.fail(&local.display().to_string(), &error),
+                        }
+                    }
+                    if lost.as_ref().is_some_and(|lost| lost.contains(&relative)) {
+                        existing = Existing::Nothing;
+                    }
                     let options = UploadOptions { follow: self.args.follow, ..named_file_options(self.args) };
                     self.send(local, (path, existing), options);
                 }

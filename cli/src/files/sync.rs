@@ -16,10 +16,11 @@ use hay_common::text::escape_controls;
 use hay_http_client::remote::RemotePath;
 
 use self::apply::{Applier, Writer};
-use self::plan::{Direction, Options, Plan, Step, Tree};
+use self::plan::{Direction, Node, Options, Plan, Step, Tree};
 use self::report::Report;
 use super::filter::{Filter, parents};
 use super::get::{open_root, sync_directories};
+use super::lost;
 use super::put::jobs;
 use crate::flags::SyncArgs;
 
@@ -56,7 +57,14 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
             Writer::Local(open_root(&local)?.replacing())
         }
     };
-    let target = target.unwrap_or_default();
+    let mut target = target.unwrap_or_default();
+    if direction == Direction::Upload && !target.is_empty() {
+        for path in lost::relative_paths(&context.client, &stored).await? {
+            if let Some(Node::File(file)) = target.get_mut(&path) {
+                file.is_lost = true;
+            }
+        }
+    }
 
     let applier = Applier {
         context: &context,

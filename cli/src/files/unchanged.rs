@@ -13,8 +13,8 @@ use hay_http_client::{Attributes, Client, Fetched};
 
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
-use super::ranged;
 use super::source::{self, Source, SourceError};
+use super::{lost, ranged};
 
 /// The type with which the server returns a file that has none.
 const DEFAULT_CONTENT_TYPE: &str = "application/octet-stream";
@@ -29,7 +29,8 @@ pub enum Existing {
     Unknown,
 }
 
-/// Whether uploading `size` bytes from `local` with `attributes` would store what is already at `path`.
+/// Whether uploading `size` bytes from `local` with `attributes` would store what is already at `path` and
+/// readable.
 ///
 /// # Errors
 /// Fails only if the server is unavailable. Any other failure means "changed": the caller may be allowed to
@@ -41,6 +42,8 @@ pub async fn is_unchanged(
     follow: bool,
     attributes: &Attributes,
 ) -> Result<bool, CommandError> {
+    // The caller has checked a listed file for lost data, together with the rest of its directory.
+    let is_checked = matches!(&existing, Existing::Listed(entry) if entry.kind == EntryKind::File);
     let (content, stored) = match existing {
         Existing::Nothing => return Ok(false),
         Existing::Listed(entry) if entry.kind == EntryKind::File && entry.size != size => return Ok(false),
@@ -58,10 +61,12 @@ pub async fn is_unchanged(
             Err(_) => return Ok(false),
         },
     };
-    match content.filter(|content| content.size == size && are_equal(&stored, attributes)) {
-        Some(content) => Ok(has_content(client, path, local, follow, content).await.unwrap_or(false)),
-        None => Ok(false),
-    }
+    let Some(content) = content.filter(|content| content.size == size && are_equal(&stored, attributes))
+    else {
+        return Ok(false);
+    };
+    Ok(has_content(client, path, local, follow, content).await.unwrap_or(false)
+        && (is_checked || lost::relative_paths(client, path).await?.is_empty()))
 }
 
 /// Warns that files skipped at or below `path` may be plaintext, unless no policy there requires encryption.

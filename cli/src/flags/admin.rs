@@ -288,6 +288,27 @@ Either all requested volumes are created or none. Each server has at most 8 unse
         #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
         count: u32,
     },
+    /// Give up the data in volumes that cannot be read any more
+    #[command(after_help = "\
+Examples:
+  hay volume abandon 3 --dry-run
+  hay volume abandon 3 4 --yes
+
+The command lists the affected files first. Afterwards the cluster's status is healthy again, deletions
+continue, and reading one of the files fails with `data_lost` until it is uploaded again. Data that is
+still readable stays. A volume without any replica leaves the volume map; if its disk does return,
+`hay cluster adopt-volumes` brings it back.")]
+    Abandon {
+        /// Volume ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<u32>,
+        /// Only list the files that would be given up
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Permanently close volumes to writes
     #[command(after_help = "\
 Examples:

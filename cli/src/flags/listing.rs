@@ -29,6 +29,28 @@ pub struct DuArgs {
     pub bytes: bool,
 }
 
+/// `hay lost`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay lost /photos
+  hay lost --all --volume 3
+
+An unreadable file returns with its server or bucket. An abandoned file was given up with `hay volume
+abandon`. Uploading the same data again restores either, under every path and version that has it.
+Links and shared namespaces inside the directory are not followed.")]
+pub struct LostArgs {
+    /// Directory or file
+    #[arg(default_value = "/", conflicts_with = "all")]
+    pub path: String,
+    /// List the files of all tenants and shared namespaces; needs an administrator
+    #[arg(long)]
+    pub all: bool,
+    /// List only the files with lost data in this volume
+    #[arg(long, value_name = "ID")]
+    pub volume: Option<u32>,
+}
+
 /// `hay find`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\

@@ -42,7 +42,7 @@ pub use files::{
     StatArgs, WatchArgs,
 };
 pub use links::LinkArgs;
-pub use listing::{DuArgs, FindArgs, FindType, TreeArgs};
+pub use listing::{DuArgs, FindArgs, FindType, LostArgs, TreeArgs};
 pub use maintenance::{BalanceArgs, DrainArgs, SetReplicasArgs, WindowArgs};
 pub use namespaces::NamespaceCommand;
 pub use offline::{
@@ -195,6 +195,8 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Find(FindArgs),
     /// Show the total size of a directory and of its subdirectories
     Du(DuArgs),
+    /// List the files whose stored data cannot be read
+    Lost(LostArgs),
     /// Show the metadata of a file or directory
     Stat(StatArgs),
     /// Remove files or directories

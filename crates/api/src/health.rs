@@ -65,6 +65,9 @@ impl ClusterStatus {
         } else if is_unchecked && servers().next().is_some() {
             reasons.push("the masters have not checked all volumes yet".to_owned());
         }
+        if self.losses.as_ref().is_some_and(|losses| losses.is_auditing()) {
+            reasons.push("the filers have not finished looking for lost files".to_owned());
+        }
         for (role, members) in [("master", &self.masters), ("filer", &self.filers)] {
             let absent = members.iter().flatten().filter(|member| member.voter && member.problem.is_some());
             reasons.extend(absent.map(|member| format!("{role} {} is not available", member.address)));

@@ -11,6 +11,7 @@ use crate::backups::BackupStatus;
 use crate::cluster::RaftMember;
 use crate::consistency::OrphanCount;
 use crate::health::Health;
+use crate::losses::Losses;
 use crate::tenants::TenantUsage;
 
 /// Whether every server role (master, filer, volume server) is ready.
@@ -59,6 +60,8 @@ pub struct ClusterStatus {
     /// The progress of repairs, drains and rebalancing.
     pub maintenance: Option<MaintenanceStatus>,
     pub backups: Option<BackupStatus>,
+    /// The data that cannot be read. Null until all filers keep this record.
+    pub losses: Option<Losses>,
 }
 
 /// The status of the gateway that served the request.

@@ -51,6 +51,7 @@ mod fetch;
 mod files;
 mod limits;
 mod listings;
+mod losses;
 mod maintenance;
 #[cfg(any(test, feature = "testing"))]
 pub mod mock;

@@ -70,6 +70,23 @@ pub fn seal(volume: VolumeId, dry_run: bool) -> String {
     format!("{VOLUMES}/{volume}/seal?dry_run={dry_run}")
 }
 
+/// Abandons a volume's lost data.
+pub fn abandon(volume: VolumeId, dry_run: bool) -> String {
+    format!("{VOLUMES}/{volume}/abandon?dry_run={dry_run}")
+}
+
+/// The known losses of one volume, or of all.
+pub fn losses(volume: Option<VolumeId>) -> String {
+    format!("/api/nfs/losses{}", volume.map(|volume| format!("?volume={volume}")).unwrap_or_default())
+}
+
+/// One page of the lost files at a path, or of all tenants.
+pub fn lost_files(path: Option<&RemotePath>, volume: Option<VolumeId>, after: &str) -> String {
+    let scope = path.map_or_else(|| "losses/files".to_owned(), |path| format!("lost/{}", path.encoded()));
+    let volume = volume.map(|volume| format!("&volume={volume}")).unwrap_or_default();
+    format!("/api/nfs/{scope}?after={}{volume}", encode_query(after))
+}
+
 /// A background job on a volume: `verify` or `compact`.
 pub fn maintenance(volume: VolumeId, job: &str) -> String {
     format!("{VOLUMES}/{volume}/{job}")

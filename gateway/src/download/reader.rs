@@ -14,7 +14,7 @@ use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::RPC_BULK_PART_BYTES;
-use hay_common::model::{Codec, LocatedChunk, Location};
+use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::retry::RetryPolicy;
 
 use super::downloader::Downloader;
@@ -46,6 +46,17 @@ pub(crate) struct FileRef {
     /// Whether the chunk's location may come from a hint. A read then fails with `copy_gone`, before its first
     /// byte, if the location is unreadable and the file has changed since the lookup.
     pub(crate) is_hinted: bool,
+}
+
+/// Fails if an operator has abandoned the chunk's copy.
+pub(crate) fn check_not_abandoned(located: &LocatedChunk) -> Result<(), Failure> {
+    match located.copy.location {
+        Location::Volume { volume, .. } if located.copy.state == CopyState::Abandoned => {
+            let message = format!("the file's data was lost with volume {volume}; upload the file again");
+            Err(Failure::new(ErrorCode::DataLost, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Downloads a range of a chunk into one buffer. The range must fit one internal message.
@@ -274,6 +285,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     /// Builds the read request for this range of the needle's data.
     fn needle_range(&self, stored: Range<u32>) -> Result<NeedleRange, Failure> {
         let located = &self.range.located;
+        check_not_abandoned(located)?;
         match located.copy.location {
             Location::Volume { volume, cookie } => Ok(NeedleRange {
                 volume,
@@ -300,7 +312,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
             );
             return Failure::new(ErrorCode::Unavailable, message);
         }
-        if !matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt) {
+        if !matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt | ErrorCode::VolumeNotFound) {
             return failure;
         }
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
@@ -318,6 +330,10 @@ impl<'a, C: Downloader> Reader<'a, C> {
             reason = %failure.message,
             "chunk copy damaged"
         );
+        if failure.code == ErrorCode::VolumeNotFound {
+            // The volume may return, so the client may try again.
+            return failure;
+        }
         Failure::new(
             ErrorCode::Corrupt,
             format!("cannot read a stored chunk of the file: {}", failure.message),
@@ -344,6 +360,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     async fn replace_hint(&mut self) -> Result<bool, Failure> {
         match relocate(self.app, self.caller, self.source, &self.range.located, HintUse::Stale).await {
             Ok(Some(located)) => {
+                check_not_abandoned(&located)?;
                 let has_moved = located.copy.location != self.range.located.copy.location;
                 self.range.located = located;
                 self.is_unverified = false;

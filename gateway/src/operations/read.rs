@@ -17,7 +17,7 @@ use crate::auth::Authenticated;
 use crate::download::downloader::Downloader;
 use crate::download::plan::{Plan, end_of};
 use crate::download::producer::PartStream;
-use crate::download::reader::{FileRef, read_whole};
+use crate::download::reader::{FileRef, check_not_abandoned, read_whole};
 use crate::download::stream::Download;
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
@@ -173,6 +173,8 @@ pub(crate) async fn read_chunks(
             .await?
             .ok_or_else(file_replaced)?;
     }
+    // After the first byte, an error can only end the response.
+    chunks.iter().take_while(|chunk| chunk.offset < end).try_for_each(check_not_abandoned)?;
     let mut plan = Plan::new(start, end, chunks);
     // With very small chunks, the filer may not have listed all of them. Only a `Download` fetches the rest.
     let data = if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.first_unfetched().is_none() {

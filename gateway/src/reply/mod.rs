@@ -4,6 +4,7 @@ pub(crate) mod body;
 pub(crate) mod cluster;
 pub(crate) mod entry;
 pub(crate) mod error;
+pub(crate) mod losses;
 pub(crate) mod status;
 pub(crate) mod tenant;
 

@@ -226,6 +226,7 @@ fn may_skip(reason: &Failure, is_unreadable: bool) -> bool {
         | ErrorCode::NotDirectory
         | ErrorCode::IsLink
         | ErrorCode::ShareWithdrawn
+        | ErrorCode::DataLost
         | ErrorCode::Corrupt => true,
         // If the listing showed the file as readable, the caller has since lost access to the directory.
         ErrorCode::Forbidden => is_unreadable,

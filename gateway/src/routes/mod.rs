@@ -20,6 +20,7 @@ mod jobs;
 mod keys;
 mod links;
 mod list;
+mod losses;
 mod maintenance;
 mod namespaces;
 mod page;
@@ -109,6 +110,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Cluster", jobs::operations()),
         ("Tiers", tiers::operations()),
         ("Cluster", consistency::operations()),
+        ("Cluster", losses::operations()),
         ("Cluster", backups::operations()),
         ("Operations", health::operations()),
         ("The upload page", page::operations()),

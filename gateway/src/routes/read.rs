@@ -46,6 +46,7 @@ pub(super) fn operations() -> Vec<Operation> {
             ErrorCode::PreconditionFailed,
             ErrorCode::RangeNotSatisfiable,
             ErrorCode::Corrupt,
+            ErrorCode::DataLost,
         ])
     };
     vec![

@@ -16,6 +16,7 @@ use crate::backup_schedule::backup_status;
 use crate::encryption::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
 use crate::reply::cluster::raft_member_json;
+use crate::reply::losses::{loss_warnings, losses_json};
 use crate::reply::status::{filer_status_json, master_status_json, volume_counts_json, volume_server_json};
 use crate::reply::tenant::soft_limit_warnings;
 use crate::reply::{self, HttpError, Reply};
@@ -64,11 +65,12 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
-    let (cluster, filer, maintenance, backups, unusable_master_keys, mut not_ready) = tokio::join!(
+    let (cluster, filer, maintenance, backups, losses, unusable_master_keys, mut not_ready) = tokio::join!(
         within(time, "master", app.deps.master.cluster_status()),
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
+        within(time, "filer", app.deps.filer.losses(None)),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
     );
@@ -98,6 +100,14 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for warning in of_masters.chain(of_filers.map(|warning| format!("filers: {warning}"))) {
         warnings.get_or_insert_default().push(warning);
     }
+    let losses = losses.ok();
+    for warning in losses.iter().flat_map(loss_warnings) {
+        warnings.get_or_insert_default().push(warning);
+    }
+    // The masters know only that a volume has a fault. The filers know whether that affects any file.
+    let is_audited = losses.as_ref().is_some_and(|losses| losses.covers_faults);
+    let is_unreadable = losses.as_ref().is_some_and(|losses| losses.failing_volumes > 0)
+        || cluster.is_some_and(|status| status.unmapped_data || (status.degraded && !is_audited));
     let mut status = api::ClusterStatus {
         health: None,
         health_reasons: Vec::new(),
@@ -106,7 +116,8 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
-        degraded: !unusable_master_keys.is_empty() || cluster.is_some_and(|status| status.degraded),
+        degraded: is_unreadable || !unusable_master_keys.is_empty(),
+        losses: losses.as_ref().map(losses_json),
         warnings,
         durability: filer.map(|status| status.durability.clone()),
         replicas: cluster.map(|status| status.replicas),

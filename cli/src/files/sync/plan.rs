@@ -40,6 +40,8 @@ pub struct FileState {
     pub attributes: FileAttributes,
     /// Stored files only.
     pub etag: Option<ContentHash>,
+    /// The stored target of an upload only: its data cannot be read.
+    pub is_lost: bool,
     /// Local files only.
     pub inode: u64,
 }
@@ -224,7 +226,7 @@ fn deletable<'a>(source: &Tree, target: &'a Tree, filter: &Filter) -> BTreeSet<&
 
 /// Chooses the action for a file that both sides have.
 fn compare(source: &FileState, target: &FileState, options: &Options) -> Option<Action> {
-    if source.size != target.size {
+    if source.size != target.size || target.is_lost {
         return Some(Action::Copy);
     }
     let (source, target) = (source.attributes, target.attributes);

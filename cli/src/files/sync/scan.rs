@@ -85,7 +85,7 @@ fn local_node(entry: &DirEntry) -> Result<Node, WalkError> {
 
 pub fn local_state(metadata: &Metadata) -> FileState {
     let attributes = FileAttributes::of_local(metadata);
-    FileState { size: metadata.len(), attributes, etag: None, inode: metadata.ino() }
+    FileState { size: metadata.len(), attributes, inode: metadata.ino(), ..FileState::default() }
 }
 
 /// Lists a stored directory, without the contents of excluded directories. Returns `None` if it does not
@@ -149,7 +149,7 @@ async fn stored_node(
                 size: entry.size,
                 attributes: FileAttributes::of_entry(&entry),
                 etag,
-                inode: 0,
+                ..FileState::default()
             })
         }
     };

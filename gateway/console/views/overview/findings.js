@@ -11,7 +11,7 @@ import { GUIDES } from './guides.js';
  * @property {string} title
  * @property {string} [advice]
  * @property {{ done: number, total: number }} [progress] In bytes.
- * @property {'servers' | 'jobs' | 'tenants' | 'repair' | import('./guides.js').Guide} action A view, or a dialog.
+ * @property {'servers' | 'jobs' | 'tenants' | 'lost' | 'repair' | import('./guides.js').Guide} action A view, or a dialog.
  */
 
 /** @type {Finding['tone'][]} */
@@ -75,7 +75,7 @@ function ofWarning(warning) {
     tone: 'warn',
     title,
     advice,
-    action: /unreadable|cannot be read/.test(warning) ? GUIDES.unreadable : 'servers',
+    action: warning.includes('hay lost') ? 'lost' : /unreadable|cannot be read/.test(warning) ? GUIDES.unreadable : 'servers',
   };
 }
 

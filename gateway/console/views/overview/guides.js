@@ -59,7 +59,8 @@ export const GUIDES = {
     title: 'Recover unreadable data',
     steps: [
       ['Bring back the servers, disks or master keys that the warnings name.'],
-      ['List the contents that are affected.', 'hay fsck --cluster'],
+      ['List the files that are affected.', 'hay lost --all'],
+      ['If the data will not return, give it up. Then upload those files again.', 'hay volume abandon ID'],
     ],
     page: 'operations/troubleshooting.md',
   },

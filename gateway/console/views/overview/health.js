@@ -40,7 +40,7 @@ function actionButton(action) {
     return html`<${Button} small icon="wrench" onClick=${() => openDialog(html`<${RepairDialog} />`)}>Repair now<//>`;
   }
   const view = action === 'repair' ? 'servers' : action;
-  return html`<${Button} small href=${linkTo(view)}>View ${view}<//>`;
+  return html`<${Button} small href=${linkTo(view)}>View ${view === 'lost' ? 'files' : view}<//>`;
 }
 
 /** @type {(finding: Finding) => View} */

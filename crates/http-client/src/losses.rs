@@ -1,0 +1,35 @@
+//! Lost data, and the files that it affects.
+
+use hay_api as api;
+use hay_common::ids::VolumeId;
+use http::Method;
+
+use crate::remote::RemotePath;
+use crate::{ApiError, Client, routes};
+
+impl Client {
+    /// Returns the known losses of one volume, or of all.
+    pub async fn losses(&self, volume: Option<VolumeId>) -> Result<api::Losses, ApiError> {
+        self.json(Method::GET, &routes::losses(volume)).await
+    }
+
+    /// Returns a page of the files that cannot be read: the file `path`, those below the directory `path`, or
+    /// without a path those of all tenants. `after` is empty for the first page.
+    pub async fn lost_files(
+        &self,
+        path: Option<&RemotePath>,
+        volume: Option<VolumeId>,
+        after: &str,
+    ) -> Result<api::LostFilePage, ApiError> {
+        self.json(Method::GET, &routes::lost_files(path, volume, after)).await
+    }
+
+    /// Gives up the data in a volume that cannot be read, or with `dry_run` checks that this is possible.
+    pub async fn abandon_volume(
+        &self,
+        id: VolumeId,
+        dry_run: bool,
+    ) -> Result<api::AbandonedVolume, ApiError> {
+        self.json(Method::POST, &routes::abandon(id, dry_run)).await
+    }
+}
