@@ -34,7 +34,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-6";
+const NEWEST: &str = "stores-7";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -234,6 +234,7 @@ const REQUESTS: &[&str] = &[
     "acme nfs/shares/contents?to_others=true",
     "acme nfs/namespaces/lab",
     "acme nfs/uploads",
+    "acme nfs/lost/",
     "acme nfs/chunks/archive/long.bin",
     "acme nfs/changes?after=oldest",
     "globex nfs/changes?after=oldest",
@@ -288,6 +289,8 @@ async fn fill(store: &mut Store, dir: &Path) {
     store.expected.tokens.insert("acme".to_owned(), key["token"].as_str().unwrap().to_owned());
     store.write("admin", "PUT nfs/tenants/acme/quota", r#"{"hard_bytes":1000000000000}"#).await;
     store.write("admin", "PUT nfs/usage/charging", r#"{"charging":"split"}"#).await;
+
+    lose_a_file(store, dir).await;
 
     // Files: empty, small, single-chunk and multi-chunk, with encryption and chunking policies.
     for directory in ["secret/", "backups/", "empty/"] {
@@ -398,6 +401,26 @@ async fn fill(store: &mut Store, dir: &Path) {
     let patched = store.send("acme", &format!("PATCH {upload_route}"), &headers, b"hello ".to_vec()).await;
     assert_eq!(patched.status, 204, "{}", patched.text());
     store.expected.ids.insert("partial".to_owned(), upload_route.to_owned());
+}
+
+/// Stores a file, corrupts it on disk and abandons its volume.
+async fn lose_a_file(store: &Store, dir: &Path) {
+    let bytes: Vec<u8> = (0..400u32).flat_map(|n| Sha256::digest(n.to_be_bytes())).collect();
+    store.write("acme", "PUT nfs/files/lost.bin", bytes.clone()).await;
+    for path in fs::read_dir(dir.join("data/volume")).unwrap().map(|entry| entry.unwrap().path()) {
+        let stored = fs::read(&path).unwrap_or_default();
+        if let Some(offset) = stored.windows(32).position(|window| window == &bytes[..32]) {
+            File::options().write(true).open(path).unwrap().write_all_at(&[0; 32], offset as u64).unwrap();
+        }
+    }
+    let volume = store.get("admin", "nfs/contents").await["unread"][0]["volume"].clone();
+    store.write("admin", &format!("POST nfs/volumes/{volume}/abandon"), "").await;
+    let is_abandoned = async {
+        while store.get("admin", "nfs/losses").await["abandoned_contents"] != 1 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(150), is_abandoned).await.unwrap();
 }
 
 /// Uploads and downloads a file with presigned URLs, which writes audit records. Keeps the download URL.

@@ -74,6 +74,8 @@ mod kill;
 #[cfg(test)]
 mod links;
 #[cfg(test)]
+mod losses;
+#[cfg(test)]
 mod master_keys;
 #[cfg(test)]
 mod matrix;

@@ -37,6 +37,7 @@ mod invitations;
 mod leaves;
 mod lifecycle;
 mod links;
+mod losses;
 mod manifests;
 mod merge;
 mod permissions;

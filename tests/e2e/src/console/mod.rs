@@ -13,7 +13,7 @@ fn run(url: &str, api: &Api, args: &[&str]) -> String {
 }
 
 /// Signs in on the sign-in page.
-async fn sign_in(browser: &Browser, api: &Api) {
+pub async fn sign_in(browser: &Browser, api: &Api) {
     browser.fill("Token", api.token().unwrap()).await;
     browser.press("Sign in").await;
     browser.shows_in("nav", &["Files"]).await;

@@ -392,3 +392,36 @@ fn golden_lifecycle() {
         &format!("01052010{T}10{M}ac0209030001610101620702016310{M}"),
     );
 }
+
+#[test]
+fn golden_losses() {
+    use hay_common::ids::VolumeId;
+    use hay_common::model::CopyState;
+    use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
+
+    use crate::losses::LossChange;
+
+    let (volume, hash, copy) = (VolumeId(7), ContentHash([0xab; 32]), sample_id(CopyId::from_random));
+    assert_eq!(hex(&crate::schema::losses::volume_loss(volume)), "a000000007");
+    let row = VolumeLoss {
+        extent: Extent::Missing,
+        reason: "r".into(),
+        fault: Some(5),
+        is_only_outage: false,
+        is_audited: true,
+        unreadable: 3,
+        abandoned: 4,
+        abandonment: Abandonment::Complete,
+    };
+    check(row, "0102017201050001030402");
+    let changes = vec![
+        LossChange::Volume { volume, before: None, after: None },
+        LossChange::Copy { hash, copy, state: CopyState::Unreadable },
+        LossChange::Copy { hash, copy, state: CopyState::Abandoned },
+        LossChange::Found { hash, copy },
+        LossChange::Abandon { volume },
+    ];
+    let h = "ab".repeat(32);
+    let expected = format!("010521050007000001{h}10{M}0301{h}10{M}0402{h}10{M}0307");
+    check(Proposal { wall_ms: 5, op: Op::RecordLosses(changes) }, &expected);
+}

@@ -1,0 +1,34 @@
+"""Lost data, as S3 clients see it."""
+
+import os
+
+from harness import Tenant, fails, native
+
+
+def test_lost_version_is_listed_abandoned_and_healed(new_server):
+    with new_server() as server:
+        tenant = Tenant(server)
+        s3, bucket, old = tenant.s3, tenant.new_bucket(), os.urandom(20_000)
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        version = s3.put_object(Bucket=bucket, Key="k", Body=old)["VersionId"]
+        s3.put_object(Bucket=bucket, Key="k", Body=b"new")
+        for path in server.directory.rglob("*.vol"):
+            with path.open("r+b") as file:
+                offset = file.read().find(old[:64])
+                if offset >= 0:
+                    file.seek(offset)
+                    file.write(bytes(64))
+
+        def admin(method, path):
+            return native(server, server.admin_token, method, path).json()
+
+        admin("GET", "contents")
+        (lost,) = tenant.native("GET", "lost/").json()["files"]
+        assert (lost["path"], lost["version"]) == (f"{bucket}/k", version)
+
+        admin("POST", f"volumes/{lost['volume']}/abandon")
+        server.group.wait_for(lambda: admin("GET", "losses")["abandoned_contents"])
+        with fails("DataLost", 410):
+            s3.get_object(Bucket=bucket, Key="k", VersionId=version)
+        s3.put_object(Bucket=bucket, Key="other", Body=old)
+        assert s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read() == old
