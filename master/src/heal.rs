@@ -150,6 +150,9 @@ impl MasterCore {
     async fn release_stale(&self, cursor: &mut Option<NodeId>) -> bool {
         let Ok(scan) = self.with_view(|view| scan_stale(view, *cursor)) else { return false };
         *cursor = scan.last;
+        for (node, command) in scan.server_commands {
+            self.live.lock().send(node, command, self.clock.monotonic());
+        }
         if scan.commands.is_empty() {
             return cursor.is_some();
         }

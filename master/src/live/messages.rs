@@ -141,7 +141,7 @@ pub enum ServerCommand {
         volume: VolumeId,
         /// The epoch in which the server left.
         epoch: Epoch,
-        /// `None` if the volume has been dropped.
+        /// `None` if the volume has been dropped, or the replica points only to purged objects.
         members: Option<Vec<Peer>>,
     },
     /// Delete the volume's objects in the cold-tier bucket, up to this epoch.

@@ -13,7 +13,6 @@ use std::time::Duration;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::FILL_FAILURES_MAX;
 
-use self::absence::Absences;
 use self::problem::Problem;
 use self::verdict::Verdict;
 use super::repair_plan::Repair;
@@ -25,6 +24,7 @@ use super::view::View;
 use crate::live::{RepairSummary, VolumeReport};
 use crate::state::{Job, MemberRole, Transfer, Volume};
 
+pub(super) use absence::Absences;
 pub use stale::{StaleScan, scan_stale, superseded_members};
 pub(super) use stale::{is_expendable, is_usable_replica};
 

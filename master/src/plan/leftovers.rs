@@ -6,6 +6,7 @@
 use hay_common::ids::{NodeId, VolumeId};
 
 use super::adopt::is_unknown;
+use super::successors::Successors;
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
@@ -16,18 +17,16 @@ fn is_dead_and_empty(view: &View<'_>, node: NodeId) -> bool {
     view.state.volume_count_on(node) == 0 && !view.live.alive(node, view.now)
 }
 
-/// Forgets dead servers without volumes whose address a new server now uses, as after a restart with an empty
-/// directory. If the old server returns elsewhere, it is registered again.
-pub(super) fn forget_replaced(view: &View<'_>) -> impl Iterator<Item = Command> {
-    let is_address_reused = |dead_node: NodeId, address: &str| {
-        let mut others =
-            view.state.nodes.iter().filter(|(node, info)| **node != dead_node && info.address == address);
-        others.any(|(node, _)| view.live.is_responsive(*node, view.now))
-    };
-    let dead_empty_servers = view.state.nodes.iter().filter(|(node, _)| is_dead_and_empty(view, **node));
-    dead_empty_servers
-        .filter(move |(node, info)| is_address_reused(**node, &info.address))
-        .map(|(node, _)| Command::Forget { node: *node })
+/// Forgets dead servers without volumes whose place a new server has taken. If the old server returns, it is
+/// registered again.
+pub(super) fn forget_replaced(view: &View<'_>) -> Vec<Command> {
+    let mut dead: Vec<NodeId> =
+        view.state.nodes.keys().copied().filter(|node| is_dead_and_empty(view, *node)).collect();
+    if !dead.is_empty() {
+        let successors = Successors::of(view);
+        dead.retain(|node| successors.has_replaced(view, *node));
+    }
+    dead.into_iter().map(|node| Command::Forget { node }).collect()
 }
 
 /// The addresses of dead servers without volumes. Only an operator knows whether they will return.

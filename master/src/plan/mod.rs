@@ -27,6 +27,7 @@ mod repair_plan;
 mod replica_count;
 mod replicas;
 mod slots;
+mod successors;
 mod survey;
 mod targets;
 mod tiers;

@@ -98,7 +98,12 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
         .nodes()
         .filter(|(node, _)| view.state.is_bucket_server(*node) && view.live.is_reporting(*node, view.now))
     {
+        // The objects of a stale file may have been purged, and a server that has only such files then takes the
+        // bucket for the wrong one.
+        let is_member = |id| view.state.volumes.get(&id).is_some_and(|volume| volume.has_member(node));
+        let has_only_stale = view.state.volume_count_on(node) == 0 && live_node.volumes.count() > 0;
         if let Some(problem) = live_node.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref())
+            && !has_only_stale
         {
             problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
         }
@@ -106,6 +111,7 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
             live_node
                 .volumes
                 .all()
+                .filter(|report| is_member(report.id))
                 .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.problem.as_ref()?))),
         );
     }

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hay_common::ids::NodeId;
+use hay_common::ids::{NodeId, VolumeId};
 
 use super::problem::Problem;
+use super::stale::is_usable_replica;
 use super::time_until;
+use crate::plan::successors::Successors;
 use crate::plan::view::View;
 use crate::state::Node;
 
@@ -19,8 +21,8 @@ pub(super) enum Hold {
 }
 
 /// The absent servers of the cluster.
-pub(super) struct Absences {
-    /// Absent servers that are members of a volume, and whose address no other server has taken.
+pub(in crate::plan) struct Absences {
+    /// Absent servers that are members of a volume, and whose place no other server has taken.
     silent: BTreeSet<NodeId>,
     is_mass_failure: bool,
 }
@@ -28,12 +30,11 @@ pub(super) struct Absences {
 impl Absences {
     pub fn of(view: &View<'_>) -> Self {
         let servers = || view.state.nodes.iter().map(|(node, info)| (*node, info));
-        let responsive = servers().filter(|(node, _)| view.live.is_responsive(*node, view.now));
-        let addresses_in_use: BTreeSet<&str> = responsive.map(|(_, info)| info.address.as_str()).collect();
+        let successors = Successors::of(view);
         let (alive, mut silent): (Vec<_>, Vec<_>) =
             servers().partition(|(node, _)| view.live.alive(*node, view.now));
-        silent.retain(|(node, info)| {
-            view.state.volume_count_on(*node) > 0 && !addresses_in_use.contains(info.address.as_str())
+        silent.retain(|(node, _)| {
+            view.state.volume_count_on(*node) > 0 && !successors.has_replaced(view, *node)
         });
         Self {
             is_mass_failure: is_mass_failure(&silent, &alive),
@@ -46,9 +47,25 @@ impl Absences {
         self.silent.len()
     }
 
+    /// A member that counts as lost, of a volume that has enough complete replicas without it. A repair would
+    /// have replaced it by one of these, had they been complete at the time.
+    pub fn lost_surplus(&self, view: &View<'_>, id: VolumeId) -> Option<NodeId> {
+        let volume = view.state.volumes.get(&id).filter(|volume| view.state.is_settled(id, volume))?;
+        let is_complete = |node: &NodeId| {
+            is_usable_replica(view, id, *node)
+                && view.live.report(*node, id, view.now).is_some_and(|report| !report.incomplete)
+        };
+        let complete = volume.replicas().filter(is_complete).count();
+        if view.policy.healing.after.is_none() || complete < usize::from(volume.class.replicas) {
+            return None;
+        }
+        let mut dead = volume.replicas().filter(|node| !view.live.alive(*node, view.now));
+        dead.find(|node| self.hold(view, *node, complete <= 1).is_none())
+    }
+
     /// Why a member must not be replaced yet. `None` if it is running, or counts as lost.
-    pub fn hold(&self, view: &View<'_>, node: NodeId, is_last_copy: bool) -> Option<Hold> {
-        // This includes a server whose address is taken, for example because it started without its disk.
+    pub(super) fn hold(&self, view: &View<'_>, node: NodeId, is_last_copy: bool) -> Option<Hold> {
+        // This includes a server whose place is taken, for example because it started without its disk.
         if view.in_maintenance() && !view.live.alive(node, view.now) {
             return Some(Hold::Problem(Problem::Maintenance));
         }

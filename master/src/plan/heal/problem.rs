@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use hay_common::ids::VolumeId;
+use hay_common::ids::{NodeId, VolumeId};
 
 use super::absence::Absences;
 use crate::plan::repair_plan::Irreparable;
+use crate::plan::replicas::replica_states;
 use crate::plan::view::View;
 
 /// Why a volume is not being repaired. The most serious reasons come first.
@@ -32,6 +33,11 @@ pub(super) fn describe(view: &View<'_>, problems: &BTreeMap<Problem, (VolumeId, 
     let sentences: Vec<String> =
         problems.iter().map(|(problem, (first, count))| problem.describe(view, *first, *count)).collect();
     (!sentences.is_empty()).then(|| sentences.join(". "))
+}
+
+fn kept_member(view: &View<'_>, id: VolumeId) -> Option<NodeId> {
+    let replicas = replica_states(view, id, view.state.volumes.get(&id)?);
+    replicas.into_iter().find(|replica| !replica.counts_as_replica()).map(|replica| replica.node)
 }
 
 impl Problem {
@@ -81,7 +87,8 @@ impl Problem {
             Self::Mixed => "its replicas were merged or adopted and have not been reconciled yet".to_owned(),
             Self::KeptMember => format!(
                 "an unavailable replica may hold needles that no other has; restore it, or abandon it with `hay \
-                 volume repair {id} --lost-server SERVER`"
+                 volume repair {id} --lost-server {}`",
+                kept_member(view, id).map_or_else(|| "SERVER".to_owned(), |node| node.to_string())
             ),
             Self::Cancelled => {
                 format!("an operator cancelled its repair; `hay volume repair {id}` restarts it")

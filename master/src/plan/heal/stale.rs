@@ -3,14 +3,17 @@
 //! Complete members hold every acknowledged needle, so an old file can add only deleted and unacknowledged
 //! ones. The exception is a member that was restored from an old disk image unnoticed, and the copies made from
 //! it. A file that holds more than the members is therefore kept, unless the difference is explained.
+//!
+//! A file in the cold tier holds only stubs, which point to the bucket. It is never writable, so it starts with
+//! the needles of all members, and the cold members that succeed it start with its needles.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use hay_common::ids::{NodeId, VolumeId};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
 
 use crate::limits::{HEAL_STEP_WORK, STALE_RELEASES_PER_SERVER};
-use crate::live::VolumeReport;
+use crate::live::{ServerCommand, VolumeReport};
 use crate::plan::leftovers::stale_reports;
 use crate::plan::repair_plan::Repair;
 use crate::plan::replicas::{has_sealed, replica_states};
@@ -60,9 +63,10 @@ pub(in crate::plan) fn is_expendable(
     }
     // After a loss of the masters, a non-member's file may be a different volume with the same id.
     let is_same_volume = view.state.skipped_ids.is_empty() || volume.has_member(node);
+    let is_stale_index = view.state.is_bucket_server(node) && !volume.has_member(node);
     is_equal
         || view.live.repairs.is_superseded(id, node)
-        || is_same_volume && members().any(|member| accounts_for(member, old))
+        || is_same_volume && (is_stale_index || members().any(|member| accounts_for(member, old)))
 }
 
 /// Whether a member holds as many needles as an old file, or has deleted enough to explain the difference.
@@ -74,8 +78,9 @@ fn accounts_for(member: &VolumeReport, old: &VolumeReport) -> bool {
         || member.garbage_bytes > old.garbage_bytes && old.size_bytes <= bytes_before_deletes
 }
 
-/// The members that a plan starts to replace, each with whether its last report shows that another replica has
-/// as many needles. If so, any later difference consists of deleted and unacknowledged needles.
+/// The members that a plan starts to replace and the copies that it cancels, each with whether its last report
+/// shows that another replica has as many needles. If so, any later difference consists of deleted and
+/// unacknowledged needles.
 pub fn superseded_members(view: &View<'_>, id: VolumeId, plan: &Repair) -> Vec<(NodeId, bool)> {
     let Some(volume) = view.state.volumes.get(&id) else { return Vec::new() };
     let replicas = replica_states(view, id, volume);
@@ -85,7 +90,11 @@ pub fn superseded_members(view: &View<'_>, id: VolumeId, plan: &Repair) -> Vec<(
         last.is_some_and(|last| others.any(|other| other.needles >= last.needles))
     };
     let replaced = plan.steps.iter().filter(|step| !step.running).filter_map(|step| step.replaces);
-    replaced.map(|node| (node, is_superseded(node))).collect()
+    let cancelled = plan.cancel.iter().filter(|cancelled| !cancelled.remains_member);
+    replaced
+        .chain(cancelled.map(|cancelled| cancelled.target))
+        .map(|node| (node, is_superseded(node)))
+        .collect()
 }
 
 /// The result of searching some servers for stale files.
@@ -93,6 +102,9 @@ pub fn superseded_members(view: &View<'_>, id: VolumeId, plan: &Repair) -> Vec<(
 pub struct StaleScan {
     /// A `ReleaseStale` command for each file that can be deleted.
     pub commands: Vec<Command>,
+    /// A release for each file that is useless whatever the state of the members. It needs no entry in the
+    /// masters' state, because the next search repeats it.
+    pub server_commands: Vec<(NodeId, ServerCommand)>,
     /// The last server searched, or `None` if no more remain.
     pub last: Option<NodeId>,
 }
@@ -104,12 +116,20 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
     view.state.moves.releases.keys().for_each(|(_, node)| *pending.entry(*node).or_default() += 1);
     // A command raises the volume's epoch, so only one for each volume can succeed.
     let (mut commands, mut work, mut last) = (BTreeMap::new(), 0, None);
+    let mut server_commands = Vec::new();
     let later = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     for node in view.state.nodes.range(later).map(|(node, _)| *node) {
         if view.policy.healing.after.is_none() && !view.is_draining(node) {
             continue;
         }
-        let Some(mut stale) = stale_reports(view, node) else { continue };
+        let Some(stale) = stale_reports(view, node) else { continue };
+        let (useless, mut stale): (Vec<_>, Vec<_>) =
+            stale.into_iter().partition(|report| is_useless(view, node, report));
+        for report in useless.into_iter().take(STALE_RELEASES_PER_SERVER) {
+            // A server that rejoins the volume does so in this epoch or a later one, and then ignores the command.
+            let epoch = Epoch(report.epoch.0.saturating_add(1));
+            server_commands.push((node, ServerCommand::Release { volume: report.id, epoch, members: None }));
+        }
         stale.retain(|report| is_releasable(view, node, report));
         let count_max = STALE_RELEASES_PER_SERVER.saturating_sub(pending.get(&node).copied().unwrap_or(0));
         for volume in stale.into_iter().take(count_max).map(|report| report.id) {
@@ -122,7 +142,23 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
             break;
         }
     }
-    StaleScan { commands: commands.into_values().collect(), last }
+    StaleScan { commands: commands.into_values().collect(), server_commands, last }
+}
+
+/// Whether a stale file is an index of objects that have been purged, or is a redundant file of a volume that
+/// was dropped after its last needle was deleted.
+fn is_useless(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
+    let is_purged_index =
+        view.state.is_bucket_server(node) && !view.state.moves.purges.contains_key(&stale.id);
+    let holds_no_data = stale.needles == 0 && !stale.needs_rebuild();
+    // After a loss of the masters, the file may be a different volume with the same id.
+    view.state.skipped_ids.is_empty()
+        && match view.state.volumes.get(&stale.id) {
+            Some(volume) => is_purged_index && !view.state.uses_bucket(volume) && stale.epoch <= volume.epoch,
+            // The server deletes it by itself, after its own check.
+            None if stale.is_empty() => false,
+            None => is_purged_index || holds_no_data || view.live.repairs.is_superseded(stale.id, node),
+        }
 }
 
 fn is_releasable(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {

@@ -18,7 +18,7 @@ use crate::live::VolumeReport;
 use crate::plan::mixed::is_awaiting_report;
 use crate::plan::repair::repair_with;
 use crate::plan::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
-use crate::plan::replicas::{ReplicaState, replica_states, reports};
+use crate::plan::replicas::{ReplicaHealth, ReplicaState, replica_states, reports};
 use crate::plan::targets::Targets;
 use crate::plan::view::View;
 use crate::state::{MemberRole, Volume};
@@ -215,6 +215,12 @@ impl Case<'_> {
         let good = self.replicas.iter().filter(|replica| replica.counts_as_replica());
         let good: Vec<NodeId> = good.map(|replica| replica.node).collect();
         let mut extra = self.replicas.iter().filter(|replica| !replica.counts_as_replica());
+        let sound = self.replicas.iter().filter(|replica| replica.is_sound()).count();
+        // The search for surplus members removes these.
+        let is_leaving = |replica: &ReplicaState| {
+            replica.health == ReplicaHealth::Unreachable && sound >= usize::from(volume.class.replicas)
+                || is_expendable(view, id, replica.node, &good)
+        };
         let has_lost = |report: &VolumeReport| report.incomplete && report.backfill_problem.is_some();
         if self.replicas.iter().any(|replica| self.is_last_evidence(replica.node)) {
             Some(Problem::Corrupt)
@@ -222,7 +228,7 @@ impl Case<'_> {
             Some(Problem::Mixed)
         } else if good.len() < usize::from(volume.class.replicas) {
             Some(Problem::NoTarget)
-        } else if extra.any(|replica| !is_expendable(view, id, replica.node, &good)) {
+        } else if !extra.all(is_leaving) {
             Some(Problem::KeptMember)
         } else {
             reports(view, id, volume).any(has_lost).then_some(Problem::LostNeedles)

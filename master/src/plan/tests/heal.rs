@@ -2,6 +2,7 @@
 //! bits of its digest, and needle 0 is the one that a damaged replica cannot read.
 
 mod causes;
+mod lost;
 mod pacing;
 mod stale;
 
@@ -130,7 +131,11 @@ impl Site {
             let (pass, started) = self.world.heal();
             self.summary = pass.summary(&self.world.view());
             self.started.extend(started);
-            scan_stale(&self.world.view(), None).commands.into_iter().for_each(|command| self.apply(command));
+            let StaleScan { commands, server_commands, .. } = scan_stale(&self.world.view(), None);
+            commands.into_iter().for_each(|command| self.apply(command));
+            for (node, command) in server_commands {
+                self.world.live.send(node, command, self.world.now);
+            }
             self.world.finish_scrubs();
             plan_surplus(&self.world.view(), VolumeId(0))
                 .commands

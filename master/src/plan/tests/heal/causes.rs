@@ -75,7 +75,7 @@ fn dead_member_of_an_incomplete_volume_leaves_only_if_it_held_nothing_more() {
         site.run(10 * MINUTE);
         assert_eq!(site.started, [(id, node_id(2))]);
         if is_kept {
-            site.assert_problem("--lost-server");
+            site.assert_problem(&format!("--lost-server {}", node_id(0)));
             assert_eq!((site.members(id), site.world.survey().under_replicated), (vec![0, 1, 2], 1));
             let (command, _) = plan_member_loss(&site.world.view(), id, "server-0").unwrap().unwrap();
             site.apply(command);

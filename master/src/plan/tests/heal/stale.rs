@@ -1,5 +1,7 @@
 //! The files of a replaced server are released when it returns, unless data could be lost.
 
+use hay_common::tiers::{BUCKET_LABEL, BucketUse};
+
 use super::*;
 
 /// A volume whose replica on server 0 was replaced by one on server 2. Server 0 is still down.
@@ -108,4 +110,105 @@ fn garbage_that_the_old_file_shares_does_not_explain_missing_needles() {
         site.change(0, id, add_garbage);
         assert_eq!(scan_stale(&site.world.view(), None).commands, []);
     }
+}
+
+fn drop_volume(site: &mut Site, id: VolumeId) {
+    on_members(site, id, |report| set_needles(report, 0));
+    site.run(3);
+    assert!(site.world.state.is_dropped(id));
+}
+
+#[test]
+fn stale_file_of_a_dropped_volume_is_released_if_it_is_known_to_be_redundant() {
+    for (has_new_leader, needles, is_released) in
+        [(false, NEEDLES, true), (true, NEEDLES, false), (true, 0, true)]
+    {
+        let (mut site, id) = with_replaced_server();
+        drop_volume(&mut site, id);
+        if has_new_leader {
+            site.change_leader();
+        }
+        site.restart(0);
+        site.change(0, id, tear(needles));
+        site.run(5);
+        assert_eq!(site.needles(0, id).is_none(), is_released, "new leader: {has_new_leader}, {needles:b}");
+    }
+}
+
+#[test]
+fn cancelled_copy_is_released_although_needles_were_deleted_since() {
+    let mut site = Site::new(3);
+    let id = site.add_volume(&[0, 1]);
+    site.stopped.insert(0);
+    site.stalled.insert(2);
+    site.run(3 * MINUTE);
+    let copy = VolumeReport { backfilling: true, incomplete: true, ..sealed_report(id, Epoch(3), NEEDLES) };
+    site.world.servers.get_mut(&2).unwrap().volumes.insert(id, copy);
+    site.run(1);
+    site.stopped.insert(2);
+    site.run(15);
+    site.restart(0);
+    site.run(3);
+    assert_eq!(site.members(id), [0, 1]);
+    [0, 1].into_iter().for_each(|n| site.change(n, id, shrink));
+    site.restart(2);
+    site.run(5);
+    assert_eq!(site.needles(2, id), None);
+}
+
+/// A volume on servers 1 and 2, of which the cold server 0 has a stale index. Since then a needle was deleted, and
+/// the objects were purged.
+fn with_stale_index(cold_servers: &[u8]) -> (Site, VolumeId) {
+    let mut site = Site::new(3);
+    for n in cold_servers {
+        site.world.directories.insert(*n, (BUCKET_LABEL, ServerTiering::default()));
+        site.restart(*n);
+    }
+    let id = site.add_volume(&[1, 2]);
+    on_members(&mut site, id, shrink);
+    let mut index = sealed_report(id, Epoch(2), NEEDLES);
+    let problem = Some("object 1 is missing from the bucket".to_owned());
+    index.tiering.bucket = Some(BucketUse { problem, ..BucketUse::default() });
+    site.world.servers.get_mut(&0).unwrap().volumes.insert(id, index);
+    site.world.report(0);
+    (site, id)
+}
+
+#[test]
+fn stale_index_in_the_cold_tier_is_released() {
+    type Event = fn(&mut Site, VolumeId);
+    let cases: [(&str, &[u8], Event, bool); 7] = [
+        ("in another tier", &[0], |_, _| (), true),
+        ("in another tier, incomplete", &[0], |site, id| on_members(site, id, |r| r.incomplete = true), true),
+        ("dropped", &[0], drop_volume, true),
+        ("cold", &[0, 1, 2], |_, _| (), true),
+        ("cold, incomplete", &[0, 1, 2], |site, id| on_members(site, id, |r| r.incomplete = true), false),
+        ("cold, corrupt", &[0, 1, 2], |site, id| on_members(site, id, corrupt), false),
+        ("reused ids", &[0], |site, _| site.apply(Command::SkipIds { upto: VolumeId(100) }), false),
+    ];
+    for (name, cold_servers, event, is_released) in cases {
+        let (mut site, id) = with_stale_index(cold_servers);
+        site.stopped.insert(0);
+        site.world.now += HEARTBEAT_TIMEOUT;
+        event(&mut site, id);
+        site.restart(0);
+        site.run(5);
+        assert_eq!(site.needles(0, id).is_none(), is_released, "{name}");
+    }
+}
+
+#[test]
+fn only_members_raise_problems_of_the_bucket() {
+    let (mut site, id) = with_stale_index(&[0, 1, 2]);
+    let report_wrong_bucket = |site: &mut Site, n: u8| {
+        site.world.directories.get_mut(&n).unwrap().1.bucket_problem = Some("it has no object".to_owned());
+        site.world.report(n);
+    };
+    report_wrong_bucket(&mut site, 0);
+    assert_eq!(bucket_problems(&site.world.view()), [""; 0]);
+
+    let tiering = site.world.servers[&0].volumes[&id].tiering.clone();
+    site.change(1, id, |report| report.tiering = tiering);
+    report_wrong_bucket(&mut site, 1);
+    assert_eq!(bucket_problems(&site.world.view()).len(), 2);
 }
