@@ -4,7 +4,7 @@
 //! 2. Every acknowledged needle can be read with the correct bytes from *every* replica that the map lists as
 //!    complete. This is checked again after a cluster-wide power loss.
 //! 3. Every under-replicated volume can be repaired, and the new replica has all those needles. An automatic run
-//!    needs no command for this; see `redundancy.rs`.
+//!    needs no command for this, unless the status asks for one; see `redundancy.rs`.
 //! 4. The servers' internal states agree; see `compare.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};

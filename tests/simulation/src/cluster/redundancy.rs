@@ -1,8 +1,10 @@
 //! Checks that deleting a replica never costs an acknowledged needle its redundancy, and that an automatic run
-//! reaches its intended shape with no command. Also counts the jobs that did so.
+//! reaches its intended shape with no command but those that the masters ask for. Also counts the jobs that did
+//! so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
@@ -22,9 +24,6 @@ const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cluster has converged once nothing has been left to do for this long.
 const CONVERGED_AFTER: Duration = Duration::from_secs(2);
-
-/// Delay after which the operator abandons a lost member that is only surplus.
-const ABANDON_AFTER: Duration = Duration::from_secs(20);
 
 /// Watches the disks and the masters' state from the simulation loop.
 #[derive(Default)]
@@ -145,10 +144,8 @@ fn unfinished_work(world: &World) -> Option<String> {
     let Some(leader) = leader(world) else { return Some("no leader".to_owned()) };
     let (moves, state) = (leader.job_list(false).map(|list| list.jobs).unwrap_or_default(), leader.state());
     let state = state.read();
-    // A lost disk never acknowledges the deletion of its replicas.
     let wiped = *world.wiped.lock();
-    let is_releasing = state.moves.releases.keys().any(|(_, node)| Some(*node) != wiped);
-    if !state.jobs.is_empty() || !state.moves.jobs.is_empty() || is_releasing {
+    if !state.jobs.is_empty() || !state.moves.jobs.is_empty() || !state.moves.releases.is_empty() {
         return Some(format!("jobs {:?}, moves {moves:?}", state.jobs));
     }
     for (id, volume) in state.volumes.iter().filter(|(_, volume)| volume.state != VolumeState::Creating) {
@@ -166,26 +163,41 @@ fn unfinished_work(world: &World) -> Option<String> {
             return Some(format!("volume {id} is on a drained server: {volume:?}"));
         }
     }
+    if let Some(node) = wiped.filter(|node| state.nodes.contains_key(node)) {
+        return Some(format!("the lost server {node} is still registered"));
+    }
     state.maintenance.balancing.then(|| "balancing has not ended".to_owned())
 }
 
-/// Removes the lost disk from volumes that have enough replicas without it. The leader leaves this to the
-/// operator if it has never seen the disk's report, or if all other replicas are marked incomplete.
-async fn abandon_lost_surplus(world: &World, client: &Client) {
-    let (Some(lost), Some(leader)) = (*world.wiped.lock(), leader(world)) else { return };
-    let volumes = leader.state().read().volumes.clone();
-    for (id, volume) in volumes.into_iter().filter(|(_, volume)| volume.has_member(lost)) {
-        let healthy = volume.members.iter().filter_map(|member| healthy_needle_count(world, member.node, id));
-        let (healthy, wanted) = (healthy.count(), usize::from(volume.class.replicas));
-        if volume.replicas().count() > wanted && (healthy >= wanted || healthy == 0) {
-            let result = client.master.repair_without(id, &lost.to_string(), false).await.map(drop);
-            world.trace.record(format_args!("checker: volume {id} abandons its lost member: {result:?}"));
-        }
-    }
+/// The volume and server of the command `hay volume repair VOLUME --lost-server SERVER`, if the status asks for it.
+fn requested_loss(world: &World) -> Option<(VolumeId, String)> {
+    let problem = leader(world)?.repair_progress().problem?;
+    problem.split('`').find_map(|command| {
+        let (volume, server) = command.strip_prefix("hay volume repair ")?.split_once(" --lost-server ")?;
+        Some((VolumeId(volume.parse().ok()?), server.to_owned()))
+    })
 }
 
-/// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, and
-/// balancing has ended.
+/// Gives up the lost disk's replica if the status asks for that. The masters may ask only if no other replica is
+/// known to be complete, so that the lost one may have held the only instance of a needle.
+async fn follow_request(world: &World, client: &Client) {
+    let Some((id, server)) = requested_loss(world) else { return };
+    // An operator would restore any other server instead.
+    if world.wiped.lock().is_none_or(|node| node.to_string() != server) {
+        return;
+    }
+    let volume = leader(world).and_then(|leader| leader.state().read().volumes.get(&id).cloned());
+    let Some(volume) = volume else { return };
+    if volume.replicas().any(|node| healthy_needle_count(world, node, id).is_some()) {
+        return;
+    }
+    let result = client.master.repair_without(id, &server, false).await.map(drop);
+    world.history.repairs.fetch_add(usize::from(result.is_ok()), Ordering::Relaxed);
+    world.trace.record(format_args!("checker: volume {id} gives up its lost member: {result:?}"));
+}
+
+/// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, a
+/// lost server is forgotten, and balancing has ended.
 pub async fn check_convergence(world: &World, client: &Client) {
     let (started, mut last_busy) = (world.time.now(), world.time.now());
     while world.time.now() - last_busy < CONVERGED_AFTER {
@@ -194,9 +206,7 @@ pub async fn check_convergence(world: &World, client: &Client) {
             if last_busy - started > CONVERGE_TIMEOUT {
                 return world.history.violation(format_args!("the cluster did not repair itself: {work}"));
             }
-            if last_busy - started > ABANDON_AFTER {
-                abandon_lost_surplus(world, client).await;
-            }
+            follow_request(world, client).await;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
