@@ -12,4 +12,5 @@ mod interop;
 mod jobs;
 mod kill;
 mod reads;
+mod soak;
 mod store;
