@@ -36,6 +36,7 @@ use crate::path_locks::PathLocks;
 use crate::presigned::{AuditedDownloads, UrlSigner};
 use crate::resumable::rereads::Rereads;
 use crate::s3::{HashWorkers, SecretCache};
+use crate::space::SpaceMeter;
 use crate::tenant_cache::TenantCache;
 use crate::tokens::Tokens;
 
@@ -98,6 +99,7 @@ pub(crate) struct App {
     pub(crate) s3_hash_workers: HashWorkers,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
+    pub(crate) space: SpaceMeter,
     pub(crate) jobs: JobBoard,
     /// Cancelled when shutdown begins.
     pub(crate) stopping: CancellationToken,
@@ -150,6 +152,7 @@ impl App {
             s3_secrets: SecretCache::default(),
             s3_hash_workers: HashWorkers::default(),
             readiness: tokio::sync::Mutex::new(None),
+            space: SpaceMeter::default(),
             jobs: JobBoard::new(deps.clock.clone()),
             stopping,
             tasks: TaskTracker::new(),

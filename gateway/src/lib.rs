@@ -38,6 +38,7 @@ mod resumable;
 mod routes;
 mod s3;
 mod server;
+mod space;
 mod tasks;
 mod tenant_cache;
 mod tokens;

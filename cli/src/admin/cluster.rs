@@ -10,6 +10,7 @@ use hay_http_client::ApiError;
 use super::display::{comma_separated, optional, optional_size, print, table_of, text};
 use super::health::{backup_line, maintenance_lines, state_lines};
 use super::members::lag;
+use super::space::space_lines;
 use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.
@@ -121,6 +122,7 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         let ids = comma_separated(sample);
         lines.push(format!("            {count} under-replicated: {ids}{ellipsis}"));
     }
+    lines.extend(status.space.iter().flat_map(space_lines));
     lines.extend(status.backups.as_ref().map(backup_line));
     lines.extend(
         status.warnings.iter().flatten().map(|warning| format!("warning     {}", escape_controls(warning))),

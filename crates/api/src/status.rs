@@ -12,6 +12,7 @@ use crate::cluster::RaftMember;
 use crate::consistency::OrphanCount;
 use crate::health::Health;
 use crate::losses::Losses;
+use crate::space::SpaceUse;
 use crate::tenants::TenantUsage;
 
 /// Whether every server role (master, filer, volume server) is ready.
@@ -62,6 +63,7 @@ pub struct ClusterStatus {
     pub backups: Option<BackupStatus>,
     /// The data that cannot be read. Null until all filers keep this record.
     pub losses: Option<Losses>,
+    pub space: Option<SpaceUse>,
 }
 
 /// The status of the gateway that served the request.

@@ -65,12 +65,13 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
-    let (cluster, filer, maintenance, backups, losses, unusable_master_keys, mut not_ready) = tokio::join!(
+    let (cluster, filer, maintenance, backups, losses, space, unusable_master_keys, mut not_ready) = tokio::join!(
         within(time, "master", app.deps.master.cluster_status()),
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
+        within(time, "master", app.space.measure(app)),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
     );
@@ -113,6 +114,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         health_reasons: Vec::new(),
         maintenance: maintenance.ok(),
         backups: backups.ok().map(|retained| backup_status(app, &retained)),
+        space: space.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown)),
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,

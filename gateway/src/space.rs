@@ -1,0 +1,205 @@
+//! Accounts for the bytes in the volumes, by comparing the masters' totals with the filers' counters.
+//!
+//! Needles that the metadata does not count are orphans, but also writes that are not committed yet and
+//! deletions that the volume servers have not reported yet. They are therefore called orphans only once both
+//! sides have stopped changing.
+
+use std::time::Duration;
+
+use hay_api::SpaceUse;
+use hay_client::filer::FilerStatus;
+use hay_client::master::VolumeInfo;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::VolumeId;
+use hay_common::tiers::Tier;
+use parking_lot::Mutex;
+
+use crate::app::App;
+use crate::limits::{SPACE_PAGES_MAX, SPACE_SETTLE_TIME, SPACE_WAIT_EVERY};
+
+// The overhead of the volume format; see docs/formats/volume.md.
+const SUPERBLOCK_BYTES: u64 = 4096;
+/// A header, one checksum, padding, and the header of a batch.
+const NEEDLE_OVERHEAD_BYTES: u64 = 72;
+const BYTES_PER_CHECKSUM_BYTE: u64 = 16 << 10;
+
+/// The totals of the volumes and of the metadata at about the same time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Totals {
+    size_bytes: u64,
+    garbage_bytes: u64,
+    needles: u64,
+    /// An upper estimate of the bytes that the format adds to the live needles.
+    overhead_bytes: u64,
+    /// The copies that the metadata locates in volumes, including the queued and the marked ones.
+    copies: u64,
+    copy_bytes: u64,
+    queued: u64,
+    marked: u64,
+    marked_bytes: u64,
+}
+
+impl Totals {
+    fn of_metadata(filer: &FilerStatus) -> Self {
+        Self {
+            copies: filer.copies.saturating_sub(filer.staging.contents),
+            copy_bytes: filer.copy_bytes.saturating_sub(filer.staging.bytes),
+            queued: filer.delete_queue,
+            marked: filer.garbage.marked,
+            marked_bytes: filer.garbage.marked_bytes,
+            ..Self::default()
+        }
+    }
+
+    fn add(&mut self, volume: &VolumeInfo) {
+        self.size_bytes += volume.size_bytes;
+        self.garbage_bytes += volume.garbage_bytes;
+        self.needles += volume.needles;
+        // The bucket holds nothing but the needles' data.
+        if volume.tier != Tier::Cold.name() {
+            self.overhead_bytes += SUPERBLOCK_BYTES.min(volume.size_bytes)
+                + volume.needles * NEEDLE_OVERHEAD_BYTES
+                + volume.size_bytes.saturating_sub(volume.garbage_bytes) / BYTES_PER_CHECKSUM_BYTE;
+        }
+    }
+
+    fn has_unrecorded_needles(&self) -> bool {
+        self.needles > self.copies
+    }
+
+    fn account(&self, is_settled: bool) -> SpaceUse {
+        let unmarked_bytes = self.copy_bytes.saturating_sub(self.marked_bytes);
+        let unmarked = self.copies.saturating_sub(self.marked).max(1);
+        let queued_bytes =
+            u128::from(unmarked_bytes) * u128::from(self.queued.min(unmarked)) / u128::from(unmarked);
+        let queued_bytes = u64::try_from(queued_bytes).unwrap_or(unmarked_bytes);
+        // The metadata counts more than the volumes hold while a report is late or a server is down.
+        let mut rest = self.size_bytes;
+        let mut take = |bytes: u64| {
+            let taken = bytes.min(rest);
+            rest -= taken;
+            taken
+        };
+        let in_use_bytes = take(unmarked_bytes - queued_bytes);
+        let awaiting_collection_bytes = take(queued_bytes + self.marked_bytes);
+        let garbage_bytes = take(self.garbage_bytes);
+        let overhead_bytes = take(if self.has_unrecorded_needles() { self.overhead_bytes } else { u64::MAX });
+        SpaceUse {
+            total_bytes: self.size_bytes,
+            in_use_bytes,
+            awaiting_collection_bytes,
+            garbage_bytes,
+            orphan_bytes: if is_settled { rest } else { 0 },
+            unconfirmed_bytes: if is_settled { 0 } else { rest },
+            overhead_bytes,
+        }
+    }
+
+    /// The totals that uploads and deletions of needles change.
+    fn activity(&self) -> [u64; 4] {
+        [self.size_bytes, self.garbage_bytes, self.needles, self.copies]
+    }
+}
+
+/// The last totals that this gateway read. Times are on the monotonic clock.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    totals: Totals,
+    at: Duration,
+    unchanged_since: Duration,
+}
+
+impl Reading {
+    fn after(last: Option<Self>, totals: Totals, now: Duration) -> Self {
+        let same = last.filter(|last| last.totals.activity() == totals.activity());
+        Self { totals, at: now, unchanged_since: same.map_or(now, |same| same.unchanged_since) }
+    }
+
+    fn is_settled(&self) -> bool {
+        self.at.saturating_sub(self.unchanged_since) >= SPACE_SETTLE_TIME
+    }
+}
+
+/// Measures the use of space for the cluster status.
+#[derive(Default)]
+pub(crate) struct SpaceMeter(Mutex<Option<Reading>>);
+
+impl SpaceMeter {
+    /// Takes a second reading if that may confirm orphans. A client that polls never waits for it.
+    pub(crate) async fn measure(&self, app: &App) -> Result<SpaceUse, Failure> {
+        let now = app.deps.clock.monotonic();
+        let is_polled = self.0.lock().is_some_and(|last| now.saturating_sub(last.at) < SPACE_WAIT_EVERY);
+        let mut reading = self.read(app).await?;
+        if reading.totals.has_unrecorded_needles() && !reading.is_settled() && !is_polled {
+            tokio::time::sleep(SPACE_SETTLE_TIME).await;
+            reading = self.read(app).await?;
+        }
+        // A slow upload can hold unrecorded needles for a long time without changing anything.
+        let is_receiving = app.bodies.available_permits() < app.config.bodies_max;
+        Ok(reading.totals.account(reading.is_settled() && !is_receiving))
+    }
+
+    async fn read(&self, app: &App) -> Result<Reading, Failure> {
+        let (mut totals, mut after) = (Totals::of_metadata(&app.deps.filer.status().await?), VolumeId(0));
+        for _ in 0..SPACE_PAGES_MAX {
+            let page = app.deps.master.volumes(after, 0).await?;
+            page.volumes.iter().for_each(|volume| totals.add(volume));
+            after = page.volumes.last().map_or(after, |last| last.id);
+            if !page.more {
+                let mut last = self.0.lock();
+                let reading = Reading::after(*last, totals, app.deps.clock.monotonic());
+                return Ok(*last.insert(reading));
+            }
+        }
+        Err(Failure::new(ErrorCode::TooLarge, "there are too many volumes to add up"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Ten copies of 100 bytes, of which three are queued and two marked, and one orphan.
+    const TOTALS: Totals = Totals {
+        size_bytes: 2_000,
+        garbage_bytes: 500,
+        needles: 11,
+        overhead_bytes: 50,
+        copies: 10,
+        copy_bytes: 1_000,
+        queued: 3,
+        marked: 2,
+        marked_bytes: 200,
+    };
+
+    fn parts(space: SpaceUse) -> [u64; 6] {
+        let parts = [
+            space.in_use_bytes,
+            space.awaiting_collection_bytes,
+            space.garbage_bytes,
+            space.orphan_bytes,
+            space.unconfirmed_bytes,
+            space.overhead_bytes,
+        ];
+        assert_eq!(parts.iter().sum::<u64>(), space.total_bytes);
+        parts
+    }
+
+    #[test]
+    fn every_byte_is_counted_once() {
+        assert_eq!(parts(TOTALS.account(true)), [500, 500, 500, 450, 0, 50]);
+        assert_eq!(parts(TOTALS.account(false)), [500, 500, 500, 0, 450, 50]);
+        assert_eq!(parts(Totals { needles: 10, ..TOTALS }.account(true)), [500, 500, 500, 0, 0, 500]);
+        assert_eq!(parts(Totals { queued: 12, ..TOTALS }.account(true)), [0, 1_000, 500, 450, 0, 50]);
+        assert_eq!(parts(Totals { size_bytes: 700, ..TOTALS }.account(true)), [500, 200, 0, 0, 0, 0]);
+        assert_eq!(parts(Totals::default().account(true)), [0; 6]);
+    }
+
+    #[test]
+    fn totals_settle_only_while_nothing_is_written_or_deleted() {
+        let first = Reading::after(None, TOTALS, SPACE_SETTLE_TIME);
+        let later = |totals| Reading::after(Some(first), totals, 2 * SPACE_SETTLE_TIME).is_settled();
+        assert!(!first.is_settled() && later(TOTALS));
+        assert!(!later(Totals { needles: 12, ..TOTALS }) && !later(Totals { copies: 9, ..TOTALS }));
+    }
+}
