@@ -52,7 +52,13 @@ impl BackupSchedule {
 
     /// The time until the next backup is due. A new backup would replace the export that another client is
     /// still reading, so it waits for that, but not forever.
-    fn due_in(self, retained: &[Backup], now_ms: u64) -> Duration {
+    ///
+    /// `since_own` is the time since this gateway stored a backup, on the monotonic clock. It keeps the pace
+    /// when the filers' timestamps disagree with this gateway's clock in either direction.
+    fn due_in(self, retained: &[Backup], now_ms: u64, since_own: Option<Duration>) -> Duration {
+        let is_dated_ahead =
+            |backup: &&Backup| Duration::from_millis(backup.taken_ms.saturating_sub(now_ms)) > self.every;
+        let own_wait = since_own.map(|since| self.every.saturating_sub(since));
         let wait = |backup: &Backup| match backup.in_volumes {
             true => self.every.saturating_sub(age(backup, now_ms)),
             false if backup.is_exporting || backup.export.is_some() => {
@@ -60,7 +66,13 @@ impl BackupSchedule {
             }
             false => Duration::ZERO,
         };
-        retained.iter().map(wait).max().unwrap_or_default()
+        retained
+            .iter()
+            .filter(|backup| !is_dated_ahead(backup))
+            .map(wait)
+            .chain(own_wait)
+            .max()
+            .unwrap_or_default()
     }
 
     fn is_overdue(self, retained: &[Backup], now_ms: u64, is_failing: bool) -> bool {
@@ -91,6 +103,8 @@ pub(crate) fn backup_status(app: &App, retained: &[Backup]) -> api::BackupStatus
 pub(crate) struct ScheduledBackups {
     app: Arc<App>,
     schedule: BackupSchedule,
+    /// This gateway's last complete backup, and when it began on the monotonic clock.
+    own: Option<(BackupId, Duration)>,
 }
 
 impl Job for ScheduledBackups {
@@ -102,7 +116,10 @@ impl Job for ScheduledBackups {
         let retained = deps.filer.backups(None, None).await?;
         metrics::gauge!("hay_gateway_backup_overdue")
             .set(u8::from(backup_status(&self.app, &retained).overdue));
-        let due_in = self.schedule.due_in(&retained, deps.clock.wall_ms());
+        let now = deps.clock.monotonic();
+        let own = self.own.filter(|own| retained.iter().any(|backup| backup.id == own.0));
+        let since_own = own.map(|own| now.saturating_sub(own.1));
+        let due_in = self.schedule.due_in(&retained, deps.clock.wall_ms(), since_own);
         if !due_in.is_zero() {
             // The random part keeps gateways from starting together.
             let jitter = (self.schedule.every / 10).min(BACKUP_CHECK_EVERY_MAX / 10) / 1_000;
@@ -117,7 +134,9 @@ impl Job for ScheduledBackups {
             // If this fails too, the backup expires by itself.
             drop(deps.filer.backups(None, Some(BackupsChange::Release(id))).await);
         }
-        stored.map(|()| Next::Continue)
+        stored?;
+        self.own = Some((id, now));
+        Ok(Next::Continue)
     }
 
     fn retry_delay(&self, failures: u32) -> Duration {
@@ -127,7 +146,7 @@ impl Job for ScheduledBackups {
 
 impl ScheduledBackups {
     pub(crate) fn new(app: Arc<App>, schedule: BackupSchedule) -> Self {
-        Self { app, schedule }
+        Self { app, schedule, own: None }
     }
 
     async fn back_up(&self, id: BackupId) -> Result<(), Failure> {
@@ -205,18 +224,28 @@ mod tests {
 
     #[test]
     fn only_a_complete_backup_in_volumes_satisfies_the_schedule() {
-        assert_eq!(daily().due_in(&[], NOW_MS), Duration::ZERO);
-        assert_eq!(daily().due_in(&[backup(30, true), backup(4, true)], NOW_MS), 20 * HOUR);
-        assert_eq!(daily().due_in(&[backup(30, true), backup(4, false)], NOW_MS), Duration::ZERO);
+        assert_eq!(daily().due_in(&[], NOW_MS, None), Duration::ZERO);
+        assert_eq!(daily().due_in(&[backup(30, true), backup(4, true)], NOW_MS, None), 20 * HOUR);
+        assert_eq!(daily().due_in(&[backup(30, true), backup(4, false)], NOW_MS, None), Duration::ZERO);
+    }
+
+    #[test]
+    fn schedule_keeps_its_pace_when_timestamps_disagree_with_the_clock() {
+        let ahead = Backup { taken_ms: NOW_MS + 72 * 3_600_000, ..backup(0, true) };
+        for misdated in [[backup(72, true)], [ahead]] {
+            assert_eq!(daily().due_in(&misdated, NOW_MS, None), Duration::ZERO);
+            assert_eq!(daily().due_in(&misdated, NOW_MS, Some(HOUR)), 23 * HOUR);
+            assert_eq!(daily().due_in(&misdated, NOW_MS, Some(24 * HOUR)), Duration::ZERO);
+        }
     }
 
     #[test]
     fn schedule_waits_a_limited_time_for_another_client() {
         let downloading = |age_hours| [Backup { export: Some((1, [0; 32])), ..backup(age_hours, false) }];
-        assert_eq!(daily().due_in(&downloading(1), NOW_MS), 5 * HOUR);
-        assert_eq!(daily().due_in(&downloading(6), NOW_MS), Duration::ZERO);
+        assert_eq!(daily().due_in(&downloading(1), NOW_MS, None), 5 * HOUR);
+        assert_eq!(daily().due_in(&downloading(6), NOW_MS, None), Duration::ZERO);
         let frequent = BackupSchedule::new(HOUR / 6, None).unwrap();
-        assert_eq!(frequent.due_in(&downloading(0), NOW_MS), HOUR, "a backup may outlast the interval");
+        assert_eq!(frequent.due_in(&downloading(0), NOW_MS, None), HOUR, "a backup may outlast the interval");
     }
 
     #[test]

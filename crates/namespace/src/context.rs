@@ -6,10 +6,13 @@ use hay_common::ids::TenantId;
 
 use crate::charging;
 use crate::command::TokenHash;
-use crate::limits::LOG_TIME_LEAD_MAX;
+use crate::limits::{LOG_TIME_LEAD_MAX, TIMESTAMP_LEAD_MAX};
 use crate::rows::{Batch, Rows, RowsError, read};
 use crate::schema::keys;
 use crate::schema::values::{Counters, Row, UsageRow};
+
+/// The state-machine version from which timestamps may lead the log time by [`TIMESTAMP_LEAD_MAX`].
+pub(super) const LONG_LEAD_SINCE: u8 = 10;
 
 /// The batch to which a command is applied, with the command's time and caller.
 pub(super) struct Context<'c, 'b> {
@@ -38,17 +41,26 @@ impl Context<'_, '_> {
         Ok(self.batch.get(key)?.is_some())
     }
 
-    /// Returns the log time at which `lifetime` ends. Log time runs fast while it catches up with
-    /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
-    /// wrong clock cannot extend a lifetime by years.
-    pub fn expiry_after(&self, lifetime: Duration) -> u64 {
-        let latest_start = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
-        self.wall_ms.clamp(self.log_ms, latest_start).saturating_add(lifetime.as_millis() as u64)
+    /// The timestamp shown to users: the proposer's clock, but never before the log time. It is capped, so that
+    /// a briefly wrong clock cannot date records or extend locks by decades.
+    pub fn timestamp_ms(&self) -> u64 {
+        self.clock_within(if self.version < LONG_LEAD_SINCE { LOG_TIME_LEAD_MAX } else { TIMESTAMP_LEAD_MAX })
     }
 
-    /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
-    pub fn timestamp_ms(&self) -> u64 {
-        self.expiry_after(Duration::ZERO)
+    /// Returns the log time at which `lifetime` ends. Log time runs fast while it catches up with the wall
+    /// clock, so the lifetime starts at the timestamp.
+    pub fn expiry_after(&self, lifetime: Duration) -> u64 {
+        self.timestamp_ms().saturating_add(lifetime.as_millis() as u64)
+    }
+
+    /// Like `expiry_after`, for a lifetime of at most a day whose end is never compared with a wall clock. Even
+    /// at its fastest, log time takes more than a day to cover the shorter lead.
+    pub fn internal_expiry_after(&self, lifetime: Duration) -> u64 {
+        self.clock_within(LOG_TIME_LEAD_MAX).saturating_add(lifetime.as_millis() as u64)
+    }
+
+    fn clock_within(&self, lead_max: Duration) -> u64 {
+        self.wall_ms.clamp(self.log_ms, self.log_ms.saturating_add(lead_max.as_millis() as u64))
     }
 
     pub fn counters(&self) -> Result<Counters, RowsError> {

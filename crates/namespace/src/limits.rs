@@ -31,8 +31,10 @@ pub const MANIFEST_TTL: Duration = Duration::from_secs(24 * 3600);
 pub const DRAIN_BATCH_MAX: usize = 1_024;
 /// Largest step of log time in one tick.
 pub const LOG_TIME_JUMP_MAX: Duration = Duration::from_secs(60);
-/// While log time catches up with the clock, a lifetime starts at most this far ahead of log time.
+/// While log time catches up with the clock, an internal lifetime starts at most this far ahead of log time.
 pub const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The same limit for the times that users see. They are right after a downtime of up to this length.
+pub const TIMESTAMP_LEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 // ---- filer, garbage collection ----
 

@@ -112,7 +112,7 @@ pub(super) fn add(
     } else {
         (chunks_before, bytes_before)
     };
-    let expires_ms = context.expiry_after(MANIFEST_TTL);
+    let expires_ms = context.internal_expiry_after(MANIFEST_TTL);
     let state = ManifestState::Unpublished { expires_ms, chunks, bytes };
     let source_share = origin.and_then(|origin| origin.source_share);
     context.batch.put(keys::manifest(tenant, id), &ManifestRow { state, source_share, min_encryption });

@@ -52,7 +52,7 @@ pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> OpR
             ),
         );
     }
-    let expires_ms = context.expiry_after(SESSION_TTL);
+    let expires_ms = context.internal_expiry_after(SESSION_TTL);
     for id in sessions {
         if context.exists(&keys::session(*id))? {
             continue;
@@ -272,7 +272,7 @@ pub(super) fn record(
                 &idempotency.key,
             ));
         }
-        let expires_ms = context.expiry_after(IDEMPOTENCY_KEY_TTL);
+        let expires_ms = context.internal_expiry_after(IDEMPOTENCY_KEY_TTL);
         let row = IdempotencyRow { fingerprint: idempotency.fingerprint, expires_ms, answer };
         context.batch.put(keys::idempotency(auth.principal, &idempotency.key), &row);
         context

@@ -38,3 +38,20 @@ fn repeated_begin_extends_retention() {
     begin_backup(&mut world, HOUR_MS);
     assert_eq!(retained(&mut world), Some(row));
 }
+
+#[test]
+fn times_follow_the_clock_after_downtime_from_the_version_that_allows_it() {
+    use crate::context::LONG_LEAD_SINCE;
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    for (version, downtime_days, lead_days) in
+        [(LONG_LEAD_SINCE - 1, 10, 7), (LONG_LEAD_SINCE, 10, 10), (LONG_LEAD_SINCE, 9_000, 366)]
+    {
+        let mut world = World::new();
+        world.op(Op::ActivateVersion { version });
+        world.wall_ms += downtime_days * DAY_MS;
+        world.op(Op::BeginBackup { id: BackupId::from_random(1), keep_ms: DAY_MS });
+        let row = backups(&world.rows).unwrap()[0].row;
+        let taken_ms = START_MS + lead_days * DAY_MS;
+        assert_eq!((row.taken_ms, row.expires_ms), (taken_ms, Some(taken_ms + DAY_MS)), "{version}");
+    }
+}

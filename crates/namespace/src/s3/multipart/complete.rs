@@ -161,7 +161,7 @@ fn append(
         context.batch.put(keys::refs(tenant, id, count), &row);
         (count, size) = (count + row_chunks.len() as u32, row.end_offset());
     }
-    let (bytes, expires_ms) = (if is_last { size } else { 0 }, context.expiry_after(MANIFEST_TTL));
+    let (bytes, expires_ms) = (if is_last { size } else { 0 }, context.internal_expiry_after(MANIFEST_TTL));
     context
         .update_usage(tenant, |usage| usage.uploading_bytes = usage.uploading_bytes.saturating_add(bytes))?;
     let state = ManifestState::Unpublished { expires_ms, chunks: count, bytes };

@@ -191,8 +191,9 @@ fn command_limits_are_fixed() {
         SESSION_TTL,
         MANIFEST_TTL,
         IDEMPOTENCY_KEY_TTL,
+        TIMESTAMP_LEAD_MAX,
     ];
-    assert_eq!(times.map(|time| time.as_secs()), [3_600, 60, 604_800, 86_400, 86_400, 600]);
+    assert_eq!(times.map(|time| time.as_secs()), [3_600, 60, 604_800, 86_400, 86_400, 600, 31_622_400]);
     assert_eq!(
         [PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX],
         [1_024, 128, 255, 128]
