@@ -34,11 +34,17 @@ impl VolumeServer {
         let deleting = self.store.blocking(move || {
             let mut results = Vec::with_capacity(names.len());
             delete(&replication, volume, &names, &mut results);
-            results
+            (names, results)
         });
-        deleting.await.map_err(|_| {
+        let (names, results) = deleting.await.map_err(|_| {
             Failure::new(ErrorCode::Internal, "internal error: the thread that deletes needles panicked")
-        })
+        })?;
+        // After a failure or a crash, the caller repeats the request.
+        self.tiers.erase_promoted(volume, &names).await.map_err(|cause| {
+            let text = format!("cannot erase needles of volume {volume} from the hot tier's cache: {cause}");
+            Failure::new(ErrorCode::Unavailable, text)
+        })?;
+        Ok(results)
     }
 }
 

@@ -11,12 +11,14 @@
 //! *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. `is_disabled(Rule::…)` is
 //! true only in tests that switch off a safety rule.
 
+use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-use hay_common::ids::{Epoch, VolumeId};
-use hay_needle::SUPERBLOCK_BYTES;
+use hay_common::disk::read_exact_at;
+use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
+use hay_needle::{HEADER_BYTES, Header, SUPERBLOCK_BYTES};
 
-use super::error::{At, StoreError};
+use super::error::{At, DeleteError, StoreError};
 use super::layout::VolumePaths;
 use super::rebuild::retire;
 use super::rules::{Rule, is_disabled};
@@ -86,6 +88,31 @@ impl Store {
         let names = self.shared.disk.read_dir(dir).at(dir)?.into_iter();
         let torn = names.filter(|name| name.to_string_lossy().starts_with(&prefix));
         self.remove(id, torn.map(|name| dir.join(name)).collect())
+    }
+
+    /// Overwrites needles in a segment of the hot tier's read cache with zeros, durably, and deletes them. A
+    /// start after a crash may take the segment for corrupt, and then discards it. Blocks.
+    pub(crate) fn erase(&self, id: VolumeId, names: &[(NeedleKey, Cookie)]) -> Result<(), DeleteError> {
+        let Some(volume) = self.volume(id) else { return Ok(()) };
+        let found_slots = volume.slots_to_delete(names)?;
+        if found_slots.is_empty() {
+            return Ok(());
+        }
+        let overwrite = || {
+            for (_, _, slot) in &found_slots {
+                let mut head = [0; HEADER_BYTES];
+                read_exact_at(volume.data.as_ref(), &mut head, slot.offset)?;
+                let (header, _) =
+                    Header::decode(&head, volume.seeds, slot.offset).map_err(io::Error::other)?;
+                let zeros = vec![0; header.record_len() as usize - HEADER_BYTES];
+                volume.data.write_all_at(&[IoSlice::new(&zeros)], slot.offset + HEADER_BYTES as u64)?;
+            }
+            volume.data.sync_data()
+        };
+        overwrite().map_err(|source| DeleteError::Io { volume: id, source })?;
+        // Without its tombstone, for example on a full disk, the needle reads as corrupt, which is a cache miss.
+        let _ = self.delete(id, names.to_vec());
+        Ok(())
     }
 
     /// Removes the volume from the inventory and deletes its files. The caller holds the `creation` lock.

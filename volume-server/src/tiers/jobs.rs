@@ -1,12 +1,14 @@
 //! The background jobs of tiering: caching frequently read needles on the hot tier (*promotion*), auditing the
 //! cold tier's bucket, and saving each volume's read statistics (its *heat*).
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::OptionFuture;
+use hay_common::ids::VolumeId;
 use hay_common::limits::HEARTBEAT_INTERVAL;
 use hay_jobs::{Job, JobBoard, Next, Progress};
 use tokio::sync::watch;
@@ -44,12 +46,14 @@ struct PromotionJob {
     /// When the read counts were last halved, on the monotonic clock.
     decayed_at: Duration,
     has_failed: bool,
+    /// The process's volumes at the previous run.
+    held: Option<BTreeSet<VolumeId>>,
 }
 
 impl PromotionJob {
     fn new(tiers: Arc<Tiers>, cache: Arc<Promoted>) -> Self {
         let decayed_at = tiers.clock.monotonic();
-        Self { tiers, cache, batch: Vec::new(), decayed_at, has_failed: false }
+        Self { tiers, cache, batch: Vec::new(), decayed_at, has_failed: false, held: None }
     }
 }
 
@@ -65,6 +69,7 @@ impl Job for PromotionJob {
             self.cache.receive(&mut self.batch).now_or_never();
         }
         let batch = std::mem::take(&mut self.batch);
+        self.cache.erase_departed(&mut self.held).await?;
         let Some(settings) = self.tiers.heat_settings() else { return Ok(Next::Idle(HEARTBEAT_INTERVAL)) };
         let clock = &self.tiers.clock;
         let started_at = clock.monotonic();

@@ -119,6 +119,18 @@ impl Tiers {
         self.role.promoted.as_ref().filter(|_| self.tier == Tier::Hot && !self.role.draining)
     }
 
+    /// Erases the promoted copies of deleted needles. A hot volume can have some from its time in another tier.
+    pub async fn erase_promoted(
+        &self,
+        volume: VolumeId,
+        needles: &[(NeedleKey, Cookie)],
+    ) -> Result<(), String> {
+        match &self.role.promoted {
+            Some(promoted) => promoted.erase(volume, needles).await,
+            None => Ok(()),
+        }
+    }
+
     /// Serves a client's read from a promoted copy, if there is an intact one.
     pub async fn read_promoted(&self, id: NeedleId, span: Span, weight: u32) -> Option<Needle> {
         let promoted = self.promoted()?;

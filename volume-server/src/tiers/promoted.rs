@@ -6,11 +6,13 @@
 //!
 //! A needle's *name* is its key and cookie. The *sketch* holds approximate read counts by name.
 
+mod erase;
+
 use std::cmp::Reverse;
 use std::collections::hash_map::{Entry, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -65,11 +67,21 @@ pub struct Promoted {
     queue: mpsc::Sender<Promotion>,
     waiting: Mutex<mpsc::Receiver<Promotion>>,
     budget: Arc<Semaphore>,
+    /// Held from the check that a needle exists until its copy is appended, so that no erasure comes between.
+    appending: Mutex<()>,
+    /// The stores whose needles may have copies.
+    origins: OnceLock<Vec<Weak<Store>>>,
 }
 
-/// A needle's name in the cache. The same key and cookie in another volume is another needle.
+/// A needle's name in the cache. The volume replaces the key's lowest 32 bits, which are mixed into the next 32.
 fn name_of(id: NeedleId) -> (NeedleKey, Cookie) {
-    (NeedleKey(id.key.0 ^ u128::from(id.volume.0)), id.cookie)
+    let low = id.key.0 & u128::from(u32::MAX);
+    (NeedleKey(id.key.0 ^ low ^ (low << 32) ^ u128::from(id.volume.0)), id.cookie)
+}
+
+/// The volume of a key from [`name_of`]. The keys of earlier releases give a random one, and are erased.
+fn volume_of(key: NeedleKey) -> VolumeId {
+    VolumeId(key.0 as u32)
 }
 
 impl Promoted {
@@ -108,6 +120,8 @@ impl Promoted {
             queue,
             waiting: Mutex::new(waiting),
             budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
+            appending: Mutex::default(),
+            origins: OnceLock::new(),
         }))
     }
 
@@ -140,8 +154,8 @@ impl Promoted {
             Ok(needle) => Some(needle),
             Err(ReadError::Corrupt { .. } | ReadError::Io { .. }) => {
                 // The disk is suspect, so drop the whole segment. Its needles are promoted again when they
-                // are read.
-                self.drop_segment(segment).await;
+                // are read. A failure is logged.
+                let _ = self.drop_segment(segment).await;
                 None
             }
             Err(_) => None,
@@ -205,7 +219,7 @@ impl Promoted {
     /// those that evictions appended again.
     pub(super) async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
         let mut written = self.evict_for(0).await?;
-        let mut batch: Vec<NewNeedle> = Vec::new();
+        let (mut batch, mut sources) = (Vec::<NewNeedle>::new(), Vec::new());
         let mut queued = queued.into_iter().peekable();
         while let Some(Promotion { id, origin, buffered }) = queued.next() {
             let name = name_of(id);
@@ -216,13 +230,27 @@ impl Promoted {
                     (None, Some(origin)) => origin.read_whole(id).await,
                     (buffered, _) => buffered,
                 };
-                batch.extend(needle.and_then(|needle| new_needle(name, needle)));
+                if let Some(needle) = needle.and_then(|needle| new_needle(name, needle)) {
+                    batch.push(needle);
+                    sources.push((id, origin));
+                }
             }
             let bytes = batch_bytes(&batch);
             if bytes >= MIB as u64 || bytes > 0 && queued.peek().is_none() {
                 let count = batch.len() as u64;
                 written += bytes + self.evict_for(bytes).await?;
-                self.append(std::mem::take(&mut batch)).await?;
+                let _appending = self.appending.lock().await;
+                let mut existing = Vec::new();
+                for (needle, (id, origin)) in
+                    std::mem::take(&mut batch).into_iter().zip(std::mem::take(&mut sources))
+                {
+                    let is_deleted = match origin.upgrade() {
+                        Some(origin) => origin.store.locate(id.volume, id.key, id.cookie).await.is_err(),
+                        None => false,
+                    };
+                    existing.extend((!is_deleted).then_some(needle));
+                }
+                self.append(existing).await?;
                 metrics::counter!("hay_tier_promotions_total").increment(count);
             }
         }
@@ -252,7 +280,7 @@ impl Promoted {
             let (segment, evicted_count_max) =
                 if is_full { self.least_read(&infos).await? } else { (oldest, 0) };
             let kept_bytes = self.append_most_read(segment, evicted_count_max).await;
-            self.drop_segment(segment.id).await;
+            self.drop_segment(segment.id).await?;
             written += kept_bytes?;
         }
         Ok(written)
@@ -280,6 +308,10 @@ impl Promoted {
 
     async fn seal_and_list(&self, id: VolumeId) -> Result<Vec<Name>, String> {
         self.blocking(move |store| store.seal(id, EPOCH)).await?;
+        self.list(id).await
+    }
+
+    async fn list(&self, id: VolumeId) -> Result<Vec<Name>, String> {
         let (mut names, mut from) = (Vec::new(), Some(0));
         while let Some(at) = from {
             let page = self.blocking(move |store| Ok(store.names(id, at, LIST_NEEDLES_PAGE_MAX))).await?;
@@ -298,6 +330,7 @@ impl Promoted {
         let mut names: Vec<_> = names.map(|name| (self.sketch.count((name.0, name.1)), name)).collect();
         names.sort_by_key(|(count, _)| Reverse(*count));
         let (mut kept_bytes, mut batch) = (0, Vec::new());
+        let mut appending = self.appending.lock().await;
         for (count, (key, cookie, length)) in names {
             if count < COUNT_PER_READ
                 || count <= evicted_count_max
@@ -315,17 +348,21 @@ impl Promoted {
             );
             if batch.len() >= BATCH_NEEDLES || batch_bytes(&batch) >= MIB as u64 {
                 self.append(std::mem::take(&mut batch)).await?;
+                // Let waiting erasures run.
+                drop(appending);
+                appending = self.appending.lock().await;
             }
         }
         self.append(batch).await.map(|()| kept_bytes)
     }
 
-    async fn drop_segment(&self, id: VolumeId) {
+    async fn drop_segment(&self, id: VolumeId) -> Result<(), String> {
         self.segments
             .rcu(|segments| segments.iter().copied().filter(|other| *other != id).collect::<Vec<_>>());
-        if let Err(error) = self.blocking(move |store| store.discard(id)).await {
-            tracing::warn!(segment = %id, error, "segment of promoted copies not deleted");
-        }
+        let dropped = self.blocking(move |store| store.discard(id)).await;
+        dropped.inspect_err(
+            |error| tracing::warn!(segment = %id, error, "segment of promoted copies not deleted"),
+        )
     }
 
     /// Appends to the newest segment, or to a new one if that is full.
@@ -390,6 +427,7 @@ fn batch_bytes(batch: &[NewNeedle]) -> u64 {
 #[cfg(test)]
 mod tests {
     use hay_common::clock::ManualClock;
+    use hay_common::disk::RealDisk;
     use hay_common::random::SeededRandom;
     use hay_common::tiers::{Heat, TieringPolicy};
     use hay_simulated_disk::{Choices, SimulatedDisk};
@@ -424,6 +462,56 @@ mod tests {
             count += usize::from(found.is_some());
         }
         count
+    }
+
+    #[tokio::test]
+    async fn erasure_reaches_duplicates_and_volumes_that_left_before_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let (cluster, clock, random) =
+            (ClusterId::from_random(1), ManualClock::at(1), SeededRandom::shared(1));
+        let path = dir.path().join("cache");
+        let open = || {
+            Promoted::open(
+                path.clone(),
+                8 * CAPACITY_BYTES,
+                cluster,
+                RealDisk::shared(),
+                clock.clone(),
+                random.clone(),
+            )
+            .unwrap()
+        };
+        let on_disk = |n: u8| {
+            let files =
+                std::fs::read_dir(&path).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
+            files.filter(|bytes| bytes.chunks_exact(64).any(|chunk| chunk == [n; 64])).count()
+        };
+        let cache = open();
+        read(&cache, 1..4, 50).await;
+        let departed = NeedleId { volume: VolumeId(2), ..id(4) };
+        let needle = Needle { codec: 0, length: 16_000, data: vec![4; 16_000].into() };
+        cache.append(new_needle(name_of(departed), needle).into_iter().collect()).await.unwrap();
+        // An eviction that is interrupted before it drops the segment.
+        let first = VolumeInfo { size_bytes: CAPACITY_BYTES, ..cache.store.infos().remove(0) };
+        cache.append_most_read(&first, 0).await.unwrap();
+        cache.close().await;
+        drop(cache);
+        assert_eq!([1, 2, 3, 4].map(on_disk), [2, 2, 2, 1]);
+
+        let cache = open();
+        cache.erase(VolumeId(1), &[(id(2).key, id(2).cookie)]).await.unwrap();
+        assert_eq!([1, 2, 3, 4].map(on_disk), [2, 0, 2, 1]);
+        let config = StoreConfig { reserve_bytes: 0, ..StoreConfig::new(dir.path().join("warm"), cluster) };
+        let origin =
+            Arc::new(Store::open(config, RealDisk::shared(), clock.clone(), random.clone()).unwrap());
+        origin.create(VolumeId(1), EPOCH, SizeClass::Small).unwrap();
+        cache.set_origins([&origin].into_iter());
+        let mut last_held = None;
+        cache.erase_departed(&mut last_held).await.unwrap();
+        assert_eq!(([1, 2, 3, 4].map(on_disk), cached(&cache, 1..4).await), ([2, 0, 2, 0], 2));
+        assert!(origin.remove_empty_volume(VolumeId(1)).unwrap());
+        cache.erase_departed(&mut last_held).await.unwrap();
+        assert_eq!([1, 2, 3, 4].map(on_disk), [0; 4]);
     }
 
     #[tokio::test]

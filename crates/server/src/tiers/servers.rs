@@ -107,6 +107,9 @@ impl VolumeServers {
             }
             self.0.push(RunningServer { server, address: connections.address, directory });
         }
+        if let Some(promoted) = promoted {
+            promoted.set_origins(self.0.iter().map(|running| running.server.store()));
+        }
         Ok(())
     }
 
