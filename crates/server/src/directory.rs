@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/lock               held while a server runs
 //! DIR/format             format version of the directory
+//! DIR/ballast            space for a start on a full disk
 //! DIR/cluster.key        cluster id and signing key, 0600
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
@@ -13,13 +14,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, read_exact_at};
+use hay_common::disk::{DirLock, Disk, OpenMode, atomic_publish, is_full, read_exact_at};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
 use hay_common::random::Random;
 use hay_common::text_file;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::ballast;
 use crate::limits::FREE_SPACE_RESERVE_DIVISOR;
 
 /// Name of the tenant created on the first start.
@@ -98,6 +100,7 @@ impl DataDirectory {
         })?;
         let (version, is_new) = match read_format(disk, path)? {
             Some(Format { version, is_new, is_corrupt }) => {
+                ballast::adjust(disk, path);
                 if is_corrupt {
                     publish_format(disk, path, version, is_new)?;
                     tracing::warn!(path = %path.join("format").display(), "corrupt file rewritten");
@@ -105,8 +108,9 @@ impl DataDirectory {
                 (version, is_new)
             }
             None => {
-                let is_expected =
-                    |name: &Path| ["lock", "format.new", "lost+found"].iter().any(|n| name == Path::new(n));
+                let is_expected = |name: &Path| {
+                    ["lock", "format.new", "lost+found", ballast::FILE].iter().any(|n| name == Path::new(n))
+                };
                 if disk.read_dir(path).map_err(io)?.iter().any(|name| !is_expected(name)) {
                     return Err(DirectoryError::Foreign(path.to_owned()));
                 }
@@ -116,6 +120,7 @@ impl DataDirectory {
                 if let Some(parent) = parent.parent() {
                     disk.sync_dir(parent).map_err(io)?;
                 }
+                ballast::adjust(disk, path);
                 (FORMAT_UNTIERED, true)
             }
         };
@@ -255,7 +260,7 @@ fn default_reserve(total_bytes: u64) -> u64 {
 }
 
 /// The contents of `credentials.toml`.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     /// `http[s]://HOST:PORT`, or a comma-separated list of gateways of one cluster.
     pub server: String,
@@ -283,14 +288,36 @@ impl Credentials {
         random: &dyn Random,
     ) -> Result<(Self, bool), DirectoryError> {
         let path = directory.join("credentials.toml");
-        let (credentials, is_new) = match Self::load(disk, &path)? {
-            Some(found) => (Self { server: server.to_owned(), ..found }, false),
-            None if directory.is_new() || renew => (Self::generate(server, random), true),
-            None => return Err(DirectoryError::NoCredentials(path)),
-        };
-        let credentials = Self { ca_file, ..credentials };
-        credentials.store(disk, &path)?;
-        Ok((credentials, is_new))
+        match Self::load(disk, &path)? {
+            Some(found) => Ok((found.update(disk, &path, server, ca_file)?, false)),
+            None if directory.is_new() || renew => {
+                let credentials = Self { ca_file, ..Self::generate(server, random) };
+                credentials.store(disk, &path)?;
+                Ok((credentials, true))
+            }
+            None => Err(DirectoryError::NoCredentials(path)),
+        }
+    }
+
+    /// Changes the address and CA file of these credentials, which were loaded from `path`. The server does not
+    /// need either, so a full disk only causes a warning.
+    pub(crate) fn update(
+        self,
+        disk: &dyn Disk,
+        path: &Path,
+        server: &str,
+        ca_file: Option<PathBuf>,
+    ) -> Result<Self, DirectoryError> {
+        let updated = Self { server: server.to_owned(), token: self.token.clone(), ca_file };
+        if updated != self {
+            match updated.store(disk, path) {
+                Err(DirectoryError::Io { source, .. }) if is_full(&source) => {
+                    tracing::warn!(path = %path.display(), server, "disk is full; the file keeps the old address");
+                }
+                stored => stored?,
+            }
+        }
+        Ok(updated)
     }
 
     /// Generates a token from 256 random bits.

@@ -4,6 +4,7 @@
 //! process of its own. [`tiers`] runs the volume servers of either, one for each tier directory.
 
 pub mod allocator;
+mod ballast;
 pub mod directory;
 mod empty_metadata;
 pub mod flags;

@@ -76,3 +76,6 @@ pub const OVERDRAFT_BYTES: u64 = 16 * MIB as u64;
 
 /// Maximum size of a master key file, which has one line for each key.
 pub const MASTER_KEY_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Disk space that each data directory and tier directory holds back for a start on a full disk.
+pub const BALLAST_BYTES: u64 = 32 << 20;

@@ -445,9 +445,9 @@ impl Core {
         found
     }
 
-    /// Opens sessions and returns their remaining lifetime in milliseconds.
+    /// Opens sessions and returns their remaining lifetime in milliseconds. This may use the free-space
+    /// reserve, because a gateway that has just started needs a session to delete files.
     pub async fn open_sessions(&self, sessions: Vec<SessionId>) -> Result<u64, Failure> {
-        self.reserve.check()?;
         match self.propose(Op::OpenSessions { sessions }).await? {
             Reply::Sessions(opened) => {
                 let opened = opened?;

@@ -390,9 +390,8 @@ async fn only_deletes_succeed_below_the_reserve() {
         v1::BeginRequest { caller: caller(), put: Some(put("b", without_copy(2))), ..Default::default() };
     let refused = filer.begin(Request::new(begin)).await.unwrap_err();
     assert_eq!(rpc::to_failure(&refused).code, ErrorCode::StorageFull);
-    let refused =
-        filer.open_sessions(Request::new(v1::OpenSessionsRequest { sessions: vec![session()] })).await;
-    assert_eq!(rpc::to_failure(&refused.unwrap_err()).code, ErrorCode::StorageFull);
+    // A gateway that has just started needs a session to delete files.
+    open_session(&filer).await;
     filer.shutdown().await.unwrap();
 }
 

@@ -61,11 +61,14 @@ impl Administrator {
         let is_written = existing.is_some() || renew;
         let renew = renew && existing.is_none();
         let credentials = match existing {
-            Some(existing) => Credentials { server: gateway.to_owned(), ..existing },
+            Some(existing) => {
+                let ca_file = existing.ca_file.clone();
+                existing.update(disk, &path, gateway, ca_file)?
+            }
             None if renew => Credentials::generate(gateway, env.random.as_ref()),
             None => first_credentials(gateway, &env.key),
         };
-        if is_written {
+        if renew {
             // Store a new token before registering it. After a crash in between, the next startup checks the
             // token and warns that it is unknown.
             credentials.store(disk, &path)?;

@@ -15,6 +15,7 @@ use super::config::{Tiers, resolve_path};
 use super::plan::{self, Contents, Plan, PlannedDirectory, Purpose, Survey};
 use super::record::{self, RESTORE_ADVICE, Record};
 use super::{SharedConfig, VOLUME, blocking};
+use crate::ballast;
 use crate::directory::{DataDirectory, is_tiered};
 
 /// The directories that a process is about to open.
@@ -65,6 +66,9 @@ impl Layout {
             create(disk, path)
                 .with_context(|| format!("cannot create the tier directory {}", path.display()))?;
         }
+        // A tier may have a disk of its own.
+        let roots = plan.record.directories.iter().filter(|recorded| !recorded.draining);
+        roots.filter_map(|recorded| recorded.dir.as_deref()).for_each(|root| ballast::adjust(disk, root));
         for path in plan.delete.clone() {
             blocking(move || delete_cache(&path)).await?;
         }
