@@ -59,6 +59,8 @@ pub struct FilerConfig {
     pub dedup_across_tenants: bool,
     /// The length of a day in S3 lifecycle rules. Only tests change it.
     pub s3_lifecycle_day: Duration,
+    /// Whether S3 lifecycle rules delete objects. A filer that serves a backup keeps them.
+    pub applies_lifecycle: bool,
     /// The highest state-machine version that this filer supports. It differs from the release's only to
     /// imitate another release.
     pub state_version: u8,
@@ -97,6 +99,7 @@ impl FilerConfig {
             usage_retention: USAGE_RETENTION,
             dedup_across_tenants: false,
             s3_lifecycle_day: hay_namespace::s3::lifecycle::DAY,
+            applies_lifecycle: true,
             state_version: STATE_VERSION,
         }
     }

@@ -221,7 +221,9 @@ impl Filer {
         self.start_job(RenameMover::new(core()));
         self.start_job(ManifestDedup::new(core()));
         self.start_job(HintRefresher::new(core()));
-        self.start_job(Lifecycle::new(core(), self.config.s3_lifecycle_day));
+        if self.config.applies_lifecycle {
+            self.start_job(Lifecycle::new(core(), self.config.s3_lifecycle_day));
+        }
         self.start_job(FeedPoller::new(core()));
         self.start_job(DenialWriter::new(core()));
         self.start_job(ChargingJob::new(core()));

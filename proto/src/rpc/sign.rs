@@ -16,7 +16,7 @@ use super::layer::{Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime};
 use super::tls::{InternalTls, refusal};
 use super::transport::{AddressError, Channels};
-use super::{Peer, RequestContext, Role, Rpc, request_id, to_failure, to_status};
+use super::{Peer, ReadOnly, RequestContext, Role, Rpc, request_id, to_failure, to_status};
 use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
 
 /// Metadata key of the credential.
@@ -100,6 +100,9 @@ impl Layer for ClientLayer {
                 next(request).await
             }
             Identity::Remote(credentials) => {
+                if credentials.is_read_only {
+                    ReadOnly::check(rpc)?;
+                }
                 // tonic would reset the stream without reporting the size.
                 check_message_size(rpc, request.get_ref().size())?;
                 let metadata = request.metadata_mut();
@@ -152,6 +155,7 @@ impl Lifetime {
 pub struct Credentials {
     issuer: Arc<CredentialIssuer>,
     tls: Option<Arc<InternalTls>>,
+    is_read_only: bool,
 }
 
 struct CredentialIssuer {
@@ -165,7 +169,17 @@ struct CredentialIssuer {
 impl Credentials {
     /// Creates credentials for `peer`, signed with the cluster key. They connect without TLS.
     pub fn new(key: Arc<ClusterKey>, peer: Peer, clock: SharedClock) -> Self {
-        Self { issuer: Arc::new(CredentialIssuer { key, peer, clock, current: Mutex::new(None) }), tls: None }
+        Self {
+            issuer: Arc::new(CredentialIssuer { key, peer, clock, current: Mutex::new(None) }),
+            tls: None,
+            is_read_only: false,
+        }
+    }
+
+    /// Makes every client with these credentials refuse the calls that [`ReadOnly`] refuses.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
     }
 
     /// Makes [`Self::channels`] connect through `tls`.

@@ -22,6 +22,7 @@ use super::flags::{OidcFlags, ProcessFlags};
 use super::https::HttpsFlags;
 use super::master_key::MasterKeyFlags;
 use super::operations;
+use super::restored_filer::RestoredFiler;
 use super::s3::S3Flags;
 use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::SPILL_SUBDIR;
@@ -57,6 +58,10 @@ pub struct GatewayArgs {
     /// Addresses of all filers
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_FILERS")]
     pub filers: Vec<String>,
+    /// Instead of using the filers, serve the backup that `hay filer restore` wrote to this directory. The
+    /// gateway is then read-only
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["filers", "backup_every"])]
+    pub restored_dir: Option<PathBuf>,
     /// Whether to compress new contents. Compressed data stays readable with either setting
     #[arg(long, value_enum, default_value = "auto", env = "HAY_COMPRESS")]
     pub compress: CompressFlag,
@@ -102,7 +107,6 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let certificate = args.https.certificate(&env.clock)?;
     let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
-    let filer_members = Members::from_addresses(&args.filers).context("--filers")?;
     let listener = TcpListener::bind(args.http)
         .await
         .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
@@ -110,15 +114,22 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     // The spill directory is emptied at startup, so no other gateway may use it.
     let _spill_lock =
         args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
-    let credentials = env.credentials(Role::Gateway, env.new_node());
+    let mut credentials = env.credentials(Role::Gateway, env.new_node());
     let (clock, random) = (env.clock.clone(), env.random.clone());
+    let (filer_client, restored) = match &args.restored_dir {
+        Some(dir) => {
+            credentials = credentials.read_only();
+            let restored = RestoredFiler::start(dir, &env).await?;
+            (restored.client(&env), Some(restored))
+        }
+        None => {
+            let members = Members::from_addresses(&args.filers).context("--filers")?;
+            let filers = filers(members, &credentials, clock.clone(), random.clone());
+            (FilerClient::remote(filers, clock.clone(), random.clone()), None)
+        }
+    };
     let master_client = MasterClient::start(
         masters(master_members, &credentials, clock.clone(), random.clone()),
-        clock.clone(),
-        random.clone(),
-    );
-    let filer_client = FilerClient::remote(
-        filers(filer_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),
         random.clone(),
     );
@@ -135,7 +146,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         ready: Vec::new(),
     };
     let metrics = env.metrics;
-    let config = GatewayConfig {
+    let mut config = GatewayConfig {
         certificate,
         allow_insecure_http: args.process.insecure_no_tls,
         cors_origins: args.cors.cors_origins.clone(),
@@ -152,6 +163,10 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         s3: args.s3.config(),
         ..GatewayConfig::within(crate::process::memory_limit())
     };
+    if restored.is_some() {
+        // Reads with a weight would move data between tiers.
+        (config.tenant_weights, config.default_weight, config.backups) = (Default::default(), 0, None);
+    }
     let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
         .await
         .context("cannot start the gateway")?;
@@ -166,6 +181,9 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     run_until_shutdown(env.stop, std::future::pending(), async {
         gateway.shutdown().await;
         master_client.shutdown().await;
+        if let Some(restored) = restored {
+            restored.shutdown().await;
+        }
     })
     .await
 }

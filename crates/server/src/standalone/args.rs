@@ -43,6 +43,10 @@ pub struct Args {
     /// it publicly
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address)]
     pub operations: Option<SocketAddr>,
+    /// Offer read-only access to the volumes on this address, as a master would. `hay gateway --restored-dir` and
+    /// `hay filer find-backup` take it as --masters, with DIR/cluster.key
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address)]
+    pub listen: Option<SocketAddr>,
     /// The certificate for HTTPS.
     #[command(flatten)]
     pub https: HttpsFlags,

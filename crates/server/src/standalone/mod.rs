@@ -2,6 +2,7 @@
 
 mod args;
 mod offline;
+mod read_ports;
 mod roles;
 mod volumes;
 mod weak_volume;

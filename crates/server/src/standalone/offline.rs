@@ -17,6 +17,7 @@ use hay_proto::rpc::{Guard, Peer, Role, direct_master};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 use super::args::Args;
+use super::read_ports::ReadPorts;
 use super::roles::{Environment, start_master};
 use super::volumes;
 use crate::directory::DataDirectory;
@@ -58,7 +59,7 @@ impl OfflineStore {
         let shared = volumes::shared_config(&args, &env);
         let layout = Layout::load_recorded(&directory, &shared)?;
         let master = start_master(&args, None, &directory, &env).await?;
-        let volumes = match volumes::start(layout, &shared, &guard, &master).await {
+        let volumes = match volumes::start(layout, &shared, &guard, &master, &ReadPorts::default()).await {
             Ok(volumes) => volumes,
             Err(error) => {
                 master.shutdown().await;

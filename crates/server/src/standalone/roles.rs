@@ -1,4 +1,4 @@
-//! Starts the four roles in one process, connected by direct calls. No gRPC port is opened.
+//! Starts the four roles in one process, connected by direct calls.
 
 use std::sync::Arc;
 
@@ -18,11 +18,13 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::args::Args;
+use super::read_ports::ReadPorts;
 use super::volumes;
 use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
 use crate::empty_metadata::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::CompressFlag;
 use crate::open_files;
+use crate::roles::listen::Serving;
 use crate::tiers::{Layout, VolumeServers};
 
 /// Placeholder address of the filer and the first volume server. Nothing listens on it.
@@ -46,6 +48,7 @@ pub struct Roles {
     filer: Arc<Filer>,
     volumes: VolumeServers,
     master: Arc<MasterCore>,
+    read_ports: Vec<Serving>,
 }
 
 impl Roles {
@@ -73,8 +76,10 @@ impl Roles {
         let shared = volumes::shared_config(args, &env);
         let layout =
             Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
+        let ports = ReadPorts::bind(args.listen, layout.directories().len(), &env).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
-        let volumes = volumes::start(layout, &shared, &guard, &master).await?;
+        let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
+        let read_ports = ports.serve(&master, &volumes, &guard);
         let as_gateway = Peer { role: Role::Gateway, node: node_id };
         let peers = volumes::peers(&volumes, &guard, as_gateway);
 
@@ -185,7 +190,7 @@ impl Roles {
         let gateway = Gateway::start(config, deps, listeners, CancellationToken::new())
             .await
             .context("cannot start the gateway")?;
-        Ok(Self { gateway, master_client, filer, volumes, master })
+        Ok(Self { gateway, master_client, filer, volumes, master, read_ports })
     }
 
     /// Reports the roles in the metrics until the process exits, and returns their readiness check.
@@ -226,7 +231,7 @@ impl Roles {
     /// Stops the roles from the gateway inwards, so that requests in flight can still reach the roles they
     /// need.
     pub async fn shutdown(self) {
-        self.gateway.shutdown().await;
+        tokio::join!(self.gateway.shutdown(), ReadPorts::stop(self.read_ports));
         self.master_client.shutdown().await;
         if let Err(error) = self.filer.shutdown().await {
             tracing::error!(%error, "filer shutdown failed; the next start will recover");

@@ -10,6 +10,7 @@ use hay_volume_server::store::StoreConfig;
 use sha2::{Digest, Sha256};
 
 use super::args::Args;
+use super::read_ports::ReadPorts;
 use super::roles::{Environment, IN_PROCESS};
 use super::weak_volume::WeakVolume;
 use crate::tiers::{Layout, PlannedDirectory, Purpose, ServerConnections, SharedConfig, VolumeServers};
@@ -42,13 +43,16 @@ pub(super) async fn start(
     shared: &SharedConfig,
     guard: &Arc<Guard>,
     master: &Arc<MasterCore>,
+    ports: &ReadPorts,
 ) -> anyhow::Result<VolumeServers> {
     let (mut all_connections, mut all_peers) = (Vec::new(), Vec::new());
     for (index, directory) in layout.directories().iter().enumerate() {
         let (master, guard, peers) = (master.clone(), guard.clone(), Peers::new(None));
         all_peers.push(peers.clone());
         all_connections.push(ServerConnections {
-            address: if index == 0 { IN_PROCESS.to_owned() } else { address(directory) },
+            address: ports
+                .volume_address(index)
+                .unwrap_or_else(|| if index == 0 { IN_PROCESS.to_owned() } else { address(directory) }),
             master: Box::new(move |node| {
                 direct_master(master, guard, Peer { role: Role::VolumeServer, node })
             }),

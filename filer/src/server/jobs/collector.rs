@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{GC_GRACE, RPC_BATCH_ITEMS_MAX};
 use hay_common::retry::RetryPolicy;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::backup::has_unpinnable;
+use hay_namespace::backup::{backups, has_unpinnable};
 use hay_namespace::command::{MarkedCopy, Op, Reply};
 use hay_namespace::gc::{Cursor, is_due, marked_copies, needles};
 use hay_namespace::losses::is_abandoned;
@@ -125,13 +125,23 @@ fn publish_status(core: &Core, round: &Round) {
 async fn collect(core: &Core, config: &CollectorConfig, progress: &Progress) -> Result<Round, Failure> {
     let mut round = Round::default();
     unpin(core, progress).await?;
+    let may_delete = !is_restored(core).await?;
     loop {
         let more = mark(core, config, &mut round, progress).await?;
-        delete(core, config, &mut round, progress).await?;
+        if may_delete {
+            delete(core, config, &mut round, progress).await?;
+        }
         if !more {
             return Ok(round);
         }
     }
+}
+
+/// Whether the metadata was restored, and the operator has not released the backup yet. The filers that took the
+/// backup may still be running, and may keep older backups that have expired here.
+async fn is_restored(core: &Core) -> Result<bool, Failure> {
+    let retained = core.reader.query(Effort::Small, |rows| backups(rows).map_err(Refusal::from)).await?;
+    Ok(retained.iter().any(|backup| backup.row.expires_ms.is_none()))
 }
 
 /// Unpins copies that no backup needs any more.
