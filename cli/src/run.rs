@@ -109,6 +109,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Filer(FilerCommand::Run(args)) => server_exit(roles::run_filer(*args)),
         Command::Filer(FilerCommand::Convert(args)) => offline::convert(&args, out),
         Command::Filer(FilerCommand::Backup(args)) => block_on(admin::backup(args, context(&global, out)?)),
+        Command::Filer(FilerCommand::Compact) => block_on(admin::compact_filers(context(&global, out)?)),
         Command::Filer(FilerCommand::Restore(args)) => {
             offline::restore(&args, out, &random()?, &SystemClock::shared())
         }

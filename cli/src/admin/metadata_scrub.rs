@@ -1,13 +1,14 @@
-//! The part of `hay fsck --cluster` that scrubs the metadata of every master and filer.
+//! The part of `hay fsck --cluster` that scrubs the metadata of every master and filer, and `hay filer compact`,
+//! which ends with such a scrub.
 
 use hay_api::{MemberScrub, MetadataScrub};
-use hay_command::{CommandError, Context};
+use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::units::format_bytes;
 use hay_http_client::ApiError;
 use serde::Serialize;
 
-use super::display::text;
+use super::display::{print, text};
 use crate::limits::METADATA_SCRUB_POLL_INTERVAL;
 
 /// The result of one server's scrub, or of a whole group's if the call failed.
@@ -53,6 +54,24 @@ pub(super) async fn scrub_metadata(context: &Context) -> Result<Vec<Scrubbed>, C
         all.extend(scrub_group("filer", async |start| context.client.scrub_filers(start).await).await?);
     }
     Ok(all)
+}
+
+/// Removes deleted data from the files of every filer.
+pub async fn compact_filers(context: Context) -> Result<Exit, CommandError> {
+    let started = context.client.compact_filers().await?;
+    let call =
+        async |start| if start { Ok(started.clone()) } else { context.client.scrub_filers(false).await };
+    let filers = scrub_group("filer", call).await?;
+    let is_done = !filers.iter().any(|filer| filer.has_problem() || filer.scrub.skipped.is_some());
+    let outcome = match is_done {
+        true => "the filers' files hold no deleted data",
+        false => "some filers may still hold deleted data; remove the cause and repeat the command",
+    };
+    let lines: Vec<String> = filers.iter().flat_map(Scrubbed::lines).chain([outcome.to_owned()]).collect();
+    print(context.out, &serde_json::json!({ "compacted": is_done, "metadata": filers }), |_| {
+        lines.join("\n")
+    })?;
+    Ok(if is_done { Exit::Ok } else { Exit::Failed })
 }
 
 async fn scrub_group(

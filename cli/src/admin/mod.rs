@@ -37,6 +37,7 @@ mod seal;
 mod servers;
 mod shared_with_me;
 mod shares;
+mod space;
 mod tenants;
 #[cfg(test)]
 mod testing;
@@ -68,6 +69,7 @@ pub use links::link;
 pub use maintenance::volume_maintenance;
 pub use maintenance_window::maintenance_window;
 pub use members::{add_member, cluster_members, remove_member};
+pub use metadata_scrub::compact_filers;
 pub use namespaces::namespace;
 pub use new_key::new_cluster_key;
 pub use permissions::permission;

@@ -20,6 +20,8 @@ pub enum FilerCommand {
     Convert(ConvertArgs),
     /// `hay filer backup`.
     Backup(BackupArgs),
+    /// `hay filer compact`.
+    Compact,
     /// `hay filer restore`.
     Restore(RestoreArgs),
     /// `hay filer find-backup`.
@@ -36,6 +38,7 @@ impl FromArgMatches for FilerCommand {
         match matches.subcommand() {
             Some(("convert", flags)) => ConvertArgs::from_arg_matches(flags).map(Self::Convert),
             Some(("backup", flags)) => BackupArgs::from_arg_matches(flags).map(Self::Backup),
+            Some(("compact", _)) => Ok(Self::Compact),
             Some(("restore", flags)) => RestoreArgs::from_arg_matches(flags).map(Self::Restore),
             Some(("find-backup", flags)) => {
                 FindBackupArgs::from_arg_matches(flags).map(|args| Self::FindBackup(Box::new(args)))
@@ -61,6 +64,16 @@ impl Args for FilerCommand {
         let backup = BackupArgs::augment_args(Command::new("backup")).about(
             "Back up the metadata of a running cluster to a directory or to volumes; list or release backups",
         );
+        let compact = Command::new("compact")
+            .about("Remove deleted names and small files from the disks of a running cluster's filers")
+            .after_help(
+                "\
+Example:
+  hay filer compact
+
+Each filer rewrites its database, snapshot, recovery copy and log, and then verifies them. It needs free space
+of the metadata's size. Requests continue meanwhile, and nothing that is in use is removed.",
+            );
         let restore =
             RestoreArgs::augment_args(Command::new("restore")).about("Restore a filer's data from a backup");
         let find = FindBackupArgs::augment_args(Command::new("find-backup"))
@@ -72,6 +85,7 @@ impl Args for FilerCommand {
         FilerArgs::augment_args(command)
             .subcommand(convert)
             .subcommand(backup)
+            .subcommand(compact)
             .subcommand(restore)
             .subcommand(find)
             .subcommand(restored)

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use crate::disk_space::DiskSpace;
 use crate::integrity::Health;
 use crate::limits::{APPLY_BATCH_ENTRIES_MAX, LOG_DISK_FULL_RETRY, SNAPSHOT_DISK_FULL_RETRY};
-use crate::machine::{StateError, StateMachine, describe_chain};
+use crate::machine::{Compactor, StateError, StateMachine, describe_chain};
 use crate::snapshot::{IncomingDir, PublishError, Published, SnapshotDir, Snapshots};
 use crate::types::{
     Batch, Entry, LogId, Membership, ProposerLink, Replies, SnapshotMeta, StorageError, Types,
@@ -71,6 +71,7 @@ enum Work {
     Install(SnapshotMeta, SnapshotDir, oneshot::Sender<Result<(), InstallError>>),
     /// Writes a snapshot that is not published.
     Scratch(oneshot::Sender<Result<IncomingDir, StateError>>),
+    Compactor(oneshot::Sender<Compactor>),
     /// Takes the snapshot of a clean stop, even if the machine does not want one if the flag is set.
     Finish(bool),
     Stop,
@@ -147,6 +148,10 @@ impl Applier {
         self.call(Work::Scratch).await.map_err(|error| StateError::Engine(Box::new(error)))?
     }
 
+    pub(crate) async fn compactor(&self) -> Result<Compactor, StateError> {
+        self.call(Work::Compactor).await.map_err(|error| StateError::Engine(Box::new(error)))
+    }
+
     pub(crate) fn applied_index(&self) -> Option<u64> {
         self.applied.lock().last.map(|id| id.index)
     }
@@ -203,6 +208,7 @@ impl ApplyWorker {
             Work::Build(reply) => drop(reply.send(self.build())),
             Work::Install(meta, from, reply) => drop(reply.send(self.install(&meta, &from))),
             Work::Scratch(reply) => drop(reply.send(self.scratch())),
+            Work::Compactor(reply) => drop(reply.send(self.machine.compactor())),
             Work::Finish(is_required) => self.finish(is_required),
             Work::Stop => return ControlFlow::Break(()),
         }

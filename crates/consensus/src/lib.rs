@@ -59,7 +59,7 @@ pub use group::Group;
 pub use group_id::GroupId;
 pub use grpc::{GrpcTransport, RaftEndpoint};
 pub use integrity::{Integrity, IntegrityConfig, RecoveryCopy, ScrubResult};
-pub use machine::{CommandTime, Position, StateError, StateMachine, Verifier};
+pub use machine::{CommandTime, Compactor, Position, StateError, StateMachine, Verifier};
 pub use member_scrub::{MemberScrub, ScrubProgress};
 pub use rejoin::{DamagedMember, finish_quarantine};
 pub use snapshot::PinnedSnapshot;

@@ -85,6 +85,10 @@ pub trait Verifier: Send + Sync + 'static {
 /// Returns the wall-clock time in a command, in ms since the Unix epoch, if it has one.
 pub type CommandTime = fn(&[u8]) -> Option<u64>;
 
+/// Rewrites a state's files without the data that has been deleted. It blocks, and is called on any thread while
+/// the state machine works.
+pub type Compactor = Box<dyn FnOnce() -> Result<(), StateError> + Send>;
+
 /// The verifier of a state without checksums.
 struct AcceptAll;
 
@@ -135,6 +139,11 @@ pub trait StateMachine: Send + 'static {
     /// The verifier of this machine's snapshots.
     fn verifier(&self) -> Arc<dyn Verifier> {
         Arc::new(AcceptAll)
+    }
+
+    /// The default suits a state that every snapshot writes from scratch.
+    fn compactor(&self) -> Compactor {
+        Box::new(|| Ok(()))
     }
 
     /// Verifies as much of the stored state as a start has time for.

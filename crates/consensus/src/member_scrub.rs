@@ -49,6 +49,8 @@ enum ScrubRequest {
     Progress { start: bool },
     /// The reply is a list of the member's damage and warnings.
     Warnings,
+    /// Starts a compaction and then a scrub. The reply is a [`ScrubProgress`].
+    Compact,
 }
 
 /// A member's state for this module.
@@ -72,10 +74,19 @@ impl Group {
     /// Returns each member's progress with [`Group::scrub`], within about two seconds. With `start`, members that
     /// are not scrubbing begin first. Repeat the call without `start` until no member is running.
     pub async fn scrub_members(&self, start: bool) -> Vec<MemberScrub> {
+        self.ask_members(&ScrubRequest::Progress { start }).await
+    }
+
+    /// Like starting a scrub, but each member first runs [`Group::compact`].
+    pub async fn compact_members(&self) -> Vec<MemberScrub> {
+        self.ask_members(&ScrubRequest::Compact).await
+    }
+
+    async fn ask_members(&self, request: &ScrubRequest) -> Vec<MemberScrub> {
         let ask = async |member: GroupMember| {
             let progress = match member.id == self.member() {
-                true => self.scrub_progress(start).await,
-                false => match self.ask(&member, &ScrubRequest::Progress { start }).await {
+                true => self.scrub_progress(request).await,
+                false => match self.ask(&member, request).await {
                     Ok(progress) => progress,
                     Err(TransportError::Unsupported) => ScrubProgress::Unsupported,
                     Err(error) => ScrubProgress::Unknown(error.to_string()),
@@ -98,7 +109,9 @@ impl Group {
     pub(crate) async fn handle_scrub(&self, envelope: &Envelope) -> Result<Bytes, Rejection> {
         drop(self.inner.receiver.group_id_store.check_and_pin(envelope.group_id).await?);
         Ok(match wire::decode(&envelope.body)? {
-            ScrubRequest::Progress { start } => wire::encode(&self.scrub_progress(start).await)?,
+            request @ (ScrubRequest::Progress { .. } | ScrubRequest::Compact) => {
+                wire::encode(&self.scrub_progress(&request).await)?
+            }
             ScrubRequest::Warnings => {
                 let integrity = self.integrity();
                 wire::encode(&integrity.damage.into_iter().chain(integrity.warnings).collect::<Vec<_>>())?
@@ -106,11 +119,22 @@ impl Group {
         })
     }
 
-    async fn scrub_progress(&self, start: bool) -> ScrubProgress {
+    async fn scrub_progress(&self, request: &ScrubRequest) -> ScrubProgress {
+        let compacts = matches!(request, ScrubRequest::Compact);
+        let start = compacts || matches!(request, ScrubRequest::Progress { start: true });
         let progress = &self.inner.receiver.scrubs.progress;
         if start && progress.send_replace(ScrubProgress::Running) != ScrubProgress::Running {
             let (group, progress) = (self.clone(), progress.clone());
-            tokio::spawn(async move { progress.send_replace(ScrubProgress::Done(group.scrub().await)) });
+            tokio::spawn(async move {
+                let compacted = if compacts { group.compact().await } else { Ok(()) };
+                let result = match compacted {
+                    Ok(()) => group.scrub().await,
+                    Err(error) => ScrubResult { error: Some(error.describe()), ..ScrubResult::default() },
+                };
+                progress.send_replace(ScrubProgress::Done(result));
+            });
+        } else if compacts {
+            return ScrubProgress::Unknown("it is still scrubbing or compacting; try again later".to_owned());
         }
         // A member that finds damage restarts and forgets the result, so a call should be waiting for it.
         let mut changes = progress.subscribe();

@@ -165,6 +165,11 @@ impl Client {
         self.json(if start { Method::POST } else { Method::GET }, routes::FILERS_SCRUB).await
     }
 
+    /// Starts removing deleted data from every filer's files. [`Self::scrub_filers`] returns the progress.
+    pub async fn compact_filers(&self) -> Result<api::MetadataScrub, ApiError> {
+        self.json(Method::POST, routes::FILERS_COMPACT).await
+    }
+
     /// Unregisters a volume server, or with `dry_run` only identifies it.
     pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<api::ForgottenServer, ApiError> {
         self.json(Method::POST, &routes::forget_server(name, dry_run)).await

@@ -166,6 +166,8 @@ pub fn check_contents(after: Option<&str>) -> String {
 pub const MASTERS_SCRUB: &str = "/api/nfs/masters/scrub";
 /// The metadata scrub of the filers.
 pub const FILERS_SCRUB: &str = "/api/nfs/filers/scrub";
+/// The compaction of the filers' metadata.
+pub const FILERS_COMPACT: &str = "/api/nfs/filers/compact";
 
 /// Backups of the metadata.
 pub const BACKUPS: &str = "/api/nfs/backups";

@@ -13,7 +13,7 @@ use hay_namespace::limits::BACKUPS_MAX;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::stored_backup::is_in_volumes;
 
-use super::backup_export::{BackupExport, ExportState, open_for_download, read_piece, unreadable};
+use super::backup_export::{BackupExport, ExportState, discard, open_for_download, read_piece, unreadable};
 use super::core::unexpected_reply;
 use super::filer::Filer;
 use crate::store::Effort;
@@ -63,7 +63,14 @@ impl Filer {
     /// Releases a backup, which unpins its contents.
     pub(crate) async fn release_backup(&self, token: Option<TokenHash>, id: BackupId) -> Result<(), Failure> {
         let op = self.audited_if_known(token, Op::ReleaseBackup { id }).await?;
-        self.core.propose(op).await.map(drop)
+        self.core.propose(op).await?;
+        // An export that was not downloaded would keep deleted rows on the disk for hours.
+        let mut export = self.core.backup.lock();
+        if export.take_if(|export| export.id == id && matches!(export.state, ExportState::Ready(_))).is_some()
+        {
+            discard(&self.config.dir);
+        }
+        Ok(())
     }
 
     async fn audited_if_known(&self, token: Option<TokenHash>, op: Op) -> Result<Op, Failure> {

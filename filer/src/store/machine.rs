@@ -243,6 +243,11 @@ impl StateMachine for Machine {
         Arc::new(SnapshotVerifier)
     }
 
+    fn compactor(&self) -> hay_consensus::Compactor {
+        let db = self.shared.db();
+        Box::new(move || db.compact().map_err(engine_error))
+    }
+
     fn check(&self) -> Result<(), StateError> {
         self.shared.damage.lock().clone().map_or(Ok(()), |cause| Err(StateError::Corrupt(cause)))
     }

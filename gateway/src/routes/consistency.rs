@@ -51,6 +51,13 @@ pub(super) fn operations() -> Vec<Operation> {
         scrub_operation(Operation::get(FILERS_SCRUB, "getFilersScrub", AccessLevel::Administrator))
             .handler(handler!(call => scrub(call.app, &call.caller, Group::Filers, false)))
             .summary("Returns the progress or result of the filers' metadata scrub."),
+        scrub_operation(Operation::post(
+            "/api/nfs/filers/compact",
+            "compactFilers",
+            AccessLevel::Administrator,
+        ))
+        .handler(handler!(call => compact_filers(call.app, &call.caller)))
+        .summary("Starts removing deleted data from the files of every filer, followed by a metadata scrub."),
     ]
 }
 
@@ -70,11 +77,21 @@ async fn scrub(
         Group::Masters => app.deps.master.scrub_masters(start).await?,
         Group::Filers => app.deps.filer.scrub_filers(start).await?,
     };
+    Ok(scrub_reply(members))
+}
+
+async fn compact_filers(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
+    let admin_id = app.administrator(caller).await?.principal.id;
+    tracing::info!(by = %admin_id, "metadata compaction requested");
+    Ok(scrub_reply(app.deps.filer.compact_filers().await?))
+}
+
+fn scrub_reply(members: Vec<MemberScrub>) -> Reply {
     let to_json = |MemberScrub { address, running, bytes, repaired, damage, error, skipped }| {
         api::MemberScrub { address, running, bytes, repaired, damage, error, skipped }
     };
     let members = members.into_iter().map(to_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::MetadataScrub { members }))
+    reply::json(StatusCode::OK, &api::MetadataScrub { members })
 }
 
 /// Checks a sealed volume's needles against the metadata, starting at `from=`. With `remove`, deletes the

@@ -178,7 +178,21 @@ impl FilerClient {
 
     /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
     pub async fn scrub_filers(&self, start: bool) -> Result<Vec<MemberScrub>, Failure> {
-        scrub::decode(self.0.filer.scrub_filers(Request::new(v1::ScrubMembersRequest { start })).await)
+        scrub::decode(
+            self.0.filer.scrub_filers(Request::new(v1::ScrubMembersRequest { start, compact: false })).await,
+        )
+    }
+
+    /// Starts a scrub before which each filer removes deleted rows from its files.
+    pub async fn compact_filers(&self) -> Result<Vec<MemberScrub>, Failure> {
+        let request = Request::new(v1::ScrubMembersRequest { start: true, compact: true });
+        let reply = self.0.filer.scrub_filers(request).await;
+        if reply.as_ref().is_ok_and(|reply| !reply.get_ref().compact) {
+            let text =
+                "the filers cannot compact their metadata; upgrade them, or on PostgreSQL run VACUUM FULL";
+            return Err(Failure::new(hay_common::error::ErrorCode::PreconditionFailed, text));
+        }
+        scrub::decode(reply)
     }
 
     /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.

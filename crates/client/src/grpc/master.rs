@@ -155,7 +155,7 @@ pub(crate) async fn seal_volume(
 }
 
 pub(crate) async fn scrub_masters(master: &DynMaster, start: bool) -> Result<Vec<MemberScrub>, Failure> {
-    scrub::decode(master.scrub_masters(Request::new(v1::ScrubMembersRequest { start })).await)
+    scrub::decode(master.scrub_masters(Request::new(v1::ScrubMembersRequest { start, compact: false })).await)
 }
 
 pub(crate) async fn change_masters(

@@ -17,8 +17,11 @@ pub async fn scrub_members(
     if status.has_other_leader() || status.members.is_empty() {
         return Err(ReadError::NotLeader { group: group.name().to_owned(), leader: group.leader() }.into());
     }
-    let members = group.scrub_members(request.start).await;
-    Ok(v1::ScrubMembersReply { members: members.into_iter().map(encode).collect() })
+    let members = match request.start && request.compact {
+        true => group.compact_members().await,
+        false => group.scrub_members(request.start).await,
+    };
+    Ok(v1::ScrubMembersReply { members: members.into_iter().map(encode).collect(), compact: request.compact })
 }
 
 fn encode(MemberScrub { address, progress, .. }: MemberScrub) -> v1::MemberScrub {

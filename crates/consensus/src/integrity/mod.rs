@@ -1,5 +1,6 @@
 //! Detects and repairs damage to a member's files (docs/design/integrity.md).
 
+mod compact;
 mod files;
 mod health;
 mod rebuild;

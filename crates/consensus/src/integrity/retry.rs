@@ -73,6 +73,10 @@ impl StateMachine for Lent {
         self.0.lock().verifier()
     }
 
+    fn compactor(&self) -> crate::Compactor {
+        self.0.lock().compactor()
+    }
+
     fn check(&self) -> Result<(), StateError> {
         self.0.lock().check()
     }

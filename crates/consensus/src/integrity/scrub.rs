@@ -105,10 +105,10 @@ impl Guardian {
         let dir = snapshot.state_dir();
         let bytes = self.health.run(speed, move |_, _| Ok(size_bytes(&dir).unwrap_or(0))).await?;
         if !is_snapshot_suspect && bytes > SCRUB_SNAPSHOT_BYTES_MAX {
-            return self.replace_snapshot(snapshot).await;
+            return self.replace_snapshot(Some(snapshot)).await;
         }
         if let Some(cause) = self.find_damage(&snapshot, speed, result).await? {
-            self.replace_snapshot(snapshot).await?;
+            self.replace_snapshot(Some(snapshot)).await?;
             self.record_repair(format!("replaced a damaged snapshot: {cause}"), result).await?;
         }
         Ok(())
@@ -133,9 +133,13 @@ impl Guardian {
     }
 
     /// Has openraft build a snapshot, so that it knows the position of the current one.
-    async fn replace_snapshot(&self, old: Arc<Published>) -> Result<(), StateError> {
+    pub(super) async fn replace_snapshot(&self, old: Option<Arc<Published>>) -> Result<(), StateError> {
         let replaced = async {
-            while self.snapshots.current().is_some_and(|current| Arc::ptr_eq(&current, &old)) {
+            while self
+                .snapshots
+                .current()
+                .is_none_or(|new| old.as_ref().is_some_and(|old| Arc::ptr_eq(&new, old)))
+            {
                 self.raft.trigger().snapshot().await.map_err(io::Error::other)?;
                 tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
@@ -143,7 +147,7 @@ impl Guardian {
         };
         let replaced =
             tokio::time::timeout(INTEGRITY_RETRY, replaced).await.unwrap_or_else(|late| Err(late.into()));
-        replaced.map_err(io_error("replace", old.path()))?;
+        replaced.map_err(io_error("replace the snapshot in", self.snapshots.dir()))?;
         // Dropping the last reference deletes the files, which blocks.
         let deleted = self.health.run(Speed::Full, move |_, _| {
             drop(old);

@@ -95,6 +95,12 @@ pub(crate) enum Request {
     Vote(Vote, oneshot::Sender<io::Result<()>>),
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     Purge(LogId, oneshot::Sender<io::Result<()>>),
+    /// Removes the remains of purged entries from the space that is kept for reuse. With `rotate`, also starts a
+    /// new segment.
+    Wipe {
+        rotate: bool,
+        done: oneshot::Sender<io::Result<()>>,
+    },
     /// Syncs pending appends. Used when appends do not wait for a sync.
     Sync,
     /// Replaces a damaged hard state with the one in memory.
@@ -221,6 +227,7 @@ impl Writer {
                 respond(done, self.run_unless_failed(|writer| writer.truncate(index)))
             }
             Request::Purge(upto, done) => respond(done, self.run_unless_failed(|writer| writer.purge(upto))),
+            Request::Wipe { rotate, done } => respond(done, self.wipe(rotate)),
             Request::Sync => {
                 // A failure is recorded and returned by the next append.
                 let _ = self.run_unless_failed(Self::sync);
@@ -483,6 +490,32 @@ impl Writer {
         }
         self.trim_spares();
         Ok(())
+    }
+
+    fn wipe(&mut self, rotate: bool) -> io::Result<()> {
+        // A failure to get the next segment, as on a full disk, must neither stop nor block the log.
+        if self.requested.take().is_some() {
+            match self.preparer.take() {
+                Ok(segment) => self.prepared = Some(Arc::new(segment)),
+                Err(error) => {
+                    self.request_next();
+                    return Err(error);
+                }
+            }
+        }
+        self.run_unless_failed(|writer| {
+            for spare in std::mem::take(&mut writer.spares) {
+                writer.hard_state.disk().remove_file(&spare)?;
+            }
+            writer.hard_state.disk().sync_dir(&writer.config.dir)?;
+            writer.sync()?;
+            // Both may be reused segments.
+            let prepared = writer.prepared.iter().map(|segment| (segment, FIRST_RECORD));
+            for (segment, from) in prepared.chain([(writer.active()?, writer.end)]) {
+                segment.file.preallocate_zeros(from, segment.capacity.max(from))?;
+            }
+            if rotate && writer.end > FIRST_RECORD { writer.rotate() } else { Ok(()) }
+        })
     }
 
     fn recycle(&mut self, segment: &Segment) -> io::Result<()> {

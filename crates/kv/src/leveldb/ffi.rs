@@ -283,6 +283,18 @@ impl Db {
         self.write_batch(std::iter::empty())
     }
 
+    /// Rewrites all tables without deleted and overwritten rows.
+    pub fn compact(&self) -> Result<(), LevelDbError> {
+        // LevelDB rewrites a table of the deepest level only if a higher one overlaps it, and a flush can put a
+        // deleted row there. Deleting two keys that no caller uses adds a table that overlaps all others.
+        self.flush()?;
+        self.write_batch([(&[][..], None), (&[0xff; 64][..], None)].into_iter())?;
+        self.flush()?;
+        // SAFETY: the database is open; null bounds mean all keys.
+        unsafe { leveldb_compact_range(self.db.raw, ptr::null(), 0, ptr::null(), 0) };
+        self.write_batch(std::iter::empty())
+    }
+
     /// Returns a numeric database property, or 0 if there is none of that name.
     pub(super) fn numeric_property(&self, name: &CStr) -> u64 {
         // SAFETY: the database is open, and the name is NUL-terminated.

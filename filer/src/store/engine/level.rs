@@ -60,6 +60,10 @@ impl Level {
         Ok(self.db.flush()?)
     }
 
+    pub fn compact(&self) -> Result<(), KvError> {
+        Ok(self.db.compact()?)
+    }
+
     pub fn copy_to(&self, to: &Path) -> Result<(), KvError> {
         self.db.checkpoint(&self.dir, to)
     }

@@ -255,6 +255,18 @@ impl Database {
         }
     }
 
+    /// Rewrites all tables without deleted and overwritten rows. Writes may run concurrently.
+    pub fn compact(&self) -> Result<(), EngineError> {
+        match self {
+            // Every flush writes only the current rows.
+            Self::Memory(_) => Ok(()),
+            Self::LevelDb(db) => Ok(db.compact()?),
+            Self::RocksDb(db) => db.compact(),
+            Self::PerTenant(db) => db.compact(),
+            Self::Unopened(cause) => Err(cause.clone().into()),
+        }
+    }
+
     /// Copies the flushed state to `to`, which must not exist. No writes may run concurrently. The copy is
     /// not synced.
     pub fn copy_to(&self, to: &Path) -> Result<(), EngineError> {

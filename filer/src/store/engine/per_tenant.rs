@@ -19,8 +19,10 @@ use rocksdb::{
     ReadOptions, SnapshotWithThreadMode, WriteBatch,
 };
 
-use super::rocks::{copy_value, options, read_options, rows_error, visit_rows, with_bounds, without_wal};
-use super::types::{Changes, ReadMode};
+use super::rocks::{
+    compact, copy_value, options, read_options, rows_error, visit_rows, with_bounds, without_wal,
+};
+use super::types::{Changes, EngineError, ReadMode};
 use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
 
 /// The row families that are stored in a tenant's column family. Their keys have the tenant id after the
@@ -198,6 +200,11 @@ impl PerTenantDb {
         let column_families: Vec<_> =
             column_families.chain(self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME)).collect();
         self.db.flush_cfs_opt(&column_families.iter().collect::<Vec<_>>(), &options)
+    }
+
+    pub fn compact(&self) -> Result<(), EngineError> {
+        let tenants = self.tenants();
+        compact(&self.db, tenants.iter().map(name_of).chain([DEFAULT_COLUMN_FAMILY_NAME.to_owned()]))
     }
 
     pub fn copy_to(&self, to: &Path) -> Result<(), rocksdb::Error> {

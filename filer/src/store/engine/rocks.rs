@@ -1,5 +1,6 @@
 //! The RocksDB engine. Its write-ahead log is disabled, because the Raft log serves that purpose.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,10 +10,11 @@ use hay_namespace::rows::{Order, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::Key;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, ColumnFamilyDescriptor, DB,
-    DBCompressionType, DBPinnableSlice, DBRawIteratorWithThreadMode, DEFAULT_COLUMN_FAMILY_NAME,
-    DataBlockIndexType, ErrorKind, FlushOptions, IngestExternalFileOptions, Options, ReadOptions, ReadTier,
-    SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, BottommostLevelCompaction, Cache,
+    ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBPinnableSlice,
+    DBRawIteratorWithThreadMode, DEFAULT_COLUMN_FAMILY_NAME, DataBlockIndexType, ErrorKind, FlushOptions,
+    IngestExternalFileOptions, Options, ReadOptions, ReadTier, SnapshotWithThreadMode, SstFileWriter,
+    WriteBatch, WriteOptions,
 };
 
 use super::types::{Changes, EngineError, ReadMode};
@@ -204,6 +206,10 @@ impl Rocks {
         self.db.flush_opt(&options)
     }
 
+    pub fn compact(&self) -> Result<(), EngineError> {
+        compact(&self.db, [DEFAULT_COLUMN_FAMILY_NAME.to_owned()])
+    }
+
     pub fn copy_to(&self, to: &Path) -> Result<(), rocksdb::Error> {
         Checkpoint::new(&self.db)?.create_checkpoint(to)
     }
@@ -213,6 +219,25 @@ impl Rocks {
         let path = self.db.path().join(format!("table-{writer_id}"));
         remove(&path)?;
         Ok(TableWriter { rocks: self, path, current: None })
+    }
+}
+
+/// Flushes and rewrites the column families with these names. The call reports no errors, so success is judged
+/// by whether the old tables are gone.
+pub(super) fn compact(db: &DB, families: impl IntoIterator<Item = String>) -> Result<(), EngineError> {
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+    let old = db.live_files()?;
+    for family in families.into_iter().filter_map(|name| db.cf_handle(&name)) {
+        db.compact_range_cf_opt(&family, None::<&[u8]>, None::<&[u8]>, &options);
+    }
+    let current: BTreeSet<String> = db.live_files()?.into_iter().map(|file| file.name).collect();
+    match old.iter().find(|file| current.contains(&file.name)) {
+        Some(kept) => {
+            let dir = db.path().display();
+            Err(format!("{dir}{} was not rewritten; check the free space and {dir}/LOG", kept.name).into())
+        }
+        None => Ok(()),
     }
 }
 
