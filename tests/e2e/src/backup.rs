@@ -1,5 +1,8 @@
 //! Restoring lost metadata from a backup recovers all files in the backup, with their contents.
 
+mod downtime;
+mod single_files;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 mod reclaim;
 pub mod small_disk;
+mod start;
 
 use std::time::Duration;
 

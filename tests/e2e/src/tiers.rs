@@ -3,6 +3,7 @@
 mod admin;
 mod cluster;
 mod configuration;
+mod erasure;
 mod faults;
 mod files;
 mod fixture;

@@ -51,6 +51,19 @@ impl SmallDisk {
         self.allocate_file("pressure", self.reserve / 100 * percent);
     }
 
+    /// Uses up every free byte. Returns false if the disk is only emulated.
+    pub fn fill(&self) -> bool {
+        let Some(mounted) = &self.mounted else { return false };
+        let file = File::options().create(true).append(true).open(mounted.join("pressure")).unwrap();
+        for shift in (12..30).rev() {
+            while fallocate(&file, FallocateFlags::empty(), file.metadata().unwrap().len(), 1 << shift)
+                .is_ok()
+            {}
+        }
+        assert_eq!(self.free(), 0);
+        true
+    }
+
     fn allocate_file(&self, name: &str, free_bytes: u64) {
         let bytes = self.free().saturating_sub(free_bytes);
         if bytes > 0 {

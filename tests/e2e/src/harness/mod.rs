@@ -11,6 +11,7 @@ mod metrics;
 mod nginx;
 mod ports;
 mod raw;
+mod runbook;
 mod server;
 mod trees;
 mod wait;
@@ -20,7 +21,9 @@ use std::time::Duration;
 
 pub use api::{Api, Response, encode_path};
 pub use browser::Browser;
-pub use cluster::{Cluster, Condition, DATABASE_PASSWORD, Link, Process, START_TIMEOUT, Topology};
+pub use cluster::{
+    Cluster, Condition, DATABASE_PASSWORD, Link, Process, START_TIMEOUT, Topology, skewed_clock_env,
+};
 pub use command::{
     ChildGuard, CommandOutput, NO_PROFILE_ENV, OFFLINE_ENV, hay, hay_binary, hay_with_input, hay_with_timeout,
 };
@@ -30,8 +33,9 @@ pub use metrics::Metrics;
 pub use nginx::start_nginx;
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};
+pub use runbook::Runbook;
 pub use server::{Environment, Server, StartOptions, shared_server};
-pub use trees::{compare_trees, regular_files, same_bytes};
+pub use trees::{compare_trees, files_containing, regular_files, same_bytes};
 pub use wait::{Stopwatch, eventually, eventually_async, wait_for_progress};
 
 /// The root of the workspace.

@@ -165,6 +165,13 @@ impl Server {
         self.start.args.extend(args.iter().map(|arg| (*arg).to_owned()));
     }
 
+    /// Skews the wall clock from the next start on.
+    pub fn set_clock_skew(&mut self, skew_s: i64) {
+        let variables = super::skewed_clock_env(skew_s).map(|(name, value)| (name.to_owned(), value));
+        // Of two variables with the same name, the later one applies.
+        self.environment.variables.extend(variables);
+    }
+
     /// Kills the server if it is running, and starts it again on the same directory.
     pub fn restart(&mut self) {
         self.kill();

@@ -100,3 +100,10 @@ mod tests {
         assert_eq!(compare_trees(a.path(), b.path()).len(), 4);
     }
 }
+
+/// The files below `root` that contain `text`, one per line.
+pub fn files_containing(root: &Path, text: &str) -> String {
+    let output =
+        std::process::Command::new("grep").env("LC_ALL", "C").args(["-rlaF", text]).arg(root).output();
+    String::from_utf8(output.unwrap().stdout).unwrap()
+}

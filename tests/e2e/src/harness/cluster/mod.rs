@@ -25,7 +25,7 @@ use hay_real_postgres::Postgres;
 use serde_json::Value;
 
 use super::{Api, Endpoint, eventually, eventually_async, failure, free_address, hay};
-pub use process::Process;
+pub use process::{Process, skewed_clock_env};
 pub use proxy::{Condition, Link, Network};
 
 /// Timeout for starting many processes on two cores and a slow disk, including elections and the first

@@ -126,7 +126,7 @@ impl Process {
 }
 
 /// The environment that makes libfaketime skew a program's wall clock. The monotonic clock is unaffected.
-fn skewed_clock_env(skew_s: i64) -> [(&'static str, String); 4] {
+pub fn skewed_clock_env(skew_s: i64) -> [(&'static str, String); 4] {
     let lib_dirs = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
     let library = lib_dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
     [

@@ -1,0 +1,81 @@
+//! Servers start on a disk without a single free byte, serve reads and accept deletes.
+
+use std::os::unix::fs::symlink;
+
+use super::small_disk::SmallDisk;
+use super::{DETECTION_TIMEOUT, MIB};
+use crate::harness::{
+    Api, Cluster, Pattern, Server, StartOptions, Topology, cluster_permit, eventually_async, seed,
+};
+
+const DISK_BYTES: u64 = 2 << 30;
+const RESERVE: u64 = 16 * MIB;
+
+async fn put_files(api: &Api) -> Vec<(String, Pattern)> {
+    let files =
+        [100, 20_000, 400_000, 500_000].map(|len| (format!("d/{len}"), Pattern::new(seed() + len, len)));
+    for (path, content) in &files {
+        api.put(path, content.bytes()).await.ok();
+    }
+    files.to_vec()
+}
+
+/// Reads all files and deletes the last.
+async fn read_and_delete(api: &Api, files: &mut Vec<(String, Pattern)>) {
+    for (path, content) in files.iter() {
+        let body = eventually_async("a file is read", DETECTION_TIMEOUT, async || {
+            let response = api.try_get(path).await.map_err(|error| error.to_string())?;
+            if response.is_success() { Ok(response.body) } else { Err(response.text()) }
+        });
+        assert!(content.matches(&body.await), "{path}");
+    }
+    let (path, _) = files.pop().unwrap();
+    api.delete(&path).await.ok();
+    api.get(&path).await.refused(404, "not_found");
+}
+
+#[tokio::test]
+async fn full_disk_without_a_free_byte_lets_the_server_start() {
+    let disk = SmallDisk::new(DISK_BYTES, RESERVE);
+    let args = vec![format!("--free-space-reserve={}", disk.reserve())];
+    let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
+    let mut server = Server::start_with(start);
+    server.wait_ready();
+    let mut files = put_files(&server.api()).await;
+    for is_crash in [true, false, true] {
+        if !disk.fill() {
+            disk.consume_reserve(50);
+        }
+        if is_crash {
+            server.kill();
+        } else {
+            assert!(server.stop().success());
+        }
+        disk.fill();
+        server.restart();
+        read_and_delete(&server.api(), &mut files).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_without_a_free_byte_lets_each_role_start() {
+    let _permit = cluster_permit().await;
+    let disk = SmallDisk::new(DISK_BYTES, RESERVE);
+    let mut cluster =
+        Cluster::start_with(Topology { filers: 1, gateways: 1, ..Topology::FILERS }, |process| {
+            let dir = disk.path().join(&process.name);
+            std::fs::create_dir(&dir).unwrap();
+            symlink(&dir, process.log_file().with_extension("")).unwrap();
+            if !process.name.starts_with("master") {
+                process.add_args(&["--free-space-reserve", &disk.reserve().to_string()]);
+            }
+        })
+        .await;
+    let mut files = put_files(&cluster.api(0)).await;
+    cluster.kill_all();
+    if !disk.fill() {
+        disk.consume_reserve(50);
+    }
+    cluster.start_all();
+    read_and_delete(&cluster.api(0), &mut files).await;
+}
