@@ -65,3 +65,6 @@ pub const LOST_FILES_SHOWN_MAX: usize = 1_000;
 pub const LOSS_AUDIT_WAIT: Duration = Duration::from_secs(120);
 /// Interval at which they ask whether it has ended.
 pub const LOSS_AUDIT_POLL: Duration = Duration::from_millis(200);
+
+/// `hay volume compact --wait` gives up on moves that have had a problem and no progress for this long.
+pub const COMPACTION_STALL_MAX: Duration = Duration::from_secs(120);

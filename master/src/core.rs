@@ -12,7 +12,7 @@ use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, VolumeState};
-use hay_common::tiers::Tier;
+use hay_common::tiers::{BUCKET_LABEL, Tier};
 use hay_consensus::Group;
 use hay_jobs::JobBoard;
 use hay_proto::rpc::credential::ClusterKey;
@@ -424,8 +424,12 @@ impl MasterCore {
         let reports = || volume.members.iter().filter_map(|member| live.report(member.node, id, now));
         let sizes = || {
             reports().map(|report| match &report.tiering.bucket {
-                Some(bucket) => (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes)),
-                None => (report.size_bytes, report.garbage_bytes),
+                Some(bucket) if bucket.stored_bytes > 0 => {
+                    (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes))
+                }
+                // The garbage in the bucket is not known yet, so a compaction must not skip the volume.
+                _ if volume.class.tier == BUCKET_LABEL => (report.size_bytes, report.garbage_bytes.max(1)),
+                _ => (report.size_bytes, report.garbage_bytes),
             })
         };
         let view = self.view(state, live);

@@ -22,7 +22,7 @@ use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    dead_empty_servers, excluded, select, shortage, stale_replicas, survey, unknown_volumes,
+    bucket_warning, dead_empty_servers, excluded, select, shortage, stale_replicas, survey, unknown_volumes,
 };
 use crate::state::{Node, State};
 
@@ -308,6 +308,7 @@ fn warnings(
         incomplete,
         mixed_warning(view).filter(|_| group.leading),
         dead_empty_servers,
+        bucket_warning(view).filter(|_| group.leading),
     ];
     let bucket_warnings = if group.leading { bucket_problems(view) } else { Vec::new() };
     general_warnings

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use hay_bucket::Owner;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Remedy};
 use hay_common::ids::VolumeId;
@@ -179,7 +180,7 @@ impl Heartbeat {
                     match command {
                         None => return StreamEnd::Closed,
                         Some(Err(failure)) => return StreamEnd::Refused(failure),
-                        Some(Ok(command)) => match self.handle_command(command) {
+                        Some(Ok((masters, command))) => match self.handle_command(masters, command) {
                             Ok(true) => self.reports(true, &HashSet::new()),
                             Ok(false) => continue,
                             Err(ended) => return ended,
@@ -205,7 +206,8 @@ impl Heartbeat {
     }
 
     /// Handles a command, queueing any disk work. Returns whether a full report is due.
-    fn handle_command(&mut self, command: Command) -> Result<bool, StreamEnd> {
+    fn handle_command(&mut self, masters: Owner, command: Command) -> Result<bool, StreamEnd> {
+        self.replication.tiers.cold.iter().for_each(|cold| cold.set_owner(masters));
         self.replication.clear_rejected();
         self.status.rejection.send_if_modified(|rejection| rejection.take().is_some());
         self.status.last_contact.send_replace(Some(self.clock.monotonic()));

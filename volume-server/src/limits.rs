@@ -123,6 +123,21 @@ pub const FETCH_BYTES_MAX: u64 = 8 * MIB as u64;
 pub const FETCH_GAP_BYTES_MAX: u64 = 64 * KIB as u64;
 /// Memory budget for reads from the bucket, and separately for reads of promoted copies.
 pub const TIER_READS_BYTES_MAX: usize = 64 * MIB;
+/// Concurrent bucket requests of one read, audit or restore.
+pub const BUCKET_REQUESTS_CONCURRENT_MAX: usize = 8;
+/// The size of an object's index. That of an object with the most needles has about 2.3 MB.
+pub const INDEX_BYTES_MAX: u64 = 8 * MIB as u64;
+/// Bytes of missing indexes that an audit builds at a time.
+pub const INDEXES_BUFFERED_BYTES_MAX: u64 = 16 * MIB as u64;
+/// Unreadable objects and needles that a server remembers. Beyond it, each volume keeps one of each kind.
+pub const FINDINGS_MAX: usize = 100_000;
+/// Unreadable data is read again after this fraction of the time since it was found.
+pub const RECHECK_AGE_DIVISOR: u32 = 10;
+/// The bounds of that interval.
+pub const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+pub const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// One such round ends for a volume after this many failed reads.
+pub const RECHECK_FAILURES_MAX: usize = 2;
 /// Interval between probes while the bucket is failing.
 pub const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which the stubs of an unchanged volume are compared with the bucket's listing.

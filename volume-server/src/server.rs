@@ -49,6 +49,8 @@ pub enum StartError {
     /// The data directory is unusable.
     #[error("cannot open the volumes")]
     Store(#[source] StoreError),
+    #[error("cannot restore the cold tier's index: {0}")]
+    Restore(String),
     /// The thread that opened the store failed.
     #[error("internal error: the thread that opens the volumes panicked")]
     Thread,
@@ -116,7 +118,7 @@ impl VolumeServer {
         let Deps { disk, clock, random, lease_key, master, peers } = deps;
         let (store_clock, store_random, store_config) = (clock.clone(), random.clone(), config.store.clone());
         let (cluster, host_disk) = (config.store.cluster, disk.clone());
-        let label = config.tier.clone();
+        let (label, restores_index) = (config.tier.clone(), role.restores_index);
         let open = move || {
             let store = Arc::new(Store::open(store_config, disk, store_clock.clone(), store_random.clone())?);
             Ok((Tiers::open(role, &label, store.clone(), store_clock, store_random), store))
@@ -124,6 +126,9 @@ impl VolumeServer {
         let opened =
             hay_blocking::blocking(host_disk.as_ref(), open).await.map_err(|_| StartError::Thread)?;
         let (tiers, store) = opened.map_err(StartError::Store)?;
+        if let Some(cold) = tiers.cold.as_ref().filter(|_| restores_index) {
+            Box::pin(cold.restore()).await.map_err(StartError::Restore)?;
+        }
         let (stop, stopped) = watch::channel(false);
         let (last_contact_tx, last_contact) = watch::channel(None);
         let (rejection_tx, rejection) = watch::channel(None);

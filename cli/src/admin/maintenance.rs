@@ -13,6 +13,7 @@ use hay_common::units::{format_bytes, format_time, pluralize};
 use hay_http_client::Maintenance;
 use serde_json::json;
 
+use super::compaction_moves;
 use super::display::{optional, text};
 use super::paging::select_volumes;
 use crate::flags::MaintenanceArgs;
@@ -64,11 +65,28 @@ pub async fn volume_maintenance(
     if args.wait {
         wait_for_all(job, &mut volumes, &context).await?;
     }
+    if args.wait && job == Maintenance::Compact {
+        let moved = volumes.iter().filter(|volume| volume.is_moved()).map(|volume| volume.id).collect();
+        let selected = Some(ids.as_slice()).filter(|_| !args.all);
+        for (id, cause) in compaction_moves::wait(moved, selected, &context).await? {
+            let message = format!("volume {id}: deleted contents remain: {cause}");
+            context.out.note(format_args!("hay: {message}"));
+            failed.push(json!({ "volume": id, "code": "move_failed", "message": message }));
+            volumes.retain(|volume| volume.id != id || !volume.is_moved());
+        }
+    }
     if context.out.json() {
         let statuses: Vec<_> = volumes.iter().map(VolumeTracker::status).collect();
         context.out.value(&json!({ "volumes": statuses, "failed": failed, "more": has_more }))?;
     } else {
         for volume in &volumes {
+            if volume.is_moved() {
+                let outcome = match args.wait {
+                    true => "finished: its garbage was deleted from the bucket",
+                    false => "started as a move out of the bucket; see `hay job list`",
+                };
+                context.out.line(format_args!("volume {}: compaction {outcome}", volume.id))?;
+            }
             volume.replicas.iter().try_for_each(|replica| context.out.line(replica.line(volume.id, job)))?;
         }
         match ids.last() {
@@ -112,6 +130,7 @@ fn exit_code(volumes: &[VolumeTracker], not_started: usize) -> Exit {
     let replicas = || volumes.iter().flat_map(|volume| &volume.replicas);
     let succeeded = replicas().filter(|replica| replica.is_ok()).count();
     let failed = replicas().count() - succeeded + not_started;
+    let succeeded = succeeded + volumes.iter().filter(|volume| volume.is_moved()).count();
     match (replicas().any(|replica| replica.corrupt_records() > 0), succeeded, failed) {
         (true, _, _) => Exit::Failed,
         (false, _, 0) => Exit::Ok,
@@ -145,6 +164,11 @@ impl VolumeTracker {
             ReplicaTracker { status, failed_polls, total_bytes: 0, done_bytes: 0 }
         };
         Self { id, replicas: statuses.into_iter().map(tracker).collect() }
+    }
+
+    /// Whether the masters compact the volume by moving it out of the bucket, so that no server has a job.
+    fn is_moved(&self) -> bool {
+        self.replicas.is_empty()
     }
 
     async fn wait(

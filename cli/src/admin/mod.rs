@@ -10,6 +10,7 @@ mod balance;
 mod charging;
 mod chunking;
 mod cluster;
+mod compaction_moves;
 mod create;
 pub(crate) mod display;
 mod drain;

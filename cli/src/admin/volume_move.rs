@@ -106,7 +106,7 @@ impl MoveTracker {
     }
 }
 
-fn problem_of(job: &Job) -> Option<String> {
+pub(super) fn problem_of(job: &Job) -> Option<String> {
     let paused = || (job.state == JobState::Paused).then(|| "the move is paused".to_owned());
     job.problem.as_deref().map(escape_controls).or_else(paused)
 }

@@ -359,6 +359,9 @@ enough free space for the new file alongside the old one. A writable volume with
 --all covers every volume with garbage. Contents removed by `hay rm` become garbage after the filer's
 --gc-grace, one hour by default.
 
+A volume with garbage in the cold tier's bucket is moved to a faster tier, and demoted again later. --wait
+also waits until the old objects are deleted.
+
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]
     Compact(MaintenanceArgs),
     /// Move a volume to another tier, or one of its replicas to another server

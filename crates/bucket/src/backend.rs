@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload};
 
 use crate::directory::Directory;
 use crate::error::Cause;
@@ -32,12 +32,22 @@ impl Backend {
         }
     }
 
-    pub async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Cause> {
-        self.store().await?.put(path, payload).await.map_err(missing_as_unexpected)?;
+    /// Returns the version id that the store has given the object, if any.
+    pub async fn put(&self, path: &Path, payload: PutPayload) -> Result<Option<String>, Cause> {
+        let stored = self.store().await?.put(path, payload).await.map_err(missing_as_unexpected)?;
         if let Some(directory) = self.directory() {
             directory.mark_in_use();
         }
-        Ok(())
+        // S3 uses this id while versioning is suspended.
+        Ok(stored.version.filter(|version| version != "null"))
+    }
+
+    /// Whether a version of a deleted object is still stored. Google gives every object a version id, so the id
+    /// alone does not tell. S3 needs a separate permission to read a version, and issues ids only if it keeps them.
+    pub async fn keeps_version(&self, path: &Path, version: String) -> Result<bool, Cause> {
+        let options = GetOptions { version: Some(version), ..GetOptions::default() };
+        let read = self.store().await?.get_opts(path, options).await;
+        Ok(matches!(read.map_err(Cause::from), Ok(_) | Err(Cause::Denied(_))))
     }
 
     /// `range` must not be empty.
@@ -71,6 +81,13 @@ impl Backend {
         Ok(found)
     }
 
+    /// The names of the folders directly in `folder`.
+    pub async fn list_folders(&self, folder: &Path) -> Result<Vec<String>, Cause> {
+        let listed = self.store().await?.list_with_delimiter(Some(folder)).await;
+        let folders = listed.map_err(missing_as_unexpected)?.common_prefixes;
+        Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
     /// Succeeds if the object does not exist.
     pub async fn delete(&self, path: &Path) -> Result<(), Cause> {
         match self.store().await?.delete(path).await.map_err(Cause::from) {
@@ -83,7 +100,7 @@ impl Backend {
 /// A put or a list needs no existing object, so a server that reports a missing one is misconfigured.
 fn missing_as_unexpected(error: object_store::Error) -> Cause {
     match Cause::from(error) {
-        cause if cause.is_missing() => Cause::Unexpected,
+        cause if cause.object_fault().is_some() => Cause::Unexpected,
         cause => cause,
     }
 }

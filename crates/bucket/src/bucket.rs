@@ -1,10 +1,10 @@
 //! One cluster's objects in a bucket, and the limits on calls to it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +30,7 @@ use crate::limits::{
     DELETES_IN_FLIGHT_MAX, GET_TIMEOUT, GET_TIMEOUT_PER_MIB, GETS_IN_FLIGHT_MAX, LIST_TIMEOUT,
     OTHER_CALLS_IN_FLIGHT_MAX, PUT_TIMEOUT_PER_MIB, WRITE_TIMEOUT,
 };
+use crate::listing::{IndexName, Listing};
 
 /// A client for the objects of one cluster. Its calls need a tokio runtime with timers.
 pub struct Bucket {
@@ -42,6 +43,8 @@ pub struct Bucket {
     gets: Lane,
     other_calls: Lane,
     problem: Mutex<Option<BucketError>>,
+    /// As of the last successful probe.
+    is_versioned: AtomicBool,
     requests: AtomicU64,
 }
 
@@ -142,6 +145,7 @@ impl Bucket {
             gets: Lane::new(GETS_IN_FLIGHT_MAX),
             other_calls: Lane::new(OTHER_CALLS_IN_FLIGHT_MAX),
             problem: Mutex::new(None),
+            is_versioned: AtomicBool::new(false),
             requests: AtomicU64::new(0),
         })
     }
@@ -154,24 +158,24 @@ impl Bucket {
         }
     }
 
-    /// Stores the concatenated `parts`, replacing an object of that name. It is durable on return.
+    /// Stores the concatenated `parts`, replacing an object or index of that name. It is durable on return.
     pub async fn put(
         &self,
         volume: VolumeId,
-        name: ObjectName,
+        name: impl fmt::Display,
         parts: Vec<Bytes>,
     ) -> Result<(), BucketError> {
         let path = self.object(volume, name);
         let payload: PutPayload = parts.into_iter().filter(|part| !part.is_empty()).collect();
         let operation = Operation::Put { bytes: payload.content_length() as u64 };
-        self.call(operation, &path, self.backend.put(&path, payload).boxed()).await
+        self.call(operation, &path, self.backend.put(&path, payload).boxed()).await.map(drop)
     }
 
     /// Returns exactly `range`, with one request. An empty range needs no request.
     pub async fn get(
         &self,
         volume: VolumeId,
-        name: ObjectName,
+        name: impl fmt::Display,
         range: Range<u64>,
     ) -> Result<Bytes, BucketError> {
         if range.is_empty() {
@@ -182,40 +186,50 @@ impl Bucket {
         self.call(operation, &path, self.backend.get(&path, range).boxed()).await
     }
 
-    /// The volume's objects and their sizes. Names that [`Bucket::put`] would not write are ignored.
-    pub async fn list(&self, volume: VolumeId) -> Result<BTreeMap<ObjectName, u64>, BucketError> {
+    pub async fn list(&self, volume: VolumeId) -> Result<Listing, BucketError> {
         let folder = self.folder(volume);
-        let objects = self.call(Operation::List, &folder, self.backend.list(&folder).boxed()).await?;
-        Ok(objects.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, size))).collect())
+        self.call(Operation::List, &folder, self.backend.list(&folder).boxed()).await.map(Listing::new)
     }
 
-    /// Deletes the matching objects and returns their number. In a directory, it also deletes their
-    /// interrupted uploads, which are not counted, and the volume's subdirectory if that is then empty.
+    /// The volume ids that have a folder.
+    pub async fn volumes(&self) -> Result<BTreeSet<VolumeId>, BucketError> {
+        let names =
+            self.call(Operation::List, &self.root, self.backend.list_folders(&self.root).boxed()).await?;
+        Ok(names.iter().filter_map(|name| name.parse().ok().map(VolumeId)).collect())
+    }
+
+    /// Deletes the matching objects with their indexes, and returns the number of objects. In a directory, it
+    /// also deletes their interrupted uploads, and the volume's subdirectory if that is then empty.
     pub async fn delete_where(
         &self,
         volume: VolumeId,
         matches: &(dyn Fn(ObjectName) -> bool + Sync),
     ) -> Result<usize, BucketError> {
-        let names: Vec<ObjectName> =
-            self.list(volume).await?.into_keys().filter(|name| matches(*name)).collect();
-        let count = names.len();
-        stream::iter(names.into_iter().map(Ok))
-            .try_for_each_concurrent(DELETES_IN_FLIGHT_MAX, |name| self.delete(volume, name))
-            .await?;
+        let (folder, Listing { mut objects, mut indexes }) = (self.folder(volume), self.list(volume).await?);
+        objects.retain(|name, _| matches(*name));
+        indexes.retain(|name, _| matches(name.object));
+        self.delete(objects.keys().map(|name| self.object(volume, name)).collect()).await?;
         if let Some(directory) = self.backend.directory() {
-            let folder = self.folder(volume);
-            let cleanup = async {
-                directory.delete_uploads(&folder, &|name| name.parse().is_ok_and(matches)).await?;
-                directory.prune(&folder).await
+            let is_match = |name: &str| {
+                name.parse().is_ok_and(matches)
+                    || IndexName::parse(name).is_some_and(|name| matches(name.object))
             };
-            self.call(Operation::Delete, &folder, cleanup.boxed()).await?;
+            self.call(Operation::Delete, &folder, directory.delete_uploads(&folder, &is_match).boxed())
+                .await?;
         }
-        Ok(count)
+        // The indexes go last, because they tell a repeated call's caller whose the objects are.
+        self.delete(indexes.keys().map(|name| self.object(volume, name)).collect()).await?;
+        if let Some(directory) = self.backend.directory() {
+            self.call(Operation::Delete, &folder, directory.prune(&folder).boxed()).await?;
+        }
+        Ok(objects.len())
     }
 
-    async fn delete(&self, volume: VolumeId, name: ObjectName) -> Result<(), BucketError> {
-        let path = self.object(volume, name);
-        self.call(Operation::Delete, &path, self.backend.delete(&path).boxed()).await
+    async fn delete(&self, paths: Vec<Path>) -> Result<(), BucketError> {
+        let delete = |path: Path| async move {
+            self.call(Operation::Delete, &path, self.backend.delete(&path).boxed()).await
+        };
+        stream::iter(paths.into_iter().map(Ok)).try_for_each_concurrent(DELETES_IN_FLIGHT_MAX, delete).await
     }
 
     /// Writes, reads, lists and deletes a small object, regardless of the circuit breakers and concurrency
@@ -223,7 +237,7 @@ impl Bucket {
     pub async fn probe(&self, server: NodeId) -> Result<(), BucketError> {
         let (folder, name) = (self.root.clone().join("probe"), server.to_string());
         if let Err(cause) = self.round_trip(&folder, &name).await {
-            let cause = if cause.is_missing() { Cause::Inconsistent } else { cause };
+            let cause = if cause.object_fault().is_some() { Cause::Inconsistent } else { cause };
             let error = self.error_context.error(&cause, &folder);
             *self.problem.lock() = Some(error.clone());
             return Err(error);
@@ -238,26 +252,42 @@ impl Bucket {
         let path = folder.clone().join(name);
         let data = Bytes::from(format!("{name} {}\n", self.clock.wall_ms()));
         let bytes = data.len() as u64;
-        self.send(Operation::Put { bytes }, self.backend.put(&path, data.clone().into()).boxed()).await?;
+        let version =
+            self.send(Operation::Put { bytes }, self.backend.put(&path, data.clone().into()).boxed()).await?;
         let read = self.send(Operation::Get { bytes }, self.backend.get(&path, 0..bytes).boxed()).await?;
         let listing = self.send(Operation::List, self.backend.list(folder).boxed()).await?;
         let delete = async {
             self.backend.delete(&path).await?;
-            match self.backend.directory() {
-                Some(directory) => directory.delete_uploads(folder, &|object| object == name).await,
-                None => Ok(()),
+            if let Some(directory) = self.backend.directory() {
+                directory.delete_uploads(folder, &|object| object == name).await?;
+            }
+            match version {
+                Some(version) => self.backend.keeps_version(&path, version).await,
+                None => Ok(false),
             }
         };
-        self.send(Operation::Delete, delete.boxed()).await?;
+        let is_versioned = self.send(Operation::Delete, delete.boxed()).await?;
+        self.is_versioned.store(is_versioned, Ordering::Relaxed);
         if read != data || !listing.contains(&(name.to_owned(), bytes)) {
             return Err(Cause::Inconsistent);
         }
         Ok(())
     }
 
-    /// The last failure other than a missing object, until a probe succeeds.
+    /// The last failure that was not the fault of one object, until a probe succeeds.
     pub fn problem(&self) -> Option<String> {
         self.problem.lock().as_ref().map(ToString::to_string)
+    }
+
+    /// A setting of the bucket that an operator should know of, although all calls work.
+    pub fn warning(&self) -> Option<String> {
+        self.is_versioned.load(Ordering::Relaxed).then(|| {
+            format!(
+                "{} is versioned, so deletes and compactions free no space and deleted files stay in it; turn \
+                 versioning off, or have a lifecycle rule expire noncurrent versions",
+                self.error_context.label
+            )
+        })
     }
 
     /// Requests so far. Retries and further pages of a listing are not counted.
@@ -269,7 +299,7 @@ impl Bucket {
         self.root.clone().join(format!("{:08}", volume.0))
     }
 
-    fn object(&self, volume: VolumeId, name: ObjectName) -> Path {
+    fn object(&self, volume: VolumeId, name: impl fmt::Display) -> Path {
         self.folder(volume).join(name.to_string())
     }
 
@@ -291,7 +321,7 @@ impl Bucket {
         let result =
             self.send(operation, request).await.map_err(|cause| self.error_context.error(&cause, path));
         match &result {
-            Err(error) if !error.is_missing() => {
+            Err(error) if error.object_fault().is_none() => {
                 lane.breaker.lock().failed(error, self.clock.monotonic());
                 *self.problem.lock() = Some(error.clone());
             }

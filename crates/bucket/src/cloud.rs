@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use reqwest::Url;
@@ -42,7 +42,10 @@ pub(crate) fn credentials_hint(location: &CloudLocation) -> &'static str {
     match (location.credentials, location.provider) {
         (CredentialSource::Env, Provider::S3) => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
         (CredentialSource::Env, Provider::Gcs) => "the key file in GOOGLE_APPLICATION_CREDENTIALS",
-        (CredentialSource::Instance, _) => "the machine's role or service account",
+        (CredentialSource::Instance, Provider::S3) => "the machine's role or service account",
+        (CredentialSource::Instance, Provider::Gcs) => {
+            "the file in GOOGLE_APPLICATION_CREDENTIALS if that is set, or else the machine's service account"
+        }
     }
 }
 
@@ -63,6 +66,12 @@ pub(crate) fn open(
             (Err(_), CredentialSource::Env) => Err(BucketError::new(format!(
                 "the file in {KEY_FILE} is not a service account key; create a key in JSON format"
             ))),
+            (Err(_), CredentialSource::Instance) if variables(KEY_FILE).is_some() => {
+                Err(BucketError::new(format!(
+                    "the file in {KEY_FILE} is unreadable, or is neither a service account key nor a user's \
+                     credentials; correct it, or unset the variable to use the machine's service account"
+                )))
+            }
             (Err(_), CredentialSource::Instance) => Err(BucketError::new(
                 "gcloud's application_default_credentials.json is not valid; remove or replace it",
             )),
@@ -93,7 +102,8 @@ pub(crate) fn s3_builder(
         .with_bucket_name(&location.bucket)
         .with_region(region)
         .with_endpoint(endpoint.as_str())
-        // Hashing an object would block an async thread, and a move reads it back and verifies it anyway.
+        // A bucket with default retention refuses uploads without a checksum. The signature covers it.
+        .with_checksum_algorithm(Checksum::SHA256)
         .with_unsigned_payload(true)
         // Not every compatible server has bulk deletes.
         .with_disable_bulk_delete(true)
@@ -137,6 +147,9 @@ pub(crate) fn gcs_builder(
             ))
         })?;
         builder = builder.with_service_account_key(key);
+    } else if let Some(path) = variables(KEY_FILE) {
+        // Google's own libraries also prefer this file to the machine's identity.
+        builder = builder.with_application_credentials(path);
     }
     let endpoint = endpoint(location, "https://storage.googleapis.com")?;
     Ok(builder

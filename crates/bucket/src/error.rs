@@ -18,17 +18,27 @@ use crate::limits::DETAIL_CHARS_MAX;
 #[error("{message}")]
 pub struct BucketError {
     message: Arc<str>,
-    missing: bool,
+    fault: Option<ObjectFault>,
+}
+
+/// Why one object cannot be read from a bucket that works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObjectFault {
+    Absent,
+    /// The object ends before the requested range does.
+    Short,
+    /// The object is in a storage class that needs a restore request.
+    Archived,
 }
 
 impl BucketError {
     pub(crate) fn new(message: impl Into<Arc<str>>) -> Self {
-        Self { message: message.into(), missing: false }
+        Self { message: message.into(), fault: None }
     }
 
-    /// Whether the bucket works, but the object does not exist or is too short for the range.
-    pub fn is_missing(&self) -> bool {
-        self.missing
+    /// `None` if the failure concerns the bucket rather than one object.
+    pub fn object_fault(&self) -> Option<ObjectFault> {
+        self.fault
     }
 }
 
@@ -55,6 +65,8 @@ pub(crate) enum Cause {
     NoObject,
     #[error("has a truncated object")]
     ShortObject,
+    #[error("has an archived object (403 InvalidObjectState)")]
+    Archived,
     #[error("does not exist (404 NoSuchBucket)")]
     NoBucket,
     #[error("refused the credentials ({0})")]
@@ -88,8 +100,13 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    pub fn is_missing(&self) -> bool {
-        matches!(self, Self::NoObject | Self::ShortObject)
+    pub fn object_fault(&self) -> Option<ObjectFault> {
+        match self {
+            Self::NoObject => Some(ObjectFault::Absent),
+            Self::ShortObject => Some(ObjectFault::Short),
+            Self::Archived => Some(ObjectFault::Archived),
+            _ => None,
+        }
     }
 }
 
@@ -100,7 +117,10 @@ impl From<Refusal> for Cause {
             (404, Some("NoSuchKey")) => Self::NoObject,
             (404, Some("NoSuchBucket")) => Self::NoBucket,
             (416, _) => Self::ShortObject,
-            (403, Some("InvalidObjectState" | "RequestTimeTooSkewed")) => Self::Rejected(refusal),
+            (403, Some("InvalidObjectState")) => Self::Archived,
+            (403, Some("RequestTimeTooSkewed" | "RetentionPolicyNotMet" | "ObjectUnderActiveHold")) => {
+                Self::Rejected(refusal)
+            }
             (401 | 403, _) | (400, Some("ExpiredToken" | "InvalidToken")) => Self::Denied(refusal),
             (300..400, _) | (400, Some("AuthorizationHeaderMalformed")) => Self::WrongRegion(refusal),
             (429 | 503, _) => Self::Throttled(refusal),
@@ -158,27 +178,37 @@ impl ErrorContext {
     pub fn error(&self, cause: &Cause, object: &Path) -> BucketError {
         let (label, step) = (&self.label, self.next_step(cause));
         let message = match cause {
-            Cause::NoObject | Cause::ShortObject => format!("{label} {cause}: {object}; {step}"),
+            _ if cause.object_fault().is_some() => format!("{label} {cause}: {object}; {step}"),
             Cause::Denied(_) => format!(
                 "{label} {cause}; check {}, and the permission to get, put, list and delete",
                 self.credentials.unwrap_or("cold.credentials")
             ),
             _ => format!("{label} {cause}; {step}"),
         };
-        BucketError { message: message.into(), missing: cause.is_missing() }
+        BucketError { message: message.into(), fault: cause.object_fault() }
     }
 
     fn next_step(&self, cause: &Cause) -> &'static str {
         match cause {
             Cause::NoObject | Cause::ShortObject => "restore the object",
+            Cause::Archived => "move it to a storage class that needs no restore",
             Cause::NoBucket => "create it, or correct cold.url",
             Cause::WrongRegion(_) => "check cold.region and cold.endpoint",
             Cause::Throttled(_) | Cause::ServerError(_) => {
                 "retry later, and check the service's status and request limits"
             }
             Cause::Rejected(refusal) => match refusal.code.as_deref() {
-                Some("InvalidObjectState") => "move the objects to a storage class that needs no restore",
                 Some("RequestTimeTooSkewed") => "correct this machine's clock",
+                Some("RetentionPolicyNotMet" | "ObjectUnderActiveHold") => {
+                    "remove the bucket's retention policy and holds, which forbid deletes"
+                }
+                Some("BadDigest" | "XAmzContentChecksumMismatch") => {
+                    "the upload was corrupted in transit; check the network and any proxy"
+                }
+                // An object store has understood the request, so the address is right.
+                Some(code) if refusal.status == 400 && code != "InvalidBucketName" => {
+                    "check what the bucket's object lock, encryption and policy settings require of requests"
+                }
                 _ => "check cold.url and cold.endpoint",
             },
             Cause::Denied(_) | Cause::NoCredentials(_) => {

@@ -11,6 +11,7 @@ mod config;
 mod directory;
 mod error;
 mod limits;
+mod listing;
 mod transport;
 
 #[cfg(test)]
@@ -20,4 +21,5 @@ pub use hay_common::tiers::ObjectName;
 
 pub use crate::bucket::Bucket;
 pub use crate::config::{BucketConfig, CredentialSource};
-pub use crate::error::BucketError;
+pub use crate::error::{BucketError, ObjectFault};
+pub use crate::listing::{IndexName, Listing, Owner};

@@ -79,3 +79,8 @@ pub const MASTER_KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Disk space that each data directory and tier directory holds back for a start on a full disk.
 pub const BALLAST_BYTES: u64 = 32 << 20;
+
+/// How long a server that has restored the cold volumes waits for the masters to hear of them.
+pub(crate) const RESTORE_REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often it checks meanwhile.
+pub(crate) const RESTORE_REPORT_POLL: Duration = Duration::from_millis(50);

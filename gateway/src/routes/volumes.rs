@@ -11,6 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::model::{SizeClass, VolumeState};
+use hay_common::tiers::{COMPACTION_TARGET, Tier};
 use http::StatusCode;
 
 use super::admin::{find_volume, volume_id};
@@ -78,7 +79,9 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::VolumeMaintenance>(200)
             .summary(
                 "Starts compacting every replica of a volume in the background, which reclaims the space of \
-                 deleted needles. A writable volume with garbage is sealed first.",
+                 deleted needles. A writable volume with garbage is sealed first. A volume with garbage in the \
+                 bucket is moved to a faster tier instead; the reply then has no servers, and `listJobs` shows \
+                 the progress.",
             )
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
     ]
@@ -173,12 +176,30 @@ pub(super) async fn maintenance(
         check_can_start(&volume, job)?;
         let action = if job == VolumeJob::Compact { "compact" } else { "verify" };
         tracing::info!(by = %admin_id, volume = %id, action, "volume maintenance requested");
+        if job == VolumeJob::Compact && compact_by_move(app, &volume).await? {
+            return Ok(reply::json(
+                StatusCode::OK,
+                &api::VolumeMaintenance { volume: id, servers: Vec::new() },
+            ));
+        }
     }
     // A member that is still receiving its initial copy is not a replica yet, and verifies the data as it
     // arrives.
     let replicas = volume.members.iter().filter(|member| !member.filling);
     let servers = join_all(replicas.map(|member| query_replica(app, member, id, job, status_only))).await;
     Ok(reply::json(StatusCode::OK, &api::VolumeMaintenance { volume: id, servers }))
+}
+
+/// Has the masters move a volume with garbage out of the bucket. Returns false if the volume is not such a one.
+async fn compact_by_move(app: &Arc<App>, volume: &VolumeInfo) -> Result<bool, Failure> {
+    if volume.tier != Tier::Cold.name() || volume.garbage_bytes == 0 {
+        return Ok(false);
+    }
+    match app.deps.master.move_volume(volume.id, COMPACTION_TARGET, false).await {
+        // The volume is on ordinary disks of the cold tier.
+        Err(failure) if failure.code == ErrorCode::InvalidArgument => Ok(false),
+        started => started.map(|_| true),
+    }
 }
 
 fn check_can_start(volume: &VolumeInfo, job: VolumeJob) -> Result<(), Failure> {

@@ -125,7 +125,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             heat_settings: heat_settings.map(Into::into),
         }),
     };
-    v1::HeartbeatCommand { command: Some(command) }
+    v1::HeartbeatCommand { command: Some(command), ..Default::default() }
 }
 
 fn encode_peers(peers: Vec<Peer>) -> Vec<v1::VolumePeer> {

@@ -57,9 +57,10 @@ pub(super) fn command_stream(
     failed: mpsc::Receiver<Status>,
 ) -> impl futures::Stream<Item = Result<v1::HeartbeatCommand, Status>> + Send + use<> {
     let lease_key = Bytes::copy_from_slice(&core.key.public().0);
+    let group_id = core.group.status().group_id.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
     let parts = (commands, Some(failed), core.closing.subscribe());
     futures::stream::unfold(parts, move |(mut commands, failed, mut closing)| {
-        let lease_key = lease_key.clone();
+        let (lease_key, group_id) = (lease_key.clone(), group_id.clone().unwrap_or_default());
         async move {
             let mut failed = failed?;
             let next = tokio::select! {
@@ -70,7 +71,9 @@ pub(super) fn command_stream(
             };
             match next {
                 Ok(Some(server_command)) => {
-                    Some((Ok(encode_command(server_command, lease_key)), (commands, Some(failed), closing)))
+                    let command =
+                        v1::HeartbeatCommand { group_id, ..encode_command(server_command, lease_key) };
+                    Some((Ok(command), (commands, Some(failed), closing)))
                 }
                 // `process_reports` has ended, either with an error or because the server closed its side.
                 Ok(None) => {

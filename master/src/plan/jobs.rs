@@ -7,7 +7,7 @@
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
-use hay_common::tiers::{Job, JobState, MoveReason, Tier};
+use hay_common::tiers::{BUCKET_LABEL, COMPACTION_TARGET, Job, JobState, MoveReason, Tier};
 
 use super::cleanup::{purge_server, release_blocker};
 use super::moves::{
@@ -15,7 +15,7 @@ use super::moves::{
     next_step,
 };
 use super::slots::Slots;
-use super::tiers::tier_label;
+use super::tiers::{compaction_goal, tier_label};
 use super::view::View;
 use crate::state::{Goal, Move, Volume};
 
@@ -44,6 +44,9 @@ fn tier_of(view: &View<'_>, node: NodeId) -> Tier {
 /// running job's if that already does what was requested.
 pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRejection> {
     let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
+    if to == COMPACTION_TARGET && volume.class.tier == BUCKET_LABEL {
+        return compaction_goal(view, id, volume);
+    }
     let mut matching_servers =
         view.state.nodes.iter().filter(|(node, info)| node.to_string() == to || info.address == to);
     let (tier, target) = match (

@@ -58,5 +58,5 @@ pub use repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 pub use replica_count::{CountChange, SurplusPlan, plan_count, plan_surplus};
 pub use survey::{HealthTracker, Survey, survey};
 pub use tiers::{Scope, TierPlan, plan_tiers, pressured};
-pub use usage::{bucket_problems, tier_status};
+pub use usage::{bucket_problems, bucket_warning, tier_status};
 pub use view::{HealingPolicy, Policy, SIZE_CLASSES, View};

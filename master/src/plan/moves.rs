@@ -22,6 +22,7 @@ use super::growth::is_usable;
 use super::placement::{domains, shared_domains};
 use super::replicas::{has_sealed, reports, sources};
 use super::slots::Slots;
+use super::tiers::{has_archived_objects, has_no_bucket_garbage};
 use super::view::View;
 use crate::limits::COPY_START_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
@@ -183,6 +184,9 @@ pub(super) fn next_step(
     if awaits_bucket_check(view, id, volume) {
         return Next::Wait("the volume has not been compared with the bucket yet");
     }
+    if goal.reason == MoveReason::Garbage && has_no_bucket_garbage(view, id, volume) {
+        return Next::Finish;
+    }
     if volume.state != VolumeState::Sealed || view.is_empty(id, volume) {
         return Next::Wait("the volume is being sealed");
     }
@@ -278,7 +282,10 @@ pub(super) fn eligible_targets<'a>(view: &'a View<'_>, tier: &'a str) -> impl It
 
 fn can_receive(view: &View<'_>, node: NodeId, tier: &str) -> bool {
     let has_support = view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_none());
-    is_in_tier(view, node, tier) && has_support && is_usable(view, node)
+    is_in_tier(view, node, tier)
+        && has_support
+        && is_usable(view, node)
+        && !(tier == BUCKET_LABEL && has_archived_objects(view))
 }
 
 /// The best ways to replace one of the members in `leaving_members`. They differ only in the target's free

@@ -13,6 +13,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::GIB;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveReason, Tier, TieringPolicy};
 
+use super::jobs::MoveRejection;
 use super::moves::{
     available_bytes, awaits_bucket_check, best_transfers, bytes_in_tier, copy_blocker, data_bytes,
     eligible_targets, is_in_tier, misplaced_members,
@@ -83,6 +84,58 @@ pub(super) fn is_demoting(view: &View<'_>) -> bool {
     view.tiering().is_some()
         && view.live.moves.version_problem.is_none()
         && eligible_targets(view, BUCKET_LABEL).count() >= usize::from(view.state.configuration.replicas)
+}
+
+/// Whether a lifecycle rule has made objects unreadable. It would do the same to new ones, on every server.
+pub(super) fn has_archived_objects(view: &View<'_>) -> bool {
+    let has_archived = |node| view.live.tiering(node).is_some_and(|tiering| tiering.has_archived_objects);
+    view.live.nodes().any(|(node, _)| has_archived(node) && view.live.is_reporting(node, view.now))
+}
+
+/// Whether all replicas are in the bucket and have found only live data there.
+pub(super) fn has_no_bucket_garbage(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    reports(view, id, volume).all(|report| {
+        let bucket = report.tiering.bucket.as_ref();
+        bucket.is_some_and(|bucket| bucket.problem.is_none() && bucket.stored_bytes <= bucket.live_bytes)
+    })
+}
+
+/// The goal of a compaction that an operator has requested for a volume in the bucket. Objects are immutable, so
+/// the live data moves to a faster tier, from where it is demoted again.
+pub(super) fn compaction_goal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<Goal, MoveRejection> {
+    match view.state.moves.jobs.get(&id) {
+        Some(job) if job.goal.tier == BUCKET_LABEL => return Err(MoveRejection::Moving(job.job)),
+        Some(job) => return Ok(job.goal.clone()),
+        None => {}
+    }
+    let bucket_problem =
+        || reports(view, id, volume).find_map(|report| report.tiering.bucket.clone()?.problem);
+    if let Some(reason) = copy_blocker(view, id, volume).or_else(bucket_problem) {
+        return Err(MoveRejection::Blocked(reason));
+    }
+    let goal = |tier: Tier| Goal {
+        tier: tier.name().to_owned(),
+        source: None,
+        target: None,
+        reason: MoveReason::Garbage,
+    };
+    let fits = |goal: &Goal| {
+        best_transfers(view, (id, volume), goal, &misplaced_members(view, volume, goal)).is_ok()
+    };
+    // A server may be about to delete its old replica. The job then waits for that.
+    let is_freeing = |goal: &Goal| {
+        view.state
+            .moves
+            .releases
+            .keys()
+            .any(|(other, node)| *other == id && is_in_tier(view, *node, &goal.tier))
+    };
+    [Tier::Warm, Tier::Hot].map(goal).into_iter().find(|goal| fits(goal) || is_freeing(goal)).ok_or_else(|| {
+        MoveRejection::Blocked(format!(
+            "compacting it needs {} MiB in the warm or hot tier, on a healthy server; see `hay tier status`",
+            data_bytes(view, id, volume).div_ceil(1 << 20)
+        ))
+    })
 }
 
 /// Plans moves, up to `per_server` for the volumes of each primary, including those in progress.

@@ -27,6 +27,7 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     let reads = tiers.iter().map(|usage| usage.reads).sum::<u64>().max(1);
     tiers.iter_mut().for_each(|usage| usage.read_share = usage.reads as f64 / reads as f64);
     let mut problems = bucket_problems(view);
+    problems.extend(bucket_warning(view));
     problems.extend(view.live.moves.version_problem.clone());
     problems.extend(full_directories(view));
     problems.extend(missing_promotion_cache_warning(view));
@@ -76,7 +77,9 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
                 .volumes
                 .all()
                 .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.stored_bytes)));
-            objects.extend(stored.filter(|(id, _)| view.state.volumes.contains_key(id)));
+            let is_member =
+                |id: &VolumeId| view.state.volumes.get(id).is_some_and(|volume| volume.has_member(node));
+            objects.extend(stored.filter(|(id, _)| is_member(id)));
             continue;
         }
         usage.promoted_bytes += tiering.promoted_bytes;
@@ -90,7 +93,13 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
     Some(usage)
 }
 
-/// Failures of the bucket, and objects that are missing or altered.
+/// A setting of the bucket that an operator should know of. It does not make data unreadable.
+pub fn bucket_warning(view: &View<'_>) -> Option<String> {
+    let mut reporting = servers(view, Tier::Cold).filter(|node| view.live.is_reporting(*node, view.now));
+    reporting.find_map(|node| view.live.tiering(node)?.bucket_warning.clone())
+}
+
+/// Failures of the bucket, and objects that cannot be read.
 pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
     let (mut problems, mut volumes) = (Vec::new(), BTreeMap::new());
     for (node, live_node) in view
@@ -100,28 +109,32 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
     {
         // The objects of a stale file may have been purged, and a server that has only such files then takes the
         // bucket for the wrong one.
-        let is_member = |id| view.state.volumes.get(&id).is_some_and(|volume| volume.has_member(node));
         let has_only_stale = view.state.volume_count_on(node) == 0 && live_node.volumes.count() > 0;
         if let Some(problem) = live_node.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref())
             && !has_only_stale
         {
             problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
         }
+        // The objects of a former member are deleted on purpose, and an older server reports them as missing.
+        let is_replica = |id: VolumeId| {
+            let mut members = view.state.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
+            members.any(|member| member.node == node && member.role.serves_reads())
+        };
         volumes.extend(
             live_node
                 .volumes
                 .all()
-                .filter(|report| is_member(report.id))
-                .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.problem.as_ref()?))),
+                .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.problem.as_ref()?)))
+                .filter(|(id, _)| is_replica(*id)),
         );
     }
     let shown = volumes.iter().take(STATUS_VOLUMES_MAX);
     problems.extend(shown.map(|(id, problem)| {
-        format!("cold volume {id}: {problem}; restore the object, then run `hay volume verify {id}`")
+        format!("cold volume {id}: {problem}; `hay volume verify {id}` checks the whole volume")
     }));
     if volumes.len() > STATUS_VOLUMES_MAX {
         problems.push(format!(
-            "{} more cold volumes have missing or altered objects",
+            "{} more cold volumes have objects that cannot be read",
             volumes.len() - STATUS_VOLUMES_MAX
         ));
     }

@@ -64,6 +64,8 @@ impl From<ServerTiering> for v1::ServerTiering {
             moved_bytes: server.moved_bytes,
             bucket_requests: server.bucket_requests,
             bucket_problem: server.bucket_problem,
+            bucket_warning: server.bucket_warning,
+            has_archived_objects: server.has_archived_objects,
         }
     }
 }
@@ -84,6 +86,8 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
             moved_bytes: server.moved_bytes,
             bucket_requests: server.bucket_requests,
             bucket_problem: server.bucket_problem,
+            bucket_warning: server.bucket_warning,
+            has_archived_objects: server.has_archived_objects,
         })
     }
 }

@@ -106,6 +106,21 @@ impl GcsMock {
         self.state.store.lock().remove(name.as_ref());
     }
 
+    /// Answers reads of one object with 403 and this error code, or again normally.
+    pub fn refuse_reads(&self, name: impl AsRef<str>, code: Option<&'static str>) {
+        self.state.store.lock().refusals.insert(name.as_ref().to_owned(), code);
+    }
+
+    /// Refuses uploads without a checksum, as S3 does in a bucket with default retention.
+    pub fn require_checksums(&self) {
+        self.state.store.lock().requires_checksums = true;
+    }
+
+    /// Whether deleted objects stay readable by their version ids.
+    pub fn set_versioned(&self, is_versioned: bool) {
+        self.state.store.lock().is_versioned = is_versioned;
+    }
+
     /// The method, object and `Range` header of the latest requests, oldest first, including those that met a
     /// fault. A listing is a `GET` with an empty object name.
     pub fn requests(&self) -> Vec<(String, String, Option<String>)> {

@@ -22,6 +22,7 @@ pub(crate) struct Call {
     /// Empty for a listing.
     pub object: String,
     pub range: Option<String>,
+    has_checksum: bool,
     query: BTreeMap<String, String>,
 }
 
@@ -36,6 +37,10 @@ impl Call {
             bucket: decode(bucket),
             object: decode(object),
             range: head.headers.get(RANGE).and_then(|value| value.to_str().ok()).map(str::to_owned),
+            has_checksum: head
+                .headers
+                .keys()
+                .any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-")),
             query: pairs.map(|(name, value)| (decode(name), decode(&value.replace('+', " ")))).collect(),
         }
     }
@@ -46,15 +51,21 @@ struct Object {
     generation: u64,
 }
 
+#[derive(Default)]
 pub(crate) struct Store {
     bucket: String,
     objects: BTreeMap<String, Object>,
+    /// The deleted objects that versioning has kept, by generation.
+    noncurrent: BTreeMap<String, Object>,
     generation: u64,
+    pub refusals: BTreeMap<String, Option<&'static str>>,
+    pub requires_checksums: bool,
+    pub is_versioned: bool,
 }
 
 impl Store {
     pub fn new(bucket: &str) -> Self {
-        Self { bucket: bucket.to_owned(), objects: BTreeMap::new(), generation: 0 }
+        Self { bucket: bucket.to_owned(), ..Self::default() }
     }
 
     pub fn objects(&self) -> BTreeMap<String, Vec<u8>> {
@@ -68,7 +79,11 @@ impl Store {
 
     /// Returns whether the object existed.
     pub fn remove(&mut self, name: &str) -> bool {
-        self.objects.remove(name).is_some()
+        let Some(object) = self.objects.remove(name) else { return false };
+        if self.is_versioned {
+            self.noncurrent.insert(object.generation.to_string(), object);
+        }
+        true
     }
 
     pub fn answer(&mut self, call: &Call, body: Bytes) -> Reply {
@@ -79,9 +94,20 @@ impl Store {
             (&Method::GET, "") => self.list(call),
             (_, "") => error(501, "NotImplemented", "The mock does not manage buckets."),
             (&Method::GET | &Method::HEAD, _) => self.get(call),
+            (&Method::PUT, _) if self.requires_checksums && !call.has_checksum => error(
+                400,
+                "InvalidRequest",
+                "A checksum is required for uploads with Object Lock parameters.",
+            ),
             (&Method::PUT, name) => {
                 self.insert(name, body);
-                Response::builder().header(ETAG, format!("\"{}\"", self.generation)).body(Full::default())
+                let mut response = Response::builder()
+                    .header(ETAG, format!("\"{}\"", self.generation))
+                    .header("x-goog-generation", self.generation);
+                if self.is_versioned {
+                    response = response.header("x-amz-version-id", self.generation);
+                }
+                response.body(Full::default())
             }
             (&Method::DELETE, name) => match self.remove(name) {
                 true => Response::builder().status(204).body(Full::default()),
@@ -92,7 +118,14 @@ impl Store {
     }
 
     fn get(&self, call: &Call) -> Reply {
-        let Some(object) = self.objects.get(&call.object) else { return no_such_key() };
+        let object = match call.query.get("generation").or(call.query.get("versionId")) {
+            Some(version) => self.noncurrent.get(version),
+            None => self.objects.get(&call.object),
+        };
+        let Some(object) = object else { return no_such_key() };
+        if let Some(Some(code)) = self.refusals.get(&call.object) {
+            return error(403, code, "The object cannot be read.");
+        }
         let size = object.data.len();
         let response = Response::builder()
             .header(ETAG, format!("\"{}\"", object.generation))
@@ -117,6 +150,13 @@ impl Store {
         let mut objects = self.objects.range(start..).take_while(|(name, _)| name.starts_with(&prefix));
         let mut xml = String::from("<ListBucketResult>");
         for (name, object) in objects.by_ref().take(GcsMock::PAGE_OBJECTS) {
+            let folder =
+                call.query.get("delimiter").and_then(|end| name.strip_prefix(&prefix)?.split_once(end));
+            if let Some((folder, _)) = folder {
+                let folder = escape(&format!("{prefix}{folder}/"));
+                let _ = write!(xml, "<CommonPrefixes><Prefix>{folder}</Prefix></CommonPrefixes>");
+                continue;
+            }
             let _ = write!(
                 xml,
                 "<Contents><Key>{}</Key><Size>{}</Size><LastModified>1970-01-01T00:00:00.000Z</LastModified>\

@@ -1,11 +1,12 @@
 //! Tiered storage: moves between hot, warm and cold, promotion, and their failures.
 
-mod admin;
+pub mod admin;
 mod cluster;
 mod configuration;
 mod erasure;
 mod faults;
-mod files;
+pub mod files;
+mod findings;
 mod fixture;
 mod guide;
 #[cfg(feature = "interop")]
@@ -13,5 +14,6 @@ mod interop;
 mod jobs;
 mod kill;
 mod reads;
+mod recovery;
 mod soak;
-mod store;
+pub mod store;

@@ -6,10 +6,11 @@
 
 use std::ops::Range;
 
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_MESSAGE_BYTES_MAX;
 use hay_needle::{BLOCK_BYTES, STUB_CODEC, Stub};
+use hay_proto::rpc::Role;
 use hay_proto::v1;
 
 use super::failure;
@@ -17,7 +18,7 @@ use super::read::{ReadRequest, reply_too_large, with_permit};
 use crate::limits::TIER_READS_BYTES_MAX;
 use crate::server::VolumeServer;
 use crate::store::{Located, Name, Needle, ReadError, Span};
-use crate::tiers::{Cold, decode_stub};
+use crate::tiers::{Cold, ColdError, decode_stub};
 
 /// Where the bytes of a read are.
 enum Resolved {
@@ -40,6 +41,21 @@ impl VolumeServer {
         Ok(Resolved::Bucket(stub, range))
     }
 
+    /// Filers keep the record of losses and review it, so only they are told that data is gone. Only a member may
+    /// say so, because the objects of a former member are deleted on purpose.
+    fn cold_failure(&self, cold: &Cold, request: &ReadRequest, error: ColdError) -> Failure {
+        let volume = request.id.volume;
+        let is_loss = matches!(error, ColdError::Object(_, damage) if damage.is_loss());
+        if is_loss
+            && request.is_from_filer
+            && cold.is_member(volume)
+            && self.replication.may_report_corrupt(volume)
+        {
+            return Failure::new(ErrorCode::Corrupt, format!("cold volume {volume}: {error}"));
+        }
+        error.into()
+    }
+
     /// Reads one range. Its bytes count against the memory budget until they are dropped.
     pub(super) async fn read_cold(
         &self,
@@ -54,7 +70,8 @@ impl VolumeServer {
         let permit = cold.budget.clone().acquire_many_owned((range.len() + 2 * BLOCK_BYTES) as u32).await;
         let permit = permit.map_err(|_| failure::read(ReadError::Closing))?;
         let needle = cold.fetch(request.id.volume, &[(stub, range)]).await.pop();
-        let needle = needle.ok_or_else(|| failure::read(ReadError::Closing))??;
+        let needle = needle.ok_or_else(|| failure::read(ReadError::Closing))?;
+        let needle = needle.map_err(|error| self.cold_failure(cold, request, error))?;
         self.count_read(request, &needle);
         Ok(Needle { data: with_permit(needle.data, permit), ..needle })
     }
@@ -64,14 +81,14 @@ impl VolumeServer {
         &self,
         cold: &Cold,
         items: &[v1::ReadItem],
-        is_client: bool,
+        caller: Option<Role>,
     ) -> Vec<v1::ReadResult> {
         let failed =
             |failure: Failure| v1::ReadResult { failure: Some(failure.into()), ..Default::default() };
         let (mut results, mut remote, mut reply_bytes_left) = (Vec::new(), Vec::new(), RPC_MESSAGE_BYTES_MAX);
         for item in items {
             let read = async {
-                let request = ReadRequest::new(item, is_client)?;
+                let request = ReadRequest::new(item, caller)?;
                 let located = self.locate(&request).await?;
                 if request.locate {
                     return Ok(self.serving_tier(&request).await);
@@ -119,7 +136,7 @@ impl VolumeServer {
                         self.count_read(request, &needle);
                         request.result(needle)
                     }
-                    Err(error) => failed(error.into()),
+                    Err(error) => failed(self.cold_failure(cold, request, error)),
                 };
             }
         }

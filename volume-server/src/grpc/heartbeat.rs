@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use hay_bucket::Owner;
 use hay_common::disk::Space;
 use hay_common::error::Failure;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
@@ -69,14 +70,18 @@ pub(crate) enum Command {
     Unknown,
 }
 
-/// Opens a heartbeat stream to a master.
+/// Opens a heartbeat stream to a master. Each command comes with the id of the masters that sent it.
 pub(crate) async fn open(
     master: &DynMaster,
     reports: mpsc::Receiver<Report>,
-) -> Result<impl Stream<Item = Result<Command, Failure>> + Unpin + use<>, Failure> {
+) -> Result<impl Stream<Item = Result<(Owner, Command), Failure>> + Unpin + use<>, Failure> {
     let outgoing = in_process(ReceiverStream::new(reports).map(|report| Ok(to_wire(report))));
     let reply = master.heartbeat(Request::new(outgoing)).await.map_err(|status| to_failure(&status))?;
-    Ok(reply.into_inner().map(|message| message.map_err(|status| to_failure(&status)).and_then(command)))
+    Ok(reply.into_inner().map(|message| {
+        let message = message.map_err(|status| to_failure(&status))?;
+        let group_id = <[u8; 16]>::try_from(&message.group_id[..]);
+        Ok((group_id.map_or(Owner::UNKNOWN, |id| Owner(u128::from_be_bytes(id))), command(message)?))
+    }))
 }
 
 fn to_wire(report: Report) -> v1::HeartbeatReport {

@@ -47,16 +47,13 @@ impl Volume for VolumeServer {
         &self,
         request: Request<v1::ReadBatchRequest>,
     ) -> Result<Response<v1::ReadBatchReply>, Status> {
-        let is_client = is_from_gateway(&request);
-        let results = self.read_items(request.into_inner().items, is_client).await.map_err(to_status)?;
+        let caller = caller_role(&request);
+        let results = self.read_items(request.into_inner().items, caller).await.map_err(to_status)?;
         Ok(Response::new(v1::ReadBatchReply { results }))
     }
 
     async fn read(&self, request: Request<v1::ReadItem>) -> Result<Response<Self::ReadStream>, Status> {
-        self.read_stream(request.get_ref(), is_from_gateway(&request))
-            .await
-            .map(Response::new)
-            .map_err(to_status)
+        self.read_stream(request.get_ref(), caller_role(&request)).await.map(Response::new).map_err(to_status)
     }
 
     async fn replicate_batch(
@@ -128,10 +125,10 @@ impl Volume for VolumeServer {
     }
 }
 
-/// Whether a read is made for a client. Only those count as a volume's heat (its read rate, used for tiering).
-/// Reads for replica copies and checks do not.
-fn is_from_gateway<T>(request: &Request<T>) -> bool {
-    request.extensions().get::<Peer>().is_some_and(|peer| peer.role == Role::Gateway)
+/// Only the reads of gateways count as a volume's heat (its read rate, used for tiering). Reads for replica
+/// copies and checks do not.
+fn caller_role<T>(request: &Request<T>) -> Option<Role> {
+    request.extensions().get::<Peer>().map(|peer| peer.role)
 }
 
 fn append_results(results: Vec<Result<(), hay_common::error::Failure>>) -> Vec<v1::AppendResult> {

@@ -14,7 +14,7 @@ use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
 use hay_common::tiers::Tier;
 use hay_proto::convert::WireId;
-use hay_proto::rpc::{BoxStream, to_status};
+use hay_proto::rpc::{BoxStream, Role, to_status};
 use hay_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -40,6 +40,7 @@ pub(super) struct ReadRequest {
     checksum: bool,
     /// How much the read counts towards tiering decisions. `None` unless a client is reading.
     pub tiering_weight: Option<u32>,
+    pub is_from_filer: bool,
     /// For a cold-tier needle, return its stub (the pointer into the bucket) instead of its data.
     pub stub: bool,
     /// Return only the tier that would serve the read.
@@ -47,11 +48,12 @@ pub(super) struct ReadRequest {
 }
 
 impl ReadRequest {
-    pub fn new(item: &v1::ReadItem, is_client: bool) -> Result<Self, Failure> {
+    pub fn new(item: &v1::ReadItem, caller: Option<Role>) -> Result<Self, Failure> {
         let key = NeedleKey::from_wire("read_item.key", &item.key)?;
         Ok(Self {
             id: NeedleId { volume: VolumeId(item.volume), key, cookie: Cookie(item.cookie) },
-            tiering_weight: is_client.then(|| item.weight.unwrap_or(1)),
+            tiering_weight: (caller == Some(Role::Gateway)).then(|| item.weight.unwrap_or(1)),
+            is_from_filer: caller == Some(Role::Filer),
             stub: item.stub,
             locate: item.locate,
             span: match item.length {
@@ -92,14 +94,14 @@ impl VolumeServer {
     pub(super) async fn read_items(
         &self,
         items: Vec<v1::ReadItem>,
-        is_client: bool,
+        caller: Option<Role>,
     ) -> Result<Vec<v1::ReadResult>, Failure> {
         if items.len() > RPC_BATCH_ITEMS_MAX {
             let text = format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if let Some(cold) = &self.tiers.cold {
-            return Ok(Box::pin(self.read_cold_items(cold, &items, is_client)).await);
+            return Ok(Box::pin(self.read_cold_items(cold, &items, caller)).await);
         }
         // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
         let mut planned_bytes_left = 2 * RPC_MESSAGE_BYTES_MAX;
@@ -107,13 +109,13 @@ impl VolumeServer {
         let mut reply_bytes_left = RPC_MESSAGE_BYTES_MAX;
         // A gateway sends one item, which needs no queue of concurrent reads.
         if let [item] = items.as_slice() {
-            let planned = plan(self, item, is_client, &mut planned_bytes_left).await;
+            let planned = plan(self, item, caller, &mut planned_bytes_left).await;
             let _budget = self.reserve_batch(planned.as_ref().map_or(0, Planned::buffer_bytes)).await?;
             return Ok(vec![fit_into_reply(self.read_planned(planned).await, &mut reply_bytes_left)]);
         }
         let mut planned = Vec::with_capacity(items.len());
         for item in &items {
-            planned.push(plan(self, item, is_client, &mut planned_bytes_left).await);
+            planned.push(plan(self, item, caller, &mut planned_bytes_left).await);
         }
         let _budget = self.reserve_batch(planned.iter().flatten().map(Planned::buffer_bytes).sum()).await?;
         let mut results = Vec::with_capacity(planned.len());
@@ -219,9 +221,9 @@ impl VolumeServer {
     pub(super) async fn read_stream(
         &self,
         item: &v1::ReadItem,
-        is_client: bool,
+        caller: Option<Role>,
     ) -> Result<BoxStream<v1::ReadPart>, Failure> {
-        let request = ReadRequest::new(item, is_client)?;
+        let request = ReadRequest::new(item, caller)?;
         let (source, checksum) = (self.source(&request).await?, request.checksum);
         let range = 0..source.len();
         if range.is_empty() {
@@ -365,10 +367,10 @@ fn fit_into_reply(read: Result<v1::ReadResult, Failure>, reply_bytes_left: &mut 
 async fn plan(
     server: &VolumeServer,
     item: &v1::ReadItem,
-    is_client: bool,
+    caller: Option<Role>,
     reply_bytes_left: &mut usize,
 ) -> Result<Planned, Failure> {
-    let request = ReadRequest::new(item, is_client)?;
+    let request = ReadRequest::new(item, caller)?;
     let located = server.locate(&request).await?;
     *reply_bytes_left = reply_bytes_left
         .checked_sub(request.span.bytes_max(located.length_max()))

@@ -10,6 +10,7 @@ use super::task::TaskFailure;
 use crate::grpc::copy::{self, Page};
 use crate::limits::COMPACT_DAMAGED_MAX;
 use crate::store::{CompactError, CompactionStep, MissingNeedles, Name, Next, Store, StoreError};
+use crate::tiers::Depth;
 
 /// Returns a description of the result.
 pub(super) async fn run(task: &TaskContext<'_>) -> Result<String, TaskFailure> {
@@ -54,6 +55,7 @@ async fn compact(task: &TaskContext<'_>) -> Result<String, TaskFailure> {
                 }
                 // The next compaction may need the space that this one has freed.
                 task.blocking(Store::refresh_space).await?;
+                check_bucket(task).await?;
                 return Ok(format!("freed {freed_bytes} bytes"));
             }
             Next::Repair(missing) if !repair_attempted => {
@@ -68,6 +70,21 @@ async fn compact(task: &TaskContext<'_>) -> Result<String, TaskFailure> {
             }
         }
         task.throttle(started_at, moved_bytes, done_bytes, total_bytes).await;
+    }
+}
+
+/// On a cold-tier server, a compaction rewrites only the pointers to the data. The gateway has the masters move a
+/// volume that is known to have garbage in the bucket, so a request that arrives here must find none.
+async fn check_bucket(task: &TaskContext<'_>) -> Result<(), String> {
+    let (id, cold) = (task.volume, task.replication().tiers.cold.as_ref());
+    let Some(cold) = cold.filter(|cold| task.is_requested && cold.is_member(id)) else { return Ok(()) };
+    cold.audit(id, Depth::Listing).await.map_err(|error| error.to_string())?;
+    match cold.usage(id).map_or(0, |usage| usage.stored_bytes.saturating_sub(usage.live_bytes)) {
+        0 => Ok(()),
+        bytes => Err(format!(
+            "{bytes} bytes of deleted contents remain in the bucket; run the command again, or `hay volume move \
+             {id} --to hot`"
+        )),
     }
 }
 

@@ -52,8 +52,10 @@ async fn verify_objects(task: &TaskContext<'_>, cold: &Cold) -> Result<String, S
         task.report_damaged(progress.damaged);
         task.throttle(started_at, bytes, progress.bytes, total.max(progress.bytes)).await;
     }
-    Ok(match progress.problem {
-        Some(problem) => format!("{} needles cannot be read: {problem}", progress.damaged),
-        None => "all needles are intact in the bucket".to_owned(),
-    })
+    match progress.problem {
+        // The data is out of reach, so nothing is known about it.
+        Some(problem) if progress.damaged == 0 => Err(problem.to_string()),
+        Some(problem) => Ok(format!("{} needles cannot be read: {problem}", progress.damaged)),
+        None => Ok("all needles are intact in the bucket".to_owned()),
+    }
 }

@@ -30,6 +30,7 @@ use crate::grpc::failure;
 use crate::limits::FILL_BATCH_ITEMS;
 use crate::shutdown::stopping;
 use crate::store::{AppendError, FillStart, Name, NewNeedle, StoreError};
+use crate::tiers::Depth;
 
 /// Listing attempts for a source that has not yet learned the repair's epoch.
 const LIST_ATTEMPTS: u32 = 5;
@@ -176,7 +177,7 @@ impl Replication {
             self.tiers.cold.as_ref().filter(|_| start == FillStart::Filling && has_old_needles)
         {
             // The old stubs may date from an earlier period in the cold tier, whose objects have been deleted.
-            cold.audit(volume, false).await?;
+            cold.audit(volume, Depth::Listing).await?;
         }
         self.blocking(move |this| this.store.finish_fill(volume, epoch, incomplete)).await?;
         for (key, cookie, _) in progress.unreadable.keys() {

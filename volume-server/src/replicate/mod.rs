@@ -203,6 +203,9 @@ impl Replication {
             let entry = self.entry(*volume);
             let mut entry = entry.lock();
             entry.status.confirm(*epoch, *membership);
+            if let Some(cold) = &self.tiers.cold {
+                cold.set_member(*volume, entry.status.is_member_since(Epoch(0)));
+            }
             // An older confirmation may arrive late or twice.
             if !members.is_empty() && *epoch >= entry.members.0 {
                 entry.members = (*epoch, members.iter().map(|member| member.node).collect());

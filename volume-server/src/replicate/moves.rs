@@ -18,7 +18,7 @@ use super::{Member, Replication};
 use crate::grpc::copy;
 use crate::shutdown::stopping;
 use crate::store::rules::{Rule, is_disabled};
-use crate::tiers::Verification;
+use crate::tiers::{Cold, Verification};
 
 /// Interval at which a release checks whether the cancelled fill of its volume has stopped.
 const FILL_POLL: Duration = Duration::from_millis(50);
@@ -134,16 +134,20 @@ impl Replication {
         tracing::info!(%volume, %epoch, "release started");
         // A cancelled fill may still be uploading. It stops when it learns that this server has left.
         self.entry(volume).lock().status.leave(epoch);
+        self.tiers.cold.iter().for_each(|cold| cold.set_member(volume, false));
         while *self.running_fill.lock() == Some(volume) {
             tokio::time::sleep(FILL_POLL).await;
         }
         if let Some(members) = members.filter(|_| !is_disabled(Rule::MembersChecked)) {
             self.check_members(volume, members).await?;
         }
+        if let Some(cold) = &self.tiers.cold {
+            cold.claim_before_release(volume).await.map_err(|error| error.to_string())?;
+        }
         let released = self.blocking(move |this| this.store.release(volume, epoch)).await;
         if released.map_err(|error| error.to_string())? {
             self.entries.write().remove(&volume);
-            self.tiers.cold.iter().for_each(|cold| cold.forget(volume));
+            self.tiers.cold.iter().for_each(Cold::forget_removed);
             tracing::info!(%volume, "volume released");
         }
         Ok(())

@@ -431,14 +431,14 @@ impl Store {
         &self.shared.config
     }
 
-    /// Reads the `heat` file, which records how much each volume is read, if it exists. Blocks.
-    pub(crate) fn load_heat(&self) -> Result<Option<String>, StoreError> {
-        layout::text_file(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"))
+    /// Reads a checksummed text file beside the volumes, if it exists. Blocks.
+    pub(crate) fn load_text(&self, name: &str) -> Result<Option<String>, StoreError> {
+        layout::text_file(self.shared.disk.as_ref(), &self.shared.config.dir.join(name))
     }
 
-    /// Replaces the `heat` file. Blocks.
-    pub(crate) fn save_heat(&self, text: &str) -> Result<(), StoreError> {
-        layout::publish_text(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"), text)
+    /// Replaces such a file. Blocks.
+    pub(crate) fn save_text(&self, name: &str, text: &str) -> Result<(), StoreError> {
+        layout::publish_text(self.shared.disk.as_ref(), &self.shared.config.dir.join(name), text)
     }
 
     pub fn durability(&self) -> hay_common::model::Durability {

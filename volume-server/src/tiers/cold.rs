@@ -1,45 +1,45 @@
 //! Writes needles to the bucket and reads them back through their *stubs*, the local needles that point to
 //! the data.
 //!
-//! An *audit* compares a volume's stubs with the bucket's listing. A *run* is a group of neighbouring ranges
-//! that one request fetches.
+//! A *run* is a group of neighbouring ranges that one request fetches. A *finding* records data that could not be
+//! read.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use hay_bucket::{Bucket, BucketError};
+use hay_bucket::{Bucket, BucketError, IndexName, ObjectFault};
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, Incarnation, VolumeId};
 use hay_common::random::SharedRandom;
-use hay_common::tiers::{BucketUse, ObjectName};
-use hay_needle::{STUB_CODEC, Stub};
+use hay_common::tiers::ObjectName;
+use hay_needle::{IndexEntry, STUB_CODEC, Stub};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::findings::{Damage, Findings};
+use super::monitor::ColdState;
 use crate::limits::{
-    FETCH_BYTES_MAX, FETCH_GAP_BYTES_MAX, OBJECT_BYTES, OBJECT_NEEDLES_MAX, TIER_READS_BYTES_MAX,
+    BUCKET_REQUESTS_CONCURRENT_MAX, FETCH_BYTES_MAX, FETCH_GAP_BYTES_MAX, OBJECT_BYTES, OBJECT_NEEDLES_MAX,
+    TIER_READS_BYTES_MAX,
 };
 use crate::store::{Needle, NewNeedle, Store};
 
-/// Concurrent requests of one fetch.
-const CONCURRENT_REQUESTS_MAX: usize = 8;
+const FINDINGS_FILE: &str = "findings";
 
 /// Why data could not be written to the bucket or read from it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum ColdError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    #[error("object {0} is missing from the bucket, or too short")]
-    Missing(ObjectName),
-    #[error("object {0} has been altered in the bucket")]
-    Altered(ObjectName),
+    #[error("object {0} {1}")]
+    Object(ObjectName, Damage),
     #[error("the index of a cold volume is unusable: {0}")]
     Index(String),
+    #[error("the volume's file was replaced while it was read; try again")]
+    Rewritten,
 }
 
 /// Always maps to `unavailable`. With `not_found` or `corrupt`, gateways would record the data as lost,
@@ -48,6 +48,12 @@ impl From<ColdError> for Failure {
     fn from(error: ColdError) -> Self {
         Self::new(ErrorCode::Unavailable, error.to_string())
     }
+}
+
+/// The cheapest read that shows whether a stub's object can be read.
+pub(super) fn first_block(stub: Stub) -> (Stub, Range<usize>) {
+    let range = 0..stub.length.min(1) as usize;
+    (stub, range)
 }
 
 pub(crate) fn decode_stub(stored: &Needle) -> Result<Stub, ColdError> {
@@ -62,15 +68,6 @@ pub(crate) struct Packer {
     bytes: usize,
 }
 
-/// The result of a volume's last audit.
-pub(super) struct Audited {
-    /// The incarnation and needle count at that time, to notice changes.
-    pub version: Option<(Incarnation, u64)>,
-    /// `None` if the bucket could not be listed.
-    pub at: Option<Duration>,
-    pub usage: BucketUse,
-}
-
 /// The bucket of a server whose volumes hold stubs.
 pub(crate) struct Cold {
     pub(super) bucket: Arc<Bucket>,
@@ -79,14 +76,19 @@ pub(crate) struct Cold {
     random: SharedRandom,
     /// The volumes that had stubs at startup.
     pub(super) startup_volumes: Vec<VolumeId>,
-    pub(super) audited: Mutex<HashMap<VolumeId, Audited>>,
-    /// For each volume, the first missing or altered object that a read found. A full verification clears it.
-    pub(super) read_problems: Mutex<HashMap<VolumeId, String>>,
+    /// Lock this before `state`.
+    pub(super) findings: Mutex<Findings>,
+    pub(super) state: Mutex<ColdState>,
+    /// Held during an audit, so that none uploads an index of a volume that has been released.
+    pub(super) auditing: tokio::sync::Mutex<()>,
+    /// Held while the findings are written.
+    saving: tokio::sync::Mutex<()>,
     /// The memory budget of reads. It is separate so that a slow bucket delays nothing else.
     pub budget: Arc<Semaphore>,
 }
 
 impl Cold {
+    /// Loads the saved findings. Blocks.
     pub(super) fn new(
         bucket: Arc<Bucket>,
         store: Arc<Store>,
@@ -98,6 +100,13 @@ impl Cold {
         if !startup_volumes.is_empty() {
             bucket.expect_objects();
         }
+        let saved = store.load_text(FINDINGS_FILE).unwrap_or_else(|error| {
+            tracing::warn!(
+                error = error.full_message(),
+                "findings are unreadable; run `hay volume verify --all`"
+            );
+            None
+        });
         let budget = Arc::new(Semaphore::new(TIER_READS_BYTES_MAX));
         Self {
             bucket,
@@ -105,8 +114,10 @@ impl Cold {
             clock,
             random,
             startup_volumes,
-            audited: Mutex::default(),
-            read_problems: Mutex::default(),
+            findings: Mutex::new(saved.as_deref().and_then(Findings::decode).unwrap_or_default()),
+            state: Mutex::default(),
+            auditing: tokio::sync::Mutex::default(),
+            saving: tokio::sync::Mutex::default(),
             budget,
         }
     }
@@ -134,17 +145,21 @@ impl Cold {
             .state(volume)
             .map_or_else(|| Incarnation::from_random(self.random.u128()), |state| state.incarnation);
         let object = ObjectName { epoch, file, nonce: self.random.u64() };
+        let (mut entries, mut offset) = (Vec::with_capacity(needles.len()), 0);
+        for NewNeedle { key, cookie, codec, checksums, length, .. } in &needles {
+            let stub = Stub::new(*codec, checksums, object, offset);
+            offset += length;
+            let stored =
+                NewNeedle::new(epoch, *key, *cookie, STUB_CODEC.into(), vec![stub.encode().into()], None);
+            stubs.push(stored.map_err(|error| ColdError::Index(error.to_string()))?);
+            entries.push(IndexEntry { key: *key, cookie: *cookie, stub });
+        }
+        // The index comes first, so that no crash leaves an object without an owner.
+        self.put_index(volume, IndexName { object, owner: self.owner() }, entries).await?;
         self.bucket
             .put(volume, object, needles.iter().flat_map(|needle| needle.parts.clone()).collect())
             .await?;
         tracing::info!(%volume, %object, bytes, needles = needles.len(), "object uploaded");
-        let mut offset = 0;
-        for needle in needles {
-            let stub = Bytes::from(Stub::new(needle.codec, &needle.checksums, object, offset).encode());
-            offset += needle.length;
-            let stub = NewNeedle::new(epoch, needle.key, needle.cookie, STUB_CODEC.into(), vec![stub], None);
-            stubs.push(stub.map_err(|error| ColdError::Index(error.to_string()))?);
-        }
         Ok(stubs)
     }
 
@@ -155,46 +170,89 @@ impl Cold {
         ranges: &[(Stub, Range<usize>)],
     ) -> Vec<Result<Needle, ColdError>> {
         let fetches: Vec<_> = runs(ranges).map(|run| self.fetch_run(volume, run)).collect();
-        stream::iter(fetches).buffered(CONCURRENT_REQUESTS_MAX).concat().await
+        stream::iter(fetches).buffered(BUCKET_REQUESTS_CONCURRENT_MAX).concat().await
     }
 
+    /// Fetches one run, and updates the findings.
     pub(super) async fn fetch_run(
         &self,
         volume: VolumeId,
         run: &[(Stub, Range<usize>)],
     ) -> Vec<Result<Needle, ColdError>> {
-        let (Some((first, from)), Some((last, to))) = (run.first(), run.last()) else { return Vec::new() };
-        let (object, extent) = (first.object, first.extent(from).start..last.extent(to).end);
-        let fetched = match extent.is_empty() {
-            true => Ok(Bytes::new()),
-            false => self.bucket.get(volume, object, extent.clone()).await,
-        };
-        let fetched = fetched
-            .map_err(|error| if error.is_missing() { ColdError::Missing(object) } else { error.into() });
-        let extract = |(stub, range): &(Stub, Range<usize>)| {
-            let (fetched, own_extent) = (fetched.clone()?, stub.extent(range));
-            let blocks = fetched
-                .get((own_extent.start - extent.start) as usize..(own_extent.end - extent.start) as usize);
-            let blocks = fetched.slice_ref(blocks.ok_or(ColdError::Missing(object))?);
-            let within = stub.verify(range, &blocks).ok_or(ColdError::Altered(object))?;
-            Ok(Needle { codec: stub.codec, length: stub.length, data: blocks.slice(within) })
-        };
-        let needles: Vec<Result<Needle, ColdError>> = run.iter().map(extract).collect();
-        let bad = needles
-            .iter()
-            .find(|needle| matches!(needle, Err(ColdError::Missing(_) | ColdError::Altered(_))));
-        if let Some(Err(error)) = bad {
-            self.read_problems.lock().entry(volume).or_insert_with(|| {
-                tracing::error!(%volume, %error, "corrupt object in bucket");
-                error.to_string()
-            });
+        let mut needles = Vec::with_capacity(run.len());
+        match self.request(volume, run).await {
+            Ok(read) => needles = read,
+            // The needles before the end of a truncated object are intact.
+            Err(ColdError::Object(_, Damage::Altered)) if run.len() > 1 => {
+                for single in run.chunks(1) {
+                    needles
+                        .extend(self.request(volume, single).await.unwrap_or_else(|error| vec![Err(error)]));
+                }
+            }
+            Err(error) => needles = vec![Err(error); run.len()],
+        }
+        // An empty range needs no request, and so shows nothing.
+        for ((stub, range), needle) in run.iter().zip(&needles).filter(|(read, _)| !read.1.is_empty()) {
+            match needle {
+                Ok(_) => {
+                    self.findings.lock().record_success(volume, stub, range.len() == stub.length as usize)
+                }
+                Err(ColdError::Object(_, damage)) => self.record_damage(volume, stub, *damage).await,
+                Err(_) => self.state.lock().failed_read = Some((volume, stub.clone())),
+            }
         }
         needles
     }
 
-    /// Deletes the volume's objects of `epoch` and earlier.
-    pub async fn purge(&self, volume: VolumeId, epoch: Epoch) -> Result<usize, BucketError> {
-        self.bucket.delete_where(volume, &|object| object.epoch <= epoch).await
+    async fn request(
+        &self,
+        volume: VolumeId,
+        run: &[(Stub, Range<usize>)],
+    ) -> Result<Vec<Result<Needle, ColdError>>, ColdError> {
+        let (Some((first, from)), Some((last, to))) = (run.first(), run.last()) else {
+            return Ok(Vec::new());
+        };
+        let (object, extent) = (first.object, first.extent(from).start..last.extent(to).end);
+        let damaged = |damage| ColdError::Object(object, damage);
+        let fetched: Bytes = self.bucket.get(volume, object, extent.clone()).await.map_err(|error| {
+            match error.object_fault() {
+                Some(ObjectFault::Absent) => damaged(Damage::Missing),
+                Some(ObjectFault::Short) => damaged(Damage::Altered),
+                Some(ObjectFault::Archived) => damaged(Damage::Archived),
+                None => error.into(),
+            }
+        })?;
+        let extract = |stub: &Stub, range: &Range<usize>| {
+            let own_extent = stub.extent(range);
+            let blocks = fetched
+                .get((own_extent.start - extent.start) as usize..(own_extent.end - extent.start) as usize)?;
+            let data = fetched.slice_ref(blocks).slice(stub.verify(range, blocks)?);
+            Some(Needle { codec: stub.codec, length: stub.length, data })
+        };
+        Ok(run.iter().map(|(stub, range)| extract(stub, range).ok_or(damaged(Damage::Altered))).collect())
+    }
+
+    /// The first finding of a kind is saved before the read returns. The background job saves the others.
+    pub(super) async fn record_damage(&self, volume: VolumeId, stub: &Stub, damage: Damage) {
+        let is_first = self.findings.lock().record(volume, stub, damage);
+        if is_first {
+            tracing::error!(%volume, error = %ColdError::Object(stub.object, damage), "unreadable object in bucket");
+            self.save_findings().await;
+        }
+    }
+
+    /// Writes the findings if they have changed. After a failure, the next call tries again.
+    pub(super) async fn save_findings(&self) {
+        let _guard = self.saving.lock().await;
+        let text = {
+            let mut findings = self.findings.lock();
+            std::mem::take(&mut findings.has_changed).then(|| findings.encode())
+        };
+        let (Some(text), store) = (text, self.store.clone()) else { return };
+        if let Ok(Err(error)) = self.store.blocking(move || store.save_text(FINDINGS_FILE, &text)).await {
+            self.findings.lock().has_changed = true;
+            tracing::warn!(error = error.full_message(), "findings not saved");
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::store::{Store, VolumeInfo};
 
+const FILE: &str = "heat";
 const HEADER: &str = "haystore heat 1";
 
 struct Entry {
@@ -38,7 +39,7 @@ pub(super) struct VolumeHeat {
 impl VolumeHeat {
     /// Reads the file. Without a usable one, every volume counts as just written. Blocks.
     pub fn load(store: &Store) -> Self {
-        let text = store.load_heat().unwrap_or_else(|error| {
+        let text = store.load_text(FILE).unwrap_or_else(|error| {
             tracing::warn!(
                 error = error.full_message(),
                 "volume heat is unreadable; all volumes count as just written"
@@ -101,7 +102,7 @@ impl VolumeHeat {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{id} {score} {read_ms} {written_ms} {moved_ms}");
         }
-        if let Err(error) = store.save_heat(&text) {
+        if let Err(error) = store.save_text(FILE, &text) {
             self.has_changed.store(true, Ordering::Relaxed);
             tracing::warn!(error = error.full_message(), "volume heat not saved");
         }

@@ -26,12 +26,15 @@ pub(crate) fn run(
 ) -> impl Future<Output = ()> + Send + use<> {
     let promotion = tiers.owned_cache().map(|cache| PromotionJob::new(tiers.clone(), cache.clone()));
     let promotion = OptionFuture::from(promotion.map(|job| board.run(job, stopped.clone())));
-    let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone(), probed_at: None });
+    let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone() });
     let audit = OptionFuture::from(audit.map(|job| board.run(job, stopped.clone())));
     let save_heat = board.run(SaveHeatJob { tiers: tiers.clone() }, stopped);
     async move {
         tokio::join!(promotion, audit, save_heat);
         tiers.save_heat().await;
+        if let Some(cold) = &tiers.cold {
+            cold.save_findings().await;
+        }
         if let Some(cache) = tiers.owned_cache() {
             cache.close().await;
         }
@@ -98,8 +101,6 @@ impl Job for PromotionJob {
 /// Probes the bucket and audits the cold volumes that are due. Fails while the bucket is unavailable.
 struct BucketAuditJob {
     tiers: Arc<Tiers>,
-    /// When the bucket was last probed, on the monotonic clock.
-    probed_at: Option<Duration>,
 }
 
 impl Job for BucketAuditJob {
@@ -109,8 +110,9 @@ impl Job for BucketAuditJob {
     async fn run(&mut self, _: &Progress) -> Result<Next, String> {
         let Some(cold) = &self.tiers.cold else { return Ok(Next::Idle(Duration::MAX)) };
         let check_every = self.tiers.heat_settings().map(|settings| settings.check_every);
-        cold.audit_due(&mut self.probed_at, check_every).await;
-        cold.bucket.problem().map_or(Ok(Next::Idle(BUCKET_AUDIT_POLL)), Err)
+        let next =
+            if cold.run_due(check_every).await { Next::Continue } else { Next::Idle(BUCKET_AUDIT_POLL) };
+        cold.bucket.problem().map_or(Ok(next), Err)
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {

@@ -9,9 +9,13 @@
 mod audit;
 mod cold;
 mod eviction;
+mod findings;
 mod heat;
+mod index;
 pub(crate) mod jobs;
+mod monitor;
 mod promoted;
+mod restore;
 mod sketch;
 
 use std::sync::Arc;
@@ -28,7 +32,7 @@ use hay_needle::STUB_CODEC;
 use metrics::{Counter, counter};
 
 use crate::store::{Needle, Span, Store, VolumeInfo};
-pub(crate) use audit::Verification;
+pub(crate) use audit::{Depth, Verification};
 pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
 use heat::VolumeHeat;
 pub use promoted::Promoted;
@@ -44,6 +48,8 @@ pub struct TierRole {
     pub draining: bool,
     /// If set, this is a cold-tier server whose volumes hold stubs. Its tier label must be `BUCKET_LABEL`.
     pub bucket: Option<Arc<Bucket>>,
+    /// Before it reports to the masters, the server recreates its volumes from the indexes in the bucket.
+    pub restores_index: bool,
     /// The process's promoted copies. The hot server that is not draining maintains and closes them.
     pub promoted: Option<Arc<Promoted>>,
 }
@@ -211,6 +217,8 @@ impl Tiers {
             moved_bytes: self.moved_bytes.load(Ordering::Relaxed),
             bucket_requests: bucket.map_or(0, |bucket| bucket.requests()),
             bucket_problem: self.cold.as_ref().and_then(Cold::problem),
+            bucket_warning: bucket.and_then(|bucket| bucket.warning()),
+            has_archived_objects: self.cold.as_ref().is_some_and(Cold::has_archived_objects),
         }
     }
 

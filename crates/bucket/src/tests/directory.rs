@@ -61,8 +61,8 @@ async fn interrupted_uploads_are_hidden_and_deleted_with_their_objects() {
         fs::write(folder.join(leftover), "part").unwrap();
     }
     fs::write(folder.join("notes#1"), "foreign").unwrap();
-    assert_eq!(bucket.list(VOLUME).await.unwrap().into_iter().collect::<Vec<_>>(), [(name(1), 5)]);
-    assert!(bucket.get(VOLUME, name(2), 0..1).await.unwrap_err().is_missing());
+    assert_eq!(bucket.list(VOLUME).await.unwrap().objects.into_iter().collect::<Vec<_>>(), [(name(1), 5)]);
+    assert!(is_missing(&bucket.get(VOLUME, name(2), 0..1).await.unwrap_err()));
 
     assert_eq!(bucket.delete_where(VOLUME, &|name| name.epoch <= Epoch(2)).await.unwrap(), 1);
     assert_eq!(files_in(&folder), [format!("{}#1", name(3)), "notes#1".to_owned()]);

@@ -67,7 +67,7 @@ async fn foreign_objects_are_neither_listed_nor_deleted() {
     for foreign in ["README".to_owned(), format!("0{}", name(2)), format!("nested/{}", name(3))] {
         mock.set_object(key(foreign), "foreign");
     }
-    assert_eq!(bucket.list(VOLUME).await.unwrap().into_keys().collect::<Vec<_>>(), [name(1)]);
+    assert_eq!(bucket.list(VOLUME).await.unwrap().objects.into_keys().collect::<Vec<_>>(), [name(1)]);
     assert_eq!(bucket.delete_where(VOLUME, &|_| true).await.unwrap(), 1);
     assert_eq!(mock.objects().into_values().collect::<Vec<_>>(), [b"foreign"; 3]);
 }
@@ -76,7 +76,7 @@ async fn foreign_objects_are_neither_listed_nor_deleted() {
 async fn two_clusters_share_a_prefix() {
     let (mock, ours, clock) = start(URLS[0]);
     let theirs = connect_mock(&mock, URLS[0], ClusterId::from_random(99), clock);
-    assert!(read(&theirs).await.unwrap_err().is_missing());
+    assert!(is_missing(&read(&theirs).await.unwrap_err()));
     theirs.put(VOLUME, name(1), parts("else")).await.unwrap();
     assert_eq!(read(&theirs).await.unwrap(), "else");
     assert_eq!(theirs.delete_where(VOLUME, &|_| true).await.unwrap(), 1);
@@ -92,8 +92,55 @@ async fn truncated_or_removed_object_is_missing() {
     mock.remove_object(key(name(1)));
     let removed = read(&bucket).await.unwrap_err();
     assert_message(&removed, &["no such object", &key(name(1))], &[]);
-    assert!(truncated.is_missing() && removed.is_missing());
+    assert_eq!(
+        [truncated, removed].map(|e| e.object_fault()),
+        [ObjectFault::Short, ObjectFault::Absent].map(Some)
+    );
     assert_eq!(bucket.problem(), None);
+}
+
+#[tokio::test]
+async fn archived_object_is_not_a_failure_of_the_bucket() {
+    let (mock, bucket, _) = start(URLS[1]);
+    mock.refuse_reads(key(name(1)), Some("InvalidObjectState"));
+    for _ in 0..BREAKER_FAILURES {
+        let error = read(&bucket).await.unwrap_err();
+        assert_eq!(error.object_fault(), Some(ObjectFault::Archived));
+        assert_message(&error, &["archived", &key(name(1)), "storage class"], &[]);
+    }
+    mock.refuse_reads(key(name(1)), None);
+    assert_eq!((read(&bucket).await.unwrap(), bucket.problem()), ("data".into(), None));
+}
+
+#[tokio::test]
+async fn bucket_with_default_retention_accepts_uploads() {
+    let (mock, bucket, _) = start(URLS[1]);
+    mock.require_checksums();
+    bucket.put(VOLUME, name(2), parts("more")).await.unwrap();
+    bucket.probe(server()).await.unwrap();
+}
+
+#[tokio::test]
+async fn rejected_upload_does_not_blame_the_url() {
+    // Google's client sends no S3 checksum, so the mock answers it as S3 would.
+    let (mock, bucket, _) = start(URLS[0]);
+    mock.require_checksums();
+    let error = bucket.put(VOLUME, name(2), parts("more")).await.unwrap_err();
+    assert_message(&error, &["400 InvalidRequest", "object lock"], &["cold.url"]);
+}
+
+#[tokio::test]
+async fn probe_notices_versioning() {
+    for url in URLS {
+        let (mock, bucket, _) = start(url);
+        for is_versioned in [false, true, false] {
+            mock.set_versioned(is_versioned);
+            bucket.probe(server()).await.unwrap();
+            let warning = bucket.warning();
+            assert_eq!(warning.is_some(), is_versioned, "{url}");
+            assert!(warning.is_none_or(|text| text.contains(url) && text.contains("free no space")));
+        }
+    }
 }
 
 #[tokio::test]
@@ -134,7 +181,7 @@ async fn transient_failures_are_retried_and_then_reported() {
         let error = bucket.put(VOLUME, name(2), parts("more")).await.unwrap_err();
         assert_message(&error, &[url, cause], &[]);
         assert_eq!(mock.requests().len(), 1 + RETRIES_MAX);
-        assert!(!read(&bucket).await.unwrap_err().is_missing());
+        assert!(!is_missing(&read(&bucket).await.unwrap_err()));
 
         mock.set_fault(None);
         assert_eq!(read(&bucket).await.unwrap(), "data");

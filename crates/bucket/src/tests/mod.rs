@@ -15,7 +15,7 @@ use hay_common::clock::ManualClock;
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
 use tokio::net::TcpSocket;
 
-use crate::{Bucket, BucketConfig, BucketError, CredentialSource, ObjectName};
+use crate::{Bucket, BucketConfig, BucketError, CredentialSource, IndexName, ObjectFault, ObjectName, Owner};
 
 const VOLUME: VolumeId = VolumeId(7);
 const ACCESS_KEY: &str = "AKIDOFTHETEST";
@@ -77,6 +77,10 @@ fn closed_port() -> (String, TcpSocket) {
     (format!("http://{}", socket.local_addr().unwrap()), socket)
 }
 
+fn is_missing(error: &BucketError) -> bool {
+    matches!(error.object_fault(), Some(ObjectFault::Absent | ObjectFault::Short))
+}
+
 /// The errors of all five calls. None of them may look like a missing object.
 async fn errors_of_all_calls(bucket: &Bucket) -> Vec<BucketError> {
     let errors = vec![
@@ -86,7 +90,7 @@ async fn errors_of_all_calls(bucket: &Bucket) -> Vec<BucketError> {
         bucket.delete_where(VOLUME, &|_| true).await.unwrap_err(),
         bucket.probe(server()).await.unwrap_err(),
     ];
-    assert!(!errors.iter().any(BucketError::is_missing), "{errors:?}");
+    assert!(!errors.iter().any(is_missing), "{errors:?}");
     assert_eq!(bucket.problem(), errors.last().map(ToString::to_string));
     errors
 }

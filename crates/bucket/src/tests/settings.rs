@@ -133,4 +133,16 @@ fn each_credential_source_uses_only_its_own_variables() {
 
     let gcs = gcs_builder(&settings("gs://a", CredentialSource::Instance), &variables).unwrap();
     assert_eq!(gcs.get_config_value(&GoogleConfigKey::ServiceAccountKey), None);
+    assert_eq!(gcs.get_config_value(&GoogleConfigKey::ApplicationCredentials).as_deref(), Some("absent"));
+}
+
+#[test]
+fn instance_credentials_do_not_fall_back_from_an_unusable_google_file() {
+    let variable = "GOOGLE_APPLICATION_CREDENTIALS";
+    let config = BucketConfig { credentials: CredentialSource::Instance, ..config("gs://a", ENDPOINT) };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!(r#"{{"type":"external_account","audience":"{SECRET_KEY}"}}"#)).unwrap();
+    for path in [file.path().to_str().unwrap(), SECRET_KEY] {
+        assert_message(&connect(&config, &[(variable, path)]).unwrap_err(), &[variable, "unset"], &[]);
+    }
 }

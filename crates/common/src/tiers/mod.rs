@@ -21,6 +21,9 @@ pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, Tier
 /// an ordinary disk in the cold tier.
 pub const BUCKET_LABEL: &str = "cold-bucket";
 
+/// The destination of a move that compacts a volume in the bucket. The masters choose a faster tier.
+pub const COMPACTION_TARGET: &str = "compacted";
+
 /// A storage tier. Faster tiers sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

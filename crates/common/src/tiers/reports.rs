@@ -28,6 +28,10 @@ pub struct ServerTiering {
     pub moved_bytes: u64,
     pub bucket_requests: u64,
     pub bucket_problem: Option<String>,
+    /// A setting of the bucket that an operator should know of, although the bucket works.
+    pub bucket_warning: Option<String>,
+    /// Some objects cannot be read until they are restored, so more data must not be sent to the bucket.
+    pub has_archived_objects: bool,
 }
 
 /// A server's report about one replica.
@@ -41,11 +45,11 @@ pub struct VolumeTiering {
 /// A volume's data in the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketUse {
-    /// Bytes that belong to needles that are not deleted.
+    /// Bytes that belong to needles that are not deleted. After a delete, an upper bound until the next audit.
     pub live_bytes: u64,
     /// Total size of the volume's objects.
     pub stored_bytes: u64,
-    /// Names an object that is missing or altered.
+    /// Names the objects that cannot be read, the cause and the next step.
     pub problem: Option<String>,
 }
 

@@ -28,6 +28,7 @@ pub struct Tiers {
     /// The cache of promoted copies, which is in the first directory.
     pub(super) cache: Option<CacheSize>,
     pub(super) bucket: Option<BucketConfig>,
+    pub(super) restores_index: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +79,14 @@ impl TierFlags {
             let (root, capacity_bytes) = (resolve_path(dir)?, self.warm_max_size);
             directories.push(TierDirectory { tier: Tier::Warm, root, capacity_bytes });
         }
-        let tiers = Tiers { data_dir, configured: *self != Self::default(), directories, cache, bucket };
+        let tiers = Tiers {
+            data_dir,
+            configured: *self != Self::default(),
+            directories,
+            cache,
+            bucket,
+            restores_index: self.restore_cold_index,
+        };
         tiers.check_overlaps()?;
         Ok(tiers)
     }
@@ -87,7 +95,10 @@ impl TierFlags {
         let Some(url) = self.cold_url.clone() else {
             let has_address = self.cold_endpoint.is_some() || self.cold_region.is_some();
             ensure!(
-                !(has_address || self.cold_credentials.is_some() || self.cold_shared),
+                !(has_address
+                    || self.cold_credentials.is_some()
+                    || self.cold_shared
+                    || self.restore_cold_index),
                 "storage.tiers.cold has settings but no bucket; set storage.tiers.cold.url (--cold-url)"
             );
             return Ok(None);

@@ -58,6 +58,10 @@ pub struct TierFlags {
     /// a cluster
     #[arg(long, env = "HAY_COLD_SHARED", help_heading = TIERS)]
     pub cold_shared: bool,
+    /// After the loss of DIR/cold: recreate the cold volumes from the bucket at this start. Then run `hay cluster
+    /// adopt-volumes`
+    #[arg(long, help_heading = TIERS)]
+    pub restore_cold_index: bool,
 }
 
 /// Thresholds for moving contents between tiers. None has a clap default, because giving any of them enables

@@ -24,6 +24,8 @@ pub struct Layout {
     /// Whether the volume servers announce tier settings and draining, which makes the masters move volumes.
     pub(super) is_automatic: bool,
     pub(super) bucket: Option<Arc<Bucket>>,
+    /// Whether the cold volumes are recreated from the bucket.
+    pub(super) restores_index: bool,
 }
 
 impl Layout {
@@ -78,7 +80,7 @@ impl Layout {
             plan.record.store(disk, data_dir)?;
         }
         directory.mark_tiered(disk)?;
-        Ok(Self { plan, is_automatic: tiers.configured, bucket })
+        Ok(Self { plan, is_automatic: tiers.configured, bucket, restores_index: tiers.restores_index })
     }
 
     /// The directories of a stopped server, for reading. No configuration is needed and no move is started.
@@ -95,7 +97,7 @@ impl Layout {
         plan::check_present(&data_dir, &record, &survey)?;
         record.bucket.take_if(|_| survey.get(&data_dir.join(super::COLD)) != Contents::Volumes);
         let plan = Plan { directories: plan::as_recorded(&data_dir, &record, &survey), ..Plan::default() };
-        Ok(Self { plan, is_automatic: false, bucket: connect(&record, shared)? })
+        Ok(Self { plan, is_automatic: false, bucket: connect(&record, shared)?, restores_index: false })
     }
 
     fn untiered(disk: &dyn Disk, directory: &DataDirectory, tier: Tier) -> anyhow::Result<Self> {
@@ -105,6 +107,7 @@ impl Layout {
             plan: Plan { directories: vec![directory_plan], ..Plan::default() },
             is_automatic: false,
             bucket: None,
+            restores_index: false,
         })
     }
 

@@ -20,7 +20,8 @@ use super::{SharedConfig, blocking};
 use crate::directory::free_space_reserve;
 use crate::limited_disk::LimitedDisk;
 use crate::limits::{
-    NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_DIVISOR, ZERO_AHEAD_DIVISOR,
+    NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_DIVISOR, RESTORE_REPORT_POLL,
+    RESTORE_REPORT_TIMEOUT, ZERO_AHEAD_DIVISOR,
 };
 
 /// How one volume server is reached, and how it reaches the others.
@@ -67,8 +68,9 @@ impl VolumeServers {
         shared: &SharedConfig,
         all_connections: Vec<ServerConnections>,
     ) -> anyhow::Result<()> {
-        let Layout { plan, is_automatic, bucket } = layout;
+        let Layout { plan, is_automatic, bucket, restores_index } = layout;
         let (process_id, mut cache, mut promoted) = (shared.random.u128().max(1), plan.cache, None);
+        let mut prepared = Vec::new();
         for (directory, connections) in plan.directories.into_iter().zip(all_connections) {
             let limited = limited_disk(&directory, shared).await?;
             // The cache belongs to the first directory.
@@ -77,6 +79,13 @@ impl VolumeServers {
                 promoted =
                     Some(blocking(move || open_cache(&path, size, volumes.as_deref(), &shared)).await?);
             }
+            prepared.push((directory, connections, limited));
+        }
+        // New masters must hear of the restored volumes before they have a server to create volumes on, or they
+        // would reuse their ids.
+        let restoring = prepared.iter().position(|entry| restores_index && entry.0.purpose == Purpose::Stubs);
+        prepared.rotate_left(restoring.unwrap_or(0));
+        for (directory, connections, limited) in prepared {
             let config = VolumeServerConfig {
                 store: store_config(&directory, shared)?,
                 address: connections.address.clone(),
@@ -97,6 +106,7 @@ impl VolumeServers {
                 configured: is_automatic,
                 draining: is_automatic && directory.purpose == Purpose::Draining,
                 bucket: bucket.clone().filter(|_| directory.purpose == Purpose::Stubs),
+                restores_index,
                 promoted: promoted.clone(),
             };
             let (dir, draining) = (directory.path.display(), role.draining);
@@ -105,8 +115,12 @@ impl VolumeServers {
             if is_automatic {
                 tracing::info!(tier = %directory.tier, %dir, address = connections.address, draining, "tier opened");
             }
-            self.0.push(RunningServer { server, address: connections.address, directory });
+            self.0.push(RunningServer { server: server.clone(), address: connections.address, directory });
+            if restores_index && self.0.len() == 1 {
+                wait_until_reported(&server).await?;
+            }
         }
+        self.0.rotate_right(restoring.unwrap_or(0));
         if let Some(promoted) = promoted {
             promoted.set_origins(self.0.iter().map(|running| running.server.store()));
         }
@@ -155,6 +169,20 @@ impl VolumeServers {
             running.server.shutdown().await;
         }
     }
+}
+
+async fn wait_until_reported(server: &VolumeServer) -> anyhow::Result<()> {
+    let reported = async {
+        while server.ready_to_read().is_err() {
+            tokio::time::sleep(RESTORE_REPORT_POLL).await;
+        }
+    };
+    tokio::time::timeout(RESTORE_REPORT_TIMEOUT, reported).await.map_err(|_| {
+        let cause = server.ready_to_read().err().unwrap_or_default();
+        anyhow::anyhow!(
+            "the cold volumes are restored, but {cause}; start the masters, then repeat this command"
+        )
+    })
 }
 
 async fn limited_disk(

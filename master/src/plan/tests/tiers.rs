@@ -144,3 +144,16 @@ fn writes_go_to_the_hot_tier_and_spill_to_the_warm_one() {
     world.report(COLD);
     assert!(!select_with_fallback(&world.view(), &[], 0).demoting);
 }
+
+#[test]
+fn problem_of_a_former_member_is_not_reported() {
+    let mut world = World::tiered(1, 1);
+    let volume = world.write();
+    world.request(volume, "cold");
+    world.run_moves();
+    let usage = BucketUse { problem: Some("object 1 is missing".to_owned()), ..BucketUse::default() };
+    world.change_report(COLD, volume, |report| report.tiering.bucket = Some(usage));
+    assert_eq!(crate::plan::bucket_problems(&world.view()).len(), 1);
+    world.state.volumes.get_mut(&volume).unwrap().members.clear();
+    assert_eq!(crate::plan::bucket_problems(&world.view()), [""; 0]);
+}

@@ -47,7 +47,7 @@ impl Master for FakeService {
             // Sending fails if there are no watchers.
             let _ = versions.send(sequence);
             let acknowledge = Acknowledge { sequence, ..Acknowledge::default() };
-            Ok(HeartbeatCommand { command: Some(Command::Acknowledge(acknowledge)) })
+            Ok(HeartbeatCommand { command: Some(Command::Acknowledge(acknowledge)), ..Default::default() })
         });
         Ok(Response::new(commands.boxed()))
     }

@@ -40,7 +40,7 @@ pub async fn start(
 }
 
 /// The servers with a live and complete replica.
-fn healthy_members(volume: &Value) -> BTreeSet<String> {
+pub fn healthy_members(volume: &Value) -> BTreeSet<String> {
     // A replica is `filling` while it is being copied, and `completing` while it fetches missing needles.
     let is_healthy = |member: &&Value| {
         member["alive"] == true

@@ -1,13 +1,14 @@
-//! A store with cold volumes, written by the first release with tiers, opens intact.
+//! A store with cold volumes, written by an earlier release, opens intact and can be restored from its bucket.
 
 use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
 use super::files::File;
+use super::recovery::{RESTORE, assert_recovered, replace_server};
 use super::store::{MANUAL_TIERING, Store, TierDirs};
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures/tiers-1.tar.gz");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures");
 
 /// Files whose needles have one checksum block, several blocks, and compressed data.
 fn contents() -> [(&'static str, Vec<u8>); 3] {
@@ -31,9 +32,8 @@ fn tar(tier_dirs: &TierDirs, args: &[&str]) {
     );
 }
 
-/// Reads the files from the bucket, moves them to the hot tier, and checks that their objects are then
-/// deleted.
-async fn check(archive: &str) {
+/// Starts the store, and reads its files from the bucket.
+async fn open(archive: &str) -> (Store, Vec<File>) {
     let tier_dirs = TierDirs::new();
     tar(&tier_dirs, &["-xzf", archive]);
     let store = start(tier_dirs);
@@ -44,14 +44,38 @@ async fn check(archive: &str) {
     }
     admin.assert_tier(&files, "cold");
     admin.assert_intact(&files, "in the bucket").await;
-    admin.move_files(&files, "hot");
-    admin.assert_intact(&files, "after moving to the hot tier").await;
-    assert_eq!(store.tier_dirs.archive_bytes(), 0);
+    (store, files)
+}
+
+/// Moves the files to the hot tier, and checks that their objects are then deleted.
+async fn check(archive: &str) {
+    let (store, files) = open(archive).await;
+    store.admin().move_files(&files, "hot");
+    store.admin().assert_intact(&files, "after moving to the hot tier").await;
+    assert_eq!(store.tier_dirs.archive_files(), [].into());
 }
 
 #[tokio::test]
 async fn tiers_fixture_opens_intact() {
-    check(FIXTURE).await;
+    check(&format!("{FIXTURES}/tiers-1.tar.gz")).await;
+}
+
+/// The first fixture has no indexes, so the upgraded server must upload them.
+#[tokio::test]
+async fn tiers_fixtures_are_restored_from_their_buckets() {
+    for name in ["tiers-1", "tiers-2"] {
+        let (store, files) = open(&format!("{FIXTURES}/{name}.tar.gz")).await;
+        store.admin().until("every object has an index", || {
+            let names = store.tier_dirs.archive_files();
+            let indexes =
+                names.iter().filter(|name| name.extension().is_some_and(|end| end == "index")).count();
+            if names.len() == 2 * indexes { Ok(()) } else { Err(format!("{names:?}")) }
+        });
+        store.admin().run(&["filer", "backup", "--to", &store.tier_dirs.path_text("backup")]);
+        let store = replace_server(store, &[RESTORE]);
+        store.admin().run(&["cluster", "adopt-volumes", "--yes"]);
+        assert_recovered(&store.admin(), &files, &format!("after restoring {name}")).await;
+    }
 }
 
 /// With `HAY_FIXTURE=FILE`, also saves the store as a new fixture.

@@ -2,9 +2,9 @@
 
 use hay_bucket_mock::{Fault, GcsMock};
 
-use super::admin::{Admin, list};
+use super::admin::{Admin, TIMEOUT, list};
 use super::files::{File, SMALL_BYTES};
-use super::store::{Store, object_bytes};
+use super::store::{Store, TierDirs, gcs, is_probe, object_bytes};
 use crate::harness::seed;
 
 #[track_caller]
@@ -122,4 +122,42 @@ async fn tiers_reclaim_bucket_space_of_deleted_files() {
         0 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),
     });
+}
+
+#[tokio::test]
+async fn tiers_explicit_compaction_removes_deleted_files_from_the_bucket() {
+    let mock = GcsMock::start("archive");
+    let tier_dirs = TierDirs::new();
+    // No periodic audit tells the masters of the garbage.
+    let config =
+        tier_dirs.configure(&gcs("archive", &mock.endpoint()), Some("check_every: 1h, default_weight: 0"));
+    let credentials = tier_dirs.gcs_credentials(&mock);
+    let store = Store::start(tier_dirs, &[&config, "--gc-grace=0s"], credentials);
+    let admin = store.admin();
+    admin.wait_healthy(1);
+    let (volume, files) =
+        admin.fullest_volume(&File::many(&admin.api(), seed(), "files", 24, SMALL_BYTES).await);
+    admin.move_files(&files, "cold");
+    delete(&admin, &files[..1]).await;
+    admin.until("the needle is deleted", || {
+        let volume = admin.volume(volume);
+        if volume["needles"] == files.len() - 1 { Ok(()) } else { Err(volume.to_string()) }
+    });
+
+    mock.set_fault(Some(Fault::Status(403)));
+    admin.try_run(TIMEOUT, &["volume", "verify", &volume.to_string(), "--wait"]);
+    store.wait_bucket_problem("archive", 0);
+    let refused = admin.try_run(TIMEOUT, &["volume", "compact", "--all", "--wait"]);
+    assert!(
+        refused.code != Some(0) && refused.stderr.contains("bucket"),
+        "{}{}",
+        refused.text(),
+        refused.stderr
+    );
+    mock.set_fault(None);
+    admin.wait_healthy(1);
+
+    admin.run(&["volume", "compact", "--all", "--wait"]);
+    assert_eq!(Vec::from_iter(mock.objects().into_keys().filter(|name| !is_probe(name))), [""; 0]);
+    admin.assert_intact(&files[1..], "after the compaction").await;
 }

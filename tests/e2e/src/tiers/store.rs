@@ -1,5 +1,6 @@
 //! A `hay server` with three tiers, whose directories and configuration are in one temporary directory.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use hay_bucket_mock::GcsMock;
@@ -48,10 +49,16 @@ impl TierDirs {
         format!("url: \"file://{}\"", self.path_text("archive"))
     }
 
-    /// The size of all files in `archive`, including interrupted uploads.
+    /// The size of the objects in `archive`, including interrupted uploads.
     pub fn archive_bytes(&self) -> u64 {
         let files = regular_files(&self.path("archive"));
-        files.iter().filter(|file| !is_probe(&file.relative)).map(|file| file.bytes).sum()
+        files.iter().filter(|file| is_object(&file.relative)).map(|file| file.bytes).sum()
+    }
+
+    /// The names of the objects and indexes in `archive`.
+    pub fn archive_files(&self) -> BTreeSet<PathBuf> {
+        let names = regular_files(&self.path("archive")).into_iter().map(|file| file.relative);
+        names.filter(|name| !is_probe(name)).collect()
     }
 
     /// Writes a key file for the mock, and returns the variable that names it.
@@ -66,6 +73,11 @@ pub fn is_probe(name: impl AsRef<Path>) -> bool {
     name.as_ref().iter().any(|part| part == "probe")
 }
 
+/// Whether a name is that of an object with a volume's data, rather than of an index or a probe.
+fn is_object(name: impl AsRef<Path>) -> bool {
+    !is_probe(&name) && !name.as_ref().to_string_lossy().contains(".index")
+}
+
 /// The settings of a cold tier on Google Cloud Storage.
 pub fn gcs(bucket: &str, endpoint: &str) -> String {
     format!("url: \"gs://{bucket}/hay\", endpoint: {endpoint:?}")
@@ -73,7 +85,7 @@ pub fn gcs(bucket: &str, endpoint: &str) -> String {
 
 /// The objects of volumes in the mock.
 pub fn objects(mock: &GcsMock) -> Vec<(String, Vec<u8>)> {
-    mock.objects().into_iter().filter(|(name, _)| !is_probe(name)).collect()
+    mock.objects().into_iter().filter(|(name, _)| is_object(name)).collect()
 }
 
 pub fn object_bytes(mock: &GcsMock) -> u64 {

@@ -25,7 +25,9 @@ impl Session {
         let acknowledgement =
             Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
         // The acknowledgement only shows that the master is alive. A full channel shows that too.
-        let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(acknowledgement) }));
+        let _ = self
+            .commands
+            .try_send(Ok(v1::HeartbeatCommand { command: Some(acknowledgement), ..Default::default() }));
         report
     }
 
@@ -40,12 +42,15 @@ impl Session {
     }
 
     pub async fn send(&self, command: Command) {
-        self.commands.send(Ok(v1::HeartbeatCommand { command: Some(command) })).await.unwrap();
+        self.commands
+            .send(Ok(v1::HeartbeatCommand { command: Some(command), ..Default::default() }))
+            .await
+            .unwrap();
     }
 
     /// Sends `command: None`, which is how a command from a newer version decodes.
     pub async fn send_unknown_command(&self) {
-        self.commands.send(Ok(v1::HeartbeatCommand { command: None })).await.unwrap();
+        self.commands.send(Ok(v1::HeartbeatCommand { command: None, ..Default::default() })).await.unwrap();
     }
 
     pub async fn refuse(&self, code: ErrorCode) {

@@ -232,6 +232,36 @@ impl Cluster {
         self.check().await.map(|()| release)
     }
 
+    /// The error with which server `n` answers a caller's read of a needle.
+    async fn read_error(&self, n: usize, role: Role, needle: u128) -> Option<ErrorCode> {
+        let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
+        let server = direct_volume(self.server_core(n), guard, Peer { role, node: NodeId::from_random(77) });
+        let key = NeedleKey(needle).to_wire();
+        let item = v1::ReadItem { volume: VOLUME.0, key, cookie: COOKIE.0, ..Default::default() };
+        let streamed = server.read(tonic::Request::new(item.clone())).await.err();
+        let reply = server.read_batch(tonic::Request::new(v1::ReadBatchRequest { items: vec![item] })).await;
+        let failure =
+            reply.unwrap().into_inner().results.remove(0).failure.map(|failure| Failure::from(failure).code);
+        assert_eq!(streamed.map(|status| hay_proto::rpc::to_failure(&status).code), failure);
+        failure
+    }
+
+    /// The problem that server `n` reports, once its background job has had time to run.
+    async fn problem(&self, n: usize) -> Option<String> {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        self.server_core(n).replication.infos().pop()?.tiering.bucket?.problem
+    }
+
+    /// Replaces the only object and its index with what `change` makes of the object.
+    async fn rewrite_object(&self, change: impl FnOnce(Bytes) -> Option<Bytes>) {
+        let (name, size) = self.bucket.list(VOLUME).await.unwrap().objects.pop_first().unwrap();
+        let bytes = self.bucket.get(VOLUME, name, 0..size).await.unwrap();
+        self.bucket.delete_where(VOLUME, &|_| true).await.unwrap();
+        if let Some(bytes) = change(bytes) {
+            self.bucket.put(VOLUME, name, vec![bytes]).await.unwrap();
+        }
+    }
+
     fn files(&self, n: usize) -> Vec<String> {
         let image = self.disks[n].image();
         let names = image.paths().map(|path| path.to_str().unwrap().to_owned());
@@ -239,7 +269,7 @@ impl Cluster {
     }
 
     async fn bucket_bytes(&self) -> u64 {
-        self.bucket.list(VOLUME).await.unwrap().values().sum()
+        self.bucket.list(VOLUME).await.unwrap().objects.values().sum()
     }
 
     async fn end(self) {
@@ -276,6 +306,8 @@ async fn crash_at_every_change(source: usize, target: usize) {
             };
             assert!(cluster.files(target).iter().all(is_local), "{when}: {:?}", cluster.files(target));
             assert_eq!(cluster.bucket_bytes().await, if target >= COLD { live_bytes } else { 0 }, "{when}");
+            let listing = cluster.bucket.list(VOLUME).await.unwrap();
+            assert!(listing.indexes.keys().map(|name| &name.object).eq(listing.objects.keys()), "{when}");
             cluster.end().await;
             if !has_crashed {
                 assert!(change > 10, "{when}: too few crash points");
@@ -347,7 +379,7 @@ async fn copy_that_the_disk_corrupted_does_not_replace_its_source() {
 #[tokio::test(start_paused = true)]
 async fn copy_that_the_bucket_corrupted_does_not_replace_its_source() {
     let corrupt = async |cluster: &Cluster| {
-        let (name, size) = cluster.bucket.list(VOLUME).await.unwrap().pop_first().unwrap();
+        let (name, size) = cluster.bucket.list(VOLUME).await.unwrap().objects.pop_first().unwrap();
         cluster.bucket.put(VOLUME, name, vec![vec![7; size as usize].into()]).await.unwrap();
     };
     depends_on(Rule::CopyVerified, async || move_with_damaged_copy(COLD, corrupt).await).await;
@@ -395,4 +427,52 @@ async fn stale_purge_command_keeps_newer_objects() {
     let purge = CleanupCommand { cleanup: Cleanup { kind: CleanupKind::Purge, ..stale }, members: None };
     assert!(cluster.clean_up(OTHER_COLD, &purge).await);
     assert_eq!(cluster.check().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_member_reports_lost_data_and_only_a_filer_gets_corrupt() {
+    let mut cluster = Cluster::new(&[HOT], 0).await;
+    cluster.transfer(HOT, COLD).await.unwrap();
+    cluster.rewrite_object(|bytes| Some(bytes.slice(..10_000))).await;
+    assert_eq!(cluster.read_error(COLD, Role::Filer, 1).await, None, "it ends before the cut");
+    assert_eq!(cluster.read_error(COLD, Role::Filer, 2).await, Some(ErrorCode::Corrupt));
+    assert_eq!(cluster.read_error(COLD, Role::Gateway, 2).await, Some(ErrorCode::Unavailable));
+    let truncated = cluster.problem(COLD).await.unwrap();
+    cluster.disks[COLD].crash(CrashKind::PowerLost);
+    cluster.restart_and_confirm().await;
+    assert_eq!(cluster.problem(COLD).await.unwrap(), truncated);
+
+    cluster.rewrite_object(|_| None).await;
+    assert_eq!(cluster.read_error(COLD, Role::Filer, 1).await, Some(ErrorCode::Corrupt));
+    assert_ne!(cluster.problem(COLD).await.unwrap(), truncated);
+
+    let (epoch, members) = (Epoch(cluster.epoch.0 + 1), cluster.peers(&[WARM]));
+    let membership = Membership::NonMember;
+    let confirmation =
+        Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, membership, members };
+    cluster.server_core(COLD).replication.confirm(&confirmation).unwrap();
+    assert_eq!(cluster.read_error(COLD, Role::Filer, 1).await, Some(ErrorCode::Unavailable));
+    assert_eq!(cluster.problem(COLD).await, None);
+}
+
+/// An older release wrote no indexes, so only stubs can show that an object is this store's.
+#[tokio::test(start_paused = true)]
+async fn purge_from_before_the_upgrade_deletes_objects_only_if_their_stubs_were_seen() {
+    for is_released_before_upgrade in [false, true] {
+        let mut cluster = Cluster::new(&[HOT], 0).await;
+        cluster.transfer(HOT, COLD).await.unwrap();
+        cluster.begin(HOT).await;
+        assert!(cluster.copy(COLD).await);
+        let release = cluster.commit(COLD).await;
+        if is_released_before_upgrade {
+            assert!(cluster.clean_up(COLD, &release).await);
+        }
+        cluster.rewrite_object(Some).await;
+        cluster.disks[COLD].crash(CrashKind::Killed);
+        cluster.restart_and_confirm().await;
+        let cleanup = Cleanup { kind: CleanupKind::Purge, ..release.cleanup };
+        assert!(cluster.clean_up(COLD, &release).await);
+        assert!(cluster.clean_up(OTHER_COLD, &CleanupCommand { cleanup, members: None }).await);
+        assert_eq!(cluster.bucket_bytes().await > 0, is_released_before_upgrade);
+    }
 }

@@ -131,7 +131,9 @@ fn leftover(
     let volume = stem.parse().ok().map(VolumeId).filter(|_| stem.len() >= 8);
     let note = |message: &str| Ok(Some(Finding::note(name, message)));
     match (volume, extension) {
-        (None, "") if ["lock", "node", "inventory", "heat", "lost+found"].contains(&stem) => Ok(None),
+        (None, "") if ["lock", "node", "inventory", "heat", "findings", "lost+found"].contains(&stem) => {
+            Ok(None)
+        }
         (None, _) if index_db::is_index(&text) => Ok(None),
         (_, extension) if extension == "new" || extension.ends_with(".new") => note(
             "temporary file of an interrupted update; the original is intact, and the next update replaces this file",
