@@ -6,7 +6,7 @@
 //! health of all volumes. A *write lease* lets a gateway append to a few volumes for a limited time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
@@ -76,6 +76,8 @@ pub struct MasterCore {
     /// Lets streams keep a reference after the call that opened them returns.
     pub(crate) this: Weak<MasterCore>,
     pub(crate) group: Group,
+    /// Stands in for the group id, if this master has no peers.
+    pub(crate) standalone_id: OnceLock<u128>,
     pub(crate) shared: SharedState,
     pub(crate) live: Mutex<LiveState>,
     /// The term in which `live` was collected. Lock this before any other lock.
@@ -110,6 +112,7 @@ impl MasterCore {
         let core = Arc::new_cyclic(|this| Self {
             this: this.clone(),
             group,
+            standalone_id: OnceLock::new(),
             shared,
             live: Mutex::new(LiveState::default()),
             live_term: Mutex::new(None),

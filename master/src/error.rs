@@ -22,6 +22,8 @@ pub enum StartError {
     /// The initial configuration could not be recorded.
     #[error("cannot record the cluster configuration")]
     Configure(#[from] ChangeError),
+    #[error("cannot read random bytes from the system")]
+    Random(#[source] std::io::Error),
 }
 
 impl StartError {
@@ -29,7 +31,7 @@ impl StartError {
     pub fn damage(&self) -> Option<String> {
         match self {
             Self::Group(error) => error.damage(),
-            Self::Configure(_) => None,
+            Self::Configure(_) | Self::Random(_) => None,
         }
     }
 }

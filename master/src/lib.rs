@@ -36,6 +36,7 @@ pub mod plan;
 mod planner;
 mod replica_count;
 mod servers;
+mod standalone_id;
 mod start;
 pub mod state;
 mod status;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use hay_common::random::SystemRandom;
 use hay_consensus::{Group, GroupConfig, GroupDeps};
 
 use crate::config::{MasterConfig, MasterDeps, MasterNetwork};
@@ -12,6 +13,7 @@ use crate::limits::RECOVERY_COPY_RESERVE_BYTES;
 use crate::machine::Machine;
 use crate::moves::STATE_VERSION;
 use crate::planner::Planner;
+use crate::standalone_id::load_or_create;
 
 /// Starts masters.
 pub struct Master;
@@ -38,8 +40,10 @@ impl Master {
                 GroupConfig::standalone("master", &config.dir, deps.key.cluster()),
             )
         };
+        let (disk, random) = (deps.disk.clone(), SystemRandom::shared().map_err(StartError::Random)?);
         let group = Group::start(group_config, Box::new(machine), deps.disk.clone()).await?;
         let core = MasterCore::new(&config, deps, shared, group);
+        core.standalone_id.get_or_init(|| load_or_create(disk.as_ref(), &config.dir, random.as_ref()));
         if let Err(error) = core.configure().await {
             core.shutdown().await;
             return Err(error.into());

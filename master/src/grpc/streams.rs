@@ -57,7 +57,8 @@ pub(super) fn command_stream(
     failed: mpsc::Receiver<Status>,
 ) -> impl futures::Stream<Item = Result<v1::HeartbeatCommand, Status>> + Send + use<> {
     let lease_key = Bytes::copy_from_slice(&core.key.public().0);
-    let group_id = core.group.status().group_id.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
+    let group_id = core.group.status().group_id.map(|id| id.0).or(core.standalone_id.get().copied());
+    let group_id = group_id.map(|id| Bytes::copy_from_slice(&id.to_be_bytes()));
     let parts = (commands, Some(failed), core.closing.subscribe());
     futures::stream::unfold(parts, move |(mut commands, failed, mut closing)| {
         let (lease_key, group_id) = (lease_key.clone(), group_id.clone().unwrap_or_default());

@@ -140,6 +140,8 @@ async fn tiers_cluster_is_restored_from_the_bucket_and_a_backup() {
     let (mut cluster, admin) =
         super::cluster::start(&server_dirs, &cold, &[], &[("master", "--promote-reads=0")]).await;
     let files = store_cold_files(&admin, &shared.path_text("backup")).await;
+    let unowned = format!("{:032}.index", 0);
+    assert!(!shared.archive_files().iter().any(|name| name.to_string_lossy().ends_with(&unowned)));
 
     cluster.kill_all();
     let (masters, servers) = (cluster.names("master"), cluster.names("volume-server"));
