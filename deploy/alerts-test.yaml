@@ -251,6 +251,7 @@ tests:
       - {series: 'hay_master_volumes_unreadable', values: 0x59 1x400}
       - {series: 'hay_master_volumes_under_replicated', values: 0x59 1x400}
       - {series: 'hay_master_volumes_divergent', values: 0x59 1x400}
+      - {series: 'hay_master_storage_full', values: 0x59 1x400}
       - {series: 'hay_filer_storage_full', values: 0x59 1x400}
       - {series: 'hay_http_requests_total{namespace="a", status="5xx"}', values: 0x59 1+1x400}
       - {series: 'hay_volume_failed_total', values: 0x59 1x400}
@@ -273,6 +274,7 @@ tests:
           - {labels: '{alertname="HaystoreVolumesUnreadable"}', value: 1}
           - {labels: '{alertname="HaystoreVolumesLackCopies"}', value: 1}
           - {labels: '{alertname="HaystoreCopiesDiffer"}', value: 1}
+          - {labels: '{alertname="HaystoreVolumeServersAreFull"}', value: 1}
           - {labels: '{alertname="HaystoreFilerIsFull"}', value: 1}
           - {labels: '{alertname="HaystoreRequestsFail", namespace="a"}', value: 1}
           - {labels: '{alertname="HaystoreDiskFails"}', value: 1}

@@ -182,6 +182,8 @@ pub const POSTGRES_WRITES_MAX: usize = 7;
 pub const POSTGRES_COMMANDS_MAX: usize = 16;
 /// Commands that one tenant may have queued on a filer. Exclusive commands have the same limit.
 pub const POSTGRES_TENANT_QUEUED_MAX: usize = hay_common::limits::PROPOSALS_QUEUED_MAX / 16;
+/// How long the status reports a full database after it has refused a transaction.
+pub const POSTGRES_FULL_REPORT_PERIOD: Duration = Duration::from_secs(30);
 /// Conflicts after which a transaction is no longer retried.
 pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
 /// Files that one transaction of a shared-content index job updates.

@@ -48,7 +48,12 @@ fn plan_request(view: &View<'_>, name: &str, cancel: bool) -> Result<Vec<NodeId>
         check_reported(view)?;
     }
     if !cancel && !nodes.is_empty() {
-        let refusal = |shortfall| MaintenanceError::CannotDrain(view.state.peer(named).address, shortfall);
+        let is_dead =
+            |node: &NodeId| view.state.volume_count_on(*node) > 0 && !view.live.alive(*node, view.now);
+        let refusal = |shortfall| match nodes.iter().any(is_dead) {
+            true => MaintenanceError::CannotDrainDead(view.state.peer(named).address, shortfall),
+            false => MaintenanceError::CannotDrain(view.state.peer(named).address, shortfall),
+        };
         check_drain(view, &nodes).map_err(refusal)?;
     }
     Ok(nodes)

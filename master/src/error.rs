@@ -219,7 +219,7 @@ pub enum MapError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// Only the leader can answer this query.
-    #[error("this master is not the leader; only the leader tracks under-replicated volumes")]
+    #[error("this master is not the leader; only the leader tracks the health of volumes")]
     NotLeader,
     /// This master's map is still empty.
     #[error("this master's volume map is still empty")]

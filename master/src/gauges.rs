@@ -7,7 +7,7 @@ use metrics::gauge;
 
 use crate::core::MasterCore;
 use crate::live::RepairSummary;
-use crate::plan::{Survey, View, tier_status};
+use crate::plan::{Survey, View, storage_full, tier_status};
 
 /// The space of one tier.
 struct Space {
@@ -22,6 +22,7 @@ struct Totals {
     /// Dead servers that are members of a volume. The others can be forgotten without a repair.
     servers_down: usize,
     moves: u32,
+    is_full: bool,
     space: Vec<Space>,
 }
 
@@ -32,6 +33,7 @@ impl MasterCore {
         gauge!("hay_master_volume_servers", "state" => "up").set(totals.servers_up as f64);
         gauge!("hay_master_volume_servers", "state" => "down").set(totals.servers_down as f64);
         gauge!("hay_master_moves").set(totals.moves);
+        gauge!("hay_master_storage_full").set(u8::from(totals.is_full));
         for tier in Tier::ALL {
             let space = || totals.space.iter().filter(|space| space.tier == tier);
             let used_bytes: u64 = space().map(|space| space.used_bytes).fold(0, u64::saturating_add);
@@ -76,6 +78,7 @@ fn totals(view: &View<'_>) -> Totals {
         servers_up: servers().filter(is_up).count(),
         servers_down: servers().filter(is_down).count(),
         moves,
+        is_full: storage_full(view).is_some(),
         space,
     }
 }

@@ -19,7 +19,9 @@ use crate::core::MasterCore;
 use crate::heartbeat::Session;
 use crate::plan::{cancel_repair, repair};
 use crate::state::Peer;
-use convert::{encode_adopted, encode_lease, encode_page, encode_repair, encode_status, encode_volume};
+use convert::{
+    encode_adopted, encode_faults, encode_lease, encode_page, encode_repair, encode_status, encode_volume,
+};
 use streams::{changes, command_stream, process_reports};
 
 #[tonic::async_trait]
@@ -240,16 +242,18 @@ impl master_server::Master for MasterCore {
 
     async fn list_volume_faults(
         &self,
-        _: Request<v1::ListVolumeFaultsRequest>,
+        request: Request<v1::ListVolumeFaultsRequest>,
     ) -> Result<Response<v1::ListVolumeFaultsReply>, Status> {
-        Err(Status::unimplemented(""))
+        self.reply(self.volume_faults(VolumeId(request.get_ref().after)).await.map(encode_faults))
     }
 
     async fn abandon_volume(
         &self,
-        _: Request<v1::AbandonVolumeRequest>,
+        request: Request<v1::AbandonVolumeRequest>,
     ) -> Result<Response<v1::AbandonVolumeReply>, Status> {
-        Err(Status::unimplemented(""))
+        let v1::AbandonVolumeRequest { volume, dry_run } = request.into_inner();
+        let dropped = self.abandon_volume(VolumeId(volume), dry_run).await;
+        self.reply(dropped.map(|dropped| v1::AbandonVolumeReply { dropped }))
     }
 
     async fn cluster_status(

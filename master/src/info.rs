@@ -142,5 +142,7 @@ pub struct ClusterStatus {
     pub degraded: bool,
     /// Volume servers hold needles in volumes that are not in the map.
     pub unmapped_data: bool,
+    /// Why the volume servers refuse writes for lack of space, if they do.
+    pub storage_full: Option<String>,
     pub background_jobs: Vec<BackgroundJob>,
 }

@@ -80,6 +80,10 @@ pub const GROWTH_BACKOFF_DECAY_MIN: Duration = Duration::from_secs(60);
 pub const SURVEY_EVERY: Duration = Duration::from_secs(10);
 /// Volumes examined in one survey step, so that a map of a million volumes does not delay heartbeats.
 pub const SURVEY_STEP_VOLUMES: usize = 16 * 1024;
+/// Maximum volumes in one page of faults.
+pub const FAULT_PAGE_VOLUMES_MAX: usize = 1_000;
+/// Maximum characters of a server's message that the reason of a fault quotes, which bounds a page's size.
+pub const FAULT_QUOTE_CHARS_MAX: usize = 300;
 /// Maximum volumes listed in the cluster status.
 pub const STATUS_VOLUMES_MAX: usize = 16;
 

@@ -3,10 +3,10 @@
 //! ```text
 //! magic "hayMastr" 8 | format u32 | CRC32C of the state u32 | state (postcard)
 //! ```
-//! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, format 4 the moves, and
-//! format 5 the maintenance state. A snapshot uses the oldest format that omits only empty fields, so that
-//! older masters can read it. The checksum does not cover the format, so a new format must not be decodable
-//! as an older one.
+//! Format 2 appends the skipped volume ids to format 1, format 3 the mixed volumes, format 4 the moves,
+//! format 5 the maintenance state, and format 6 the abandoned volumes. A snapshot uses the oldest format that
+//! omits only empty fields, so that older masters can read it. The checksum does not cover the format, so a new
+//! format must not be decodable as an older one.
 //!
 //! *Skipped ids* are volume ids that earlier, lost masters may have assigned. A volume is *mixed* if each
 //! replica may hold needles that no other has. A *move* replaces a volume's replicas one at a time, usually
@@ -22,10 +22,10 @@ use hay_consensus::{StateError, StateMachine, Verifier};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::state::{COMMAND_FORMAT, Command, DecodeError, Maintenance, Moves, State};
+use crate::state::{COMMAND_FORMAT, Command, DecodeError, Losses, Maintenance, Moves, State};
 
 const MAGIC: &[u8; 8] = b"hayMastr";
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 const HEADER_BYTES: usize = 16;
 const SNAPSHOT_FILE: &str = "state";
 /// The error number `EIO`, which a bad sector causes.
@@ -157,7 +157,8 @@ fn read_snapshot(disk: &SharedDisk, dir: &Path) -> Result<(State, u64), StateErr
 
 fn oldest_format(state: &State) -> u32 {
     match (state.skipped_ids.is_empty(), state.mixed.is_empty()) {
-        _ if state.maintenance != Maintenance::default() => FORMAT,
+        _ if state.losses != Losses::default() => FORMAT,
+        _ if state.maintenance != Maintenance::default() => 5,
         _ if state.moves != Moves::default() => 4,
         (true, true) => 1,
         (false, true) => 2,
@@ -168,10 +169,11 @@ fn oldest_format(state: &State) -> u32 {
 /// The trailing bytes that `format` omits: the encodings of the empty fields added by later formats.
 fn omitted_suffix(format: u32) -> &'static [u8] {
     match format {
-        1 => &[0; 13],
-        2 => &[0; 11],
-        3 => &[0; 10],
-        4 => &[0; 6],
+        1 => &[0; 15],
+        2 => &[0; 13],
+        3 => &[0; 12],
+        4 => &[0; 8],
+        5 => &[0; 2],
         _ => &[],
     }
 }

@@ -9,7 +9,7 @@ use hay_common::maintenance::{MaintenanceStatus, MaintenanceWindow};
 
 use crate::core::MasterCore;
 use crate::drain::describe_drain;
-use crate::moves::{MoveError, STATE_VERSION};
+use crate::moves::{MAINTENANCE_VERSION, MoveError};
 use crate::plan::{Shortfall, View};
 use crate::state::Command;
 
@@ -28,6 +28,11 @@ pub enum MaintenanceError {
     ReportPending(String),
     #[error("cannot drain {0}: {1}")]
     CannotDrain(String, Shortfall),
+    #[error(
+        "cannot drain {0}: {1}. A server at that address is down; if its disk is lost, run `hay volume abandon ID` \
+         for each volume that has no other replica"
+    )]
+    CannotDrainDead(String, Shortfall),
     #[error("cannot set {0} replicas: {1}")]
     CannotReplicate(u8, Shortfall),
     #[error(transparent)]
@@ -41,9 +46,9 @@ impl From<MaintenanceError> for Failure {
             MaintenanceError::UnknownServer(_) | MaintenanceError::UnknownVolume(_) => ErrorCode::NotFound,
             MaintenanceError::InvalidCount(_) | MaintenanceError::WindowTooLong => ErrorCode::InvalidArgument,
             MaintenanceError::ReportPending(_) => ErrorCode::Unavailable,
-            MaintenanceError::CannotDrain(..) | MaintenanceError::CannotReplicate(..) => {
-                ErrorCode::PreconditionFailed
-            }
+            MaintenanceError::CannotDrain(..)
+            | MaintenanceError::CannotDrainDead(..)
+            | MaintenanceError::CannotReplicate(..) => ErrorCode::PreconditionFailed,
         };
         Self::new(code, error.to_string())
     }
@@ -74,7 +79,7 @@ impl MasterCore {
         if self.shared.state.read().maintenance.in_use {
             return Ok(());
         }
-        self.check_version(STATE_VERSION).await.map_err(MoveError::MaintenanceUnsupported)
+        self.check_version(MAINTENANCE_VERSION).await.map_err(MoveError::MaintenanceUnsupported)
     }
 
     /// Commits a maintenance command, if all masters support it, and wakes the planner.

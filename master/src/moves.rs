@@ -24,8 +24,10 @@ use crate::plan::{
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
-/// The version that this master announces to the others. Version 3 supports maintenance commands.
-pub(crate) const STATE_VERSION: u8 = 3;
+/// The version that this master announces to the others. Version 4 supports abandoning volumes.
+pub(crate) const STATE_VERSION: u8 = 4;
+/// The first version that supports maintenance commands.
+pub(crate) const MAINTENANCE_VERSION: u8 = 3;
 /// The first version that supports moves.
 const MOVES_VERSION: u8 = 2;
 

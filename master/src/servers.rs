@@ -39,7 +39,8 @@ pub enum ForgetError {
     /// The server is still a member of some volumes, so its data may be needed.
     #[error(
         "volume server {node} still holds replicas of {volumes} volumes; restart it and run `hay cluster \
-         drain`, or wait for repair (see `hay cluster status`)"
+         drain`, or wait for repair (see `hay cluster status`). If a volume has no other replica and the disk is \
+         lost, run `hay volume abandon ID`"
     )]
     HasReplicas {
         node: NodeId,

@@ -22,7 +22,8 @@ use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    bucket_warning, dead_empty_servers, excluded, select, shortage, stale_replicas, survey, unknown_volumes,
+    bucket_warning, dead_empty_servers, excluded, returned_volumes, select, shortage, stale_replicas,
+    storage_full, survey, unknown_volumes,
 };
 use crate::state::{Node, State};
 
@@ -117,6 +118,7 @@ impl MasterCore {
         ClusterStatus {
             degraded,
             unmapped_data,
+            storage_full: (!servers_unknown).then(|| storage_full(&view)).flatten(),
             background_jobs: self.job_board.status(),
             cluster: self.key.cluster(),
             nodes: nodes.collect(),
@@ -276,7 +278,7 @@ fn warnings(
     let incomplete = (survey.incomplete > 0).then(|| {
         format!(
             "every replica of {} may lack needles, as after a power loss, starting with: {}. `hay fsck \
-             --cluster` shows whether any file is affected",
+             --cluster` shows whether any file is affected, and `hay volume abandon ID` accepts the loss",
             pluralize(survey.incomplete as u64, "volume", "volumes"),
             comma_list(&survey.first_incomplete)
         )
@@ -295,6 +297,7 @@ fn warnings(
     let general_warnings = [
         (survey.unreadable > 0).then(|| unreadable_warning(survey)),
         (!unknown.is_empty()).then(|| unknown_volumes_warning(&unknown)),
+        returned_volumes_warning(view).filter(|_| group.leading),
         problem.map(|problem| format!("master leader: {problem}")),
         single_replica_warning(replicas, servers_in_use(view).saturating_sub(view.live.extra_directories())),
         previous_replicas.map(|before| {
@@ -345,7 +348,8 @@ fn unreadable_ids(survey: &Survey) -> String {
 fn unreadable_warning(survey: &Survey) -> String {
     format!(
         "no intact replica is available for {}: {}. Files stored there may be unreadable. `hay volume show ID` gives the \
-         cause; bring back the missing servers or disks. `hay fsck --cluster` lists the affected contents",
+         cause, and `hay fsck --cluster` lists the affected files. Bring back the missing servers or disks, or accept \
+         the loss with `hay volume abandon ID`",
         pluralize(survey.unreadable as u64, "volume", "volumes"),
         unreadable_ids(survey)
     )
@@ -385,6 +389,19 @@ fn unknown_volumes_warning(unknown: &[VolumeId]) -> String {
         unknown.len(),
         first_ids.join(", ")
     )
+}
+
+fn returned_volumes_warning(view: &View<'_>) -> Option<String> {
+    let returned = returned_volumes(view);
+    let more = if returned.len() > STATUS_VOLUMES_MAX { ", …" } else { "" };
+    (!returned.is_empty()).then(|| {
+        format!(
+            "volume servers hold files of {}: {}{more}. The files are kept, and `hay cluster adopt-volumes` makes \
+             their data readable again",
+            pluralize(returned.len() as u64, "abandoned volume", "abandoned volumes"),
+            comma_list(returned.iter().take(STATUS_VOLUMES_MAX))
+        )
+    })
 }
 
 fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> String {

@@ -176,7 +176,7 @@ impl MasterCore {
     }
 
     /// Waits until `condition` holds for the state, for at most `VOLUME_CHANGE_WAIT`.
-    async fn wait_for_state(&self, condition: impl Fn(&State) -> bool) {
+    pub(crate) async fn wait_for_state(&self, condition: impl Fn(&State) -> bool) {
         let mut version = self.shared.version.clone();
         let wait = async {
             while !condition(&self.shared.state.read()) {

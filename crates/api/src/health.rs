@@ -42,6 +42,12 @@ impl ClusterStatus {
         self.health_reasons = [critical, degraded].concat();
     }
 
+    /// Makes an assessed status critical, because a full disk causes writes to be refused.
+    pub fn report_refused_writes(&mut self, cause: &str) {
+        self.health = Some(Health::Critical);
+        self.health_reasons.insert(0, format!("writes are refused: {cause}"));
+    }
+
     fn critical_reasons(&self) -> Vec<String> {
         let not_ready = self.not_ready.iter().map(|role| format!("{} not ready: {}", role.role, role.reason));
         let unreadable = self.degraded.then(|| "some data is unreadable; see the warnings".to_owned());

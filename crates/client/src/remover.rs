@@ -68,8 +68,8 @@ impl Remover {
     }
 
     /// Returns the volume's record, confirmed by a master quorum. Returns `None` if the masters dropped it,
-    /// which they do only with empty volumes. An id that they never assigned is an error, since nothing is
-    /// known about it.
+    /// which they do only with empty and abandoned volumes. An id that they never assigned is an error, since
+    /// nothing is known about it.
     async fn find(&self, volume: VolumeId) -> Result<Option<VolumeInfo>, Failure> {
         let page = grpc::master::volume_map(&self.master, vec![volume], VolumeId(0), 1).await?;
         let last_assigned = page.last_assigned;

@@ -110,7 +110,9 @@ impl DataDirectory {
             None => {
                 // A lost store is recovered in a directory that has only its key.
                 let is_expected = |name: &Path| {
-                    ["lock", "format.new", "lost+found", "cluster.key", ballast::FILE].iter().any(|n| name == Path::new(n))
+                    ["lock", "format.new", "lost+found", "cluster.key", ballast::FILE]
+                        .iter()
+                        .any(|n| name == Path::new(n))
                 };
                 if disk.read_dir(path).map_err(io)?.iter().any(|name| !is_expected(name)) {
                     return Err(DirectoryError::Foreign(path.to_owned()));

@@ -454,6 +454,7 @@ impl Filer {
             reconciler: Some((*self.core.check_totals.lock()).into()),
             dedup_across_tenants: self.core.dedup_across_tenants,
             background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
+            storage_full: self.storage_full().unwrap_or_default(),
             filers_problem: self.core.backend.problem().unwrap_or_default(),
             filers: encode_members(group),
             sizes: None,

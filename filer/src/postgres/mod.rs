@@ -53,7 +53,10 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::limits::{POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_READS_MAX, POSTGRES_WRITES_MAX};
+use crate::limits::{
+    POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_FULL_REPORT_PERIOD, POSTGRES_READS_MAX,
+    POSTGRES_WRITES_MAX,
+};
 
 use self::buckets::KnownBuckets;
 pub(crate) use self::bulk::{Bulk, DatabaseState};
@@ -124,6 +127,8 @@ pub(crate) struct Postgres {
     address: String,
     term: watch::Sender<Option<u64>>,
     lease_status: Mutex<LeaseStatus>,
+    /// When the database last refused a transaction for lack of space, and its message.
+    last_full: Mutex<Option<(Duration, String)>>,
     /// True if the metadata was moved to a filer's directory, so the database is stale.
     is_inactive: AtomicBool,
     /// Rows that this filer's clients are watching. See [`Postgres::poll_watched_rows`].
@@ -172,6 +177,7 @@ impl Postgres {
             address: address.to_owned(),
             term: watch::Sender::new(None),
             lease_status: Mutex::default(),
+            last_full: Mutex::default(),
             is_inactive: AtomicBool::new(false),
             watches: RowWatches::default(),
             supported_version: AtomicU8::new(STATE_VERSION),
@@ -277,6 +283,13 @@ impl Postgres {
         self.start_workers(kind);
     }
 
+    /// Returns the database's message if it has recently refused a transaction for lack of space. Its free space
+    /// cannot be queried, and a small transaction may succeed while larger ones fail.
+    pub fn storage_full(&self) -> Option<String> {
+        let (at, message) = self.last_full.lock().clone()?;
+        (self.clock.monotonic().saturating_sub(at) < POSTGRES_FULL_REPORT_PERIOD).then_some(message)
+    }
+
     /// Applies commands in one transaction, with retries. Retrying is safe: client commands are deduplicated
     /// by sequence number, and background commands continue from the stored state.
     async fn apply(
@@ -293,7 +306,12 @@ impl Postgres {
             };
             attempt += 1;
             match &failed {
-                TransactionError::Fatal(_) => return Err(failed.into_failure()),
+                TransactionError::Fatal(failure) => {
+                    if failure.code == ErrorCode::StorageFull {
+                        *self.last_full.lock() = Some((self.clock.monotonic(), failure.message.clone()));
+                    }
+                    return Err(failed.into_failure());
+                }
                 TransactionError::Conflict(reason) => {
                     tracing::debug!(reason, conflicts, "transaction conflicted; retrying");
                     metrics::counter!("hay_filer_postgres_conflicts_total").increment(1);

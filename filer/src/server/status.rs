@@ -32,6 +32,14 @@ impl Filer {
         }
     }
 
+    /// Returns why writes are refused for lack of space, if they are.
+    pub(crate) fn storage_full(&self) -> Option<String> {
+        match &self.core.backend {
+            Backend::Raft(_) => self.core.reserve.check().err().map(|failure| failure.message),
+            Backend::Postgres(postgres) => postgres.storage_full(),
+        }
+    }
+
     /// Returns the status of the Raft group, or of the filers that share the database.
     pub fn group_status(&self) -> GroupStatus {
         self.core.backend.status()

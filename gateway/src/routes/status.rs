@@ -137,6 +137,8 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         },
     };
     status.assess();
+    let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
+    full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
     Ok(reply::json(StatusCode::OK, &status))
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
+use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX};
 use hay_common::model::Durability;
 use hay_common::tiers::VolumeTiering;
@@ -16,7 +16,7 @@ use hay_proto::v1::{self, heartbeat_command};
 use crate::adopt::Adopted;
 use crate::info::{ClusterStatus, MapPage, NodeInfo, VolumeInfo, WriteLease};
 use crate::live::{Confirmed, Report, ServerCommand, VolumeReport};
-use crate::plan::Repair;
+use crate::plan::{FaultPage, Repair};
 use crate::state::{MemberRole, Node, Peer, State};
 
 pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), ConvertError> {
@@ -45,6 +45,8 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
 }
 
 fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
+    // Older servers report corrupt ranges only in this text.
+    let opened_corrupt = report.corrupt.unwrap_or_else(|| report.read_only_reason.contains("damaged places"));
     Ok(VolumeReport {
         id: VolumeId(report.id),
         epoch: Epoch(report.epoch),
@@ -59,6 +61,9 @@ fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError>
         backfill_problem: (!report.fill_problem.is_empty()).then_some(report.fill_problem),
         backfill_failures: report.fill_failures,
         failed_replica: optional("volume_report.failed_replica", &report.failed_replica)?,
+        incarnation: Incarnation::from_slice(&report.incarnation),
+        opened_corrupt,
+        can_accept_loss: report.corrupt.is_some(),
         damaged: report.damaged,
         first_damaged: report.first_damaged,
         scrubbed_ms: report.scrubbed_ms,
@@ -92,6 +97,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             members,
             size_bytes,
             mixed,
+            accept_loss,
             move_options,
             bytes_per_s,
         } => Command::Fill(v1::FillVolume {
@@ -102,6 +108,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             members: encode_peers(members),
             size_bytes,
             mixed,
+            accept_loss,
             move_options: move_options.map(Into::into),
             bytes_per_s,
         }),
@@ -193,6 +200,17 @@ pub(super) fn encode_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
     }
 }
 
+pub(super) fn encode_faults(page: FaultPage) -> v1::ListVolumeFaultsReply {
+    let faults = page.faults.into_iter().map(|fault| v1::VolumeFault {
+        volume: fault.volume.0,
+        offline: fault.offline,
+        reason: fault.reason,
+        fingerprint: fault.fingerprint,
+    });
+    let awaited_server = page.awaited_server.unwrap_or_default();
+    v1::ListVolumeFaultsReply { faults: faults.collect(), more: page.more, awaited_server }
+}
+
 pub(super) fn encode_lease(lease: WriteLease) -> v1::WriteLease {
     v1::WriteLease {
         volumes: lease.volumes.into_iter().map(Into::into).collect(),
@@ -267,6 +285,7 @@ pub(super) fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
+        storage_full: status.storage_full.unwrap_or_default(),
         metadata_warnings: integrity.warnings,
         metadata_scrubbed_ms: integrity.last_scrub_ms,
         background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
@@ -289,5 +308,26 @@ fn encode_node(node: NodeInfo) -> v1::NodeStatus {
         volumes: u32::try_from(node.volumes).unwrap_or(u32::MAX),
         no_new_volumes: node.no_new_volumes.unwrap_or_default(),
         free_space_reserve_bytes: node.reserve_bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corruption_is_read_from_the_text_only_for_older_servers() {
+        let old_text = "2 damaged places below its synced length";
+        for (corrupt, text, expected) in [
+            (None, old_text, true),
+            (None, "a sync failed", false),
+            (Some(true), "a sync failed", true),
+            (Some(false), old_text, false),
+        ] {
+            let (class, state) = (v1::SizeClass::Small.into(), v1::VolumeState::Sealed.into());
+            let read_only_reason = text.to_owned();
+            let report = v1::VolumeReport { class, state, corrupt, read_only_reason, ..Default::default() };
+            assert_eq!(decode_volume(report).unwrap().opened_corrupt, expected, "{corrupt:?}, {text}");
+        }
     }
 }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::{Cleanup, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
 
@@ -42,6 +42,12 @@ pub struct VolumeReport {
     pub backfill_failures: u32,
     /// The replica that failed an append.
     pub failed_replica: Option<NodeId>,
+    /// The random id of the volume file, which changes when the file is rewritten.
+    pub incarnation: Option<Incarnation>,
+    /// Whether the file had corrupt ranges when it was opened, which `damaged` does not count.
+    pub opened_corrupt: bool,
+    /// Whether the server obeys `accept_loss` in a backfill command. Older ones do not.
+    pub can_accept_loss: bool,
     /// Number of corrupt needles, excluding deleted ones.
     pub damaged: u32,
     /// File offset of the first corrupt needle.
@@ -96,7 +102,7 @@ pub struct Confirmed {
     pub state: VolumeState,
     /// The server's role in the volume, or `None` if it is not a member.
     pub role: Option<MemberRole>,
-    /// Whether the volume was dropped from the map. A dropped volume has no acknowledged data.
+    /// Whether the volume was dropped from the map. A dropped volume was empty, or has been abandoned.
     pub dropped: bool,
     /// The complete replicas, primary first.
     pub members: Vec<Peer>,
@@ -132,6 +138,8 @@ pub enum ServerCommand {
         size_bytes: u64,
         /// Whether the volume is mixed, so that each replica may hold needles that no other has.
         mixed: bool,
+        /// Whether the replica counts as complete without the needles that no source can supply.
+        accept_loss: bool,
         move_options: Option<MoveOptions>,
         /// The rate limit of a repair. A move has its own in `move_options`.
         bytes_per_s: u64,

@@ -73,7 +73,7 @@ pub struct LiveNode {
     /// When its reports of other servers' failures start to count. Earlier ones may date from its own outage.
     failure_reports_trusted_from: Duration,
     /// Identifies the run of the server process on this stream.
-    instance: Option<u128>,
+    pub instance: Option<u128>,
     /// The map version at which each volume was last confirmed to the server.
     confirmed: HashMap<VolumeId, u64>,
     /// When a create, seal or backfill command was last sent for each volume and epoch.
@@ -456,6 +456,16 @@ impl LiveState {
     /// The time of a server's last heartbeat, or the start of this term if it has sent none.
     pub fn last_seen(&self, node: NodeId) -> Duration {
         self.nodes.get(&node).map_or(self.term_start, |live_node| live_node.last_heartbeat)
+    }
+
+    /// Whether a server has had no chance to report since this term began or the leader stalled, or is in the middle
+    /// of a full report.
+    pub fn is_report_due(&self, node: NodeId, now: Duration) -> bool {
+        let is_due = |live_node: &LiveNode| match live_node.has_full_report {
+            true => live_node.last_heartbeat < self.timeouts_start,
+            false => live_node.commands.is_some(),
+        };
+        self.alive(node, now) && self.nodes.get(&node).is_none_or(is_due)
     }
 
     /// Whether a server is alive and has sent a complete full report.

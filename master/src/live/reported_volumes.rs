@@ -57,6 +57,16 @@ impl VolumeReport {
         self.damaged > u32::from(self.first_damaged == 0)
     }
 
+    /// What the server has found wrong with the volume's objects in the bucket.
+    pub fn object_problem(&self) -> Option<&str> {
+        self.tiering.bucket.as_ref()?.problem.as_deref()
+    }
+
+    /// Whether the file may have lost needles, or has corrupt ones.
+    pub fn may_lack_needles(&self) -> bool {
+        self.incomplete || self.opened_corrupt || self.has_corrupt_needles()
+    }
+
     /// Whether the replica is healthy and empty.
     pub fn is_empty(&self) -> bool {
         self.needles == 0 && self.is_healthy()
@@ -117,6 +127,8 @@ impl ReportedVolumes {
                 report.is_healthy(),
                 report.is_only_incomplete(),
                 report.has_corrupt_needles(),
+                report.may_lack_needles(),
+                report.object_problem().is_some(),
                 report.names_digest,
             )
         };
@@ -275,6 +287,9 @@ mod tests {
             backfill_problem: None,
             backfill_failures: 0,
             failed_replica: None,
+            incarnation: None,
+            opened_corrupt: false,
+            can_accept_loss: true,
             damaged: 0,
             first_damaged: 0,
             scrubbed_ms: 0,
@@ -337,6 +352,7 @@ mod tests {
                         let has_changed = before.is_none_or(|before| {
                             before.is_healthy() != report.is_healthy()
                                 || before.is_only_incomplete() != report.is_only_incomplete()
+                                || before.may_lack_needles() != report.may_lack_needles()
                                 || before.names_digest != report.names_digest
                         });
                         prop_assert_eq!(reported.put(report), has_changed);

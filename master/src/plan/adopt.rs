@@ -17,6 +17,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
+use super::abandon::is_abandoned_file;
 use super::replicas::{ReplicaState, replica_states};
 use super::view::View;
 use crate::live::VolumeReport;
@@ -113,6 +114,7 @@ fn duplicate_ids<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
 /// be left over from a dropped volume.
 pub(super) fn is_unknown(state: &State, report: &VolumeReport) -> bool {
     !state.volumes.contains_key(&report.id)
+        && !state.losses.abandoned.contains_key(&report.id)
         && (!state.is_dropped(report.id) || !state.skipped_ids.is_empty() && report.needles > 0)
 }
 
@@ -175,8 +177,11 @@ fn has_seen_seal(report: &VolumeReport) -> bool {
 /// Plans the adoption of all reported volumes and replicas that are missing from the map.
 pub fn adoptions(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let is_adoptable =
-        |node, report: &VolumeReport| is_unknown(view.state, report) || is_missing_member(view, node, report);
+    let is_adoptable = |node, report: &VolumeReport| {
+        is_unknown(view.state, report)
+            || is_missing_member(view, node, report)
+            || is_abandoned_file(view.state, node, report)
+    };
     for (id, holders) in holders(view, is_adoptable) {
         match adoption(view, id, holders) {
             Ok(adoption) => plan.adopted.push(adoption),

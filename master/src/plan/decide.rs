@@ -219,7 +219,13 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         });
         return;
     }
+    let accept_loss = view.state.is_accepting_loss(id, target);
+    if accept_loss && volume.replicas().any(|node| view.live.report(node, id, view.now).is_none()) {
+        // Only needles that no remaining member has were given up.
+        return;
+    }
     if is_repairing_in_place(volume, target)
+        && !accept_loss
         && report.is_some_and(|report| report.state == VolumeState::Sealed && report.is_healthy())
         && !still_needs_repair(view, id, volume, target)
     {
@@ -230,14 +236,14 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         }
         return;
     }
-    let mixed = view.state.mixed.contains(&id);
+    let mixed = accept_loss || view.state.mixed.contains(&id);
     if mixed && is_repairing_in_place(volume, target) && report.is_none() {
         // A new file would be mistaken for the one that the target has lost or cannot open.
         return;
     }
     let sources = sources(view, id, volume, target);
     // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
-    let can_rebuild_locally = report.is_some_and(VolumeReport::needs_rebuild);
+    let can_rebuild_locally = accept_loss || report.is_some_and(VolumeReport::needs_rebuild);
     if sources.is_empty() && !can_rebuild_locally
         || !view.live.is_command_due(target, id, volume.epoch, view.now)
     {
@@ -254,6 +260,7 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         members,
         size_bytes,
         mixed,
+        accept_loss,
         move_options: None,
         bytes_per_s: view.policy.healing.bytes_per_s,
     };

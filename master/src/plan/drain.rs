@@ -7,6 +7,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::MoveReason;
 
+use super::abandon::is_abandoned_file;
 use super::adopt::is_unknown;
 use super::capacity::{Capacity, Shortfall};
 use super::cleanup::release_blocker;
@@ -192,7 +193,7 @@ fn stale_files<'a>(view: &'a View<'_>, node: NodeId) -> impl Iterator<Item = Vol
     let is_stale = move |report: &&VolumeReport| match view.state.volumes.get(&report.id) {
         _ if view.state.moves.releases.contains_key(&(report.id, node)) => false,
         Some(volume) => !volume.has_member(node),
-        None => is_unknown(view.state, report),
+        None => is_unknown(view.state, report) || is_abandoned_file(view.state, node, report),
     };
     let live_node = view.live.node(node).filter(|_| view.live.is_reporting(node, view.now));
     live_node
@@ -219,7 +220,11 @@ pub fn holdings(view: &View<'_>, node: NodeId) -> (usize, u64) {
 /// Why a drain is not advancing.
 pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
     if view.state.volume_count_on(node) > 0 && !view.live.alive(node, view.now) {
-        return Some("the server does not respond; start it, or let repair replace its replicas".to_owned());
+        return Some(
+            "the server does not respond; start it, or let repair replace its replicas. If a volume has no other \
+             replica and the disk is lost, run `hay volume abandon ID`"
+                .to_owned(),
+        );
     }
     if view.state.moves.jobs.values().any(|job| job.transfer.is_some_and(|transfer| transfer.source == node))
     {

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::WRITE_LEASE_VOLUMES_MAX;
+use hay_common::limits::{NEEDLE_BYTES_MAX, WRITE_LEASE_VOLUMES_MAX};
 use hay_common::model::{LeasedVolume, SizeClass};
+use hay_common::space::describe_full;
 use hay_common::tiers::Tier as StorageTier;
 
 use super::drain::must_close;
@@ -17,6 +18,7 @@ use super::last_resort::has_some_space;
 use super::placement::{domains_by_tier, is_poorly_spread};
 use super::tiers::is_demoting;
 use super::view::{FillLevel, SIZE_CLASSES, View};
+use crate::live::LiveNode;
 use crate::state::{FailureDomains, Volume};
 
 /// Why a lease does not cover every size class.
@@ -126,15 +128,44 @@ enum Rank {
     /// Its replicas share a zone or rack unnecessarily, because another server was suspected when it was
     /// created.
     PoorlySpread,
-    /// One of its servers is full, unresponsive or suspected, or it is about to be sealed.
+    /// One of its servers is nearly full, unresponsive or suspected, or it is about to be sealed.
     AtRisk,
+    /// One of its servers is full.
+    Full,
+}
+
+/// A member that has no space above its reserve for a needle of the maximum size.
+fn full_member<'a>(view: &View<'a>, volume: &Volume) -> Option<(NodeId, &'a LiveNode)> {
+    let live = view.live;
+    let mut members = volume.replicas().filter_map(|node| Some((node, live.node(node)?)));
+    members.find(|(_, live_node)| live_node.free_bytes < NEEDLE_BYTES_MAX as u64)
+}
+
+/// Why writers get `storage_full`, if they do. Writers wait instead while demotion frees space.
+pub fn storage_full(view: &View<'_>) -> Option<String> {
+    let Selection { volumes, fallback, demoting } = select_with_fallback(view, &[], 0);
+    let describe = |server: &str, free_bytes, reserve_bytes| {
+        describe_full(&format!("volume server {server}"), free_bytes, reserve_bytes)
+    };
+    if let Some(Shortage::NoSpace { server, free_bytes, reserve_bytes, .. }) = shortage(view, &volumes) {
+        return Some(describe(&server, free_bytes, reserve_bytes));
+    }
+    let all_full = |size: SizeClass| {
+        let leased = volumes.iter().chain(&fallback).filter(|leased| leased.class == size);
+        let full = leased.map(|leased| full_member(view, view.state.volumes.get(&leased.volume)?));
+        full.collect::<Option<Vec<_>>>()?.into_iter().next()
+    };
+    let (node, live_node) = SIZE_CLASSES.into_iter().find_map(all_full).filter(|_| !demoting)?;
+    Some(describe(&view.state.peer(node).address, live_node.disk_free_bytes, live_node.reserve_bytes))
 }
 
 fn rank(view: &View<'_>, domains: &BTreeMap<&str, FailureDomains>, volume: &Volume) -> Rank {
     let accepts_appends = |node: NodeId| view.live.is_healthy(node, view.now) && view.has_space(node);
     let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
     let available = domains.get(volume.class.tier.as_str());
-    if must_close(view, volume) || !nodes.iter().all(|node| accepts_appends(*node)) {
+    if full_member(view, volume).is_some() {
+        Rank::Full
+    } else if must_close(view, volume) || !nodes.iter().all(|node| accepts_appends(*node)) {
         Rank::AtRisk
     } else if available.is_some_and(|available| is_poorly_spread(view, &nodes, *available)) {
         Rank::PoorlySpread

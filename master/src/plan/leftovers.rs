@@ -5,6 +5,7 @@
 
 use hay_common::ids::{NodeId, VolumeId};
 
+use super::abandon::is_abandoned_file;
 use super::adopt::is_unknown;
 use super::successors::Successors;
 use super::view::View;
@@ -74,7 +75,10 @@ pub(super) fn stale_reports<'a>(view: &View<'a>, node: NodeId) -> Option<Vec<&'a
     let is_stale = |report: &&VolumeReport| {
         let is_member = view.state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node));
         let has_pending_release = view.state.moves.releases.contains_key(&(report.id, node));
-        !is_member && !has_pending_release && !is_unknown(view.state, report)
+        !is_member
+            && !has_pending_release
+            && !is_unknown(view.state, report)
+            && !is_abandoned_file(view.state, node, report)
     };
     let mut stale: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
     stale.sort_unstable_by_key(|report| report.id);

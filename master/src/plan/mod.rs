@@ -1,6 +1,7 @@
 //! Planning: pure functions of the replicated state and the heartbeat reports that decide the leader's next
 //! actions and the volumes to lease.
 
+mod abandon;
 mod actions;
 mod adopt;
 mod balance;
@@ -11,6 +12,7 @@ mod compare;
 mod confirm;
 mod decide;
 mod drain;
+mod faults;
 mod garbage;
 mod growth;
 mod heal;
@@ -37,6 +39,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
+pub use abandon::{Unabandonable, plan_abandonment, returned_volumes};
 pub use actions::Plan;
 pub use adopt::{Adoption, Plan as AdoptionPlan, SkipReason, adoptions, merges, skip_ids, unknown_volumes};
 pub use balance::{BalancePlan, BalanceRequest, balance_blocker, plan_balance};
@@ -45,10 +48,13 @@ pub use compare::divergent;
 pub use confirm::confirm;
 pub use decide::decide;
 pub use drain::{DrainCursors, check_drain, continue_drain, drain_problem, holdings, plan_drain};
+pub use faults::{Fault, FaultPage, fault_page};
 pub use growth::{Excluded, excluded};
 pub use heal::{HealPass, Healing, StaleScan, scan_stale, superseded_members};
 pub use jobs::{MoveRejection, describe_job, jobs, planned_job, resolve_goal};
-pub use lease::{Selection, Shortage, covers_all_size_classes, select, select_with_fallback, shortage};
+pub use lease::{
+    Selection, Shortage, covers_all_size_classes, select, select_with_fallback, shortage, storage_full,
+};
 pub use leftovers::{StaleReplicas, dead_empty_servers, stale_replicas};
 pub use manual::{Unsealable, extra_volumes, seal_now};
 pub use mixed::{MemberDigests, MixedScan, absent_mixed_members, plan_member_loss, scan_mixed};

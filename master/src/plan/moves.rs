@@ -228,16 +228,19 @@ pub(super) fn copy_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Op
     volume.members.iter().filter(|member| member.role.serves_reads()).find_map(|member| {
         let node = member.node;
         let problem = match view.live.report(node, id, view.now) {
-            None => "is unavailable; start that server, or wait for its repair",
+            None => {
+ "is unavailable; start that server, wait for its repair, or, if no replica is left, run `hay volume \
+                 abandon ID`"
+}
             Some(_) if view.live.tiering(node).is_none() => {
                 "is on a server without support for moves; upgrade it"
             }
             // A writable replica that a failed append has stopped is healthy again once it is sealed.
             Some(report) if report.needs_rebuild() && report.failed_replica.is_none() => {
-                "is damaged and must be repaired first; see `hay cluster status`"
+                "is damaged and must be repaired first, or given up with `hay volume abandon ID`"
             }
             Some(report) if report.backfilling || view.is_rolled_back(node, id) => {
-                "is incomplete and must be repaired first; see `hay cluster status`"
+                "is incomplete and must be repaired first, or given up with `hay volume abandon ID`"
             }
             Some(_) if view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_some()) => {
                 "needs the bucket, which is failing; see `hay tier status`"
@@ -382,6 +385,7 @@ fn advance_copy(
             members: members.map(|member| view.state.peer(member.node)).collect(),
             size_bytes: bytes_in_tier(view, id, volume, &goal.tier),
             mixed: false,
+            accept_loss: false,
             move_options: Some(MoveOptions { bytes_per_s, heat }),
             bytes_per_s,
         };

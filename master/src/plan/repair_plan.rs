@@ -61,7 +61,10 @@ pub enum Irreparable {
     )]
     NotSealed,
     /// No replica is available to copy from.
-    #[error("no server that holds the volume is available; restart one first")]
+    #[error(
+        "no server that holds the volume is available; restart one first, or, if its disks are lost, run `hay \
+         volume abandon ID`"
+    )]
     NoSource,
     /// No server can take a new replica.
     #[error("no volume server has enough space above its free-space reserve for another replica")]

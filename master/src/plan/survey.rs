@@ -12,6 +12,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
 use super::compare::{divergent, due_for_catch_up, is_divergent_now};
+use super::faults::{Reach, has_fault, was_empty};
 use super::placement::domains_by_tier;
 use super::replicas::reports;
 use super::view::View;
@@ -88,6 +89,8 @@ pub struct HealthTracker {
     under_replicated: BTreeSet<VolumeId>,
     /// The subset of `under_replicated` that has no intact replica on a live server.
     unreadable: BTreeSet<VolumeId>,
+    /// The volumes that have a [fault](super::faults), unless they are known to be empty.
+    faulty: BTreeSet<VolumeId>,
     /// The number of unreadable volumes that the log last reported.
     pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
@@ -104,7 +107,7 @@ pub struct HealthTracker {
     /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
     ids_without_volume: usize,
     /// Each server's status at the last scan.
-    statuses: BTreeMap<NodeId, ServerStatus>,
+    statuses: BTreeMap<NodeId, (ServerStatus, Reach)>,
     /// Servers that connected, died or reconnected, each with a cursor to the last of its volumes rechecked
     /// since.
     recheck_cursors: BTreeMap<NodeId, VolumeId>,
@@ -137,7 +140,7 @@ impl HealthTracker {
     pub fn update(&mut self, view: &View<'_>, changed_reports: BTreeSet<VolumeId>, limit: usize) -> usize {
         let (mut due, previous_version) = (changed_reports, self.version);
         for node in view.state.nodes.keys() {
-            let status = ServerStatus::of(view, *node);
+            let status = (ServerStatus::of(view, *node), Reach::of(view, *node));
             // On the first call, all volumes count as changed anyway.
             if self.statuses.insert(*node, status) != Some(status) && previous_version > 0 {
                 self.recheck_cursors.insert(*node, VolumeId(0));
@@ -167,6 +170,7 @@ impl HealthTracker {
             // Removed volumes do not appear among the changes, so look for them here.
             self.ids_without_volume = ids_without_volume;
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
+            self.faulty.retain(|id| view.state.volumes.contains_key(id));
             self.incomplete.retain(|id| view.state.volumes.contains_key(id));
             let removed = self.queued.keys().filter(|id| !view.state.volumes.contains_key(id));
             due.extend(removed);
@@ -179,9 +183,13 @@ impl HealthTracker {
         if let Some(healthy_replicas) = self.queued.remove(&id) {
             self.queue.remove(&QueuePosition { healthy_replicas, volume: id });
         }
-        for set in
-            [&mut self.unreadable, &mut self.under_replicated, &mut self.diverging, &mut self.incomplete]
-        {
+        for set in [
+            &mut self.unreadable,
+            &mut self.under_replicated,
+            &mut self.diverging,
+            &mut self.incomplete,
+            &mut self.faulty,
+        ] {
             set.remove(&id);
         }
         let Some(volume) = view.state.volumes.get(&id) else { return };
@@ -190,6 +198,7 @@ impl HealthTracker {
         let healthy = healthy_replicas(view, id, volume);
         let is_under_replicated = is_unreadable || is_sealed && healthy < required_replicas(view, id, volume);
         self.unreadable.extend(is_unreadable.then_some(id));
+        self.faulty.extend((has_fault(view, id, volume) && !was_empty(view, id, volume)).then_some(id));
         self.under_replicated.extend(is_under_replicated.then_some(id));
         self.diverging.extend(is_divergent_now(view, id, volume).then_some(id));
         self.incomplete.extend((healthy > 1 && are_equally_incomplete(view, id, volume)).then_some(id));
@@ -204,6 +213,11 @@ impl HealthTracker {
     /// The repair queue after a position, or from its start.
     pub(super) fn repair_queue(&self, after: Option<QueuePosition>) -> impl Iterator<Item = QueuePosition> {
         self.queue.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).copied()
+    }
+
+    /// The volumes with ids above `after` that have a fault, in id order.
+    pub(super) fn faulty_after(&self, after: VolumeId) -> impl Iterator<Item = VolumeId> {
+        self.faulty.range((Bound::Excluded(after), Bound::Unbounded)).copied()
     }
 
     /// Whether a volume is in the repair queue.

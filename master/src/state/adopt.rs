@@ -102,6 +102,7 @@ impl State {
         self.index.add(id, &volume, &self.nodes);
         self.volumes.insert(id, volume);
         self.dropped.remove(&id);
+        self.losses.abandoned.remove(&id);
         // Record the id even if these masters once assigned it themselves, so that replicas reported later
         // join this volume.
         self.record_skipped_range(id, id);
@@ -170,7 +171,7 @@ impl State {
     }
 
     /// Applies forced recovery. Any volume in the map may have changed without these masters' knowledge.
-    /// Dropped volumes stay dropped, because they were sealed and empty.
+    /// Dropped volumes stay dropped, because they were sealed and empty, or abandoned.
     ///
     /// - A volume being created may have been opened, written to and moved. Its id may even belong to another
     ///   volume, if the creation was never committed. It is removed from the map and can be adopted from its
@@ -184,6 +185,7 @@ impl State {
         // The lost masters may have finished or undone any move, so nothing may be deleted for one.
         self.moves = Moves { in_use: self.moves.in_use, ..Moves::default() };
         self.maintenance.balancing = false;
+        self.losses.accepting.clear();
         let dropped = self.dropped_own_ids();
         self.dropped.extend(dropped);
         self.skip_ids(VolumeId(0))?;

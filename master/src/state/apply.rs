@@ -89,6 +89,8 @@ impl State {
             Command::SetReplicas { replicas, volumes } => self.set_replicas(replicas, &volumes),
             Command::RemoveSurplus { volume, epoch, node } => self.remove_surplus(volume, epoch, node),
             Command::ReleaseStale { volume, epoch, node } => self.release_stale(volume, epoch, node),
+            Command::DropLost { volume, epoch } => self.drop_lost(volume, epoch),
+            Command::AcceptLoss { volume, epoch, survivors } => self.accept_loss(volume, epoch, &survivors),
         };
         self.maintenance.in_use |= is_maintenance && result.is_ok();
         if let Some(volume) = interrupted.filter(|_| result.is_ok()) {
@@ -293,12 +295,14 @@ impl State {
                 volume.members.retain(|member| Some(member.node) != replaces);
             }
         });
+        self.finish_acceptance_step(id, target);
         Ok(Outcome::Done)
     }
 
     fn cancel_backfill(&mut self, id: VolumeId, target: NodeId) -> Result<Outcome, Rejection> {
         let (number, _) = self.backfill_job(id, target)?;
         self.remove_job(number);
+        self.cancel_acceptance(id, target);
         self.change(id, |volume| {
             match volume
                 .members
@@ -312,7 +316,12 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn repair_in_place(&mut self, id: VolumeId, epoch: Epoch, target: NodeId) -> Result<Outcome, Rejection> {
+    pub(super) fn repair_in_place(
+        &mut self,
+        id: VolumeId,
+        epoch: Epoch,
+        target: NodeId,
+    ) -> Result<Outcome, Rejection> {
         let has_conflicting_backfill = self
             .backfills(id)
             .any(|(other_target, replaced)| other_target == target || replaced == Some(target));

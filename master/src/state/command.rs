@@ -21,8 +21,10 @@ use super::model::{Class, Configuration, MoveStep, Node};
 const FIRST_FORMAT: u8 = 1;
 /// The format of maintenance commands.
 const MAINTENANCE_FORMAT: u8 = 6;
+/// The format of the commands that abandon a volume.
+const LOSS_FORMAT: u8 = 7;
 /// The newest format.
-pub(crate) const FORMAT: u8 = MAINTENANCE_FORMAT;
+pub(crate) const FORMAT: u8 = LOSS_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,8 +203,8 @@ pub enum Command {
     },
     /// A step of a move. The first one is proposed only when all masters support it.
     Move { volume: VolumeId, step: MoveStep },
-    /// Starts or cancels the drain of a server. This and the following variants are *maintenance commands*.
-    /// The first one is proposed only when all masters support it.
+    /// Starts or cancels the drain of a server. This and the variants up to `ReleaseStale` are *maintenance
+    /// commands*. The first one is proposed only when all masters support it.
     SetDraining { node: NodeId, draining: bool },
     /// Sets the end of the maintenance window, in Unix milliseconds, or ends it.
     SetWindow { end_ms: Option<u64> },
@@ -217,6 +219,11 @@ pub enum Command {
     RemoveSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
     /// Schedules the release of a file that a non-member holds. Raises the epoch.
     ReleaseStale { volume: VolumeId, epoch: Epoch, node: NodeId },
+    /// Drops a volume whose replicas are all lost, and deletes none of its files or objects. This and the next
+    /// variant are proposed only when all masters support them.
+    DropLost { volume: VolumeId, epoch: Epoch },
+    /// Reduces a sealed volume to the members in `survivors`, and gives up the needles that none of them can read.
+    AcceptLoss { volume: VolumeId, epoch: Epoch, survivors: Vec<NodeId> },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -296,6 +303,7 @@ impl Command {
             | Self::SetReplicas { .. }
             | Self::RemoveSurplus { .. }
             | Self::ReleaseStale { .. } => MAINTENANCE_FORMAT,
+            Self::DropLost { .. } | Self::AcceptLoss { .. } => LOSS_FORMAT,
             _ => FIRST_FORMAT,
         }
     }

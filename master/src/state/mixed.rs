@@ -69,6 +69,7 @@ impl State {
         let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
         if let Ok((number, _)) = self.backfill_job(id, node) {
             self.remove_job(number);
+            self.cancel_acceptance(id, node);
         }
         self.change(id, |volume| {
             volume.epoch = next;

@@ -12,6 +12,7 @@ mod adopt;
 mod apply;
 mod command;
 mod index;
+mod losses;
 mod maintenance;
 mod mixed;
 mod model;
@@ -30,6 +31,7 @@ pub(crate) use command::FORMAT as COMMAND_FORMAT;
 pub use command::{Command, DecodeError, NewVolume, Outcome, Rejection};
 use index::Index;
 pub use index::{FailureDomains, Spread};
+pub use losses::Losses;
 pub use maintenance::Maintenance;
 pub use model::{
     Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, PendingDeletion,
@@ -65,6 +67,7 @@ pub struct State {
     pub mixed: BTreeSet<VolumeId>,
     pub moves: Moves,
     pub maintenance: Maintenance,
+    pub losses: Losses,
     /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,
@@ -124,8 +127,8 @@ impl State {
         later.checked_sub(1).and_then(|at| self.skipped_ids.get(at)).is_some_and(|(_, last)| id <= *last)
     }
 
-    /// Whether a volume was dropped from the map, and so has no acknowledged data. False for volumes that
-    /// these masters never knew.
+    /// Whether a volume was dropped from the map, because it had no acknowledged data or was abandoned. False for
+    /// volumes that these masters never knew.
     pub fn is_dropped(&self, id: VolumeId) -> bool {
         !self.volumes.contains_key(&id)
             && id.0 <= self.last_volume

@@ -1,6 +1,7 @@
 //! Tests of a cluster of real processes. Files are written through one gateway and read through another, and
 //! each kind of process is killed, paused or partitioned under write load.
 
+pub(crate) mod abandon;
 mod corruption;
 mod database;
 mod disaster_recovery;

@@ -51,6 +51,15 @@ async fn write_until_full(api: &Api, stored: &mut Vec<StoredFile>, seed: u64, si
     panic!("{files_max} files were stored without filling the disk");
 }
 
+async fn wait_for_health(api: &Api, health: &str, reason: &str) {
+    eventually_async(&format!("the status is {health}"), DETECTION_TIMEOUT, || async {
+        let status = api.status().await;
+        let is_found = status["health"] == health && status["health_reasons"].to_string().contains(reason);
+        if is_found { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+}
+
 async fn count_listed_files(api: &Api) -> usize {
     api.list_all("full", true, 100).await.iter().filter(|(_, kind)| kind == "file").count()
 }
@@ -103,6 +112,7 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     .await;
     println!("{} files filled the disk; {} bytes free", stored.len(), disk.free());
     assert!(stored.len() > 25, "writes were refused long before the reserve was reached");
+    wait_for_health(&server.api(), "critical", "writes are refused").await;
 
     // Small contents still fit in preallocated space. Below the reserve every write is refused, regardless of
     // what used the space.
@@ -154,6 +164,7 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     })
     .await;
     server.wait_ready();
+    wait_for_health(api, "healthy", "").await;
     stored.push(StoredFile { path: "full/resumed".to_owned(), pattern: resumed });
     for n in 0..30 {
         let (path, pattern) = (format!("full/after/{n}"), Pattern::new(seed ^ (n << 32), 200_000));

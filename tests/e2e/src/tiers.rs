@@ -1,5 +1,6 @@
 //! Tiered storage: moves between hot, warm and cold, promotion, and their failures.
 
+mod abandon;
 pub mod admin;
 mod cluster;
 mod configuration;

@@ -34,6 +34,7 @@ fn info(id: u32, garbage_bytes: u64) -> VolumeInfo {
         filling: false,
         incomplete: false,
         damaged: false,
+        opened_corrupt: false,
         damaged_needles: 0,
         first_damaged: None,
         scrubbing: false,

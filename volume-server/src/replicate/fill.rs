@@ -49,6 +49,8 @@ pub(crate) struct Fill {
     pub size_bytes: u64,
     /// The volume is *mixed*: two volumes got the same id, so each replica may hold needles that no other has.
     pub mixed: bool,
+    /// An operator has given up the needles that no replica can supply. The replica is complete without them.
+    pub accept_loss: bool,
     /// Set if the fill is part of a move.
     pub move_options: Option<MoveOptions>,
     /// The rate limit of a repair, if the master sent one.
@@ -167,6 +169,9 @@ impl Replication {
         {
             return Err(FillError::Unreadable(progress.unreadable.len(), reason.clone()));
         }
+        if fill.accept_loss && !progress.is_full {
+            return self.finish_accepting_loss(volume, epoch).await.map(|()| None);
+        }
         // A replica that was complete before the fill stays complete, even if its sources are not.
         let was_complete =
             start == FillStart::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
@@ -185,6 +190,25 @@ impl Replication {
         }
         tracing::info!(%volume, copied = progress.copied, incomplete, "volume copied");
         Ok(is_missing_needles.then(|| progress.describe_missing()))
+    }
+
+    /// Finishes a fill as a complete replica, and deletes the stubs whose data the bucket has lost.
+    async fn finish_accepting_loss(
+        self: &Arc<Self>,
+        volume: VolumeId,
+        epoch: Epoch,
+    ) -> Result<(), FillError> {
+        // A replica refuses deletes until its fill ends, but a failing bucket must still make the fill fail.
+        let lost_stubs = match &self.tiers.cold {
+            Some(cold) => cold.lost_stubs(volume).await?,
+            None => Vec::new(),
+        };
+        self.blocking(move |this| this.store.finish_fill(volume, epoch, false)).await?;
+        if let Some(cold) = &self.tiers.cold {
+            cold.delete_stubs(volume, lost_stubs).await?;
+        }
+        tracing::warn!(%volume, "unreadable needles given up");
+        Ok(())
     }
 
     /// Like a repair's fill, but the source is deleted afterwards, so anything less than a verified copy of
@@ -243,7 +267,8 @@ impl Replication {
                 progress.is_mixed = fill.mixed;
                 local
             }
-            FillStart::Filling | FillStart::Done => None,
+            // A sole replica has no source, and keeps what it has.
+            FillStart::Filling | FillStart::Done => fill.accept_loss.then_some(Listing::Incomplete),
         };
         // In a mixed volume, another replica being complete does not mean that it has this copy's needles.
         let needs_local_listing = fill.mixed && start == FillStart::Rebuilding;

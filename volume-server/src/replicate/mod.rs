@@ -86,6 +86,11 @@ impl Entry {
     }
 }
 
+/// Whether a replica accepts appends from writers.
+fn is_open(state: &State) -> bool {
+    state.sealed.is_none() && !state.filling
+}
+
 /// The replication state of this server's volumes.
 pub(crate) struct Replication {
     node: NodeId,
@@ -216,7 +221,7 @@ impl Replication {
         }
         let is_stale = !local.filling && (local.epoch < *epoch || local.sealed.is_none());
         is_replica && (is_stale || self.is_fill_cancelled(*volume, *epoch))
-            || *membership == Membership::Dropped && self.store.is_empty_volume(*volume)
+            || *membership == Membership::Dropped && (is_open(&local) || self.store.is_empty_volume(*volume))
     }
 
     /// Whether the masters cancelled a local fill, given that they confirmed this server as a complete
@@ -226,14 +231,18 @@ impl Replication {
     }
 
     /// Applies a confirmation fully. A replica that missed a seal persists the epoch and the seal, and one
-    /// whose fill was cancelled returns to its previous state. A dropped volume is deleted if it is empty.
-    /// Blocks if there is disk work.
+    /// whose fill was cancelled returns to its previous state. A dropped volume is sealed, and deleted if it is
+    /// empty. Blocks if there is disk work.
     pub fn confirm(&self, confirmation: &Confirmation) -> Result<(), StoreError> {
         if !self.record_confirmation(confirmation) {
             return Ok(());
         }
         let Confirmation { volume, epoch, membership, .. } = *confirmation;
         if membership == Membership::Dropped {
+            if self.store.state(volume).is_some_and(|local| is_open(&local)) {
+                // A writer may still hold a lease on an abandoned volume, where no reader would find its data.
+                self.store.seal(volume, epoch)?;
+            }
             return self.remove_dropped(volume);
         }
         if self.is_fill_cancelled(volume, epoch) {

@@ -24,7 +24,7 @@ pub(crate) enum Membership {
     Filling,
     /// Not a member.
     NonMember,
-    /// Not a member: the masters have dropped the volume, which was empty.
+    /// Not a member: the masters have dropped the volume, which was empty or has been abandoned.
     Dropped,
 }
 

@@ -432,6 +432,7 @@ pub(super) fn assemble(
         scrub: ArcSwap::from_pointee(Scrub::new(superblock.volume, superblock.incarnation)),
         verifying: AtomicBool::new(false),
         damaged: AtomicBool::new(false),
+        opened_corrupt: AtomicBool::new(false),
         retired: AtomicBool::new(false),
     })
 }
@@ -452,8 +453,9 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
         let (at, reason) = outcome.corrupt.first().map_or((0, ""), |d| (d.range.start, d.reason.as_str()));
         volume.shared.metrics.corrupt.increment(outcome.corrupt_count);
         volume.damaged.store(true, Ordering::Relaxed);
+        volume.opened_corrupt.store(true, Ordering::Relaxed);
         let ranges = outcome.corrupt_count;
-        // The masters recognise corruption by the words "damaged places", also from older servers.
+        // Older masters recognise corruption by the words "damaged places".
         volume.fail(&format!(
             "{ranges} damaged places below its synced length, the first at offset {at}: {reason}"
         ));

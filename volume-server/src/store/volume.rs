@@ -127,6 +127,8 @@ pub(crate) struct Volume {
     pub verifying: AtomicBool,
     /// Corruption was found when the volume was opened, or in its journal by a scrub.
     pub damaged: AtomicBool,
+    /// The data file had corrupt ranges when it was opened.
+    pub opened_corrupt: AtomicBool,
     /// The creation time from the superblock.
     pub created_ms: u64,
     /// The files were replaced or deleted. This object still serves reads, but makes no more changes.
@@ -158,6 +160,8 @@ pub struct VolumeInfo {
     pub incomplete: bool,
     /// Needles or other records are corrupt, so the volume must be rewritten.
     pub damaged: bool,
+    /// The data file had corrupt ranges when it was opened, which `damaged_needles` does not count.
+    pub opened_corrupt: bool,
     /// The number of live needles known to be corrupt.
     pub damaged_needles: u32,
     /// The offset of the first corrupt needle. 0 means the superblock.
@@ -294,6 +298,7 @@ impl Volume {
             filling: state.filling,
             incomplete: state.incomplete,
             damaged: self.is_damaged(),
+            opened_corrupt: self.opened_corrupt.load(Ordering::Relaxed),
             damaged_needles: scrub.damaged.len() as u32,
             first_damaged: scrub.damaged.first().copied(),
             scrubbing: scrub.at > 0,

@@ -6,6 +6,7 @@
 //!
 //! See docs/design/tiers.md.
 
+mod abandon;
 mod audit;
 mod cold;
 mod eviction;

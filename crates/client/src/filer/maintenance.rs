@@ -55,6 +55,8 @@ pub struct FilerStatus {
     pub filers: Vec<GroupMember>,
     /// The problem that keeps the responding filer from working, if any.
     pub filers_problem: Option<String>,
+    /// Why the filer refuses writes for lack of space, if it does.
+    pub storage_full: Option<String>,
     pub garbage: GarbageStatus,
     pub staging: StagingStatus,
     /// Status of the job that merges duplicate copies.
@@ -100,6 +102,7 @@ impl TryFrom<v1::FilerStatusReply> for FilerStatus {
             filers: status.filers.into_iter().map(members::member).collect(),
             background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
             filers_problem: (!status.filers_problem.is_empty()).then_some(status.filers_problem),
+            storage_full: (!status.storage_full.is_empty()).then_some(status.storage_full),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Master calls about volumes that may have lost needles.
 
-use hay_common::error::Failure;
+use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_proto::rpc::DynMaster;
 use hay_proto::v1;
@@ -15,6 +15,13 @@ pub(crate) async fn faults(master: &DynMaster) -> Result<Vec<VolumeFault>, Failu
     loop {
         let request = v1::ListVolumeFaultsRequest { after: faults.last().map_or(0, |fault| fault.volume.0) };
         let reply = into_reply(master.list_volume_faults(Request::new(request)).await)?;
+        if !reply.awaited_server.is_empty() {
+            let text = format!(
+                "volume server {} has not reported to the masters' leader yet; try again",
+                reply.awaited_server
+            );
+            return Err(Failure::new(ErrorCode::Unavailable, text));
+        }
         let is_last = !reply.more || reply.faults.is_empty();
         faults.extend(reply.faults.into_iter().map(|fault| VolumeFault {
             volume: VolumeId(fault.volume),

@@ -261,6 +261,7 @@ fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError>
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
+        storage_full: non_empty(status.storage_full),
         metadata_warnings: status.metadata_warnings,
         metadata_scrubbed_ms: status.metadata_scrubbed_ms,
     })

@@ -243,6 +243,8 @@ pub struct ClusterStatus {
     pub degraded: bool,
     /// Volume servers hold needles in volumes that are not in the map.
     pub unmapped_data: bool,
+    /// Why the volume servers refuse writes for lack of space, if they do.
+    pub storage_full: Option<String>,
     /// Findings about the group's files that do not keep it from working.
     pub metadata_warnings: Vec<String>,
     /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.

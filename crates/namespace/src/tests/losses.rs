@@ -112,16 +112,27 @@ fn listing_names_each_lost_file_once_across_pages() {
             let chunks: Vec<ChunkRef> = contents.map(to_ref).collect();
             let first_offset = size;
             size += chunks.iter().map(|chunk| u64::from(chunk.chunk.size)).sum::<u64>();
-            let command = world.command(Action::AddReferences(AddReferences { manifest, first_number, first_offset, chunks }));
+            let command = world.command(Action::AddReferences(AddReferences {
+                manifest,
+                first_number,
+                first_offset,
+                chunks,
+            }));
             world.send(&command).unwrap();
         }
         let root = ContentHash([9; 32]);
-        world.put(path, NewContent::Manifest { id: manifest, root, chunk_count: chunks_per_file, size }).unwrap();
+        world
+            .put(path, NewContent::Manifest { id: manifest, root, chunk_count: chunks_per_file, size })
+            .unwrap();
     }
     world.put("d/small", without_copy(2)).unwrap();
     world.put("d/smaller", without_copy(2)).unwrap();
     world.put("e", without_copy(2)).unwrap();
-    assert_eq!(world.lost(TOKEN, LossScope::Cluster), Ok((Vec::new(), 1)), "nothing is scanned without a loss");
+    assert_eq!(
+        world.lost(TOKEN, LossScope::Cluster),
+        Ok((Vec::new(), 1)),
+        "nothing is scanned without a loss"
+    );
 
     world.set_loss(Some(VolumeLoss { is_audited: true, unreadable: 1, ..VolumeLoss::suspected("") }));
     world.set_state(2, 102, CopyState::Unreadable);

@@ -58,6 +58,10 @@ groups:
         expr: hay_master_volumes_divergent > 0
         for: 15m
         annotations: {summary: "{{ $value }} volumes have divergent replicas", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
+      - alert: HaystoreVolumeServersAreFull
+        expr: max by (namespace) (hay_master_storage_full) > 0
+        for: 1m
+        annotations: {summary: "Writes are refused: too few volume servers have space above their reserve", read: "docs/operations/space.md#a-volume-server-is-full"}
       - alert: HaystoreFilerIsFull
         expr: hay_filer_storage_full > 0
         for: 1m

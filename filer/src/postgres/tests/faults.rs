@@ -113,6 +113,26 @@ fn query_that_ignores_a_lost_connection_is_rerun() {
 }
 
 #[test]
+fn full_database_is_reported() {
+    let server = Server::start(&[]);
+    runtime().block_on(async {
+        let (postgres, mut proposals) = (open_filer(&server.url("postgres"), false).await, commands(1));
+        let put_file = proposals.pop().unwrap();
+        for proposal in proposals {
+            postgres.propose(proposal).await.unwrap();
+        }
+        assert_eq!(postgres.storage_full(), None);
+        server.psql(
+            "postgres",
+            "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+             CREATE TRIGGER refuse BEFORE INSERT ON files FOR EACH ROW EXECUTE FUNCTION refuse()",
+        );
+        assert_eq!(postgres.propose(put_file).await.unwrap_err().code, ErrorCode::StorageFull);
+        assert!(postgres.storage_full().unwrap().contains("the database's disk is full"));
+    });
+}
+
+#[test]
 fn database_crash_loses_and_repeats_no_command() {
     let mut server = Server::start(&[]);
     let url = server.database();

@@ -69,15 +69,16 @@ impl Problem {
             Self::ConflictingData => Irreparable::ConflictingData.to_string(),
             Self::RolledBack => format!(
                 "every available replica is shorter than it was; restore the newer directory, or accept the loss \
-                 with `hay volume repair {id}`"
+                 with `hay volume abandon {id}`"
             ),
             Self::Corrupt => format!(
                 "a replica is corrupt and no other is intact; restore it, replace the files that `hay fsck \
-                 --cluster` lists, or keep only the readable needles with `hay volume repair {id}`"
+                 --cluster` lists, or keep only the readable needles with `hay volume abandon {id}`"
             ),
             Self::LostNeedles => {
                 format!(
-                    "needles may be lost on every replica; see `hay volume show {id}` and `hay fsck --cluster`"
+                    "needles may be lost on every replica; see `hay volume show {id}` and `hay fsck --cluster`, and \
+                     accept the loss with `hay volume abandon {id}`"
                 )
             }
             Self::Failing => format!("the copy fails and is retried; see `hay volume show {id}`"),

@@ -47,7 +47,9 @@ pub(super) fn of(
         return Verdict::Wait(None);
     }
     let case = Case { view, id, volume, replicas: replica_states(view, id, volume) };
-    if case.present().next().is_none() {
+    if view.state.losses.accepting.contains_key(&id) && case.replicas.iter().all(ReplicaState::is_present) {
+        Verdict::Wait(None)
+    } else if case.present().next().is_none() {
         Verdict::Blocked(Problem::NoSource)
     } else if case.present().all(|replica| view.is_rolled_back(replica.node, id)) {
         Verdict::Blocked(Problem::RolledBack)
@@ -194,8 +196,7 @@ impl Case<'_> {
     /// the sign of the loss. Its server repairs it once another replica can supply them, or they are deleted.
     fn is_last_evidence(&self, node: NodeId) -> bool {
         let has_unreadable = |report: &VolumeReport| {
-            // Corruption that a server finds at startup is reported only in this text.
-            report.read_only_reason.as_ref().is_some_and(|reason| reason.contains("damaged places"))
+            report.opened_corrupt
                 || report.has_corrupt_needles()
                 || report.incomplete && report.needs_rebuild()
         };

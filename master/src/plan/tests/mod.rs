@@ -17,6 +17,7 @@ mod garbage;
 mod growth;
 mod heal;
 mod leftovers;
+mod losses;
 mod manual;
 mod mixed;
 mod moves;
@@ -93,6 +94,9 @@ fn empty_report(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeRepor
         backfill_problem: None,
         backfill_failures: 0,
         failed_replica: None,
+        incarnation: None,
+        opened_corrupt: false,
+        can_accept_loss: true,
         damaged: 0,
         first_damaged: 0,
         scrubbed_ms: 0,
@@ -272,6 +276,7 @@ impl World {
         let mut full_scan = HealthTracker::default();
         full_scan.update(&self.view(), BTreeSet::new(), usize::MAX);
         assert_eq!(summary, survey(&self.view(), &full_scan), "the incremental survey matches a full scan");
+        assert!(self.health.faulty_after(VolumeId(0)).eq(full_scan.faulty_after(VolumeId(0))));
         summary
     }
 

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use super::*;
 
-const VOLUME: VolumeId = VolumeId(2);
-const STALE: Outcome = Outcome::Refused(Rejection::Stale);
+pub(super) const VOLUME: VolumeId = VolumeId(2);
+pub(super) const STALE: Outcome = Outcome::Refused(Rejection::Stale);
 
 /// Like `populated_state`, but `VOLUME` is sealed in epoch 2, on servers 1 and 2.
-fn sealed_state() -> State {
+pub(super) fn sealed_state() -> State {
     let mut state = populated_state();
     apply(&mut state, [Command::Sealed { volume: VOLUME, epoch: Epoch(2) }]);
     state
 }
 
-fn apply(state: &mut State, commands: impl IntoIterator<Item = Command>) {
+pub(super) fn apply(state: &mut State, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         assert_eq!(state.apply(command.clone()), Outcome::Done, "{command:?}");
     }
@@ -28,18 +28,18 @@ fn set_replicas(replicas: u8) -> Command {
     Command::SetReplicas { replicas, volumes: vec![VOLUME, VolumeId(99)] }
 }
 
-fn begin(reason: MoveReason) -> Command {
+pub(super) fn begin(reason: MoveReason) -> Command {
     let goal = Goal { tier: String::new(), source: Some(node(1)), target: None, reason };
     Command::Move { volume: VOLUME, step: MoveStep::Begin(goal) }
 }
 
 /// Copies the replica on server 1 to server 3.
-fn copy(epoch: u64) -> Command {
+pub(super) fn copy(epoch: u64) -> Command {
     let transfer = Transfer { source: node(1), target: node(3) };
     Command::Move { volume: VOLUME, step: MoveStep::Copy { epoch: Epoch(epoch), transfer } }
 }
 
-fn backfill(epoch: u64) -> Command {
+pub(super) fn backfill(epoch: u64) -> Command {
     Command::Backfill { volume: VOLUME, epoch: Epoch(epoch), target: node(3), replaces: None }
 }
 
@@ -73,7 +73,6 @@ fn golden_bytes_of_maintenance_commands() {
     }
 }
 
-/// With `HAY_FIXTURE=DIR`, writes the fixture first.
 #[test]
 fn snapshot_fixture_is_read_and_reproduced() {
     let mut state = sealed_state();
@@ -84,6 +83,11 @@ fn snapshot_fixture_is_read_and_reproduced() {
         &mut state,
         [set_draining(1, true), begin(MoveReason::Drain), copy(3), Command::SetBalancing(true)],
     );
+    assert_matches_fixture(&state, "masters-5");
+}
+
+/// With `HAY_FIXTURE=DIR`, writes the fixture first.
+pub(super) fn assert_matches_fixture(state: &State, name: &str) {
     let (mut machine, shared) = Machine::new(RealDisk::shared());
     *shared.state.write() = state.clone();
     if let Some(dir) = std::env::var_os("HAY_FIXTURE") {
@@ -91,7 +95,7 @@ fn snapshot_fixture_is_read_and_reproduced() {
     }
     let (dir, fixture) = (
         tempfile::tempdir().unwrap(),
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/masters-5"),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures").join(name),
     );
     machine.snapshot(dir.path()).unwrap();
     assert_eq!(
@@ -100,7 +104,7 @@ fn snapshot_fixture_is_read_and_reproduced() {
     );
     let (mut other, read) = Machine::new(RealDisk::shared());
     other.install(&fixture, bytes::Bytes::new()).unwrap();
-    assert_eq!(*read.state.read(), state);
+    assert_eq!(*read.state.read(), *state);
 }
 
 /// An older master cannot decode the reason, so the snapshot must ask it for an upgrade.

@@ -58,3 +58,29 @@ async fn cluster_507_names_the_full_replica() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_status_is_critical_while_writes_are_refused() {
+    let _permit = exclusive_permit().await;
+    let disk = SmallDisk::new(4 << 30, 64 << 20);
+    let topology = Topology { filers: 1, gateways: 1, ..Topology::FILERS };
+    let mut cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
+    disk.consume_reserve(50);
+    cluster.wait_health("critical", "writes are refused: the disk of volume server");
+    cluster.api(0).put("file", Pattern::new(seed(), 100_000).bytes()).await.refused(507, "storage_full");
+    cluster.wait_ready().await;
+    disk.free_space();
+    cluster.wait_health("healthy", "");
+
+    cluster.process("filer-1").kill();
+    cluster.process("filer-1").variables = vec![("HAY_FREE_SPACE_RESERVE".to_owned(), "1000TiB".to_owned())];
+    cluster.start_all();
+    cluster.wait_ready().await;
+    cluster.api(0).put("file", "x").await.refused(507, "storage_full");
+    cluster.wait_health("critical", "writes are refused: the disk of the filer is full");
+    cluster.process("filer-1").kill();
+    cluster.process("filer-1").variables.clear();
+    cluster.start_all();
+    cluster.wait_ready().await;
+    cluster.wait_health("healthy", "");
+}

@@ -49,7 +49,10 @@ async fn losses_of_a_disk_are_named_healed_and_abandoned() {
     admin.wait_health("critical");
     let (code, lost) = admin.fsck();
     assert_eq!((code, paths(&lost)), (Some(1), paths_of(&files)));
-    assert_eq!(paths(&other.send(reqwest::Method::GET, "/api/nfs/lost/", &[], "").await.ok().json()["files"]), ["merged".into(), "own".into()].into());
+    assert_eq!(
+        paths(&other.send(reqwest::Method::GET, "/api/nfs/lost/", &[], "").await.ok().json()["files"]),
+        ["merged".into(), "own".into()].into()
+    );
     for route in ["/api/nfs/losses/files", "/api/nfs/losses", "/api/nfs/lost/tenant:default/"] {
         assert!(!other.send(reqwest::Method::GET, route, &[], "").await.is_success(), "{route}");
     }
@@ -61,7 +64,9 @@ async fn losses_of_a_disk_are_named_healed_and_abandoned() {
     admin.assert_intact(&files[3..6], "after hay put and hay sync").await;
     api.delete("deleted").await.ok();
     let rest = &files[7..];
-    admin.until_reply("the other tenant's file is healed", "losses/files", |page| paths(&page["files"]) == paths_of(rest));
+    admin.until_reply("the other tenant's file is healed", "losses/files", |page| {
+        paths(&page["files"]) == paths_of(rest)
+    });
     admin.assert_intact(&files[..6], "after the audit").await;
 
     let volume = lost[0]["volume"].to_string();
@@ -155,7 +160,10 @@ async fn losses_upload_is_stored_again_while_the_bucket_is_unreachable() {
 
 #[tokio::test]
 async fn losses_behind_restored_metadata_are_found() {
-    let (mut server, scratch) = (Server::start_with(StartOptions { args: vec!["--gc-grace=1s".into()], ..StartOptions::default() }), tempfile::tempdir().unwrap());
+    let (mut server, scratch) = (
+        Server::start_with(StartOptions { args: vec!["--gc-grace=1s".into()], ..StartOptions::default() }),
+        tempfile::tempdir().unwrap(),
+    );
     let admin = Admin(server.endpoint());
     // New masters assign the first file's volume id again, but not those of the later files.
     let mut files = vec![File::random(&server.api(), seed(), "first", SMALL_BYTES).await];

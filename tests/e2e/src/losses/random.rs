@@ -41,7 +41,8 @@ async fn check(store: &Store, files: &[File], context: &str) -> Vec<File> {
 async fn losses_listed_are_the_files_that_cannot_be_read() {
     let (mut store, seed) = (Store::on_directory(), seed());
     let (mut random, mut files) = (StdRng::seed_from_u64(seed), Vec::new());
-    let mut tiers = [("hot", "ssd"), ("warm", "hdd"), ("cold", "archive")].repeat(test_size("HAY_ROUNDS", 1, 8) as usize);
+    let mut tiers =
+        [("hot", "ssd"), ("warm", "hdd"), ("cold", "archive")].repeat(test_size("HAY_ROUNDS", 1, 8) as usize);
     tiers.shuffle(&mut random);
     for (round, (tier, directory)) in tiers.into_iter().enumerate() {
         let (admin, api) = (store.admin(), store.server.api());

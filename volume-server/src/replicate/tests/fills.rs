@@ -31,6 +31,7 @@ impl TestCluster {
             members,
             size_bytes: 0,
             mixed: false,
+            accept_loss: false,
             move_options: None,
             bytes_per_s: None,
         }
@@ -91,7 +92,7 @@ impl TestCluster {
         std::fs::write(&path, bytes).unwrap();
         std::fs::remove_file(path.with_extension("checkpoint")).unwrap();
         self.start(n).await;
-        assert!(self.info(n).read_only.is_some());
+        assert!(self.info(n).read_only.is_some() && self.info(n).opened_corrupt);
     }
 
     /// Corrupts all needles on a server's disk. The checkpoint covers them, so only a read finds the

@@ -122,3 +122,34 @@ async fn mixed_rebuild_keeps_space_for_local_needles() {
         assert!(cluster.can_read(0, needle, LEN).await, "needle {needle}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn accepting_a_loss_keeps_every_readable_needle() {
+    let mut cluster = TestCluster::with_mixed_volume().await;
+    cluster.seal_both().await;
+    cluster.damage(0, 4, LEN).await;
+    cluster.damage(1, 10, LEN).await;
+    cluster.confirm_sources(&[0, 1]).await;
+    assert!(!cluster.can_read(0, 4, LEN).await);
+    let info = cluster.fill_with(0, Fill { accept_loss: true, ..cluster.mixed_fill(&[1]) }).await;
+    assert_eq!((info.filling, info.incomplete, info.damaged, info.needles), (false, false, false, 23));
+    assert_eq!((info.read_only, info.fill_problem), (None, None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn accepting_a_loss_completes_a_sole_replica_with_a_torn_tail() {
+    let mut cluster = TestCluster::with_mixed_volume().await;
+    cluster.edit(0, "00000007.vol", |bytes| bytes.extend([0xa5; 100])).await;
+    assert!(cluster.info(0).incomplete);
+    cluster.seal_both().await;
+    let info = cluster.fill_with(0, Fill { accept_loss: true, ..cluster.mixed_fill(&[]) }).await;
+    assert_eq!((info.filling, info.incomplete, info.needles), (false, false, 5));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_of_an_abandoned_volume_is_sealed_and_kept() {
+    let cluster = TestCluster::with_mixed_volume().await;
+    cluster.confirm(0, Epoch(0), VolumeState::Sealed, Membership::Dropped).await;
+    let info = cluster.info(0);
+    assert_eq!((info.state, info.needles), (VolumeState::Sealed, 5));
+}

@@ -171,6 +171,7 @@ impl Cluster {
             members: self.peers(&after),
             size_bytes: 0,
             mixed: false,
+            accept_loss: false,
             move_options: Some(MoveOptions { bytes_per_s: 1 << 30, heat: Heat::default() }),
             bytes_per_s: None,
         };

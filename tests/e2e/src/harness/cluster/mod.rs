@@ -413,6 +413,16 @@ impl Cluster {
         format!("http://{}", self.gateways[n % self.gateways.len()])
     }
 
+    /// Waits until the status has this health, and a reason that contains `reason` unless that is empty.
+    pub fn wait_health(&self, health: &str, reason: &str) {
+        eventually(&format!("the status is {health}"), START_TIMEOUT, || {
+            let status = self.status();
+            let is_found =
+                status["health"] == health && status["health_reasons"].to_string().contains(reason);
+            if is_found { Ok(()) } else { Err(status.to_string()) }
+        });
+    }
+
     /// The output of `hay cluster status --json`.
     pub fn status(&self) -> Value {
         let result =
@@ -420,7 +430,7 @@ impl Cluster {
         let status = result.json();
         let ready =
             status["ready"].as_bool().unwrap_or_else(|| panic!("no status: {status} {}", result.stderr));
-        assert_eq!(result.code, Some(i32::from(!ready || status["degraded"] == true)), "{status}");
+        assert_eq!(result.code, Some(i32::from(!ready || status["health"] == "critical")), "{status}");
         status
     }
 }

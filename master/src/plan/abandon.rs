@@ -1,0 +1,109 @@
+//! Plans the *abandonment* of a volume, in which an operator accepts the loss of its data, and finds the files of
+//! abandoned volumes that have turned up since.
+
+use std::collections::BTreeSet;
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::limits::HEARTBEAT_TIMEOUT;
+use hay_common::model::VolumeState;
+
+use super::decide::seal;
+use super::faults::{Reach, has_fault};
+use super::mixed::is_awaiting_report;
+use super::replicas::reports;
+use super::view::View;
+use crate::live::VolumeReport;
+use crate::state::{Command, State, Volume};
+
+/// Why a loss may not be permanent, or cannot be accepted yet. Each variant has a server's address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unabandonable {
+    #[error(
+        "volume server {0} has not been declared dead, and may still return; try again in {wait} s",
+        wait = HEARTBEAT_TIMEOUT.as_secs()
+    )]
+    NotDead(String),
+    #[error(
+        "volume server {0} has not reported its volumes to the masters' leader yet; try again in {wait} s",
+        wait = HEARTBEAT_TIMEOUT.as_secs()
+    )]
+    ReportPending(String),
+    #[error(
+        "volume server {0} cannot use the bucket, so the objects are not known to be lost; fix the cause that \
+         `hay tier status` shows"
+    )]
+    BucketFails(String),
+    #[error("volume server {0} runs an older release that cannot give up needles; upgrade it")]
+    OldServer(String),
+}
+
+/// The next command that abandons a volume, or `None` if there is nothing to give up. After a seal, the caller must
+/// plan again.
+///
+/// # Errors
+/// See [`Unabandonable`].
+pub fn plan_abandonment(view: &View<'_>, id: VolumeId) -> Result<Option<Command>, Unabandonable> {
+    let Some(volume) = view.state.volumes.get(&id).filter(|volume| has_fault(view, id, volume)) else {
+        return Ok(None);
+    };
+    check_permanent(view, id, volume)?;
+    // The target of an unfinished copy may hold the last instance of some needles.
+    let survivors = volume.members.iter().filter_map(|member| {
+        let report = view.live.report(member.node, id, view.now)?;
+        (member.role.serves_reads() || report.needles > 0).then_some((member.node, report))
+    });
+    let (survivors, reports): (Vec<NodeId>, Vec<&VolumeReport>) = survivors.unzip();
+    if let Some((node, _)) = survivors.iter().zip(reports).find(|(_, report)| !report.can_accept_loss) {
+        return Err(Unabandonable::OldServer(view.state.peer(*node).address));
+    }
+    let is_in_progress =
+        view.state.losses.accepting.contains_key(&id) && survivors.len() == volume.members.len();
+    Ok(match volume.state {
+        _ if survivors.is_empty() => Some(Command::DropLost { volume: id, epoch: volume.epoch }),
+        _ if is_in_progress => None,
+        VolumeState::Sealed => Some(Command::AcceptLoss { volume: id, epoch: volume.epoch, survivors }),
+        VolumeState::Creating | VolumeState::Writable => Some(seal(view, id, volume)),
+    })
+}
+
+fn check_permanent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<(), Unabandonable> {
+    let address = |node: NodeId| view.state.peer(node).address;
+    let has_lost_objects = reports(view, id, volume).any(|report| report.object_problem().is_some());
+    for node in volume.members.iter().map(|member| member.node) {
+        match Reach::of(view, node) {
+            Reach::Absent if view.live.alive(node, view.now) => {
+                return Err(Unabandonable::NotDead(address(node)));
+            }
+            // A bucket that has lost all of its objects counts as failing too.
+            Reach::BucketFails if view.live.holds(node, id) && !has_lost_objects => {
+                return Err(Unabandonable::BucketFails(address(node)));
+            }
+            Reach::Absent | Reach::BucketFails | Reach::Serving => {}
+        }
+    }
+    let pending = view.state.nodes.keys().find(|node| is_awaiting_report(view, **node));
+    pending.map_or(Ok(()), |node| Err(Unabandonable::ReportPending(address(*node))))
+}
+
+/// Whether a non-member's file dates from before its volume was abandoned, and so may hold needles that were given
+/// up. Such a file is adopted on request, and never deleted.
+pub(super) fn is_abandoned_file(state: &State, node: NodeId, report: &VolumeReport) -> bool {
+    state.losses.abandoned.get(&report.id).is_some_and(|epoch| report.epoch < *epoch)
+        && (report.needles > 0 || report.needs_rebuild())
+        && !state.volumes.get(&report.id).is_some_and(|volume| volume.has_member(node))
+}
+
+/// The abandoned volumes of which a running server holds such a file.
+pub fn returned_volumes(view: &View<'_>) -> BTreeSet<VolumeId> {
+    let mut found = BTreeSet::new();
+    for (node, live_node) in view.live.nodes().filter(|(node, _)| view.live.is_reporting(*node, view.now)) {
+        // Fast path, as in `stale_replicas`: most servers hold no extra volumes.
+        if live_node.volumes.count() > view.state.volume_count_on(node) {
+            let files = view.state.losses.abandoned.keys().filter_map(|id| live_node.volumes.get(*id));
+            found.extend(
+                files.filter(|report| is_abandoned_file(view.state, node, report)).map(|report| report.id),
+            );
+        }
+    }
+    found
+}
