@@ -123,6 +123,7 @@ tests:
       - {series: 'hay_master_volume_servers{state="down"}', values: 0x9 1x7 0x60}
       - {series: 'hay_master_volumes_under_replicated', values: 0x9 4x7 0x60}
       - {series: 'hay_master_volumes_unreadable', values: 0x9 1 1 0x60}
+      - {series: 'hay_filer_unreadable_volumes', values: 0x9 1 1 0x60}
       - {series: 'hay_http_requests_total{status="5xx"}', values: 0x10 3x60}
       - {series: 'hay_rpc_auth_failures_total', values: 2x9 stale _ 0x60}
     promql_expr_test:
@@ -249,6 +250,7 @@ tests:
       - {series: 'hay_raft_term{group="master"}', values: 5x59 5+5x400}
       - {series: 'hay_master_volume_servers{state="down"}', values: 0x59 1x400}
       - {series: 'hay_master_volumes_unreadable', values: 0x59 1x400}
+      - {series: 'hay_filer_unreadable_volumes', values: 0x59 1x400}
       - {series: 'hay_master_volumes_under_replicated', values: 0x59 1x400}
       - {series: 'hay_master_volumes_divergent', values: 0x59 1x400}
       - {series: 'hay_master_storage_full', values: 0x59 1x400}
@@ -272,6 +274,7 @@ tests:
           - {labels: '{alertname="HaystoreFrequentElections", group="master"}', value: 1}
           - {labels: '{alertname="HaystoreVolumeServersDown"}', value: 1}
           - {labels: '{alertname="HaystoreVolumesUnreadable"}', value: 1}
+          - {labels: '{alertname="HaystoreDataUnreadable"}', value: 1}
           - {labels: '{alertname="HaystoreVolumesLackCopies"}', value: 1}
           - {labels: '{alertname="HaystoreCopiesDiffer"}', value: 1}
           - {labels: '{alertname="HaystoreVolumeServersAreFull"}', value: 1}

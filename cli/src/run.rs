@@ -249,7 +249,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Volume(VolumeCommand::Create { class, count }) => {
             block_on(admin::volume_create(class, count, context(&global, out)?))
         }
-        Command::Volume(VolumeCommand::Abandon { ids, dry_run, yes }) => {
+        Command::Volume(VolumeCommand::Abandon { ids, all: _, dry_run, yes }) => {
             block_on(admin::volume_abandon(&ids, dry_run, yes, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::Seal { ids, dry_run, yes }) => {

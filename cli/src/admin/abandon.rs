@@ -89,24 +89,42 @@ impl Plan {
     }
 }
 
-/// Gives up the unreadable data of volumes. Checks all of them first, so that a wrong id changes nothing.
+/// The volumes that make the status critical or block deletions.
+async fn lost_volumes(context: &Context) -> Result<Vec<VolumeId>, CommandError> {
+    wait_for_audit(None, context).await?;
+    let is_open = |loss: &&api::VolumeLoss| match loss.extent {
+        api::LossExtent::Partial => loss.unreadable_contents > 0,
+        api::LossExtent::Offline => true,
+        api::LossExtent::Missing => !loss.abandoned,
+    };
+    Ok(context.client.losses(None).await?.volumes.iter().filter(is_open).map(|loss| loss.volume).collect())
+}
+
+/// Gives up the unreadable data of the volumes `ids`, or without ids of all lost volumes. Checks all of them first,
+/// so that a refusal changes nothing.
 pub async fn volume_abandon(
     ids: &[u32],
     dry_run: bool,
     yes: bool,
     context: Context,
 ) -> Result<Exit, CommandError> {
+    let ids = match ids {
+        [] => lost_volumes(&context).await?,
+        ids => ids.iter().copied().map(VolumeId).collect(),
+    };
     let mut plans = Vec::new();
-    for volume in ids.iter().copied().map(VolumeId) {
+    for &volume in &ids {
         let dropped = context.client.abandon_volume(volume, true).await?.dropped;
         plans.push(Plan { volume, dropped, lost_files: LostFiles::list(Some(volume), &context).await? });
     }
     let mut text = plans.iter().map(Plan::text).collect::<Vec<_>>().join("\n");
     let mut is_finished = true;
-    if !dry_run {
+    if ids.is_empty() {
+        text = "no volume has unreadable data".to_owned();
+    } else if !dry_run {
         let question = format!(
             "{text}\nAbandon volume {}? These files will give an error until they are uploaded again.",
-            comma_separated(ids)
+            comma_separated(&ids)
         );
         let no_terminal = "abandoning a volume gives up its lost files, and there is no terminal to confirm on; \
                            check with --dry-run, then add --yes";
@@ -119,6 +137,9 @@ pub async fn volume_abandon(
             is_finished &= !plan.lost_files.incomplete;
         }
         let outcome = match is_finished {
+            true if !lost_volumes(&context).await?.is_empty() => {
+                "abandoned; other volumes are unreadable too, see `hay cluster status`"
+            }
             true => "abandoned; upload the listed files again, or delete them",
             false => "the filer continues in the background; see `hay cluster status`",
         };

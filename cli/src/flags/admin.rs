@@ -291,7 +291,7 @@ Either all requested volumes are created or none. Each server has at most 8 unse
     /// Give up the data in volumes that cannot be read any more
     #[command(after_help = "\
 Examples:
-  hay volume abandon 3 --dry-run
+  hay volume abandon --all --dry-run
   hay volume abandon 3 4 --yes
 
 The command lists the affected files first. Afterwards the cluster's status is healthy again, deletions
@@ -300,8 +300,11 @@ still readable stays. A volume without any replica leaves the volume map; if its
 `hay cluster adopt-volumes` brings it back.")]
     Abandon {
         /// Volume ids
-        #[arg(required = true, value_name = "ID")]
+        #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "ID")]
         ids: Vec<u32>,
+        /// Abandon the volumes that cannot be read, up to 100
+        #[arg(long)]
+        all: bool,
         /// Only list the files that would be given up
         #[arg(long)]
         dry_run: bool,
@@ -360,7 +363,7 @@ enough free space for the new file alongside the old one. A writable volume with
 --gc-grace, one hour by default.
 
 A volume with garbage in the cold tier's bucket is moved to a faster tier, and demoted again later. --wait
-also waits until the old objects are deleted.
+also waits until the old objects are deleted. --all fails for volumes with a server that is down.
 
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]
     Compact(MaintenanceArgs),

@@ -33,6 +33,11 @@ pub enum Unabandonable {
          `hay tier status` shows"
     )]
     BucketFails(String),
+    #[error(
+        "volume server {0} finds archived objects in the bucket, which are not lost; restore them as `hay tier \
+         status` describes"
+    )]
+    Archived(String),
     #[error("volume server {0} runs an older release that cannot give up needles; upgrade it")]
     OldServer(String),
 }
@@ -77,6 +82,11 @@ fn check_permanent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<(),
             // A bucket that has lost all of its objects counts as failing too.
             Reach::BucketFails if view.live.holds(node, id) && !has_lost_objects => {
                 return Err(Unabandonable::BucketFails(address(node)));
+            }
+            Reach::BucketFails | Reach::Serving
+                if has_lost_objects && view.live.tiering(node).is_some_and(|report| report.has_archived_objects) =>
+            {
+                return Err(Unabandonable::Archived(address(node)));
             }
             Reach::Absent | Reach::BucketFails | Reach::Serving => {}
         }

@@ -63,13 +63,10 @@ impl Admin {
 
     /// Abandons the volumes that the status names. The masters refuse until the servers are declared dead.
     fn abandon_all(&self) {
-        let losses = self.get("losses").unwrap();
-        for volume in list(&losses["volumes"]).iter().map(|loss| loss["volume"].to_string()) {
-            self.until("the volume is abandoned", || {
-                let result = self.try_run(TIMEOUT, &["volume", "abandon", &volume, "--yes"]);
-                if result.code == Some(0) { Ok(()) } else { Err(result.stderr) }
-            });
-        }
+        self.until("the volumes are abandoned", || {
+            let result = self.try_run(TIMEOUT, &["volume", "abandon", "--all", "--yes"]);
+            if result.code == Some(0) { Ok(()) } else { Err(result.stderr) }
+        });
     }
 
     /// Reads all files at once, and returns those that fail. No read may return wrong bytes.

@@ -50,6 +50,10 @@ groups:
         expr: max by (namespace) (hay_master_volumes_unreadable) > 0
         for: 5m
         annotations: {summary: "{{ $value }} volumes have no intact replica, so some files cannot be read", read: "docs/operations/volume-servers.md#a-volume-has-no-intact-replica"}
+      - alert: HaystoreDataUnreadable
+        expr: max by (namespace) (hay_filer_unreadable_volumes) > 0
+        for: 5m
+        annotations: {summary: "Data in {{ $value }} volumes cannot be read; hay lost --all lists the files", read: "docs/operations/lost-data.md#find-the-files"}
       - alert: HaystoreVolumesLackCopies
         expr: hay_master_volumes_under_replicated > 0
         for: 15m

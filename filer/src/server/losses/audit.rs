@@ -245,7 +245,6 @@ impl<'a> Audit<'a> {
     /// Records the copies' new states, and counts them.
     async fn store(&mut self, verdicts: Vec<Verdict>) -> Result<(), Failure> {
         let (mut changes, mut states) = (Vec::new(), Vec::new());
-        let mut corrupt: BTreeMap<VolumeId, Vec<_>> = BTreeMap::new();
         for Verdict { needle: Needle { hash, volume, copy }, failure } in &verdicts {
             let is_requested =
                 self.record.get(volume).is_some_and(|row| row.abandonment == Abandonment::Requested);
@@ -264,26 +263,9 @@ impl<'a> Audit<'a> {
             if state != copy.state {
                 changes.push(LossChange::Copy { hash: *hash, copy: copy.id, state });
             }
-            if let (CopyState::Abandoned, Some(failure), Location::Volume { cookie, .. }) =
-                (state, failure, copy.location)
-                && failure.code == ErrorCode::Corrupt
-            {
-                corrupt.entry(*volume).or_default().push((copy.codec.needle_key(hash), cookie));
-            }
             states.push(state);
         }
         self.core.record_losses(&changes).await?;
-        // A corrupt needle keeps its volume from being moved. A later audit repeats a delete that fails.
-        let remover = self.core.volume_clients.lock().needles.clone();
-        for (volume, needles) in &corrupt {
-            for batch in needles.chunks(crate::limits::GC_BATCH_MAX) {
-                if let Some(remover) = &remover
-                    && let Err(failure) = remover.remove(*volume, batch).await
-                {
-                    tracing::debug!(%volume, reason = failure.message, "abandoned needles not deleted yet");
-                }
-            }
-        }
         for (Verdict { needle, failure }, state) in verdicts.into_iter().zip(states) {
             let (Some(failure), Some(findings)) = (failure, self.findings.get_mut(&needle.volume)) else {
                 continue;

@@ -24,7 +24,8 @@ pub(super) fn with_fault(row: Option<VolumeLoss>, fault: Option<&VolumeFault>) -
     let Some(fault) = fault else {
         return match row {
             Some(row) if row.fault.is_none() => Some(row),
-            Some(row) if !row.is_only_outage && (row.extent != Extent::Partial || row.may_affect_files()) => {
+            // A repair can end a fault by dropping needles, so the volume is audited once more.
+            Some(row) if !row.is_only_outage => {
                 Some(VolumeLoss { extent: Extent::Partial, fault: None, is_audited: false, ..row })
             }
             _ => None,

@@ -21,7 +21,6 @@ use crate::limits::{MANIFEST_TTL, MULTIPART_INLINE_PARTS_MAX, UPLOAD_RESULT_RETE
 use crate::manifest::{STRICTEST_ENCRYPTION, row_before};
 use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::Rows;
-use crate::rows::Rows;
 use crate::s3::{Bucket, objects, transfer};
 use crate::schema::keys;
 use crate::schema::s3::multipart::{self as schema, MultipartResultRow, MultipartRow, PartList, PartListRow};
@@ -86,9 +85,12 @@ pub(super) fn complete(
         directory_seed: request.directory_seed,
     };
     let bucket = with_conditions(bucket, &conditions);
+    if let NewContent::Chunk(reference) = &content {
+        check_online(context.batch, bucket.tenant, &reference.chunk)?;
+    }
     let written =
         objects::publish(context, &bucket, &object, &content, digests.clone(), part_list, &usage_before)
-            .map_err(|refusal| explain_unusable_copy(context.batch, tenant, chunk, refusal))?;
+            .map_err(explain_unusable_copy)?;
 
     let (key, expires_ms) = (schema::result_of(&key), context.expiry_after(UPLOAD_RESULT_RETENTION));
     context.batch.put(schema::expiry(expires_ms, &key), &EmptyValue);
@@ -151,6 +153,7 @@ fn append(
     }
     context.batch.prefetch(chunks.iter().map(|chunk| keys::content_ref(tenant, &chunk.hash)).collect())?;
     for chunk in chunks {
+        check_online(context.batch, tenant, chunk)?;
         let reference = ChunkRef { chunk: *chunk, new_copy: None };
         let copy = content::add_reference_with_mode(context, tenant, &reference, required)
             .map_err(explain_unusable_copy)?;
@@ -174,22 +177,22 @@ fn manifest_lost<T>() -> OpResult<T> {
     refuse(ErrorCode::SourceChanged, "the object's manifest does not match its parts; try again")
 }
 
-/// After `copy_gone`, a gateway normally sends the data. Here only the client has it.
-fn explain_unusable_copy(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk, refusal: Refusal) -> Refusal {
-    if !matches!(&refusal, Refusal::Failure(failure) if failure.code == ErrorCode::CopyGone) {
-        return refusal;
+/// An outage gets an error that clients retry, so that it does not end a long upload.
+fn check_online(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk) -> OpResult<()> {
+    match content::is_offline(rows, tenant, &chunk.hash)? {
+        true => S3Code::SlowDown.fail("a part is in a volume that is offline; try again later, or upload it again"),
+        false => Ok(()),
     }
-    match content::is_offline(rows, tenant, &chunk.hash) {
-        Ok(true) => {
-            let text =
-                "a part is stored in a volume that is offline; try again later, or upload the parts again";
-            S3Code::SlowDown.failure(text).into()
-        }
-        Ok(false) => {
+}
+
+/// After `copy_gone`, a gateway normally sends the data. Here only the client has it.
+fn explain_unusable_copy(refusal: Refusal) -> Refusal {
+    match refusal {
+        Refusal::Failure(failure) if failure.code == ErrorCode::CopyGone => {
             let text = "a part is damaged, or was stored before the current encryption policy applied; \
                  upload the parts again";
             S3Code::InvalidPart.failure(text).into()
         }
-        Err(error) => error.into(),
+        other => other,
     }
 }
