@@ -1,6 +1,8 @@
 //! `hay volume verify` and `hay volume compact`: starts the background job on every replica and optionally
 //! waits for the results.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hay_api as api;
@@ -37,20 +39,47 @@ fn is_candidate(job: Maintenance, volume: &api::Volume) -> bool {
     volume.state != VolumeState::Creating && (job == Maintenance::Verify || volume.garbage_bytes > 0)
 }
 
+/// Why a volume that `--all` would not compact may have garbage nevertheless. The masters count only the garbage
+/// of the replicas that are reported to them, and know no size if none is.
+fn unknown_garbage(volume: &api::Volume) -> Option<String> {
+    let cause = match volume.members.iter().find(|member| !member.alive) {
+        _ if volume.state == VolumeState::Creating => return None,
+        Some(member) => format!("volume server {} is down", text(&member.address)),
+        None if volume.size_bytes == 0 => "no volume server has reported it".to_owned(),
+        None => return None,
+    };
+    Some(format!(
+        "volume {}: its garbage is unknown, because {cause}; run the command again when `hay cluster status` is \
+         healthy",
+        volume.id
+    ))
+}
+
 /// Starts the job and, with `--wait`, reports its result.
 pub async fn volume_maintenance(
     job: Maintenance,
     args: MaintenanceArgs,
     context: Context,
 ) -> Result<Exit, CommandError> {
-    let (ids, has_more) = match args.all {
-        true => {
-            select_volumes(VolumeId(args.after), false, |volume| is_candidate(job, volume), &context).await?
+    let unknown = RefCell::new(BTreeMap::new());
+    let is_selected = |volume: &api::Volume| {
+        if is_candidate(job, volume) {
+            return true;
         }
+        unknown_garbage(volume).map(|message| unknown.borrow_mut().insert(volume.id, message)).is_some()
+    };
+    let (ids, has_more) = match args.all {
+        true => select_volumes(VolumeId(args.after), false, is_selected, &context).await?,
         false => (args.ids.iter().copied().map(VolumeId).collect(), false),
     };
     let (mut volumes, mut failed) = (Vec::new(), Vec::new());
+    let mut unknown = unknown.into_inner();
     for id in &ids {
+        if let Some(message) = unknown.remove(id) {
+            context.out.note(format_args!("hay: {message}"));
+            failed.push(json!({ "volume": id, "code": ErrorCode::Unavailable.as_str(), "message": message }));
+            continue;
+        }
         match context.client.start_maintenance(*id, job).await.map_err(CommandError::from) {
             Ok(started) => volumes.push(VolumeTracker::new(*id, started.servers)),
             // The volume held only garbage, and was removed since it was listed.
@@ -324,7 +353,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, parse, sample_volume, uuid};
+    use crate::admin::testing::{MockGateway, parse, sample_replica, sample_volume, uuid};
 
     /// `of_bytes` is the released JSON name of the total number of bytes.
     fn replica(server: u8, state: &str, damaged: u64) -> Value {
@@ -392,6 +421,20 @@ mod tests {
             [replica(1, "running", 0), replica(2, "unknown", 0), unresponsive(3), replica(4, "done", 0)];
         let lines = status_lines(Maintenance::Compact, &statuses.map(parse));
         assert_eq!(lines, ["s1:1: compaction running, 4 B of 9 B", "s4:1: compaction finished -: no errors"]);
+    }
+
+    #[tokio::test]
+    async fn compacting_all_fails_while_the_garbage_of_a_volume_is_unknown() {
+        for (alive, size_bytes, exit) in
+            [(true, 9, Exit::Ok), (false, 9, Exit::Failed), (true, 0, Exit::Failed)]
+        {
+            let members = [sample_replica(json!({})), sample_replica(json!({ "alive": alive }))];
+            let volume = sample_volume(json!({ "members": members, "size_bytes": size_bytes }));
+            let page = json!({ "volumes": [volume], "next": null, "version": 1 });
+            let gateway = MockGateway::start([page, json!({ "jobs": [], "more": false })]).await;
+            let args = MaintenanceArgs { ids: Vec::new(), all: true, after: 0, wait: true };
+            assert_eq!(volume_maintenance(Maintenance::Compact, args, gateway.context()).await, Ok(exit));
+        }
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl Replication {
             self.check_members(volume, members).await?;
         }
         if let Some(cold) = &self.tiers.cold {
-            cold.claim_before_release(volume).await.map_err(|error| error.to_string())?;
+            cold.claim_before_release(volume, members.is_some()).await.map_err(|error| error.to_string())?;
         }
         let released = self.blocking(move |this| this.store.release(volume, epoch)).await;
         if released.map_err(|error| error.to_string())? {

@@ -6,7 +6,6 @@
 //! needle count.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use hay_bucket::IndexName;
@@ -15,7 +14,7 @@ use hay_common::model::SizeClass;
 use hay_common::tiers::ObjectName;
 use hay_needle::{IndexEntry, ObjectIndex, STUB_CODEC, Stub};
 
-use super::cold::{Cold, ColdError, decode_stub, first_block, runs};
+use super::cold::{Cold, ColdError, all_blocks, decode_stub, first_block, runs};
 use super::findings::Damage;
 use super::index::own_objects;
 use crate::limits::{BUCKET_AUDIT_EVERY, BUCKET_REQUESTS_CONCURRENT_MAX};
@@ -92,7 +91,11 @@ pub(crate) struct Verification {
 
 impl Cold {
     /// Reads a page of stubs from file offset `from`. Also returns the offset of the next page.
-    async fn stubs(&self, volume: VolumeId, from: u64) -> Result<(Vec<IndexEntry>, Option<u64>), ColdError> {
+    pub(super) async fn stubs(
+        &self,
+        volume: VolumeId,
+        from: u64,
+    ) -> Result<(Vec<IndexEntry>, Option<u64>), ColdError> {
         let index_error = |error: &dyn std::fmt::Display| ColdError::Index(error.to_string());
         let is_large = self.store.state(volume).is_some_and(|state| state.class == SizeClass::Large);
         let (store, limit) = (self.store.clone(), if is_large { 16 } else { 1_024 });
@@ -235,11 +238,7 @@ impl Cold {
     /// Fails if the bucket fails. Objects that cannot be read are recorded in `progress` instead.
     pub async fn verify_more(&self, volume: VolumeId, progress: &mut Verification) -> Result<u64, ColdError> {
         let (stubs, next) = self.stubs(volume, progress.from).await?;
-        let with_full_range = |entry: IndexEntry| {
-            let range = 0..entry.stub.length as usize;
-            (entry.stub, range)
-        };
-        let ranges: Vec<(Stub, Range<usize>)> = stubs.into_iter().map(with_full_range).collect();
+        let ranges: Vec<_> = stubs.into_iter().map(|entry| all_blocks(entry.stub)).collect();
         for run in runs(&ranges) {
             for error in self.fetch_run(volume, run).await.into_iter().filter_map(Result::err) {
                 let ColdError::Object(_, damage) = error else { return Err(error) };

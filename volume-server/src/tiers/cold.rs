@@ -40,6 +40,11 @@ pub(crate) enum ColdError {
     Index(String),
     #[error("the volume's file was replaced while it was read; try again")]
     Rewritten,
+    #[error(
+        "the volume's file points to objects that other masters wrote under the same volume id; run `hay cluster \
+         adopt-volumes --merge`"
+    )]
+    Foreign,
 }
 
 /// Always maps to `unavailable`. With `not_found` or `corrupt`, gateways would record the data as lost,
@@ -53,6 +58,11 @@ impl From<ColdError> for Failure {
 /// The cheapest read that shows whether a stub's object can be read.
 pub(super) fn first_block(stub: Stub) -> (Stub, Range<usize>) {
     let range = 0..stub.length.min(1) as usize;
+    (stub, range)
+}
+
+pub(super) fn all_blocks(stub: Stub) -> (Stub, Range<usize>) {
+    let range = 0..stub.length as usize;
     (stub, range)
 }
 

@@ -22,6 +22,14 @@ fn claimed_files(listing: &Listing, owner: Owner) -> BTreeSet<Incarnation> {
     listing.indexes.keys().filter(|name| name.owner == owner).map(|name| name.object.file).collect()
 }
 
+/// Whether an object exists, and has had owners, but never `owner`.
+fn is_foreign(listing: &Listing, object: ObjectName, owner: Owner) -> bool {
+    let owners = || listing.indexes_of(object).map(|(name, _)| name.owner);
+    listing.objects.contains_key(&object)
+        && owners().any(|other| other != Owner::UNKNOWN)
+        && owners().all(|other| other != owner)
+}
+
 /// The objects that belong to a replica's volume, with their sizes. The folder may also hold the objects of
 /// another store's volume with the same id.
 pub(super) fn own_objects(listing: &Listing, found: &References, owner: Owner) -> BTreeMap<ObjectName, u64> {
@@ -112,18 +120,32 @@ impl Cold {
     /// Indexes the objects that an older release wrote for a replica that is about to be deleted. Afterwards,
     /// nothing else would show that they are this store's. Objects that have an owner keep it, because a file
     /// that the masters call stale may be a different volume with the same id.
-    pub async fn claim_before_release(&self, volume: VolumeId) -> Result<(), ColdError> {
+    ///
+    /// Without `has_successors`, the masters name no replica that has the data, and take the stubs for useless. That
+    /// does not show that the objects are theirs, so the indexes get no owner.
+    ///
+    /// # Errors
+    /// Fails if the bucket does, or if stubs without successors point to objects of other masters.
+    pub async fn claim_before_release(
+        &self,
+        volume: VolumeId,
+        has_successors: bool,
+    ) -> Result<(), ColdError> {
         let _guard = self.auditing.lock().await;
         if self.store.state(volume).is_none() || self.is_indexed(volume) {
             return Ok(());
         }
         // Unreadable stubs must not keep their file from being deleted.
         let Ok(found) = self.references(volume, |_| ()).await else { return Ok(()) };
-        let (owner, listing) = (self.owner(), self.bucket.list(volume).await?);
+        let (masters, listing) = (self.owner(), self.bucket.list(volume).await?);
+        if !has_successors && found.objects.keys().any(|object| is_foreign(&listing, *object, masters)) {
+            return Err(ColdError::Foreign);
+        }
+        let owner = if has_successors { masters } else { Owner::UNKNOWN };
         let is_unclaimed = |object: &ObjectName| {
             listing.indexes_of(*object).all(|(name, _)| name.owner == Owner::UNKNOWN && name.owner != owner)
         };
-        let unclaimed = own_objects(&listing, &found, owner).into_keys().filter(is_unclaimed).collect();
+        let unclaimed = own_objects(&listing, &found, masters).into_keys().filter(is_unclaimed).collect();
         self.upload_indexes(volume, owner, unclaimed, &found).await
     }
 

@@ -16,7 +16,7 @@ use hay_common::tiers::{BucketUse, TieringPolicy};
 use hay_needle::Stub;
 
 use super::audit::{Audited, Depth};
-use super::cold::{Cold, ColdError, first_block};
+use super::cold::{Cold, ColdError, all_blocks, first_block};
 use super::findings::Damage;
 use crate::limits::{
     BUCKET_AUDIT_EVERY, BUCKET_AUDIT_POLL, BUCKET_PROBE_EVERY, RECHECK_FAILURES_MAX, RECHECK_INTERVAL_MIN,
@@ -196,8 +196,7 @@ impl Cold {
         let witnesses = self.findings.lock().begin_recheck(volume, self.clock.monotonic());
         let mut failures = 0;
         for (stub, damage) in witnesses {
-            let whole = 0..stub.length as usize;
-            let range = if damage == Damage::Altered { (stub, whole) } else { first_block(stub) };
+            let range = if damage == Damage::Altered { all_blocks(stub) } else { first_block(stub) };
             let is_readable = self.fetch(volume, &[range]).await.iter().all(Result::is_ok);
             if !is_readable && damage == Damage::Refused {
                 // The refusal looks like an outage until a probe succeeds. A failed probe records itself.

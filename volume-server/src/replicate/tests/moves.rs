@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use hay_bucket::Bucket;
+use hay_bucket::{Bucket, IndexName, Owner};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind, Heat, MoveOptions};
 use hay_proto::convert::WireId;
 use hay_proto::rpc::DynVolume;
@@ -476,4 +476,25 @@ async fn purge_from_before_the_upgrade_deletes_objects_only_if_their_stubs_were_
         assert!(cluster.clean_up(OTHER_COLD, &CleanupCommand { cleanup, members: None }).await);
         assert_eq!(cluster.bucket_bytes().await > 0, is_released_before_upgrade);
     }
+}
+
+/// Masters that have reused a volume id take the restored stubs of the earlier volume for a stale file.
+#[tokio::test(start_paused = true)]
+async fn stale_stubs_are_kept_while_they_point_to_objects_of_other_masters() {
+    let mut cluster = Cluster::new(&[HOT], 0).await;
+    cluster.transfer(HOT, COLD).await.unwrap();
+    cluster.begin(HOT).await;
+    assert!(cluster.copy(COLD).await);
+    let release = CleanupCommand { members: None, ..cluster.commit(COLD).await };
+    cluster.disks[COLD].crash(CrashKind::Killed);
+    cluster.restart_and_confirm().await;
+    cluster.rewrite_object(Some).await;
+    let (object, _) = cluster.bucket.list(VOLUME).await.unwrap().objects.pop_first().unwrap();
+    cluster.bucket.put(VOLUME, IndexName { object, owner: Owner(5) }, vec!["index".into()]).await.unwrap();
+    assert!(!cluster.clean_up(COLD, &release).await);
+    assert!(!cluster.files(COLD).is_empty());
+
+    cluster.rewrite_object(|_| None).await;
+    assert!(cluster.clean_up(COLD, &release).await);
+    assert!(cluster.files(COLD).is_empty());
 }
