@@ -59,6 +59,7 @@ pub use group::Group;
 pub use group_id::GroupId;
 pub use grpc::{GrpcTransport, RaftEndpoint};
 pub use integrity::{Integrity, IntegrityConfig, RecoveryCopy, ScrubResult};
+pub use log::shrink_log;
 pub use machine::{CommandTime, Compactor, Position, StateError, StateMachine, Verifier};
 pub use member_scrub::{MemberScrub, ScrubProgress};
 pub use rejoin::{DamagedMember, finish_quarantine};

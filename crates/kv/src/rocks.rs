@@ -69,6 +69,8 @@ fn options(cache: &Cache) -> Options {
     options.set_writable_file_max_buffer_size(256 << 10);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_table_cache_num_shard_bits(TABLE_CACHE_SHARD_BITS);
+    // The default of 4 MiB would use up the space that a start on a full disk has freed.
+    options.set_manifest_preallocation_size(64 << 10);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
     options.set_stats_dump_period_sec(0);

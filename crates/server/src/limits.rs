@@ -77,8 +77,10 @@ pub const OVERDRAFT_BYTES: u64 = 16 * MIB as u64;
 /// Maximum size of a master key file, which has one line for each key.
 pub const MASTER_KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Disk space that each data directory and tier directory holds back for a start on a full disk.
+/// Disk space that each data directory holds back for a start on a full disk.
 pub const BALLAST_BYTES: u64 = 32 << 20;
+/// With less free space than this, a start also takes the space that the Raft logs have preallocated.
+pub const START_FREE_BYTES_MIN: u64 = 2 << 20;
 
 /// How long a server that has restored the cold volumes waits for the masters to hear of them.
 pub(crate) const RESTORE_REPORT_TIMEOUT: Duration = Duration::from_secs(60);

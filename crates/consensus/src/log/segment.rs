@@ -147,6 +147,16 @@ pub(crate) fn read_header(
     })
 }
 
+/// Like `check_header`, for a caller that does not know the cluster.
+pub(super) fn check_own_header(
+    path: &Path,
+    bytes: &[u8],
+    generation: u64,
+) -> Result<Option<u64>, StartError> {
+    let cluster = bytes.get(16..32).and_then(ClusterId::from_slice).unwrap_or(ClusterId::from_random(0));
+    check_header(path, bytes, cluster, generation)
+}
+
 /// Validates a segment's header and returns its salt.
 fn check_header(
     path: &Path,

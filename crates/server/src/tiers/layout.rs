@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use hay_bucket::Bucket;
 use hay_common::disk::Disk;
 use hay_common::tiers::Tier;
-use hay_volume_server::store::{Store, StoreConfig};
+use hay_volume_server::store::{IndexMode, Store, StoreConfig};
 
 use super::config::{Tiers, resolve_path};
 use super::plan::{self, Contents, Plan, PlannedDirectory, Purpose, Survey};
@@ -68,9 +68,11 @@ impl Layout {
             create(disk, path)
                 .with_context(|| format!("cannot create the tier directory {}", path.display()))?;
         }
-        // A tier may have a disk of its own.
-        let roots = plan.record.directories.iter().filter(|recorded| !recorded.draining);
-        roots.filter_map(|recorded| recorded.dir.as_deref()).for_each(|root| ballast::adjust(disk, root));
+        // A tier may have a disk of its own, on which a start writes only to open an on-disk index.
+        if shared.store.needle_index != IndexMode::Memory {
+            let roots = plan.record.directories.iter().filter(|recorded| !recorded.draining);
+            roots.filter_map(|recorded| recorded.dir.as_deref()).for_each(|root| ballast::adjust(disk, root));
+        }
         for path in plan.delete.clone() {
             blocking(move || delete_cache(&path)).await?;
         }

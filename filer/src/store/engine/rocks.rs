@@ -119,6 +119,8 @@ pub(in crate::store) fn options(cache: &Cache) -> Options {
     options.set_max_background_jobs(2);
     options.set_max_open_files(process::database_open_files_limit(OPEN_FILES_MAX).into());
     options.set_bytes_per_sync(1 << 20);
+    // The default of 4 MiB would use up the space that a start on a full disk has freed.
+    options.set_manifest_preallocation_size(64 << 10);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(4 << 20);
     options.set_stats_dump_period_sec(0);

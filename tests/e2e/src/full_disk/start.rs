@@ -34,14 +34,18 @@ async fn read_and_delete(api: &Api, files: &mut Vec<(String, Pattern)>) {
     api.get(&path).await.refused(404, "not_found");
 }
 
-#[tokio::test]
-async fn full_disk_without_a_free_byte_lets_the_server_start() {
+/// A directory that an older release wrote has no ballast.
+async fn restart_server_on_full_disk(engine: &str, has_ballast: bool) {
     let disk = SmallDisk::new(DISK_BYTES, RESERVE);
-    let args = vec![format!("--free-space-reserve={}", disk.reserve())];
+    let args =
+        vec![format!("--free-space-reserve={}", disk.reserve()), format!("--path-index-mode={engine}")];
     let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
     let mut server = Server::start_with(start);
     server.wait_ready();
     let mut files = put_files(&server.api()).await;
+    if !has_ballast {
+        drop(std::fs::remove_file(server.dir().join("ballast")));
+    }
     for is_crash in [true, false, true] {
         if !disk.fill() {
             disk.consume_reserve(50);
@@ -51,6 +55,36 @@ async fn full_disk_without_a_free_byte_lets_the_server_start() {
         } else {
             assert!(server.stop().success());
         }
+        disk.fill();
+        server.restart();
+        read_and_delete(&server.api(), &mut files).await;
+    }
+}
+
+#[tokio::test]
+async fn full_disk_without_a_free_byte_lets_the_server_start() {
+    restart_server_on_full_disk("leveldb", true).await;
+}
+
+#[tokio::test]
+async fn full_disk_without_a_free_byte_or_ballast_lets_the_server_start() {
+    restart_server_on_full_disk("rocksdb", false).await;
+}
+
+#[tokio::test]
+async fn full_disk_of_a_tier_lets_the_server_start() {
+    let disk = SmallDisk::new(DISK_BYTES, RESERVE);
+    let (config, hot) = (disk.path().join("tiers.yaml"), disk.path().join("ssd"));
+    std::fs::write(&config, format!("storage: {{tiers: {{hot: {{dir: {hot:?}}}}}}}")).unwrap();
+    let args = vec![format!("--config={}", config.display()), format!("--free-space-reserve={RESERVE}")];
+    let mut server = Server::start_with(StartOptions { args, wait_for_port_only: true, dir: None });
+    server.wait_ready();
+    let mut files = put_files(&server.api()).await;
+    for index in [&[][..], &["--needle-index=rocksdb"]] {
+        disk.free_space();
+        server.add_args(index);
+        server.restart();
+        server.kill();
         disk.fill();
         server.restart();
         read_and_delete(&server.api(), &mut files).await;

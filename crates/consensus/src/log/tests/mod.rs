@@ -142,6 +142,35 @@ async fn random_histories_survive_reopen() {
 }
 
 #[tokio::test]
+async fn shrinking_frees_space_and_keeps_every_entry() {
+    for seed in 0..6 {
+        let (mut random, mut model) = (StdRng::seed_from_u64(seed), Model::default());
+        let dir = tempfile::tempdir().unwrap();
+        let segments = || {
+            let paths = std::fs::read_dir(dir.path().join("log")).unwrap().map(|file| file.unwrap().path());
+            paths.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("log-"))
+        };
+        let bytes = || segments().map(|path| path.metadata().unwrap().len()).sum::<u64>();
+        for round in 0..6 {
+            let mut store = store(dir.path(), RealDisk::shared());
+            model.check(&mut store, seed).await;
+            for _ in 0..10 {
+                step(&mut store, &mut model, &mut random).await;
+            }
+            store.log.stop();
+            let before = bytes();
+            super::shrink_log(&RealDisk, dir.path()).unwrap();
+            assert!(bytes() < before, "seed {seed}");
+            if round % 2 == 1 {
+                // A full disk may have prevented the next segment, so the newest one holds entries.
+                std::fs::remove_file(segments().max().unwrap()).unwrap();
+                super::shrink_log(&RealDisk, dir.path()).unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn entries_and_commit_index_survive_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = store(dir.path(), RealDisk::shared());
