@@ -85,6 +85,25 @@ fn age(backup: &Backup, now_ms: u64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(backup.taken_ms))
 }
 
+/// Only the backup from which the metadata was restored has no expiry.
+pub(crate) fn restore_warning(backup: &Backup) -> Option<String> {
+    backup.remaining_ms.is_none().then(|| {
+        format!(
+            "garbage collection is suspended, because the metadata was restored or force-recovered; when the \
+             files stored after that point are not needed, run `hay filer backup --release {}`",
+            backup.id
+        )
+    })
+}
+
+/// The oldest backup that has expired by the filer's clock, if more are retained than a schedule keeps. Backups
+/// end in log time, which lags for days after a long downtime, so they could otherwise reach the filers' limit.
+fn surplus(retained: &[Backup]) -> Option<BackupId> {
+    let expired = retained.iter().filter(|backup| backup.remaining_ms == Some(0));
+    let oldest = expired.min_by_key(|backup| backup.taken_ms)?;
+    (retained.len() > BACKUPS_KEPT_MAX as usize).then_some(oldest.id)
+}
+
 /// Sums up the retained backups for the cluster status.
 pub(crate) fn backup_status(app: &App, retained: &[Backup]) -> api::BackupStatus {
     let (schedule, now_ms) = (app.config.backups, app.deps.clock.wall_ms());
@@ -126,6 +145,9 @@ impl Job for ScheduledBackups {
             return Ok(Next::Idle(
                 due_in.min(BACKUP_CHECK_EVERY_MAX) + jitter * (deps.random.u64() % 1_000) as u32,
             ));
+        }
+        if let Some(surplus) = surplus(&retained) {
+            deps.filer.backups(None, Some(BackupsChange::Release(surplus))).await?;
         }
         let id = BackupId::from_random(deps.random.u128());
         progress.set_detail(format!("storing backup {id}"));
@@ -237,6 +259,22 @@ mod tests {
             assert_eq!(daily().due_in(&misdated, NOW_MS, Some(HOUR)), 23 * HOUR);
             assert_eq!(daily().due_in(&misdated, NOW_MS, Some(24 * HOUR)), Duration::ZERO);
         }
+    }
+
+    #[test]
+    fn expired_backups_make_way_while_log_time_lags() {
+        let retained = |count: u32, remaining_ms| -> Vec<Backup> {
+            let aged = |hours: u32| Backup {
+                id: BackupId::from_random(hours.into()),
+                remaining_ms,
+                ..backup(hours.into(), true)
+            };
+            (1..=count).map(aged).collect()
+        };
+        let too_many = BACKUPS_KEPT_MAX + 1;
+        assert_eq!(surplus(&retained(too_many, Some(0))), Some(BackupId::from_random(too_many.into())));
+        assert_eq!(surplus(&retained(BACKUPS_KEPT_MAX, Some(0))), None);
+        assert_eq!([Some(1), None].map(|remaining_ms| surplus(&retained(too_many, remaining_ms))), [None; 2]);
     }
 
     #[test]

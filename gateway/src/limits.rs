@@ -289,8 +289,6 @@ pub const SPACE_PAGES_MAX: usize = 256;
 /// How long the volumes and the metadata must be unchanged before their difference counts as orphans. It covers
 /// a heartbeat and an audit of the bucket.
 pub const SPACE_SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The status waits for [`SPACE_SETTLE_TIME`] only if it was not requested for this long.
-pub const SPACE_WAIT_EVERY: Duration = Duration::from_secs(15);
 /// Shortest interval between scheduled backups.
 pub const BACKUP_EVERY_MIN: Duration = Duration::from_secs(1);
 /// Number of intervals for which a scheduled backup is kept by default.

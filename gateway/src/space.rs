@@ -2,7 +2,7 @@
 //!
 //! Needles that the metadata does not count are orphans, but also writes that are not committed yet and
 //! deletions that the volume servers have not reported yet. They are therefore called orphans only once both
-//! sides have stopped changing.
+//! sides have stopped changing, which takes two requests for the status.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use hay_common::tiers::Tier;
 use parking_lot::Mutex;
 
 use crate::app::App;
-use crate::limits::{SPACE_PAGES_MAX, SPACE_SETTLE_TIME, SPACE_WAIT_EVERY};
+use crate::limits::{SPACE_PAGES_MAX, SPACE_SETTLE_TIME};
 
 // The overhead of the volume format; see docs/formats/volume.md.
 const SUPERBLOCK_BYTES: u64 = 4096;
@@ -25,7 +25,7 @@ const BYTES_PER_CHECKSUM_BYTE: u64 = 16 << 10;
 
 /// The totals of the volumes and of the metadata at about the same time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Totals {
+pub(crate) struct Totals {
     size_bytes: u64,
     garbage_bytes: u64,
     needles: u64,
@@ -40,15 +40,29 @@ struct Totals {
 }
 
 impl Totals {
-    fn of_metadata(filer: &FilerStatus) -> Self {
+    fn with_metadata(self, filer: &FilerStatus) -> Self {
         Self {
             copies: filer.copies.saturating_sub(filer.staging.contents),
             copy_bytes: filer.copy_bytes.saturating_sub(filer.staging.bytes),
             queued: filer.delete_queue,
             marked: filer.garbage.marked,
             marked_bytes: filer.garbage.marked_bytes,
-            ..Self::default()
+            ..self
         }
+    }
+
+    /// Adds up the masters' volume map.
+    pub(crate) async fn of_volumes(app: &App) -> Result<Self, Failure> {
+        let (mut totals, mut after) = (Self::default(), VolumeId(0));
+        for _ in 0..SPACE_PAGES_MAX {
+            let page = app.deps.master.volumes(after, 0).await?;
+            page.volumes.iter().for_each(|volume| totals.add(volume));
+            after = page.volumes.last().map_or(after, |last| last.id);
+            if !page.more {
+                return Ok(totals);
+            }
+        }
+        Err(Failure::new(ErrorCode::TooLarge, "there are too many volumes to add up"))
     }
 
     fn add(&mut self, volume: &VolumeInfo) {
@@ -125,33 +139,14 @@ impl Reading {
 pub(crate) struct SpaceMeter(Mutex<Option<Reading>>);
 
 impl SpaceMeter {
-    /// Takes a second reading if that may confirm orphans. A client that polls never waits for it.
-    pub(crate) async fn measure(&self, app: &App) -> Result<SpaceUse, Failure> {
-        let now = app.deps.clock.monotonic();
-        let is_polled = self.0.lock().is_some_and(|last| now.saturating_sub(last.at) < SPACE_WAIT_EVERY);
-        let mut reading = self.read(app).await?;
-        if reading.totals.has_unrecorded_needles() && !reading.is_settled() && !is_polled {
-            tokio::time::sleep(SPACE_SETTLE_TIME).await;
-            reading = self.read(app).await?;
-        }
+    /// Compares the result of [`Totals::of_volumes`] with the metadata, and with the previous reading.
+    pub(crate) fn measure(&self, app: &App, volumes: Totals, filer: &FilerStatus) -> SpaceUse {
+        let mut last = self.0.lock();
+        let reading = Reading::after(*last, volumes.with_metadata(filer), app.deps.clock.monotonic());
+        *last = Some(reading);
         // A slow upload can hold unrecorded needles for a long time without changing anything.
         let is_receiving = app.bodies.available_permits() < app.config.bodies_max;
-        Ok(reading.totals.account(reading.is_settled() && !is_receiving))
-    }
-
-    async fn read(&self, app: &App) -> Result<Reading, Failure> {
-        let (mut totals, mut after) = (Totals::of_metadata(&app.deps.filer.status().await?), VolumeId(0));
-        for _ in 0..SPACE_PAGES_MAX {
-            let page = app.deps.master.volumes(after, 0).await?;
-            page.volumes.iter().for_each(|volume| totals.add(volume));
-            after = page.volumes.last().map_or(after, |last| last.id);
-            if !page.more {
-                let mut last = self.0.lock();
-                let reading = Reading::after(*last, totals, app.deps.clock.monotonic());
-                return Ok(*last.insert(reading));
-            }
-        }
-        Err(Failure::new(ErrorCode::TooLarge, "there are too many volumes to add up"))
+        reading.totals.account(reading.is_settled() && !is_receiving)
     }
 }
 

@@ -21,7 +21,8 @@ pub(super) fn space_lines(space: &SpaceUse) -> Vec<String> {
     });
     let unconfirmed = (space.unconfirmed_bytes > 0).then(|| {
         format!(
-            "            {} in writes and deletions in progress, or in orphans, which `hay fsck --cluster` counts",
+            "            {} in writes and deletions in progress, or in orphans, which `hay fsck --cluster --repair` \
+             deletes",
             format_bytes(space.unconfirmed_bytes)
         )
     });

@@ -12,7 +12,7 @@ use super::health::not_ready_reasons;
 use super::table::{AccessLevel, Operation, handler};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::backup_schedule::backup_status;
+use crate::backup_schedule::{backup_status, restore_warning};
 use crate::encryption::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
 use crate::reply::cluster::raft_member_json;
@@ -20,6 +20,7 @@ use crate::reply::losses::{loss_warnings, losses_json};
 use crate::reply::status::{filer_status_json, master_status_json, volume_counts_json, volume_server_json};
 use crate::reply::tenant::soft_limit_warnings;
 use crate::reply::{self, HttpError, Reply};
+use crate::space::Totals;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -65,13 +66,13 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
-    let (cluster, filer, maintenance, backups, losses, space, unusable_master_keys, mut not_ready) = tokio::join!(
+    let (cluster, filer, maintenance, backups, losses, volumes, unusable_master_keys, mut not_ready) = tokio::join!(
         within(time, "master", app.deps.master.cluster_status()),
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
-        within(time, "master", app.space.measure(app)),
+        within(time, "master", Totals::of_volumes(app)),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
     );
@@ -109,12 +110,16 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let is_audited = losses.as_ref().is_some_and(|losses| losses.covers_faults);
     let is_unreadable = losses.as_ref().is_some_and(|losses| losses.failing_volumes > 0)
         || cluster.is_some_and(|status| status.unmapped_data || (status.degraded && !is_audited));
+    for warning in backups.iter().flatten().filter_map(restore_warning) {
+        warnings.get_or_insert_default().push(warning);
+    }
+    let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));
     let mut status = api::ClusterStatus {
         health: None,
         health_reasons: Vec::new(),
         maintenance: maintenance.ok(),
         backups: backups.ok().map(|retained| backup_status(app, &retained)),
-        space: space.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown)),
+        space: volumes.zip(filer).map(|(volumes, filer)| app.space.measure(app, volumes, filer)),
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,

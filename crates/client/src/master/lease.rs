@@ -450,11 +450,16 @@ impl Leases {
                 if failure.code == ErrorCode::StorageFull {
                     self.is_demoting.store(false, Ordering::Relaxed);
                 }
-                tracing::warn!(
-                    code = failure.code.as_str(),
-                    reason = failure.message,
-                    "write lease renewal failed"
-                );
+                // A read-only gateway is refused for as long as it runs.
+                let was_refused =
+                    self.replies.borrow().1.as_ref().map(|last| last.code) == Some(ErrorCode::Forbidden);
+                if !was_refused || failure.code != ErrorCode::Forbidden {
+                    tracing::warn!(
+                        code = failure.code.as_str(),
+                        reason = failure.message,
+                        "write lease renewal failed"
+                    );
+                }
                 (Some(failure), None)
             }
         };

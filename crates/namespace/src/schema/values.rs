@@ -74,7 +74,9 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 9 adds the audit records of presigned URLs ([`crate::presigned::SINCE`]).
 ///
-/// Version 10 adds the record of losses ([`crate::losses::SINCE`]).
+/// Version 10 adds:
+/// - the record of losses ([`crate::losses::SINCE`]);
+/// - timestamps that follow the clock after a long downtime ([`crate::context::LONG_LEAD_SINCE`]).
 pub const STATE_VERSION: u8 = 10;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;

@@ -7,9 +7,7 @@ use serde_json::Value;
 use super::admin::Admin;
 use super::files::{File, LARGE_BYTES, SMALL_BYTES};
 use super::store::{MANUAL_TIERING, Store, TierDirs};
-use crate::harness::{
-    Api, Cluster, Pattern, RawConnection, Runbook, Topology, cluster_permit, files_containing, seed,
-};
+use crate::harness::{Api, Cluster, Pattern, Runbook, Topology, cluster_permit, files_containing, seed};
 
 /// Starts every content and name that must be erased.
 const SECRET: &str = "confidential";
@@ -78,19 +76,19 @@ async fn tiers_erase_a_promoted_copy_when_its_content_is_collected() {
 
 #[tokio::test]
 async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
-    const ORPHAN_BYTES: u64 = 8 << 20;
+    const ORPHAN_BYTES: u64 = 2 << 20;
     let (mut store, token) = start();
-    // A crash during an upload leaves an orphan. It happens in the past, so that the orphan can be removed.
+    // An upload that the metadata has not recorded leaves an orphan. It happens in the past, so that the orphan
+    // can be removed.
+    assert!(store.server.stop().success());
+    let (filer, before) = (store.tier_dirs.path("data/filer"), store.tier_dirs.path("filer-before"));
+    assert!(Command::new("cp").arg("-a").args([&filer, &before]).status().unwrap().success());
     store.server.set_clock_skew(-3 * 24 * 3600);
     store.server.restart();
-    let mut upload = RawConnection::connect(store.server.address()).unwrap();
-    let head = format!(
-        "PUT /api/nfs/files/big HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer {token}\r\nContent-Length: {}\r\n\r\n",
-        4 * ORPHAN_BYTES
-    );
-    upload.send(&[head.into_bytes(), secret_bytes("orphan", ORPHAN_BYTES + 100_000)].concat()).unwrap();
-    let space = until_space(&store.admin(), "a chunk is stored", |bytes| bytes("total") > ORPHAN_BYTES);
-    assert_eq!(space["orphan_bytes"], 0, "an upload in progress is no orphan");
+    put_secret(&store.server.api(), "orphan", ORPHAN_BYTES).await;
+    assert!(store.server.stop().success());
+    std::fs::remove_dir_all(&filer).unwrap();
+    std::fs::rename(before, filer).unwrap();
     store.server.set_clock_skew(0);
     store.server.restart();
 
@@ -113,7 +111,8 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
         promote(&admin, &token, &file).await;
     }
     put_secret(&api, "staged", 1_000).await;
-    api.put(&format!("tenant:premium/{SECRET} name"), "").await.ok();
+    // The audit log would keep the path of an administrator's write.
+    api.with_token(Some(&token)).put(&format!("{SECRET} name"), "").await.ok();
     let backup = admin.json(&["filer", "backup", "--into-volumes"])["id"].as_str().unwrap().to_owned();
     for (dir, name) in [
         ("archive", "orphan"),
@@ -177,13 +176,14 @@ async fn filer_compaction_erases_deleted_rows_on_every_member_and_engine() {
                 "filer-4" => "--path-index-layout=per-tenant",
                 _ => return,
             };
-            process.add_args(&[engine, "--metadata-recovery-copy=on"]);
+            process.add_args(&[engine, "--metadata-recovery-copy=on", "--gc-grace=0s"]);
         })
         .await;
-    let (admin, path) = (Admin(cluster.endpoint(0)), "tenant:premium/staged");
+    let admin = Admin(cluster.endpoint(0));
     admin.run(&["tenant", "create", "premium"]);
     put_secret(&admin.api(), "staged", 1_000).await;
-    admin.api().put(&format!("{path} {SECRET}"), "").await.ok();
+    let token = admin.run(&["key", "create", "premium", "app"]).text();
+    admin.api().with_token(Some(token.trim())).put(&format!("{SECRET} name"), "").await.ok();
     admin.api().put("kept", "kept").await.ok();
     cluster.wait_healthy().await;
     // This puts the rows into tables, snapshots and recovery copies.
@@ -193,6 +193,7 @@ async fn filer_compaction_erases_deleted_rows_on_every_member_and_engine() {
         assert!(found(&cluster, &filer).contains("/recovery/"), "{filer}");
     }
     admin.run(&["tenant", "delete", "premium", "--yes"]);
+    admin.until_reply("the content is collected", "cluster/status", |status| status["filer"]["copies"] == 1);
     admin.run(&["filer", "compact"]);
     for filer in cluster.names("filer") {
         assert_eq!(found(&cluster, &filer), "");
