@@ -130,7 +130,7 @@ async fn accepting_a_loss_keeps_every_readable_needle() {
     cluster.damage(0, 4, LEN).await;
     cluster.damage(1, 10, LEN).await;
     cluster.confirm_sources(&[0, 1]).await;
-    assert!(!cluster.can_read(0, 4, LEN).await);
+    assert!(cluster.server_core(0).store().read(VOLUME, NeedleKey(4), COOKIE).await.is_err());
     let info = cluster.fill_with(0, Fill { accept_loss: true, ..cluster.mixed_fill(&[1]) }).await;
     assert_eq!((info.filling, info.incomplete, info.damaged, info.needles), (false, false, false, 23));
     assert_eq!((info.read_only, info.fill_problem), (None, None));

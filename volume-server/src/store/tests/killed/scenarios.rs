@@ -18,11 +18,12 @@ use crate::store::check::Directory;
 /// A scenario and its name.
 pub(super) type NamedScenario = (&'static str, fn(&ScenarioEnv));
 
-pub(super) const SCENARIOS: [NamedScenario; 7] = [
+pub(super) const SCENARIOS: [NamedScenario; 8] = [
     ("appends", appends),
     ("compaction", compaction),
     ("repair", repair),
     ("removal", removal),
+    ("erasure", erasure),
     ("recovery", recovery),
     ("fsck", fsck),
     ("indexes", indexes),
@@ -213,6 +214,18 @@ fn removal(env: &ScenarioEnv) {
     env.seal(&store, LARGE);
     store.begin_compaction(LARGE).unwrap();
     store.abort_compaction();
+    stop(store);
+}
+
+/// A needle is overwritten with zeros, as in the hot tier's cache. Its neighbours must stay readable.
+fn erasure(env: &ScenarioEnv) {
+    let store = env.start_with_needles(SMALL, SizeClass::Small);
+    env.put(&store, SMALL, EPOCH, &[5]);
+    // The zeros look like corruption to a startup that reads them.
+    env.write_marker(READ_ONLY_MARKER);
+    env.log.note("deletes", SMALL, &[2]);
+    store.erase(SMALL, &[(NeedleKey(2), Cookie(1))]).unwrap();
+    env.log.note("deleted", SMALL, &[2]);
     stop(store);
 }
 
