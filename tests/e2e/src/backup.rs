@@ -69,6 +69,11 @@ async fn backup_restores_deleted_files() {
     api.put("d/new", "written after the restore").await.ok();
     let listed = run(&server, &["filer", "backup", "--list"]).ok().text();
     assert!(listed.contains("kept until released"), "{listed}");
+    let status = run(&server, &["cluster", "status"]).ok().text();
+    assert!(
+        status.contains("collection is suspended") && status.contains(&format!("--release {id}")),
+        "{status}"
+    );
     run(&server, &["filer", "backup", "--release", &id]).assert_fails_with(&["--yes"]);
     let dry_run = run(&server, &["filer", "backup", "--release", &id, "--dry-run"]).ok().text();
     assert!(dry_run.contains("data that was stored after it"), "{dry_run}");

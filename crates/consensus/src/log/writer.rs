@@ -494,10 +494,12 @@ impl Writer {
 
     fn wipe(&mut self, rotate: bool) -> io::Result<()> {
         // A failure to get the next segment, as on a full disk, must neither stop nor block the log.
-        if self.requested.take().is_some() {
+        if let Some(spec) = self.requested.take() {
             match self.preparer.take() {
                 Ok(segment) => self.prepared = Some(Arc::new(segment)),
                 Err(error) => {
+                    // A repeated call must find the spare, which still holds old entries.
+                    self.spares.extend(spec.spare);
                     self.request_next();
                     return Err(error);
                 }

@@ -78,8 +78,8 @@ async fn tiers_erase_a_promoted_copy_when_its_content_is_collected() {
 async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
     const ORPHAN_BYTES: u64 = 2 << 20;
     let (mut store, token) = start();
-    // An upload that the metadata has not recorded leaves an orphan. It happens in the past, so that the orphan
-    // can be removed.
+    // An upload that the metadata has not recorded leaves an orphan. It is written and moved in the past, so
+    // that it can be removed.
     assert!(store.server.stop().success());
     let (filer, before) = (store.tier_dirs.path("data/filer"), store.tier_dirs.path("filer-before"));
     assert!(Command::new("cp").arg("-a").args([&filer, &before]).status().unwrap().success());
@@ -89,7 +89,6 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
     assert!(store.server.stop().success());
     std::fs::remove_dir_all(&filer).unwrap();
     std::fs::rename(before, filer).unwrap();
-    store.server.set_clock_skew(0);
     store.server.restart();
 
     let (admin, api) = (store.admin(), store.server.api());
@@ -110,6 +109,11 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
         admin.move_volumes(used, tier);
         promote(&admin, &token, &file).await;
     }
+    assert!(store.server.stop().success());
+    store.server.set_clock_skew(0);
+    store.server.restart();
+    let (admin, api) = (store.admin(), store.server.api());
+    admin.wait_healthy(1);
     put_secret(&api, "staged", 1_000).await;
     // The audit log would keep the path of an administrator's write.
     api.with_token(Some(&token)).put(&format!("{SECRET} name"), "").await.ok();
