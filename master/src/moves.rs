@@ -24,7 +24,7 @@ use crate::plan::{
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
-/// The version that this master announces to the others. Version 4 supports abandoning volumes.
+/// The version that this master announces to the others. Version 4 supports giving up volumes and lost members.
 pub(crate) const STATE_VERSION: u8 = 4;
 /// The first version that supports maintenance commands.
 pub(crate) const MAINTENANCE_VERSION: u8 = 3;

@@ -11,6 +11,7 @@ use crate::core::MasterCore;
 use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY};
 use crate::live::ServerCommand;
 use crate::maintenance::{MaintenanceError, check_reported, volume_count};
+use crate::moves::STATE_VERSION;
 use crate::plan::{CountChange, SurplusPlan, View, plan_count, plan_surplus};
 use crate::state::Command;
 
@@ -96,9 +97,32 @@ impl MasterCore {
         for (node, volume) in scrubs {
             self.live.lock().send(node, ServerCommand::Scrub { volume }, now);
         }
+        let (lost, others): (Vec<_>, Vec<_>) =
+            commands.into_iter().partition(|command| matches!(command, Command::RemoveLostSurplus { .. }));
+        self.commit_removals(&others).await;
+        // These delete nothing, so they are still safe after the delay of the check.
+        if !lost.is_empty() {
+            match self.check_version(STATE_VERSION).await {
+                Ok(()) => self.commit_removals(&lost).await,
+                Err(reason) => {
+                    tracing::debug!(
+                        reason,
+                        "lost surplus members are kept until all masters support their removal"
+                    );
+                    scan.not_before = now + VERSION_CHECK_RETRY;
+                }
+            }
+        }
+    }
+
+    async fn commit_removals(&self, commands: &[Command]) {
         let outcomes = join_all(commands.iter().map(|command| self.change(command))).await;
         for (command, outcome) in commands.iter().zip(outcomes) {
-            let Command::RemoveSurplus { volume, node, .. } = command else { continue };
+            let (Command::RemoveSurplus { volume, node, .. }
+            | Command::RemoveLostSurplus { volume, node, .. }) = command
+            else {
+                continue;
+            };
             match outcome {
                 Ok(_) => tracing::info!(%volume, %node, "surplus replica removed"),
                 Err(error) => {

@@ -347,9 +347,8 @@ fn unreadable_ids(survey: &Survey) -> String {
 
 fn unreadable_warning(survey: &Survey) -> String {
     format!(
-        "no intact replica is available for {}: {}. Files stored there may be unreadable. `hay volume show ID` gives the \
-         cause, and `hay fsck --cluster` lists the affected files. Bring back the missing servers or disks, or accept \
-         the loss with `hay volume abandon ID`",
+        "no intact replica is available for {}: {}. `hay volume show ID` gives the cause, and `hay lost --all` lists \
+         any affected files. Bring back the missing servers or disks, or accept the loss with `hay volume abandon --all`",
         pluralize(survey.unreadable as u64, "volume", "volumes"),
         unreadable_ids(survey)
     )

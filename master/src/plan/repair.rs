@@ -25,6 +25,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
+use super::abandon::is_abandoned_file;
 use super::compare::due_for_catch_up;
 use super::mixed::{is_awaiting_report, next_catch_up};
 use super::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
@@ -140,7 +141,8 @@ impl<'a> Planner<'a> {
         if !is_empty_plan || counted >= self.plan.target_replicas {
             return Ok(self.plan);
         }
-        let has_conflict = !self.view.state.skipped_ids.is_empty()
+        let state = self.view.state;
+        let has_conflict = (!state.skipped_ids.is_empty() || state.losses.abandoned.contains_key(&self.id))
             && self.view.state.nodes.keys().any(|node| self.has_conflicting_data(*node));
         Err(if has_conflict { Irreparable::ConflictingData } else { Irreparable::NoTarget })
     }
@@ -385,7 +387,8 @@ impl<'a> Planner<'a> {
 
     /// Whether a non-member holds what may be a different volume with the same id. A backfill would silently
     /// merge the two on that server, and the other replicas would be incomplete without being marked. A
-    /// replica that matches a member's is merely stale, and does not count.
+    /// replica that matches a member's is merely stale, and does not count. A file from before the volume was
+    /// abandoned counts too, because a cancelled backfill would turn it into a stale file, which may be deleted.
     fn has_conflicting_data(&self, node: NodeId) -> bool {
         let is_member = self.volume.members.iter().any(|member| member.node == node);
         let report = |node: NodeId| self.view.live.report(node, self.id, self.view.now);
@@ -394,10 +397,13 @@ impl<'a> Planner<'a> {
         let matches_a_member = |other_contents: (u64, u64)| {
             self.volume.members.iter().any(|member| contents(member.node) == Some(other_contents))
         };
-        !self.view.state.skipped_ids.is_empty()
-            && !is_member
-            && report(node).is_some_and(|report| report.needles > 0)
-            && !contents(node).is_some_and(matches_a_member)
+        report(node).is_some_and(|report| {
+            is_abandoned_file(self.view.state, node, report)
+                || !self.view.state.skipped_ids.is_empty()
+                    && !is_member
+                    && report.needles > 0
+                    && !contents(node).is_some_and(matches_a_member)
+        })
     }
 
     /// Chooses a non-member for a new replica, preferring a different zone and rack from the remaining

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{GIB, PROPOSAL_COMMANDS_MAX};
 
 use super::capacity::{Capacity, Shortfall};
@@ -14,7 +14,7 @@ use super::placement::domains;
 use super::replicas::has_sealed;
 use super::view::View;
 use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER, SURPLUS_STEP_VOLUMES};
-use crate::state::{Command, MoveStep, Volume};
+use crate::state::{Command, Volume};
 
 /// The effect of setting the replica count of some volumes.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,6 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
 /// One step of the search for surplus replicas.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SurplusPlan {
-    /// To be proposed together, in this order.
     pub commands: Vec<Command>,
     /// The replicas that must be scrubbed before another one may be removed.
     pub scrubs: Vec<(NodeId, VolumeId)>,
@@ -87,7 +86,11 @@ pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> SurplusPlan {
         let Some(volume) = view.state.volumes.get(&id) else { continue };
         let Some(node) = surplus_member(view, id) else {
             let lost = absences.lost_surplus(view, id);
-            commands.extend(lost.into_iter().flat_map(|node| remove_keeping_file(id, volume.epoch, node)));
+            commands.extend(lost.map(|node| Command::RemoveLostSurplus {
+                volume: id,
+                epoch: volume.epoch,
+                node,
+            }));
             continue;
         };
         let unverified = unverified_members(view, (id, volume), node);
@@ -104,13 +107,6 @@ pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> SurplusPlan {
     }
     let next = if view.state.surplus_after(last).next().is_some() { last } else { VolumeId(0) };
     SurplusPlan { commands, scrubs, next }
-}
-
-/// Removes a member whose file is not known to be redundant, and withdraws the release that the removal
-/// schedules. If the server returns, its file is judged like any other stale file.
-fn remove_keeping_file(volume: VolumeId, epoch: Epoch, node: NodeId) -> [Command; 2] {
-    let step = MoveStep::Released { node, epoch: Epoch(epoch.0.saturating_add(1)) };
-    [Command::RemoveSurplus { volume, epoch, node }, Command::Move { volume, step }]
 }
 
 /// The members that would stay and have not been scrubbed recently. Digests cover only names, so the replica on

@@ -91,6 +91,9 @@ impl State {
             Command::ReleaseStale { volume, epoch, node } => self.release_stale(volume, epoch, node),
             Command::DropLost { volume, epoch } => self.drop_lost(volume, epoch),
             Command::AcceptLoss { volume, epoch, survivors } => self.accept_loss(volume, epoch, &survivors),
+            Command::RemoveLostSurplus { volume, epoch, node } => {
+                self.remove_lost_surplus(volume, epoch, node)
+            }
         };
         self.maintenance.in_use |= is_maintenance && result.is_ok();
         if let Some(volume) = interrupted.filter(|_| result.is_ok()) {

@@ -21,7 +21,7 @@ use super::model::{Class, Configuration, MoveStep, Node};
 const FIRST_FORMAT: u8 = 1;
 /// The format of maintenance commands.
 const MAINTENANCE_FORMAT: u8 = 6;
-/// The format of the commands that abandon a volume.
+/// The format of the commands that give up a volume or a lost member.
 const LOSS_FORMAT: u8 = 7;
 /// The newest format.
 pub(crate) const FORMAT: u8 = LOSS_FORMAT;
@@ -219,11 +219,14 @@ pub enum Command {
     RemoveSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
     /// Schedules the release of a file that a non-member holds. Raises the epoch.
     ReleaseStale { volume: VolumeId, epoch: Epoch, node: NodeId },
-    /// Drops a volume whose replicas are all lost, and deletes none of its files or objects. This and the next
-    /// variant are proposed only when all masters support them.
+    /// Drops a volume whose replicas are all lost, and deletes none of its files or objects. This and the later
+    /// variants are proposed only when all masters support them.
     DropLost { volume: VolumeId, epoch: Epoch },
     /// Reduces a sealed volume to the members in `survivors`, and gives up the needles that none of them can read.
     AcceptLoss { volume: VolumeId, epoch: Epoch, survivors: Vec<NodeId> },
+    /// Like [`Command::RemoveSurplus`], but for a dead member whose file is not known to be redundant. Schedules no
+    /// release, so the file is stale if its server returns.
+    RemoveLostSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -303,7 +306,7 @@ impl Command {
             | Self::SetReplicas { .. }
             | Self::RemoveSurplus { .. }
             | Self::ReleaseStale { .. } => MAINTENANCE_FORMAT,
-            Self::DropLost { .. } | Self::AcceptLoss { .. } => LOSS_FORMAT,
+            Self::DropLost { .. } | Self::AcceptLoss { .. } | Self::RemoveLostSurplus { .. } => LOSS_FORMAT,
             _ => FIRST_FORMAT,
         }
     }

@@ -101,6 +101,17 @@ impl State {
         self.release_replica(id, epoch, node)
     }
 
+    pub(super) fn remove_lost_surplus(
+        &mut self,
+        id: VolumeId,
+        epoch: Epoch,
+        node: NodeId,
+    ) -> Result<Outcome, Rejection> {
+        let outcome = self.remove_surplus(id, epoch, node)?;
+        self.moves.releases.remove(&(id, node));
+        Ok(outcome)
+    }
+
     pub(super) fn release_stale(
         &mut self,
         id: VolumeId,

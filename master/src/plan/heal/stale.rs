@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::limits::COMPACT_GARBAGE_PERCENT;
+use hay_common::model::VolumeState;
 
 use crate::limits::{HEAL_STEP_WORK, STALE_RELEASES_PER_SERVER};
 use crate::live::{ServerCommand, VolumeReport};
@@ -155,10 +157,17 @@ fn is_useless(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
     view.state.skipped_ids.is_empty()
         && match view.state.volumes.get(&stale.id) {
             Some(volume) => is_purged_index && !view.state.uses_bucket(volume) && stale.epoch <= volume.epoch,
-            // The server deletes it by itself, after its own check.
-            None if stale.is_empty() => false,
+            None if stale.is_empty() => is_never_compacted(stale),
             None => is_purged_index || holds_no_data || view.live.repairs.is_superseded(stale.id, node),
         }
+}
+
+/// Whether a file without needles has garbage, but too little for a compaction, as is usual in the cold tier. Its
+/// server deletes a dropped volume by itself only once the garbage is gone.
+fn is_never_compacted(stale: &VolumeReport) -> bool {
+    stale.state == VolumeState::Sealed
+        && stale.garbage_bytes > 0
+        && stale.garbage_bytes.saturating_mul(100) < stale.size_bytes.saturating_mul(COMPACT_GARBAGE_PERCENT)
 }
 
 fn is_releasable(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {

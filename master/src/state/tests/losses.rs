@@ -20,6 +20,18 @@ fn golden_bytes_of_loss_commands() {
     assert_eq!(Command::DropLost { volume, epoch }.encode().unwrap(), vec![7, 30, 7, 2]);
     let accept = Command::AcceptLoss { volume, epoch, survivors: vec![node] };
     assert_eq!(accept.encode().unwrap(), [&[7, 31, 7, 2, 1, 16][..], &[9; 16]].concat());
+    let remove = Command::RemoveLostSurplus { volume, epoch, node };
+    assert_eq!(remove.encode().unwrap(), [&[7, 32, 7, 2, 16][..], &[9; 16]].concat());
+}
+
+#[test]
+fn lost_surplus_member_leaves_without_a_release() {
+    let mut state = sealed_state();
+    let remove = Command::RemoveLostSurplus { volume: VOLUME, epoch: Epoch(2), node: node(1) };
+    assert_eq!(state.apply(remove.clone()), STALE, "the volume needs both members");
+    apply(&mut state, [Command::SetReplicas { replicas: 1, volumes: vec![VOLUME] }, remove]);
+    assert_eq!(state.volumes[&VOLUME].replicas().collect::<Vec<_>>(), [node(2)]);
+    assert!(state.moves.releases.is_empty());
 }
 
 #[test]

@@ -136,6 +136,20 @@ fn stale_file_of_a_dropped_volume_is_released_if_it_is_known_to_be_redundant() {
 }
 
 #[test]
+fn emptied_file_is_released_if_its_server_would_never_compact_it() {
+    for (garbage_bytes, is_released) in [(0, false), (120, true), (NEEDLE_BYTES, false)] {
+        let mut site = Site::new(2);
+        let id = site.add_volume(&[0, 1]);
+        drop_volume(&mut site, id);
+        site.change(0, id, |report| {
+            (report.size_bytes, report.garbage_bytes) = (4096 + garbage_bytes, garbage_bytes)
+        });
+        site.run(3);
+        assert_eq!(site.needles(0, id).is_none(), is_released, "{garbage_bytes}");
+    }
+}
+
+#[test]
 fn cancelled_copy_is_released_although_needles_were_deleted_since() {
     let mut site = Site::new(3);
     let id = site.add_volume(&[0, 1]);
@@ -211,4 +225,38 @@ fn only_members_raise_problems_of_the_bucket() {
     site.change(1, id, |report| report.tiering = tiering);
     report_wrong_bucket(&mut site, 1);
     assert_eq!(bucket_problems(&site.world.view()).len(), 2);
+}
+
+#[test]
+fn returned_file_of_an_abandoned_volume_is_kept_in_every_tier() {
+    for cold_servers in [&[][..], &[0]] {
+        // The members were lost too, and server 0 had been replaced by one of them.
+        let (mut site, id) = with_stale_index(cold_servers);
+        site.world.live.repairs.set_superseded(id, node_id(0), true);
+        site.stopped.extend([1, 2]);
+        site.apply(Command::DropLost { volume: id, epoch: Epoch(2) });
+        site.run(MINUTE);
+        assert_eq!(site.needles(0, id), Some(NEEDLES), "{cold_servers:?}");
+        assert!(adoptions(&site.world.view()).adopted.iter().any(|adoption| adoption.volume == id));
+    }
+}
+
+#[test]
+fn returned_file_of_an_abandoned_volume_is_no_target_of_a_repair() {
+    let mut site = Site::new(2);
+    let id = site.add_volume(&[0, 1]);
+    site.stopped.insert(0);
+    site.change(1, id, tear(0b111));
+    site.run(MINUTE);
+    site.apply(Command::AcceptLoss {
+        volume: id,
+        epoch: site.world.state.volumes[&id].epoch,
+        survivors: vec![node_id(1)],
+    });
+    site.run(5);
+    site.change(1, id, |report| report.incomplete = false);
+    site.restart(0);
+    site.run(MINUTE);
+    site.assert_problem("hay cluster adopt-volumes");
+    assert_eq!((site.members(id), site.needles(0, id)), (vec![1], Some(NEEDLES)));
 }
