@@ -55,10 +55,13 @@ async fn cluster_abandons_lost_volumes_and_adopts_a_returning_disk() {
     cluster.wipe("volume-server-2");
     cluster.start_all();
     let faults = wait_for_faults(&masters, |faults| faults.iter().any(|f| f.volume == id && f.offline)).await;
+    cluster.wait_health("critical", "");
     cluster.api(0).delete("file").await.ok();
-    cluster.wait_health("critical", "unreadable");
-    admin(&cluster, &["volume", "repair", &id.to_string(), "--yes"])
-        .assert_fails_with(&["hay volume abandon"]);
+    cluster.wait_health("degraded", "under-replicated");
+    eventually("the status names the remedy", START_TIMEOUT, || {
+        let problem = cluster.status()["maintenance"]["repair"]["problem"].to_string();
+        if problem.contains("hay volume abandon") { Ok(()) } else { Err(problem) }
+    });
     for fault in faults {
         abandon(&masters, fault.volume).await;
     }

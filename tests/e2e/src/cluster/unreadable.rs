@@ -21,7 +21,10 @@ async fn cluster_loss_of_only_replica_degrades_status() {
     cluster.start_all();
     eventually("the status is degraded", START_TIMEOUT, || {
         let status = cluster.status();
-        if status["degraded"] == true && status["ready"] == true { Ok(()) } else { Err(status.to_string()) }
+        // The filer finds the loss before the masters declare the server dead.
+        let is_dead = status["warnings"].to_string().contains("no intact replica");
+        let is_found = status["degraded"] == true && status["ready"] == true && is_dead;
+        if is_found { Ok(()) } else { Err(status.to_string()) }
     });
     let status = admin(&cluster, &["cluster", "status"]);
     assert_eq!(status.code, Some(1));

@@ -40,6 +40,8 @@ async fn tiers_abandoned_volume_keeps_its_readable_files() {
     let all = File::many(&admin.api(), seed(), "files", 16, SMALL_BYTES).await;
     let (volume, mut files) = admin.fullest_volume(&all);
     let id = VolumeId(volume as u32);
+    // The gateway's first lease may predate the hot volumes.
+    admin.move_files(&files, "hot");
 
     let truncate: fn(&mut Vec<u8>, usize) = |bytes, at| bytes.truncate(at + 100);
     let flip: fn(&mut Vec<u8>, usize) = |bytes, at| bytes[at] ^= 1;

@@ -3,15 +3,17 @@
 
 mod load;
 mod site;
+mod space;
 
 use std::time::Duration;
 
 use serde_json::Value;
 
 use self::load::{Load, ROOT};
-use self::site::{Event, SERVERS, Site, text};
+use self::site::{Event, Site};
+use self::space::{check_causes, check_sizes, check_volume_files};
 use super::admin::list;
-use crate::harness::{Stopwatch, exclusive_permit, regular_files, seed, test_size};
+use crate::harness::{Stopwatch, exclusive_permit, seed, test_size};
 
 /// The events that every run has, before the wipe.
 const FIRST_EVENTS: [Event; 5] =
@@ -39,44 +41,22 @@ async fn run_random_events(site: &mut Site, load: &Load, duration: Duration) {
     }
 }
 
-/// Checks that the status is healthy and lists no dead server, and that no work is left.
+/// Checks that the status is healthy and lists no loss and no dead server, that no work is left, and that the
+/// sizes are right.
 fn check_settled(site: &Site) -> Result<Value, String> {
     let (status, jobs) = (site.admin.get("cluster/status")?, site.admin.get("jobs")?);
     let is_settled = status["health"] == "healthy"
+        && status["losses"]["volumes"].as_array().is_some_and(Vec::is_empty)
         && list(&status["nodes"]).iter().all(|node| node["alive"] == true)
         && status["maintenance"]["balancing"] == false
         && status["maintenance"]["surplus_volumes"] == 0
         && list(&jobs["jobs"]).is_empty();
-    if is_settled { Ok(status) } else { Err(status.to_string()) }
-}
-
-/// Checks that every volume file is a replica, or a stale file that the status names. The cold tier has none of
-/// the latter.
-fn check_volume_files(site: &Site, status: &Value) -> Result<(), String> {
-    let volumes = site.admin.volumes();
-    for node in list(&status["nodes"]) {
-        let n = SERVERS.iter().position(|name| node["rack"] == *name).unwrap();
-        let directory = match text(&node["tier"]) {
-            "hot" => site.server_dirs[n].path("ssd/volume"),
-            "warm" => site.server_dirs[n].path("hdd/volume"),
-            _ => site.cluster.directory(SERVERS[n]).join("cold"),
-        };
-        let is_member = |id: &u64| {
-            let mut members =
-                volumes.iter().filter(|volume| volume["id"] == *id).flat_map(|v| list(&v["members"]));
-            members.any(|member| member["node"] == node["node"])
-        };
-        let files = regular_files(&directory);
-        let ids = files.iter().filter_map(|file| file.relative.to_str()?.strip_suffix(".vol")?.parse().ok());
-        let stale: Vec<u64> = ids.filter(|id| !is_member(id)).collect();
-        let warning =
-            format!("{} holds stale replica files of {} volumes", text(&node["address"]), stale.len());
-        let is_listed = list(&status["warnings"]).iter().any(|found| text(found).starts_with(&warning));
-        if !stale.is_empty() && (!is_listed || node["tier"] == "cold") {
-            return Err(format!("{} has files of the volumes {stale:?}: {status}", directory.display()));
-        }
+    if !is_settled || status["space"].is_null() {
+        return Err(status.to_string());
     }
-    Ok(())
+    check_volume_files(site, &status)?;
+    check_sizes(site, &status)?;
+    Ok(status)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,15 +75,15 @@ async fn tiers_cluster_ends_healthy_after_mixed_faults() {
     run_random_events(&mut site, &load, half).await;
     let mut history = load.stop().await;
 
-    site.admin.until("the cluster is healthy and idle", || check_volume_files(&site, &check_settled(&site)?));
+    let status = site.admin.until("the cluster is healthy and idle", || check_settled(&site));
+    println!("stored: {}, in the bucket: {}", status["space"], site.bucket.archive_bytes());
     println!("{}", history.verify(&site.admin.api(), &format!("seed {seed}")).await);
 
     site.admin.run(&["rm", "-r", "--yes", &format!("/{ROOT}")]);
     crate::garbage::wait_for_gc(&site.admin.api()).await;
     let status = site.admin.until("the status accounts for the remaining bytes", || {
         let status = check_settled(&site)?;
-        check_volume_files(&site, &status)?;
-        Ok(status)
+        check_causes(&site, &status).map(|()| status)
     });
-    println!("{status}\n{}\nbucket: {}", site.admin.state(), site.bucket.archive_bytes());
+    println!("remaining: {}, warnings: {}", status["space"], status["warnings"]);
 }

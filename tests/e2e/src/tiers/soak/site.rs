@@ -39,6 +39,7 @@ pub struct Site {
     /// The hot and warm directories of each volume server.
     pub server_dirs: [TierDirs; 4],
     pub bucket: TierDirs,
+    drained: Option<usize>,
     random: StdRng,
 }
 
@@ -60,7 +61,7 @@ impl Site {
         .await;
         let admin = Admin(cluster.endpoint(0));
         admin.wait_healthy(SERVERS.len() as u64);
-        Self { cluster, admin, s3, server_dirs, bucket, random: StdRng::seed_from_u64(seed) }
+        Self { cluster, admin, s3, server_dirs, bucket, drained: None, random: StdRng::seed_from_u64(seed) }
     }
 
     pub fn choose<T: Copy>(&mut self, options: &[T]) -> T {
@@ -68,7 +69,11 @@ impl Site {
     }
 
     pub fn run(&mut self, event: Event) {
-        let n = self.random.random_range(0..SERVERS.len());
+        let mut n = self.random.random_range(0..SERVERS.len());
+        // A drained server has nothing to lose.
+        if matches!(event, Event::Wipe) && self.drained == Some(n) {
+            n = (n + 1) % SERVERS.len();
+        }
         let server = SERVERS[n];
         println!("{event:?}, {server}");
         match event {
@@ -99,6 +104,7 @@ impl Site {
                 let address = text(&list(&status["nodes"]).iter().find(is_first).unwrap()["address"]);
                 self.admin
                     .until("the drain starts", || self.post(&format!("servers/drain?server={address}")));
+                self.drained = Some(n);
             }
             Event::Balance => self.admin.until("balancing starts", || self.post("volumes/balance")),
             Event::Move => self.move_volumes(),
