@@ -94,7 +94,8 @@ impl Maintenance {
         self.requested.notify_one();
     }
 
-    /// Waits until a task is requested. While the disk is nearly full, returns after a short polling interval.
+    /// Waits until a task is requested or a volume is dropped. While the disk is nearly full, returns after a short
+    /// polling interval.
     pub(super) async fn wakeup(&self) {
         let nearly_full = async {
             loop {
@@ -107,13 +108,20 @@ impl Maintenance {
         tokio::select! {
             biased;
             () = self.requested.notified() => {}
+            () = self.replication.dropped.notified() => {}
             () = nearly_full => {}
         }
     }
 
     /// Selects the next task, and updates the gauges of corrupt needles and overdue scrubs.
     pub(super) fn next(&self) -> Option<(VolumeId, TaskKind)> {
-        let infos = self.replication.store().infos();
+        let mut infos = self.replication.store().infos();
+        // No operator can request the compaction of a dropped volume, so any garbage in it must be enough.
+        for info in infos.iter_mut().filter(|info| info.needles == 0 && info.garbage_bytes > 0) {
+            if self.replication.is_dropped(info.id) {
+                info.garbage_bytes = info.size_bytes;
+            }
+        }
         let wall_ms = self.clock.wall_ms();
         let damaged: u32 = infos.iter().map(|info| info.damaged_needles).sum();
         let overdue =

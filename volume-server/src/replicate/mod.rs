@@ -106,6 +106,8 @@ pub(crate) struct Replication {
     is_rejected: AtomicBool,
     /// Signals the heartbeat task to send a report at once.
     pub report_now: Notify,
+    /// Notified when the masters have dropped a volume, whose file must then be compacted away.
+    pub(crate) dropped: Notify,
     /// Limits the number of concurrent fills.
     fill_permits: Arc<Semaphore>,
     /// The volume whose fill is running.
@@ -134,6 +136,7 @@ impl Replication {
             last_contact,
             is_rejected: AtomicBool::new(false),
             report_now: Notify::new(),
+            dropped: Notify::new(),
             fill_permits: Arc::new(Semaphore::new(CONCURRENT_FILLS_MAX)),
             running_fill: Mutex::default(),
             running_cleanups: Mutex::default(),
@@ -219,6 +222,9 @@ impl Replication {
                 entry.send_queues.clear();
             }
         }
+        if *membership == Membership::Dropped {
+            self.dropped.notify_one();
+        }
         let is_stale = !local.filling && (local.epoch < *epoch || local.sealed.is_none());
         is_replica && (is_stale || self.is_fill_cancelled(*volume, *epoch))
             || *membership == Membership::Dropped && (is_open(&local) || self.store.is_empty_volume(*volume))
@@ -256,11 +262,14 @@ impl Replication {
         }
     }
 
+    pub(crate) fn is_dropped(&self, id: VolumeId) -> bool {
+        self.existing_entry(id).is_some_and(|entry| entry.lock().status.is_dropped())
+    }
+
     /// Deletes a volume that the masters dropped, if it is empty. Also called after a compaction, because the
     /// masters do not repeat the confirmation. Blocks.
     pub fn remove_dropped(&self, id: VolumeId) -> Result<(), StoreError> {
-        let is_dropped = self.existing_entry(id).is_some_and(|entry| entry.lock().status.is_dropped());
-        if is_dropped && self.store.remove_empty_volume(id)? {
+        if self.is_dropped(id) && self.store.remove_empty_volume(id)? {
             self.entries.write().remove(&id);
             self.report_now.notify_one();
         }

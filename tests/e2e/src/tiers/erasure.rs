@@ -163,7 +163,10 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
         .for_each(|file| std::fs::remove_file(file).unwrap());
     runbook.assert_finished();
 
-    assert_eq!(files_containing(root.as_ref(), SECRET), "");
+    admin.until("the volumes without a live needle are deleted too", || {
+        let found = files_containing(root.as_ref(), SECRET);
+        if found.is_empty() { Ok(()) } else { Err(found) }
+    });
     store.server.restart();
     store.admin().assert_intact(&kept, "after the erasure").await;
 }
