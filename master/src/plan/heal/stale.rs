@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::limits::COMPACT_GARBAGE_PERCENT;
 use hay_common::model::VolumeState;
 
 use crate::limits::{HEAL_STEP_WORK, STALE_RELEASES_PER_SERVER};
@@ -104,8 +103,8 @@ pub fn superseded_members(view: &View<'_>, id: VolumeId, plan: &Repair) -> Vec<(
 pub struct StaleScan {
     /// A `ReleaseStale` command for each file that can be deleted.
     pub commands: Vec<Command>,
-    /// A release for each file that is useless whatever the state of the members. It needs no entry in the
-    /// masters' state, because the next search repeats it.
+    /// A release for each file that is useless whatever the state of the members, or holds only stubs. It needs no
+    /// entry in the masters' state, because the next search repeats it.
     pub server_commands: Vec<(NodeId, ServerCommand)>,
     /// The last server searched, or `None` if no more remain.
     pub last: Option<NodeId>,
@@ -125,8 +124,12 @@ pub fn scan_stale(view: &View<'_>, after: Option<NodeId>) -> StaleScan {
             continue;
         }
         let Some(stale) = stale_reports(view, node) else { continue };
-        let (useless, mut stale): (Vec<_>, Vec<_>) =
-            stale.into_iter().partition(|report| is_useless(view, node, report));
+        // A server takes a release that names members as proof that the objects are these masters'.
+        let is_redundant_index =
+            |report: &VolumeReport| view.state.is_bucket_server(node) && is_releasable(view, node, report);
+        let (useless, mut stale): (Vec<_>, Vec<_>) = stale
+            .into_iter()
+            .partition(|report| is_useless(view, node, report) || is_redundant_index(report));
         for report in useless.into_iter().take(STALE_RELEASES_PER_SERVER) {
             // A server that rejoins the volume does so in this epoch or a later one, and then ignores the command.
             let epoch = Epoch(report.epoch.0.saturating_add(1));
@@ -157,17 +160,10 @@ fn is_useless(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
     view.state.skipped_ids.is_empty()
         && match view.state.volumes.get(&stale.id) {
             Some(volume) => is_purged_index && !view.state.uses_bucket(volume) && stale.epoch <= volume.epoch,
-            None if stale.is_empty() => is_never_compacted(stale),
+            // The server deletes it by itself only after a compaction, which a little garbage never starts.
+            None if stale.is_empty() => stale.state == VolumeState::Sealed && stale.garbage_bytes > 0,
             None => is_purged_index || holds_no_data || view.live.repairs.is_superseded(stale.id, node),
         }
-}
-
-/// Whether a file without needles has garbage, but too little for a compaction, as is usual in the cold tier. Its
-/// server deletes a dropped volume by itself only once the garbage is gone.
-fn is_never_compacted(stale: &VolumeReport) -> bool {
-    stale.state == VolumeState::Sealed
-        && stale.garbage_bytes > 0
-        && stale.garbage_bytes.saturating_mul(100) < stale.size_bytes.saturating_mul(COMPACT_GARBAGE_PERCENT)
 }
 
 fn is_releasable(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {

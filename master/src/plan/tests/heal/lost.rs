@@ -61,7 +61,8 @@ impl Site {
                 ..ServerTiering::default()
             };
             self.world.directories.insert(n, (tier, tiering));
-            self.world.connect(n, BTreeMap::new());
+            let volumes = self.world.servers.get(&n).map(|server| server.volumes.clone());
+            self.world.connect(n, volumes.unwrap_or_default());
             let address = format!("{host}:{}", if n == first { hot_port } else { 100 + n });
             let info = Node { address, tier: tier.to_owned(), ..Node::default() };
             self.apply(Command::Register { node: node_id(n), info });

@@ -136,16 +136,14 @@ fn stale_file_of_a_dropped_volume_is_released_if_it_is_known_to_be_redundant() {
 }
 
 #[test]
-fn emptied_file_is_released_if_its_server_would_never_compact_it() {
-    for (garbage_bytes, is_released) in [(0, false), (120, true), (NEEDLE_BYTES, false)] {
-        let mut site = Site::new(2);
-        let id = site.add_volume(&[0, 1]);
+fn emptied_file_is_released_without_waiting_for_a_compaction() {
+    for (garbage_bytes, is_released) in [(0, false), (120, true)] {
+        let mut site = Site::new(3);
+        let id = site.add_volume(&[1, 2]);
         drop_volume(&mut site, id);
-        site.change(0, id, |report| {
-            (report.size_bytes, report.garbage_bytes) = (4096 + garbage_bytes, garbage_bytes)
-        });
+        site.change(1, id, |report| report.garbage_bytes = garbage_bytes);
         site.run(3);
-        assert_eq!(site.needles(0, id).is_none(), is_released, "{garbage_bytes}");
+        assert_eq!(site.needles(1, id).is_none(), is_released, "{garbage_bytes}");
     }
 }
 
