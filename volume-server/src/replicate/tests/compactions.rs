@@ -114,7 +114,7 @@ async fn compaction_repairs_from_a_replica_added_later() {
 async fn dropped_volume_is_deleted_once_compacted_to_empty() {
     let cluster = TestCluster::new(1, SizeClass::Small).await;
     for needle in 0..5 {
-        cluster.append(needle, 3000).await.unwrap();
+        cluster.append(needle, 30).await.unwrap();
     }
     let server_core = cluster.server_core(0);
     let (cloned_server, all) = (server_core.clone(), (0..5).map(|key| (NeedleKey(key), COOKIE)).collect());
@@ -124,13 +124,12 @@ async fn dropped_volume_is_deleted_once_compacted_to_empty() {
     cluster.seal(0, SEAL_EPOCH).await;
     // The masters report this only once, while the file still has records.
     cluster.confirm(0, Epoch(0), VolumeState::Sealed, Membership::Dropped).await;
-    assert!(server_core.store().state(VOLUME).is_some());
-    server_core.maintenance().compact(VOLUME).unwrap();
-    let is_finished = |status: &TaskStatus| matches!(status.state, TaskState::Done | TaskState::Failed);
-    while !server_core.maintenance().status().iter().all(is_finished) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert_eq!(server_core.store().state(VOLUME), None);
+    let deleted = async {
+        while server_core.store().state(VOLUME).is_some() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), deleted).await.expect("the volume is deleted unasked");
 }
 
 /// The measurements of a load run.
