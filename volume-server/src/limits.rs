@@ -133,8 +133,9 @@ pub const INDEXES_BUFFERED_BYTES_MAX: u64 = 16 * MIB as u64;
 pub const FINDINGS_MAX: usize = 100_000;
 /// Unreadable data is read again after this fraction of the time since it was found.
 pub const RECHECK_AGE_DIVISOR: u32 = 10;
-/// The bounds of that interval.
+/// The lower bound of that interval.
 pub const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Its upper bound.
 pub const RECHECK_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// One such round ends for a volume after this many failed reads.
 pub const RECHECK_FAILURES_MAX: usize = 2;

@@ -30,7 +30,7 @@ pub enum Unabandonable {
     ReportPending(String),
     #[error(
         "volume server {0} cannot use the bucket, so the objects are not known to be lost; fix the cause that \
-         `hay tier status` shows"
+         `hay tier status` shows, or if all objects are gone, replace the server's cold directory with an empty one"
     )]
     BucketFails(String),
     #[error(
@@ -79,12 +79,13 @@ fn check_permanent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<(),
             Reach::Absent if view.live.alive(node, view.now) => {
                 return Err(Unabandonable::NotDead(address(node)));
             }
-            // A bucket that has lost all of its objects counts as failing too.
-            Reach::BucketFails if view.live.holds(node, id) && !has_lost_objects => {
+            // This includes a bucket without any object, which cannot be told from a wrong URL.
+            Reach::BucketFails if view.live.holds(node, id) => {
                 return Err(Unabandonable::BucketFails(address(node)));
             }
             Reach::BucketFails | Reach::Serving
-                if has_lost_objects && view.live.tiering(node).is_some_and(|report| report.has_archived_objects) =>
+                if has_lost_objects
+                    && view.live.tiering(node).is_some_and(|report| report.has_archived_objects) =>
             {
                 return Err(Unabandonable::Archived(address(node)));
             }

@@ -28,6 +28,11 @@ impl State {
         volume.members.iter().any(|member| self.is_bucket_server(member.node))
     }
 
+    /// Whether the removal of a member would purge the volume's objects.
+    pub fn is_last_in_bucket(&self, volume: &Volume, node: NodeId) -> bool {
+        volume.replicas().filter(|member| self.is_bucket_server(*member)).eq([node])
+    }
+
     pub(super) fn move_step(&mut self, id: VolumeId, step: MoveStep) -> Result<Outcome, Rejection> {
         match step {
             MoveStep::Begin(goal) => self.begin_move(id, goal)?,

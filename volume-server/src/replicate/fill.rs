@@ -169,12 +169,15 @@ impl Replication {
         {
             return Err(FillError::Unreadable(progress.unreadable.len(), reason.clone()));
         }
-        if fill.accept_loss && !progress.is_full {
-            return self.finish_accepting_loss(volume, epoch).await.map(|()| None);
-        }
         // A replica that was complete before the fill stays complete, even if its sources are not.
         let was_complete =
             start == FillStart::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
+        if fill.accept_loss && !progress.is_full {
+            if let Some(cold) = self.tiers.cold.as_ref().filter(|_| !was_complete) {
+                cold.restore_lost_stubs(volume, epoch).await?;
+            }
+            return self.finish_accepting_loss(volume, epoch).await.map(|()| None);
+        }
         let incomplete = is_missing_needles || best_listing == Listing::Incomplete && !was_complete;
         let has_old_needles =
             self.store.version(volume).is_some_and(|(_, needles)| needles > progress.copied);

@@ -176,7 +176,8 @@ impl Cold {
                 Some(size) if *size < end(last) => Damage::Altered,
                 Some(_) => continue,
             };
-            self.record_damage(volume, last, damage).await;
+            // The audit after a restart finds this again.
+            self.note_damage(volume, last, damage);
             first_loss.get_or_insert(ColdError::Object(last.object, damage));
         }
         let has_archived = self.findings.lock().has(volume, Damage::Archived);

@@ -244,11 +244,18 @@ impl Cold {
 
     /// The first finding of a kind is saved before the read returns. The background job saves the others.
     pub(super) async fn record_damage(&self, volume: VolumeId, stub: &Stub, damage: Damage) {
+        if self.note_damage(volume, stub, damage) {
+            self.save_findings().await;
+        }
+    }
+
+    /// Records a finding without saving it, and returns whether it is the volume's first of its kind.
+    pub(super) fn note_damage(&self, volume: VolumeId, stub: &Stub, damage: Damage) -> bool {
         let is_first = self.findings.lock().record(volume, stub, damage);
         if is_first {
             tracing::error!(%volume, error = %ColdError::Object(stub.object, damage), "unreadable object in bucket");
-            self.save_findings().await;
         }
+        is_first
     }
 
     /// Writes the findings if they have changed. After a failure, the next call tries again.

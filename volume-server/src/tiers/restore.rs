@@ -46,20 +46,39 @@ impl Cold {
             return Ok(());
         };
         self.change_store(move |store| store.begin_fill(volume, epoch, class, &[], 0).map(drop)).await?;
+        let objects = self.store_indexes(volume, epoch, &indexes).await?;
+        let incomplete = report_unindexed(volume, &listing, objects);
+        self.change_store(move |store| store.finish_fill(volume, epoch, incomplete)).await?;
+        tracing::info!(%volume, objects, "volume restored from the bucket");
+        Ok(())
+    }
+
+    /// Adds the stubs that a filling replica has lost. Without them, intact objects would count as garbage.
+    pub async fn restore_lost_stubs(&self, volume: VolumeId, epoch: Epoch) -> Result<(), ColdError> {
+        let (owner, listing) = (self.owner(), self.bucket.list(volume).await?);
+        let indexes = listing.objects.keys().rev().flat_map(|object| listing.indexes_of(*object));
+        let own: Vec<_> = indexes.filter(|(name, _)| name.owner == owner).collect();
+        self.store_indexes(volume, epoch, &own).await.map(drop)
+    }
+
+    /// Stores the stubs in `indexes`, and returns the number of objects with a usable index.
+    async fn store_indexes(
+        &self,
+        volume: VolumeId,
+        epoch: Epoch,
+        indexes: &[(IndexName, u64)],
+    ) -> Result<usize, ColdError> {
         let reads: Vec<_> =
             indexes.iter().map(|(name, size)| self.read_index(volume, *name, *size)).collect();
         let mut reads = stream::iter(reads).buffered(BUCKET_REQUESTS_CONCURRENT_MAX);
         let mut restored = BTreeSet::new();
-        for (name, _) in &indexes {
+        for (name, _) in indexes {
             if let Some(index) = reads.next().await.transpose()?.flatten() {
                 self.store_stubs(volume, epoch, &index.entries).await?;
                 restored.insert(name.object);
             }
         }
-        let incomplete = report_unindexed(volume, &listing, restored.len());
-        self.change_store(move |store| store.finish_fill(volume, epoch, incomplete)).await?;
-        tracing::info!(%volume, objects = restored.len(), "volume restored from the bucket");
-        Ok(())
+        Ok(restored.len())
     }
 
     /// The size class, or `None` if no index is usable. Volumes of several stores that share an id become one

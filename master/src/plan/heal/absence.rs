@@ -59,7 +59,8 @@ impl Absences {
         if view.policy.healing.after.is_none() || complete < usize::from(volume.class.replicas) {
             return None;
         }
-        let mut dead = volume.replicas().filter(|node| !view.live.alive(*node, view.now));
+        let may_leave = |node: NodeId| !view.state.is_last_in_bucket(volume, node);
+        let mut dead = volume.replicas().filter(|node| !view.live.alive(*node, view.now) && may_leave(*node));
         dead.find(|node| self.hold(view, *node, complete <= 1).is_none())
     }
 

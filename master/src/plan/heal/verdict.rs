@@ -219,7 +219,9 @@ impl Case<'_> {
         let sound = self.replicas.iter().filter(|replica| replica.is_sound()).count();
         // The search for surplus members removes these.
         let is_leaving = |replica: &ReplicaState| {
-            replica.health == ReplicaHealth::Unreachable && sound >= usize::from(volume.class.replicas)
+            replica.health == ReplicaHealth::Unreachable
+                && sound >= usize::from(volume.class.replicas)
+                && !view.state.is_last_in_bucket(volume, replica.node)
                 || is_expendable(view, id, replica.node, &good)
         };
         let has_lost = |report: &VolumeReport| report.incomplete && report.backfill_problem.is_some();

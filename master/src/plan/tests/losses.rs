@@ -167,6 +167,9 @@ fn cold_volume_is_abandoned_only_for_lost_objects() {
     let bucket = BucketUse { problem: Some("an object is missing".to_owned()), ..BucketUse::default() };
     world.change_report(1, id, |report| report.tiering.bucket = Some(bucket));
     assert_eq!(world.is_offline(id), Some(false), "the replicas share their objects");
+    world.set_bucket_problem(Some("the bucket has no object of any cold volume"));
+    assert!(matches!(plan_abandonment(&world.view(), id), Err(Unabandonable::BucketFails(_))));
+    world.set_bucket_problem(None);
     world.abandon(id);
 }
 
