@@ -4,7 +4,8 @@ use std::io;
 
 use tokio::sync::oneshot;
 
-use super::files::io_error;
+use super::files::{io_error, size_bytes};
+use super::recovery_copy::require_space;
 use super::{Guardian, ScrubResult, Speed};
 use crate::group::Group;
 use crate::limits::{INTEGRITY_RETRY, SNAPSHOT_POLL_INTERVAL};
@@ -24,6 +25,12 @@ impl Group {
 
 impl Guardian {
     async fn compact(&self) -> Result<(), StateError> {
+        // The snapshot keeps the old files until the new ones are written.
+        let (snapshot, reserve_bytes) = (self.applier.scratch_snapshot().await?, self.reserve_bytes);
+        let has_space = self.health.run(Speed::Full, move |health, _| {
+            require_space(health, size_bytes(snapshot.path())?, reserve_bytes)
+        });
+        has_space.await?;
         // The older copies of the state are about to go, so it must be intact.
         self.scrub_state(false, Speed::Full, &mut ScrubResult::default()).await?;
         // Later entries go to a new segment, so that the purge frees all segments with earlier ones.

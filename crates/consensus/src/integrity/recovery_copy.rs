@@ -36,7 +36,7 @@ fn is_due(copy: Option<UsableCopy>, snapshot: u64, purged: Option<u64>, retained
 }
 
 /// Fails unless `bytes` fit on the disk without using the reserve. Blocks.
-fn require_space(health: &Health, bytes: u64, reserve_bytes: u64) -> Result<(), StateError> {
+pub(super) fn require_space(health: &Health, bytes: u64, reserve_bytes: u64) -> Result<(), StateError> {
     let free = health.disk.space(&health.dir).map_err(io_error("measure the disk of", &health.dir))?.free;
     if free >= bytes.saturating_add(reserve_bytes) {
         return Ok(());
