@@ -55,7 +55,7 @@ pub const LOSS_AUDIT_THROTTLE_FACTOR: u32 = 3;
 pub const LOSS_AUDIT_ATTEMPTS_MAX: u32 = 5;
 /// How long an audit uses the members of a volume before it looks them up again.
 pub const LOSS_AUDIT_LOCATION_AGE: Duration = Duration::from_secs(1);
-/// Minimum pause between audits while data is unreadable.
+/// Usual pause between audits while data is unreadable. After a long audit, the pause is longer.
 pub const LOSS_AUDIT_FAILING_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum pause between audits while all lost data is abandoned.
 pub const LOSS_AUDIT_SETTLED_INTERVAL: Duration = Duration::from_secs(10);

@@ -286,6 +286,8 @@ pub const PRESIGNED_AUDIT_CACHE_MAX: usize = 65_536;
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pages of the volume map that the status adds up. With more volumes, it omits the use of space.
 pub const SPACE_PAGES_MAX: usize = 256;
+/// How often the status adds up a volume map of several pages.
+pub const SPACE_RECOUNT_EVERY: Duration = Duration::from_secs(60);
 /// How long the volumes and the metadata must be unchanged before their difference counts as orphans. It covers
 /// a heartbeat and an audit of the bucket.
 pub const SPACE_SETTLE_TIME: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use hay_common::tiers::Tier;
 use parking_lot::Mutex;
 
 use crate::app::App;
-use crate::limits::{SPACE_PAGES_MAX, SPACE_SETTLE_TIME};
+use crate::limits::{SPACE_PAGES_MAX, SPACE_RECOUNT_EVERY, SPACE_SETTLE_TIME};
 
 // The overhead of the volume format; see docs/formats/volume.md.
 const SUPERBLOCK_BYTES: u64 = 4096;
@@ -40,10 +40,13 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    fn with_metadata(self, filer: &FilerStatus) -> Self {
+    /// `abandoned` copies have no needle. They are assumed to be of average size.
+    fn with_metadata(self, filer: &FilerStatus, abandoned: u64) -> Self {
+        let copies = filer.copies.saturating_sub(filer.staging.contents);
+        let copy_bytes = filer.copy_bytes.saturating_sub(filer.staging.bytes);
         Self {
-            copies: filer.copies.saturating_sub(filer.staging.contents),
-            copy_bytes: filer.copy_bytes.saturating_sub(filer.staging.bytes),
+            copies: copies.saturating_sub(abandoned),
+            copy_bytes: copy_bytes.saturating_sub((copy_bytes / copies.max(1)).saturating_mul(abandoned)),
             queued: filer.delete_queue,
             marked: filer.garbage.marked,
             marked_bytes: filer.garbage.marked_bytes,
@@ -51,8 +54,12 @@ impl Totals {
         }
     }
 
-    /// Adds up the masters' volume map.
+    /// Adds up the masters' volume map, unless that takes several calls and was done recently.
     pub(crate) async fn of_volumes(app: &App) -> Result<Self, Failure> {
+        let now = app.deps.clock.monotonic();
+        if now < app.space.0.lock().next_count {
+            return Err(Failure::new(ErrorCode::Overloaded, "the volumes were added up recently"));
+        }
         let (mut totals, mut after) = (Self::default(), VolumeId(0));
         for _ in 0..SPACE_PAGES_MAX {
             let page = app.deps.master.volumes(after, 0).await?;
@@ -61,6 +68,7 @@ impl Totals {
             if !page.more {
                 return Ok(totals);
             }
+            app.space.0.lock().next_count = now + SPACE_RECOUNT_EVERY;
         }
         Err(Failure::new(ErrorCode::TooLarge, "there are too many volumes to add up"))
     }
@@ -136,17 +144,37 @@ impl Reading {
 
 /// Measures the use of space for the cluster status.
 #[derive(Default)]
-pub(crate) struct SpaceMeter(Mutex<Option<Reading>>);
+pub(crate) struct SpaceMeter(Mutex<MeterState>);
+
+#[derive(Default)]
+struct MeterState {
+    last: Option<(Reading, SpaceUse)>,
+    /// Until this time, the last result is reused.
+    next_count: Duration,
+}
 
 impl SpaceMeter {
     /// Compares the result of [`Totals::of_volumes`] with the metadata, and with the previous reading.
-    pub(crate) fn measure(&self, app: &App, volumes: Totals, filer: &FilerStatus) -> SpaceUse {
-        let mut last = self.0.lock();
-        let reading = Reading::after(*last, volumes.with_metadata(filer), app.deps.clock.monotonic());
-        *last = Some(reading);
+    pub(crate) fn measure(
+        &self,
+        app: &App,
+        volumes: Totals,
+        filer: &FilerStatus,
+        abandoned: u64,
+    ) -> SpaceUse {
+        let (mut state, totals) = (self.0.lock(), volumes.with_metadata(filer, abandoned));
+        let reading = Reading::after(state.last.map(|(last, _)| last), totals, app.deps.clock.monotonic());
         // A slow upload can hold unrecorded needles for a long time without changing anything.
         let is_receiving = app.bodies.available_permits() < app.config.bodies_max;
-        reading.totals.account(reading.is_settled() && !is_receiving)
+        let space = reading.totals.account(reading.is_settled() && !is_receiving);
+        state.last = Some((reading, space));
+        space
+    }
+
+    /// The last result, while [`Totals::of_volumes`] declines to count again.
+    pub(crate) fn recent(&self, app: &App) -> Option<SpaceUse> {
+        let state = self.0.lock();
+        state.last.filter(|_| app.deps.clock.monotonic() < state.next_count).map(|(_, space)| space)
     }
 }
 

@@ -2,6 +2,7 @@
 
 import os
 
+from bench.errors import BenchError
 from harness import Tenant, fails, native
 
 
@@ -27,7 +28,12 @@ def test_lost_version_is_listed_abandoned_and_healed(new_server):
         assert (lost["path"], lost["version"]) == (f"{bucket}/k", version)
 
         admin("POST", f"volumes/{lost['volume']}/abandon")
-        server.group.wait_for(lambda: admin("GET", "losses")["abandoned_contents"])
+
+        def require_abandoned():
+            if not admin("GET", "losses")["abandoned_contents"]:
+                raise BenchError("the copy is not abandoned yet")
+
+        server.group.wait_for(require_abandoned)
         with fails("DataLost", 410):
             s3.get_object(Bucket=bucket, Key="k", VersionId=version)
         s3.put_object(Bucket=bucket, Key="other", Body=old)

@@ -1,15 +1,17 @@
 //! `hay volume abandon`, and the list of lost files that it shares with `hay fsck --cluster`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
-use hay_common::units::pluralize;
+use hay_http_client::LostFilter;
 use serde::Serialize;
 use serde_json::json;
 
 use super::display::{comma_separated, print};
+use super::paging::select_volumes;
 use crate::files::lost;
 use crate::limits::{LOSS_AUDIT_POLL, LOSS_AUDIT_WAIT, LOST_FILES_SHOWN_MAX};
 use crate::prompt::confirm;
@@ -30,7 +32,7 @@ impl LostFiles {
     /// Lists the files with data in `volume`, or in any volume, once the filer has audited it.
     pub async fn list(volume: Option<VolumeId>, context: &Context) -> Result<Self, CommandError> {
         let mut list = Self { incomplete: !wait_for_audit(volume, context).await?, ..Self::default() };
-        lost::for_each(&context.client, None, volume, |file| {
+        lost::for_each(&context.client, &LostFilter { volume, ..LostFilter::default() }, |file| {
             *(if file.abandoned { &mut list.abandoned } else { &mut list.unreadable }) += 1;
             if list.files.len() < LOST_FILES_SHOWN_MAX {
                 list.files.push(file);
@@ -44,7 +46,8 @@ impl LostFiles {
     /// A summary, then one line for each file.
     pub fn text(&self) -> String {
         let count = self.unreadable + self.abandoned;
-        let mut lines = vec![format!("{} cannot be read", pluralize(count, "file", "files"))];
+        let mut lines =
+            vec![format!("lost files: {} unreadable, {} abandoned", self.unreadable, self.abandoned)];
         lines.extend(self.files.iter().map(|file| format!("  {}", lost::line(file))));
         if let more @ 1.. = count - self.files.len() as u64 {
             lines.push(format!("  … and {more} more; `hay lost --all` lists all"));
@@ -89,7 +92,7 @@ impl Plan {
     }
 }
 
-/// The volumes that make the status critical or block deletions.
+/// The volumes that keep the status from being healthy or block deletions, and that repair cannot restore.
 async fn lost_volumes(context: &Context) -> Result<Vec<VolumeId>, CommandError> {
     wait_for_audit(None, context).await?;
     let is_open = |loss: &&api::VolumeLoss| match loss.extent {
@@ -97,7 +100,16 @@ async fn lost_volumes(context: &Context) -> Result<Vec<VolumeId>, CommandError> 
         api::LossExtent::Offline => true,
         api::LossExtent::Missing => !loss.abandoned,
     };
-    Ok(context.client.losses(None).await?.volumes.iter().filter(is_open).map(|loss| loss.volume).collect())
+    let losses = context.client.losses(None).await?;
+    let mut ids: BTreeSet<VolumeId> = losses.volumes.iter().filter(is_open).map(|loss| loss.volume).collect();
+    // A corrupt replica needs an operator even if no file refers to its corrupt needles.
+    for id in select_volumes(VolumeId(0), true, |_| true, context).await?.0 {
+        let is_harmless = |loss: &api::VolumeLoss| loss.extent == api::LossExtent::Partial && !loss.auditing;
+        if !ids.contains(&id) && context.client.losses(Some(id)).await?.volumes.iter().any(is_harmless) {
+            ids.insert(id);
+        }
+    }
+    Ok(ids.into_iter().collect())
 }
 
 /// Gives up the unreadable data of the volumes `ids`, or without ids of all lost volumes. Checks all of them first,
@@ -137,8 +149,8 @@ pub async fn volume_abandon(
             is_finished &= !plan.lost_files.incomplete;
         }
         let outcome = match is_finished {
-            true if !lost_volumes(&context).await?.is_empty() => {
-                "abandoned; other volumes are unreadable too, see `hay cluster status`"
+            true if context.client.losses(None).await?.unreadable_volumes > 0 => {
+                "abandoned, but more data is unreadable; see `hay cluster status`"
             }
             true => "abandoned; upload the listed files again, or delete them",
             false => "the filer continues in the background; see `hay cluster status`",

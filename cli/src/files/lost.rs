@@ -9,8 +9,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
-use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
+use hay_http_client::{Client, LostFilter};
 
 use super::scan::JsonList;
 use crate::flags::LostArgs;
@@ -19,11 +19,7 @@ use crate::flags::LostArgs;
 pub async fn lost(args: LostArgs, context: Context) -> Result<Exit, CommandError> {
     let (client, volume) = (&context.client, args.volume.map(VolumeId));
     let mut path = None;
-    if args.all {
-        if client.losses(volume).await?.is_auditing() {
-            context.out.note("hay: volumes are being audited, so the list may be incomplete");
-        }
-    } else {
+    if !args.all {
         let named = RemotePath::parse(&args.path)?;
         let is_file =
             !named.is_directory() && client.stat(&named).await?.kind == hay_common::model::EntryKind::File;
@@ -31,34 +27,43 @@ pub async fn lost(args: LostArgs, context: Context) -> Result<Exit, CommandError
     }
     let mut out = BufWriter::new(io::stdout());
     let mut json = context.out.json().then(|| JsonList::begin(&mut out, "files")).transpose()?;
-    let count = for_each(client, path.as_ref(), volume, |file| match &mut json {
+    let filter = LostFilter { path: path.as_ref(), volume, doubtful: false };
+    let Listed { count, is_auditing } = for_each(client, &filter, |file| match &mut json {
         Some(json) => json.push(&mut out, &file),
         None => writeln!(out, "{}", line(&file)),
     })
     .await?;
     json.map(|json| json.end(&mut out)).transpose()?;
     out.flush()?;
-    if count == 0 && !context.out.json() {
+    if is_auditing {
+        context.out.note("hay: volumes are being audited, so the list may be incomplete");
+    } else if count == 0 && !context.out.json() {
         context.out.note("no lost files are known");
     }
     Ok(Exit::Ok)
 }
 
-/// Calls `visit` for each lost file at `path`, or of all tenants, and returns their number.
+#[derive(Default)]
+pub struct Listed {
+    count: u64,
+    is_auditing: bool,
+}
+
+/// Calls `visit` for each lost file.
 pub async fn for_each(
     client: &Client,
-    path: Option<&RemotePath>,
-    volume: Option<VolumeId>,
+    filter: &LostFilter<'_>,
     mut visit: impl FnMut(LostFile) -> io::Result<()>,
-) -> Result<u64, CommandError> {
-    let (mut count, mut after) = (0, Some(String::new()));
+) -> Result<Listed, CommandError> {
+    let (mut listed, mut after) = (Listed::default(), Some(String::new()));
     while let Some(cursor) = after {
-        let page = client.lost_files(path, volume, &cursor).await?;
-        count += page.files.len() as u64;
+        let page = client.lost_files(filter, &cursor).await?;
+        listed.is_auditing |= page.auditing;
+        listed.count += page.files.len() as u64;
         page.files.into_iter().try_for_each(&mut visit)?;
         after = page.next;
     }
-    Ok(count)
+    Ok(listed)
 }
 
 /// Describes a file. Its path is in the form that other commands accept.
@@ -79,13 +84,14 @@ pub fn line(file: &LostFile) -> String {
     )
 }
 
-/// Returns the paths, relative to `path`, of the current files there that cannot be read.
+/// Returns the paths, relative to `path`, of the current files there that cannot be read, or are in doubt.
 ///
 /// # Errors
 /// An older server, or a caller who may only write, gets an empty set.
 pub async fn relative_paths(client: &Client, path: &RemotePath) -> Result<BTreeSet<String>, CommandError> {
     let mut paths = BTreeSet::new();
-    let listed = for_each(client, Some(path), None, |file| {
+    let filter = LostFilter { path: Some(path), volume: None, doubtful: true };
+    let listed = for_each(client, &filter, |file| {
         let relative = file.path.strip_prefix(path.as_str()).filter(|_| file.version.is_none());
         paths.extend(relative.map(str::to_owned));
         Ok(())

@@ -302,7 +302,7 @@ still readable stays. A volume without any replica leaves the volume map; if its
         /// Volume ids
         #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "ID")]
         ids: Vec<u32>,
-        /// Abandon the volumes that cannot be read, up to 100
+        /// Abandon the volumes that cannot be read or repaired; repeat it if there are over 100
         #[arg(long)]
         all: bool,
         /// Only list the files that would be given up

@@ -76,6 +76,8 @@ pub struct LostFilePage {
     pub files: Vec<LostFile>,
     /// Pass this as `after` for the next page. Null on the last page.
     pub next: Option<String>,
+    /// Whether volumes are being audited, so that more files may be lost.
+    pub auditing: bool,
 }
 
 /// The result of abandoning a volume's lost data.

@@ -86,5 +86,6 @@ pub use cluster::{Maintenance, MemberKind, RepairOptions};
 pub use error::ApiError;
 pub use fetch::{DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
 pub use files::{Attributes, PutBody, Stored};
+pub use losses::LostFilter;
 pub use permissions::Grantee;
 pub use stat::Stat;

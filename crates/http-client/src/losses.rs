@@ -7,21 +7,30 @@ use http::Method;
 use crate::remote::RemotePath;
 use crate::{ApiError, Client, routes};
 
+/// Selects lost files.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LostFilter<'a> {
+    /// A file, or a directory for everything below it. Without a path, the files of all tenants are listed.
+    pub path: Option<&'a RemotePath>,
+    /// Considers only the losses in this volume.
+    pub volume: Option<VolumeId>,
+    /// Also lists the files with data in a volume that awaits an audit.
+    pub doubtful: bool,
+}
+
 impl Client {
     /// Returns the known losses of one volume, or of all.
     pub async fn losses(&self, volume: Option<VolumeId>) -> Result<api::Losses, ApiError> {
         self.json(Method::GET, &routes::losses(volume)).await
     }
 
-    /// Returns a page of the files that cannot be read: the file `path`, those below the directory `path`, or
-    /// without a path those of all tenants. `after` is empty for the first page.
+    /// Returns a page of the files that cannot be read. `after` is empty for the first page.
     pub async fn lost_files(
         &self,
-        path: Option<&RemotePath>,
-        volume: Option<VolumeId>,
+        filter: &LostFilter<'_>,
         after: &str,
     ) -> Result<api::LostFilePage, ApiError> {
-        self.json(Method::GET, &routes::lost_files(path, volume, after)).await
+        self.json(Method::GET, &routes::lost_files(filter, after)).await
     }
 
     /// Gives up the data in a volume that cannot be read, or with `dry_run` checks that this is possible.

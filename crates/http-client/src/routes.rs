@@ -81,10 +81,11 @@ pub fn losses(volume: Option<VolumeId>) -> String {
 }
 
 /// One page of the lost files at a path, or of all tenants.
-pub fn lost_files(path: Option<&RemotePath>, volume: Option<VolumeId>, after: &str) -> String {
+pub fn lost_files(filter: &crate::LostFilter<'_>, after: &str) -> String {
+    let crate::LostFilter { path, volume, doubtful } = filter;
     let scope = path.map_or_else(|| "losses/files".to_owned(), |path| format!("lost/{}", path.encoded()));
     let volume = volume.map(|volume| format!("&volume={volume}")).unwrap_or_default();
-    format!("/api/nfs/{scope}?after={}{volume}", encode_query(after))
+    format!("/api/nfs/{scope}?after={}&doubtful={doubtful}{volume}", encode_query(after))
 }
 
 /// A background job on a volume: `verify` or `compact`.

@@ -114,6 +114,8 @@ pub struct LostFilesQuery {
     pub scope: LossScope,
     /// Considers only the losses in this volume.
     pub volume: Option<VolumeId>,
+    /// Also lists the files with data in a volume that awaits an audit.
+    pub with_doubtful: bool,
     pub from: Option<LossCursor>,
 }
 
@@ -136,6 +138,8 @@ pub struct LostFile {
 pub struct LostFiles {
     pub files: Vec<LostFile>,
     pub next: Option<LossCursor>,
+    /// A volume awaits an audit, which may find more.
+    pub is_auditing: bool,
 }
 
 /// A call to the filer. The gateway checks that an administrator makes those without a caller.

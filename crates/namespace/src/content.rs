@@ -33,12 +33,13 @@ pub(super) fn live_reference(
     let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else {
         return Ok(None);
     };
-    Ok(is_live(rows, hash, reference_row.copy)?.then_some(reference_row))
+    let Some(row) = read::<CopyRow>(rows, &keys::copy(hash, reference_row.copy))? else { return Ok(None) };
+    Ok(losses::is_trusted(rows, &row.copy)?.then_some(reference_row))
 }
 
-fn is_live(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
+fn is_usable(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
     read::<CopyRow>(rows, &keys::copy(hash, copy))?
-        .map_or(Ok(false), |row| losses::is_trusted(rows, &row.copy))
+        .map_or(Ok(false), |row| losses::is_usable(rows, &row.copy))
 }
 
 /// Whether the tenant's copy of a content is live, but its entire volume cannot be read.
@@ -168,8 +169,8 @@ pub(super) fn add_imported_reference(
         // readable.
         Some(reference_row)
             if reference_row.copy != owner_ref.copy
-                && !is_live(context.batch, hash, reference_row.copy)?
-                && is_live(context.batch, hash, owner_ref.copy)? =>
+                && !is_usable(context.batch, hash, reference_row.copy)?
+                && is_usable(context.batch, hash, owner_ref.copy)? =>
         {
             context.batch.put(keys::copy_tenant(owner_ref.copy, tenant), &EmptyValue);
             release_copy(context, tenant, hash, reference_row.copy)?;

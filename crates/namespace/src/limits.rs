@@ -267,3 +267,5 @@ pub const MULTIPART_PAGE_MAX: usize = 1_000;
 
 /// Entries and chunks that one page of a listing of lost files examines.
 pub const LOST_FILES_LOOKUPS_MAX: usize = 1_024;
+/// Chunks of a new file that its command checks while data is lost. It bounds the delay of other commands.
+pub const PUBLISH_CHECK_CHUNKS_MAX: usize = 16_384;

@@ -22,7 +22,7 @@ use super::refusal::{OpResult, refuse};
 use super::rename::track_path_size;
 use super::rows::{Rows, RowsError};
 use super::s3::{objects, settings_at};
-use super::{content, encryption, hints, links, manifest, quota};
+use super::{content, encryption, hints, links, losses, manifest, quota};
 use crate::schema::hints::LocationHint;
 use crate::schema::keys;
 use crate::schema::s3::buckets::BucketSettings;
@@ -255,6 +255,7 @@ pub(super) fn reference_content(
                 );
             }
             manifest::publish(context, tenant, id, (root, chunk_count, size), min_encryption)?;
+            losses::files::check_manifest(context.batch, tenant, id)?;
             Ok((Content::Manifest { id, root, chunk_count, size }, None))
         }
     }

@@ -73,6 +73,7 @@ use self::rows::TransactionRows;
 pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::audit::CrossTenantRead;
 use hay_namespace::command::{Action, ClientCommand, Op, Proposal, Reply, TokenHash};
+use hay_namespace::losses::LossChange;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;
@@ -201,10 +202,13 @@ impl Postgres {
                 | Op::RecordRead(_)
                 | Op::RecordReads { .. }
                 | Op::KeyMaintenance(_)
-                | Op::RecordLosses(_)
                 | Op::RefreshHints { .. }
         );
-        let fence = if is_client || needs_no_lease {
+        // Any filer serves `hay fsck --cluster`.
+        let is_finding = |change: &LossChange| matches!(change, LossChange::Found { .. });
+        let only_reports =
+            matches!(&proposal.op, Op::RecordLosses(changes) if changes.iter().all(is_finding));
+        let fence = if is_client || needs_no_lease || only_reports {
             None
         } else {
             let text = "another filer holds the background-job lease";

@@ -182,15 +182,6 @@ impl Core {
         if let Some(version) = required_version(&addressed.command.action) {
             Box::pin(self.require_version(version)).await?;
         }
-        let completed = match &addressed.command.action {
-            Action::Upload(UploadOp::Complete(complete)) => vec![complete.upload],
-            Action::Upload(UploadOp::Join(join)) => join.parts.iter().map(|part| part.upload).collect(),
-            _ => Vec::new(),
-        };
-        if !completed.is_empty() {
-            let caller = Caller { token: addressed.command.token, tree: addressed.tree };
-            Box::pin(self.check_uploads(caller, completed)).await?;
-        }
         let changes_encryption = matches!(&addressed.command.action, Action::Administer(request) if matches!(request.change, Change::Encryption(_)));
         if changes_encryption {
             // From now on, staged plaintext is checked against the encryption policy.

@@ -43,7 +43,7 @@ pub(crate) fn loss_warnings(report: &LossReport) -> Vec<String> {
                     loss.reason
                 ));
             }
-            count => pluralize(count, "content", "contents"),
+            count => pluralize(count, "chunk", "chunks"),
         };
         Some(format!(
             "{amount} in volume {volume} cannot be read ({}). `hay lost --all --volume {volume}` lists the \
@@ -51,17 +51,17 @@ pub(crate) fn loss_warnings(report: &LossReport) -> Vec<String> {
             loss.reason
         ))
     };
-    let mut warnings: Vec<String> =
-        report.volumes.iter().filter_map(of_volume).take(LOSS_WARNINGS_MAX).collect();
-    if let Some(more @ 1..) = report.failing_volumes.checked_sub(LOSS_WARNINGS_MAX as u64) {
+    let mut warnings: Vec<String> = report.volumes.iter().filter_map(of_volume).collect();
+    if let more @ 1.. =
+        (warnings.len() as u64).max(report.failing_volumes).saturating_sub(LOSS_WARNINGS_MAX as u64)
+    {
+        warnings.truncate(LOSS_WARNINGS_MAX);
         let volumes = pluralize(more, "more volume", "more volumes");
         warnings.push(format!("data in {volumes} cannot be read. `hay lost --all` lists the files"));
     }
     if report.abandoned > 0 {
-        let contents = pluralize(report.abandoned, "abandoned content", "abandoned contents");
-        warnings.push(format!(
-            "files with {contents} cannot be read. `hay lost --all` lists them; upload them again or delete them"
-        ));
+        let advice = "`hay lost --all` lists them; upload them again or delete them";
+        warnings.push(format!("some files were abandoned and cannot be read. {advice}"));
     }
     warnings
 }

@@ -21,6 +21,8 @@ use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     let volume = Parameter::text("volume", "Considers only the losses in the volume with this ID.");
+    let doubtful =
+        Parameter::flag("doubtful", "Also lists the files with data in a volume that awaits an audit.");
     vec![
         Operation::get("/api/nfs/losses", "getLosses", AccessLevel::Administrator)
             .handler(handler!(call => report(call.app, &call.caller, call.query())))
@@ -32,7 +34,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => all_files(call.app, &call.caller, call.query())))
             .json_response::<api::LostFilePage>(200)
             .summary("Lists the files and versions of all tenants that cannot be read.")
-            .query([volume, AFTER])
+            .query([volume, doubtful, AFTER])
             .errors([ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/lost/{*path}", "listLostFiles", AccessLevel::Viewer)
             .handler(handler!(call => files(call.app, call.caller, call.params.0, call.query())))
@@ -41,7 +43,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 "Lists the files and versions at a path that cannot be read. A path that ends in a slash \
                  selects everything below a directory.",
             )
-            .query([volume, AFTER])
+            .query([volume, doubtful, AFTER])
             .errors([ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/volumes/{volume}/abandon", "abandonVolume", AccessLevel::Administrator)
             .handler(handler!(call => abandon(call.app, &call.caller, call.params.0, call.query())))
@@ -84,8 +86,9 @@ async fn page(
     let query = Query::parse(query)?;
     let volume = query.text("volume").map(volume_id).transpose()?;
     let from = query.text("after").filter(|after| !after.is_empty()).map(parse_cursor).transpose()?;
-    let found =
-        app.deps.filer.lost_files(LostFilesQuery { caller: token(caller), scope, volume, from }).await?;
+    let with_doubtful = query.flag("doubtful")?;
+    let query = LostFilesQuery { caller: token(caller), scope, volume, with_doubtful, from };
+    let found = app.deps.filer.lost_files(query).await?;
     let to_json = |file: LostFile| api::LostFile {
         tenant: file.tree,
         path: format!("{tree_prefix}{}", file.path),
@@ -96,7 +99,7 @@ async fn page(
     };
     let next = found.next.map(|next| format!("{}.{}", next.chunk, URL_SAFE_NO_PAD.encode(next.key)));
     let files = found.files.into_iter().map(to_json).collect();
-    Ok(reply::json(StatusCode::OK, &api::LostFilePage { files, next }))
+    Ok(reply::json(StatusCode::OK, &api::LostFilePage { files, next, auditing: found.is_auditing }))
 }
 
 fn parse_cursor(text: &str) -> Result<LossCursor, Failure> {
@@ -118,6 +121,11 @@ async fn abandon(
     let admin_id = app.administrator(caller).await?.principal.id;
     let (volume, dry_run) = (volume_id(id)?, Query::parse(query)?.flag("dry_run")?);
     let mut dropped = app.deps.master.abandon_volume(volume, true).await?.dropped;
+    if !dropped && app.deps.filer.losses(Some(volume)).await?.volumes.is_empty() {
+        let text =
+            format!("volume {volume} has no known loss; `hay cluster status` names the volumes that have");
+        return Err(HttpError::new(ErrorCode::PreconditionFailed, text));
+    }
     if !dry_run {
         tracing::warn!(by = %admin_id, %volume, "volume abandonment requested");
         app.deps.filer.abandon_copies(volume).await?;

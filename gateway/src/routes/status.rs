@@ -102,6 +102,12 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for warning in of_masters.chain(of_filers.map(|warning| format!("filers: {warning}"))) {
         warnings.get_or_insert_default().push(warning);
     }
+    // Older and read-only filers keep no record.
+    let keeps_none =
+        |failure: &&Failure| matches!(failure.code, ErrorCode::PreconditionFailed | ErrorCode::Forbidden);
+    let unknown_losses = losses.as_ref().err().filter(|failure| !keeps_none(failure));
+    let unknown_losses =
+        unknown_losses.map(|failure| format!("the record of losses is not available: {failure}"));
     let losses = losses.ok();
     for warning in losses.iter().flat_map(loss_warnings) {
         warnings.get_or_insert_default().push(warning);
@@ -114,12 +120,14 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         warnings.get_or_insert_default().push(warning);
     }
     let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));
+    let abandoned = losses.as_ref().map_or(0, |losses| losses.abandoned);
+    let space = volumes.zip(filer).map(|(volumes, filer)| app.space.measure(app, volumes, filer, abandoned));
     let mut status = api::ClusterStatus {
         health: None,
         health_reasons: Vec::new(),
         maintenance: maintenance.ok(),
         backups: backups.ok().map(|retained| backup_status(app, &retained)),
-        space: volumes.zip(filer).map(|(volumes, filer)| app.space.measure(app, volumes, filer)),
+        space: space.or_else(|| app.space.recent(app)),
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
@@ -142,6 +150,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         },
     };
     status.assess();
+    if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
+        (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
+    }
     let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
     full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
     Ok(reply::json(StatusCode::OK, &status))

@@ -5,6 +5,7 @@ mod random;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -38,9 +39,8 @@ fn stored_at(dir: &Path, file: &File) -> (PathBuf, usize) {
 }
 
 fn flip_bit(path: &Path, offset: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[offset] ^= 1;
-    fs::write(path, bytes).unwrap();
+    let byte = fs::read(path).unwrap()[offset] ^ 1;
+    fs::File::options().write(true).open(path).unwrap().write_all_at(&[byte], offset as u64).unwrap();
 }
 
 fn truncate(path: &Path, length: usize) {

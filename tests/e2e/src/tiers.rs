@@ -15,6 +15,6 @@ mod interop;
 mod jobs;
 mod kill;
 mod reads;
-mod recovery;
+pub mod recovery;
 mod soak;
 pub mod store;

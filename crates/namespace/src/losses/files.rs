@@ -4,14 +4,13 @@
 use std::ops::Range;
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::{ContentHash, ManifestId, TenantId, UploadId, VolumeId};
+use hay_common::ids::{ContentHash, ManifestId, TenantId, VolumeId};
 use hay_common::model::Location;
 use hay_metadata::losses::{LossCursor, LossScope, LostFile, LostFiles, LostFilesQuery};
 
 use super::{Readability, Record, readability_in, record};
-use crate::command::Caller;
 use crate::directory::entry_at;
-use crate::limits::LOST_FILES_LOOKUPS_MAX;
+use crate::limits::{LOST_FILES_LOOKUPS_MAX, PUBLISH_CHECK_CHUNKS_MAX};
 use crate::path::EntryPath;
 use crate::pending_renames::TreeView;
 use crate::permissions::{RequiredAccess, identify};
@@ -19,7 +18,6 @@ use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::s3::objects::{history_in, history_of, history_under};
-use crate::schema::uploads::UploadKey;
 use crate::schema::values::{Content, ContentRefRow, CopyRow, EntryRow, Row, TenantRow};
 use crate::tenants::require_administrator;
 use crate::{leaves, links};
@@ -51,31 +49,26 @@ pub fn lost_files(rows: &dyn Rows, query: &LostFilesQuery) -> OpResult<LostFiles
     Ok(scan.page)
 }
 
-/// Refuses to turn the caller's upload into a file if one of its chunks cannot be read.
+/// Refuses to make a file of a manifest if one of its first [`PUBLISH_CHECK_CHUNKS_MAX`] chunks cannot be read. The
+/// chunks may have been referenced long ago, by an upload or by the source of a copy.
 ///
 /// # Errors
-/// `data_lost`, or `overloaded` if the chunk's volume may return.
-pub fn check_upload(rows: &dyn Rows, caller: Caller, id: UploadId) -> OpResult<()> {
+/// `data_lost`, or `overloaded` if the chunk may return.
+pub(crate) fn check_manifest(rows: &dyn Rows, tenant: TenantId, manifest: ManifestId) -> OpResult<()> {
     let record = affecting_files(rows, None)?;
     if record.is_empty() {
         return Ok(());
     }
-    let auth = identify(rows, caller)?.auth;
-    let upload = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
-    let mut next = rows.get(&upload.upload())?.map(|_| 0);
-    while let Some(number) = next {
-        let hashes;
-        (hashes, next) = chunks(rows, auth.tenant, upload.manifest(), number, LOST_FILES_LOOKUPS_MAX)?;
-        prefetch(rows, auth.tenant, &hashes)?;
-        if let Some((volume, is_abandoned)) = first_loss(rows, &record, auth.tenant, &hashes)? {
-            let (code, advice) = match is_abandoned {
-                true => (ErrorCode::DataLost, "cancel the upload and start it again"),
-                false => (ErrorCode::Overloaded, "try again later, or cancel the upload and start it again"),
-            };
-            return refuse(code, format!("data of upload {id} in volume {volume} cannot be read; {advice}"));
-        }
-    }
-    Ok(())
+    let (hashes, _) = chunks(rows, tenant, manifest, 0, PUBLISH_CHECK_CHUNKS_MAX)?;
+    prefetch(rows, tenant, &hashes)?;
+    let Some((volume, is_abandoned)) = worst_loss(rows, &record, tenant, &hashes, false)? else {
+        return Ok(());
+    };
+    let (code, advice) = match is_abandoned {
+        true => (ErrorCode::DataLost, "upload the whole file again"),
+        false => (ErrorCode::Overloaded, "try again later, or upload the whole file again"),
+    };
+    refuse(code, format!("some of the file's data, in volume {volume}, cannot be read; {advice}"))
 }
 
 fn affecting_files(rows: &dyn Rows, only: Option<VolumeId>) -> Result<Record, RowsError> {
@@ -88,6 +81,7 @@ fn affecting_files(rows: &dyn Rows, only: Option<VolumeId>) -> Result<Record, Ro
 struct Scan<'s> {
     rows: &'s dyn Rows,
     record: Record,
+    with_doubtful: bool,
     from: Option<&'s LossCursor>,
     /// The rows and chunks that this page may still examine.
     budget: usize,
@@ -97,7 +91,16 @@ struct Scan<'s> {
 impl<'s> Scan<'s> {
     fn new(rows: &'s dyn Rows, query: &'s LostFilesQuery) -> Result<Self, RowsError> {
         let (record, from) = (affecting_files(rows, query.volume)?, query.from.as_ref());
-        Ok(Self { rows, record, from, budget: LOST_FILES_LOOKUPS_MAX, page: LostFiles::default() })
+        let page =
+            LostFiles { is_auditing: record.values().any(|row| !row.is_audited), ..LostFiles::default() };
+        Ok(Self {
+            rows,
+            record,
+            with_doubtful: query.with_doubtful,
+            from,
+            budget: LOST_FILES_LOOKUPS_MAX,
+            page,
+        })
     }
 
     fn all_trees(mut self) -> Result<LostFiles, RowsError> {
@@ -160,9 +163,8 @@ impl<'s> Scan<'s> {
             &files.iter().flat_map(|(.., hashes)| hashes).copied().collect::<Vec<_>>(),
         )?;
         for (key, entry, hashes) in files {
-            let Some((volume, is_abandoned)) = first_loss(self.rows, &self.record, tenant, &hashes)? else {
-                continue;
-            };
+            let loss = worst_loss(self.rows, &self.record, tenant, &hashes, self.with_doubtful)?;
+            let Some((volume, is_abandoned)) = loss else { continue };
             // The file is listed once, so its other chunks are skipped.
             if let Some(next) = self.page.next.as_mut().filter(|next| next.key == key) {
                 next.key.push(0);
@@ -200,31 +202,36 @@ fn copy_key(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Opt
     Ok(read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))?.map(|row| keys::copy(hash, row.copy)))
 }
 
-/// Loads the rows that [`first_loss`] reads, because a lookup may cost a round trip.
+/// Loads the rows that [`worst_loss`] reads, because a lookup may cost a round trip.
 fn prefetch(rows: &dyn Rows, tenant: TenantId, hashes: &[ContentHash]) -> Result<(), RowsError> {
     rows.prefetch(hashes.iter().map(|hash| keys::content_ref(tenant, hash)).collect())?;
     let copies = hashes.iter().filter_map(|hash| copy_key(rows, tenant, hash).transpose());
     rows.prefetch(copies.collect::<Result<_, _>>()?)
 }
 
-/// Returns the volume of the first content that cannot be read, and whether its copy was abandoned.
-fn first_loss(
+/// Returns the volume of a content that cannot be read, and whether its copy was abandoned. One that was not
+/// abandoned takes precedence, because an operator has yet to act on it.
+fn worst_loss(
     rows: &dyn Rows,
     record: &Record,
     tenant: TenantId,
     hashes: &[ContentHash],
+    with_doubtful: bool,
 ) -> Result<Option<(VolumeId, bool)>, RowsError> {
+    let mut abandoned = None;
     for hash in hashes {
         if let Some(key) = copy_key(rows, tenant, hash)?
             && let Some(CopyRow { copy, .. }) = read(rows, &key)?
             && let Location::Volume { volume, .. } = copy.location
             && let Some(row) = record.get(&volume)
         {
-            let readability = readability_in(Some(row), copy.state);
-            if readability >= Readability::Unreadable {
-                return Ok(Some((volume, readability == Readability::Abandoned)));
+            match readability_in(Some(row), copy.state) {
+                Readability::Doubtful if with_doubtful => return Ok(Some((volume, false))),
+                Readability::Readable | Readability::Doubtful => {}
+                Readability::Unreadable => return Ok(Some((volume, false))),
+                Readability::Abandoned => abandoned = abandoned.or(Some((volume, true))),
             }
         }
     }
-    Ok(None)
+    Ok(abandoned)
 }

@@ -20,6 +20,9 @@ use crate::schema::values::{CopyRow, Row};
 /// First state-machine version with the record of losses.
 pub const SINCE: u8 = 10;
 
+/// The reason in the row of a volume that a failed read has made suspect.
+pub(crate) const FAILED_READ: &str = "a needle is missing or corrupt on every replica";
+
 /// All rows of the record.
 pub type Record = BTreeMap<VolumeId, VolumeLoss>;
 
@@ -94,6 +97,11 @@ pub fn is_abandoned(rows: &dyn Rows, volume: VolumeId) -> Result<bool, RowsError
 }
 
 pub(crate) fn apply(context: &mut Context<'_, '_>, changes: &[LossChange]) -> Result<Reply, RowsError> {
+    let key_of = |change: &LossChange| match change {
+        LossChange::Volume { volume, .. } | LossChange::Abandon { volume } => volume_loss(*volume),
+        LossChange::Copy { hash, copy, .. } | LossChange::Found { hash, copy } => keys::copy(hash, *copy),
+    };
+    context.batch.prefetch(changes.iter().map(key_of).collect())?;
     for change in changes {
         match change {
             LossChange::Volume { volume, before, after } => {
@@ -126,7 +134,7 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, changes: &[LossChange]) -> Re
     Ok(Reply::Progress { done: changes.len() as u64, more: false })
 }
 
-/// Gives a live copy that could not be read the state `state`, and has the rest of its volume audited. Returns
+/// Gives a copy that could not be read the state `state`, and has the rest of its volume audited. Returns
 /// the copy, unless the failure was already known.
 pub(crate) fn mark(
     context: &mut Context<'_, '_>,
@@ -136,7 +144,10 @@ pub(crate) fn mark(
 ) -> Result<Option<Copy>, RowsError> {
     let key = keys::copy(hash, copy);
     let Some(mut row) = context.read::<CopyRow>(&key)? else { return Ok(None) };
-    if !is_usable(context.batch, &row.copy)? {
+    // A damaged copy that an audit could read is marked again.
+    if row.copy.state == CopyState::PendingDeletion
+        || readability(context.batch, &row.copy)? > Readability::Doubtful
+    {
         return Ok(None);
     }
     row.copy.state = state;
@@ -144,7 +155,7 @@ pub(crate) fn mark(
     if let Location::Volume { volume, .. } = row.copy.location
         && context.version >= SINCE
     {
-        let loss = row_to_audit(context, volume, "a needle is missing or corrupt on every replica")?;
+        let loss = row_to_audit(context, volume, FAILED_READ)?;
         context.batch.put(volume_loss(volume), &VolumeLoss { unreadable: loss.unreadable + 1, ..loss });
     }
     Ok(Some(row.copy))

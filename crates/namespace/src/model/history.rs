@@ -10,9 +10,12 @@
 //! references. A directory rename is *pending* while its rows are still being moved. A refusal is *final* if
 //! its remedy is `FixRequest`.
 
+use hay_metadata::losses::VolumeLoss;
+
 use super::follower::Follower;
 use super::*;
 use crate::limits::DRAIN_BATCH_MAX;
+use crate::losses::{FAILED_READ, LossChange};
 use crate::pending_renames::pending;
 use crate::schema::hints::FilePath;
 
@@ -355,6 +358,13 @@ impl Model {
     }
 }
 
+/// Ends the doubt that a damage report casts on the other copies in its volume. The model has no volumes.
+fn audit_without_findings() -> Op {
+    let Location::Volume { volume, .. } = copy(0).location else { panic!("test copies are in a volume") };
+    let before = Some(VolumeLoss { unreadable: 1, ..VolumeLoss::suspected(FAILED_READ) });
+    Op::RecordLosses(vec![LossChange::Volume { volume, before, after: None }])
+}
+
 /// One random history. The model predicts every reply, and the rows are checked along the way.
 pub struct History<'e> {
     engine: &'e mut dyn Engine,
@@ -597,11 +607,19 @@ impl<'e> History<'e> {
             {
                 self.refused.push((command.clone(), *code));
             }
+            let is_report = matches!(command.action, Action::ReportDamaged { .. });
             proposals.push(Proposal { wall_ms: self.wall_ms, op: Op::Client(command) });
             expected.push((Some(predicted), None));
+            if is_report {
+                proposals.push(Proposal { wall_ms: self.wall_ms, op: audit_without_findings() });
+                expected.push((None, None));
+            }
         }
         let replies = self.engine.apply(&proposals);
         for ((proposal, reply), (predicted, stored_answer)) in proposals.iter().zip(replies).zip(expected) {
+            if matches!(proposal.op, Op::RecordLosses(_)) {
+                continue;
+            }
             let Reply::Client(result) = reply else { panic!("{reply:?}") };
             if let Some(stored_answer) = stored_answer {
                 assert_eq!(result, Ok(stored_answer), "a repeated command: {proposal:?}");

@@ -16,7 +16,7 @@ impl World {
         world
     }
 
-    pub(super) fn set_loss(&mut self, after: Option<VolumeLoss>) {
+    fn set_loss(&mut self, after: Option<VolumeLoss>) {
         let before = record(&self.rows).unwrap().remove(&VOLUME);
         self.op(Op::RecordLosses(vec![LossChange::Volume { volume: VOLUME, before, after }]));
     }
@@ -28,7 +28,13 @@ impl World {
 
     /// Returns the paths of all pages, and the number of pages.
     fn lost(&self, token: TokenHash, scope: LossScope) -> Result<(Vec<String>, usize), ErrorCode> {
-        let mut query = LostFilesQuery { caller: Caller::from(&token), scope, volume: None, from: None };
+        let mut query = LostFilesQuery {
+            caller: Caller::from(&token),
+            scope,
+            volume: None,
+            with_doubtful: false,
+            from: None,
+        };
         let (mut paths, mut pages) = (Vec::new(), 0);
         loop {
             let page = super::tenants::with_error_code(lost_files(&self.rows, &query))?;
@@ -42,13 +48,13 @@ impl World {
     }
 }
 
-pub(super) fn offline() -> VolumeLoss {
+fn offline() -> VolumeLoss {
     VolumeLoss { extent: Extent::Offline, ..VolumeLoss::suspected("a cause") }
 }
 
 #[test]
 fn writes_rely_only_on_copies_that_are_believed_readable() {
-    let audited = VolumeLoss { is_audited: true, ..VolumeLoss::suspected("") };
+    let audited = VolumeLoss { is_audited: true, unreadable: 1, ..VolumeLoss::suspected("") };
     // Whether an upload may skip its bytes, and whether a write without bytes succeeds.
     for (loss, state, is_trusted, is_usable) in [
         (audited.clone(), CopyState::Live, true, true),
@@ -67,6 +73,17 @@ fn writes_rely_only_on_copies_that_are_believed_readable() {
         assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [is_trusted]);
         let shared = crate::cross_tenant::find_shareable_copy(&world.rows, &chunk(1).hash).unwrap();
         assert_eq!(shared.is_some(), is_trusted, "{context}");
+        for (with_doubtful, is_omitted) in [(true, is_trusted), (false, is_usable)] {
+            let scope = LossScope::Path("a".to_owned());
+            let query = LostFilesQuery {
+                caller: Caller::from(&TOKEN),
+                scope,
+                volume: None,
+                with_doubtful,
+                from: None,
+            };
+            assert_eq!(lost_files(&world.rows, &query).unwrap().files.is_empty(), is_omitted, "{context}");
+        }
         assert_eq!(world.put("b", hash_only).err(), (!is_usable).then_some(ErrorCode::CopyGone), "{context}");
         world.put("c", with_copy(1, 101)).unwrap();
         assert_eq!(copy_in_use(&world, 1).0, copy(if is_trusted { 100 } else { 101 }).id, "{context}");
@@ -143,4 +160,23 @@ fn listing_names_each_lost_file_once_across_pages() {
     assert_eq!(at("d/"), paths[..4]);
     assert_eq!(at("d/small"), ["d/small"]);
     assert_eq!(world.lost(READER, LossScope::Cluster), Err(ErrorCode::Forbidden));
+}
+
+#[test]
+fn manifest_with_an_unreadable_chunk_does_not_become_a_file() {
+    let mut world = World::recording_losses();
+    let id = ManifestId::from_random(1);
+    let chunks =
+        [1, 2].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(u128::from(n) + 100)) }).into();
+    world
+        .act(Action::AddReferences(AddReferences { manifest: id, first_number: 0, first_offset: 0, chunks }))
+        .unwrap();
+    let content = NewContent::Manifest { id, root: ContentHash([9; 32]), chunk_count: 2, size: 203 };
+    world.set_loss(Some(offline()));
+    assert_eq!(world.put("uploaded", content), Err(ErrorCode::Overloaded));
+    world.set_loss(None);
+    world.put("uploaded", content).unwrap();
+    world.set_loss(Some(VolumeLoss { is_audited: true, abandoned: 1, ..VolumeLoss::suspected("") }));
+    world.set_state(2, 102, CopyState::Abandoned);
+    assert_eq!(world.put("copied", content), Err(ErrorCode::DataLost));
 }

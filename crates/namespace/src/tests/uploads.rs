@@ -406,17 +406,3 @@ fn uploads_are_removed_with_tenant() {
         "the deleted tenant must leave no upload rows"
     );
 }
-
-#[test]
-fn upload_with_unreadable_data_cannot_be_completed() {
-    let mut world = World::new();
-    world.op(Op::ActivateVersion { version: STATE_VERSION });
-    world.act(Action::Upload(UploadOp::Begin(begin(1, "f", PIECES_MODE, Some(101))))).unwrap();
-    world.act(add_chunks(1, 0, vec![chunk(1)])).unwrap();
-    let check = |world: &World| {
-        with_error_code(crate::losses::files::check_upload(&world.rows, Caller::from(&TOKEN), upload_id(1)))
-    };
-    assert_eq!(check(&world), Ok(()));
-    world.set_loss(Some(super::losses::offline()));
-    assert_eq!(check(&world), Err(ErrorCode::Overloaded));
-}

@@ -78,11 +78,19 @@ pub(in crate::server) struct LossAuditor {
     leadership: Leadership,
     /// When the next audit of all volumes is due, on the monotonic clock.
     complete_at: Duration,
+    /// When the last audit ended, and how long it took.
+    last: (Duration, Duration),
 }
 
 impl LossAuditor {
     pub fn new(core: Arc<Core>, replicas: Arc<dyn ReadReplicas>) -> Self {
-        Self { leadership: Leadership::watch(&core), core, replicas, complete_at: Duration::ZERO }
+        Self {
+            leadership: Leadership::watch(&core),
+            core,
+            replicas,
+            complete_at: Duration::ZERO,
+            last: Default::default(),
+        }
     }
 
     async fn audit(&self, record: Record, is_complete: bool, progress: &Progress) -> Result<(), Failure> {
@@ -118,28 +126,46 @@ impl LossAuditor {
             return Ok(Next::Idle(FAULT_POLL_INTERVAL));
         };
         let is_complete = began >= self.complete_at;
-        if is_complete || record.values().any(needs_audits) {
-            progress.set_detail("looking for unreadable copies");
-            self.audit(record, is_complete, progress).await?;
+        if !is_complete && let Some(pause) = self.pause(&record, began).await {
+            return Ok(Next::Idle(pause));
         }
+        progress.set_detail("looking for unreadable copies");
+        self.audit(record, is_complete, progress).await?;
         let (record, now) = (self.core.loss_record().await?, self.core.clock.monotonic());
+        let took = now.saturating_sub(began);
+        self.last = (now, took);
         if is_complete {
             self.complete_at = now + LOSS_AUDIT_COMPLETE_INTERVAL;
         }
         publish(&record);
-        let took = now.saturating_sub(began);
         if record.values().any(|row| !row.is_audited) {
             return Ok(Next::Throttle(took));
         }
         self.core.loss_audit.latest.send_replace(Some(began));
-        // Audits also notice the files that were replaced or deleted, and the copies that have returned.
-        Ok(Next::Idle(if record.values().any(VolumeLoss::is_failing) {
-            LOSS_AUDIT_FAILING_INTERVAL.max(took * 10)
+        Ok(Next::Idle(LOSS_AUDIT_FAILING_INTERVAL.max(took * 10).min(LOSS_AUDIT_SETTLED_INTERVAL)))
+    }
+
+    /// Returns how long to wait before looking again, or `None` if an audit is due. Repeated audits notice the files
+    /// that were replaced or deleted, and the copies that have returned.
+    async fn pause(&self, record: &Record, now: Duration) -> Option<Duration> {
+        let (ended, took) = self.last;
+        if record.values().any(|row| !row.is_audited) {
+            return None;
+        }
+        for (volume, _) in record.iter().filter(|(_, row)| row.extent == Extent::Missing) {
+            if self.replicas.volume(*volume).await.is_ok() {
+                return None;
+            }
+        }
+        let due = if record.values().any(VolumeLoss::is_failing) {
+            // A request for the status wakes the job, and waits for the audit.
+            ended + took * LOSS_AUDIT_THROTTLE_FACTOR
         } else if record.values().any(needs_audits) {
-            LOSS_AUDIT_SETTLED_INTERVAL.max(took * 100)
+            ended + LOSS_AUDIT_SETTLED_INTERVAL.max(took * 100)
         } else {
-            self.complete_at.saturating_sub(now)
-        }))
+            self.complete_at
+        };
+        (due > now).then(|| (due - now).min(LOSS_AUDIT_SETTLED_INTERVAL))
     }
 }
 

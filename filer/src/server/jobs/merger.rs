@@ -19,6 +19,7 @@ use hay_namespace::command::{Merge, Op, Reply};
 use hay_namespace::merge::{Duplicates, duplicates};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
+use hay_namespace::schema::keys;
 use sha2::{Digest, Sha256};
 
 use super::leadership::standby_if_deposed;
@@ -131,6 +132,21 @@ pub(in crate::server) async fn merge_all(
     }
 }
 
+/// Merges the copies of one content now, because one of them cannot be read.
+pub(in crate::server) async fn merge_content(
+    core: &Core,
+    replicas: &dyn ReadReplicas,
+    hash: ContentHash,
+) -> Result<u64, Failure> {
+    let query = move |rows: &dyn Rows| Ok(duplicates(rows, Some(keys::copies(&hash).start), 1)?);
+    match core.reader.query(Effort::Large, query).await?.found {
+        Some(candidates) if candidates.chunk.hash == hash => {
+            merge_duplicates(core, replicas, &candidates).await
+        }
+        _ => Ok(0),
+    }
+}
+
 /// A copy and its volume.
 struct LocatedCopy {
     copy: Copy,
@@ -154,7 +170,7 @@ async fn merge_duplicates(
 }
 
 /// Picks the best copy that is intact on all its replicas, and merges into it the copies that have no more
-/// replicas and no faster tier.
+/// replicas and no faster tier, and those that are lost.
 async fn merge_group(
     core: &Core,
     replicas: &dyn ReadReplicas,
@@ -164,6 +180,10 @@ async fn merge_group(
     if copies.len() < 2 {
         return Ok(0);
     }
+    // Any intact copy is better than a lost one.
+    let (lost, copies): (Vec<Copy>, Vec<Copy>) = copies
+        .into_iter()
+        .partition(|copy| matches!(copy.state, CopyState::Unreadable | CopyState::Abandoned));
     let mut located = Vec::with_capacity(copies.len());
     for copy in copies {
         let Location::Volume { volume, .. } = copy.location else { continue };
@@ -185,6 +205,9 @@ async fn merge_group(
     let Some((index, content)) = best else { return Ok(0) };
     let winner = located.remove(index);
     let mut merged = 0;
+    for loser in &lost {
+        merged += replace_copy(core, chunk, &winner.copy, loser).await?;
+    }
     for loser in located.iter().filter(|loser| has_equal_or_better_storage(&winner.volume, &loser.volume)) {
         if is_replaceable(replicas, chunk, &content, loser).await {
             merged += replace_copy(core, chunk, &winner.copy, &loser.copy).await?;
@@ -252,14 +275,8 @@ async fn is_replaceable(
     is_same || !is_encrypted
 }
 
-/// Moves all references from `loser` to `winner`, and returns the number of tenants moved.
-pub(in crate::server) async fn move_holders(
-    core: &Core,
-    hash: ContentHash,
-    winner: &Copy,
-    loser: &Copy,
-) -> Result<u64, Failure> {
-    let merge = Merge { hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
+async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Result<u64, Failure> {
+    let merge = Merge { hash: chunk.hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
     let mut tenants = 0;
     loop {
         let Reply::Progress { done, more } = core.propose(Op::Merge(merge)).await? else {
@@ -267,13 +284,9 @@ pub(in crate::server) async fn move_holders(
         };
         tenants += done;
         if !more || done == 0 {
-            return Ok(tenants);
+            break;
         }
     }
-}
-
-async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) -> Result<u64, Failure> {
-    let tenants = move_holders(core, chunk.hash, winner, loser).await?;
     if tenants > 0 {
         update_status(core, |status| {
             status.merged += 1;

@@ -19,7 +19,7 @@ use hay_namespace::rows::Rows;
 use super::rules::{self, Findings};
 use crate::limits::{CHECK_READS_MAX, LOSS_AUDIT_COPIES_MAX, LOSS_AUDIT_LOCATION_AGE};
 use crate::server::core::Core;
-use crate::server::jobs::merger::move_holders;
+use crate::server::jobs::merger::merge_content;
 use crate::server::probe::{is_lost, probe};
 use crate::server::volume_clients::ReadReplicas;
 use crate::store::Effort;
@@ -85,16 +85,11 @@ impl<'a> Audit<'a> {
         for needle in &recorded {
             self.find_extent(needle.volume).await?;
         }
+        self.heal(&page).await?;
         let recorded = self.referenced(recorded).await?;
         let examined = stream::iter(recorded).map(|needle| self.examine(needle));
-        let verdicts: Vec<Verdict> = examined.buffered(CHECK_READS_MAX).try_collect().await?;
-        let mut remaining = Vec::new();
-        for verdict in verdicts {
-            if verdict.failure.is_none() || !self.heal(&verdict.needle, &page).await? {
-                remaining.push(verdict);
-            }
-        }
-        self.store(remaining).await?;
+        let verdicts = examined.buffered(CHECK_READS_MAX).try_collect().await?;
+        self.store(verdicts).await?;
         self.after = next;
         Ok(next.is_some())
     }
@@ -163,17 +158,19 @@ impl<'a> Audit<'a> {
         }
         let Some(sampled) = &self.sampled else { return Ok(()) };
         let mut met = HashSet::new();
-        needles.retain(|Needle { volume, copy, .. }| match copy.state {
-            CopyState::PendingDeletion => false,
-            CopyState::Live => !sampled.contains(volume) && met.insert(*volume),
-            CopyState::Damaged | CopyState::Unreadable | CopyState::Abandoned => true,
+        let is_marked = |copy: &Copy| !matches!(copy.state, CopyState::Live | CopyState::PendingDeletion);
+        needles.retain(|Needle { volume, copy, .. }| {
+            is_marked(copy) || !sampled.contains(volume) && met.insert(*volume)
         });
+        let referenced = self.referenced(needles.clone()).await?;
         let mut changes = Vec::new();
-        for Needle { hash, volume, copy } in self.referenced(needles).await? {
-            let replicas = self.replicas;
+        for Needle { hash, volume, copy } in needles {
+            let (replicas, is_referenced) =
+                (self.replicas, referenced.iter().any(|needle| needle.copy.id == copy.id));
             let is_suspected = match self.locate(volume).await? {
                 None => true,
-                Some(_) if copy.state != CopyState::Live => true,
+                Some(_) if !is_referenced => continue,
+                Some(_) if is_marked(&copy) => true,
                 // The cold tier's servers audit their bucket themselves, and its requests cost money.
                 Some(info) if Tier::from_label(&info.tier) == Some(Tier::Cold) => false,
                 Some(info) => probe(replicas, info, &hash, &copy, false).await.is_err_and(|e| is_lost(&e)),
@@ -196,50 +193,43 @@ impl<'a> Audit<'a> {
     async fn examine(&self, needle: Needle) -> Result<Verdict, Failure> {
         let Needle { hash, volume, copy } = &needle;
         let verdict = |failure| Ok(Verdict { needle, failure });
+        let unread = || verdict(Some(Failure::new(ErrorCode::Unavailable, "no replica can be read")));
         let (Some(Extent::Partial), Some(info), Some(row)) =
             (self.extent(*volume), self.location(*volume), self.record.get(volume))
         else {
-            return verdict(Some(Failure::new(ErrorCode::Unavailable, "no replica can be read")));
+            return unread();
         };
-        let is_live = copy.state == CopyState::Live;
-        if is_live && row.is_audited && row.extent == Extent::Partial {
-            return verdict(None);
+        let is_settled = row.is_audited && row.extent == Extent::Partial;
+        match copy.state {
+            CopyState::Live if is_settled => return verdict(None),
+            CopyState::Abandoned if is_settled && self.sampled.is_none() => return unread(),
+            _ => {}
         }
-        // The masters know that an object in the bucket is bad, but not which needles that affects.
-        let in_full = row.fault.is_some() && Tier::from_label(&info.tier) == Some(Tier::Cold);
-        match probe(self.replicas, info, hash, copy, in_full).await {
+        // Corruption that one read has met may also affect other needles. In the cold tier, the masters know that
+        // an object is bad, but not which needles that affects.
+        let is_cold_fault = row.fault.is_some() && Tier::from_label(&info.tier) == Some(Tier::Cold);
+        match probe(self.replicas, info, hash, copy, is_cold_fault || row.unreadable > 0).await {
             Err(failure) if failure.code == ErrorCode::Overloaded => Err(failure),
-            // The masters see no fault, so the failure is temporary, or they are about to report it.
-            Err(failure) if is_live && !is_lost(&failure) && row.fault.is_none() => Err(failure),
             result => verdict(result.err()),
         }
     }
 
-    /// Moves the references of an unreadable copy to an intact copy of the same content, such as one that
-    /// another tenant has uploaded again. Returns whether it did. `page` has all copies of the content.
-    async fn heal(&mut self, lost: &Needle, page: &[Needle]) -> Result<bool, Failure> {
-        let replicas_min = match self.extent(lost.volume) {
-            // An outage must not lower the redundancy for good.
-            Some(Extent::Offline) => self.location(lost.volume).map_or(0, |info| info.members.len()),
-            _ => 0,
+    /// Merges the contents that have both an unreadable and an intact copy, as after another tenant has uploaded
+    /// one again. `page` has all copies of its contents.
+    async fn heal(&self, page: &[Needle]) -> Result<(), Failure> {
+        let is_intact = |needle: &&Needle| {
+            needle.copy.state == CopyState::Live
+                && self.extent(needle.volume).is_none_or(|extent| extent == Extent::Partial)
         };
-        let siblings = page.iter().skip(page.partition_point(|needle| needle.hash.0 < lost.hash.0));
-        for Needle { hash, volume, copy } in siblings.take_while(|needle| needle.hash == lost.hash) {
-            let is_candidate = copy.state == CopyState::Live
-                && copy.id != lost.copy.id
-                && copy.codec.encryption_params() == lost.copy.codec.encryption_params()
-                && self.record.get(volume).is_none_or(|row| row.extent == Extent::Partial);
-            let replicas = self.replicas;
-            if is_candidate
-                && let Some(info) = self.locate(*volume).await?
-                && info.members.len() >= replicas_min
-                && probe(replicas, info, hash, copy, true).await.is_ok()
-                && move_holders(self.core, *hash, copy, &lost.copy).await? > 0
+        for copies in page.chunk_by(|one, other| one.hash == other.hash) {
+            let (intact, others): (Vec<&Needle>, Vec<&Needle>) = copies.iter().partition(is_intact);
+            if let Some(needle) = intact.first()
+                && others.iter().any(|other| other.copy.state != CopyState::PendingDeletion)
             {
-                return Ok(true);
+                merge_content(self.core, self.replicas, needle.hash).await?;
             }
         }
-        Ok(false)
+        Ok(())
     }
 
     /// Records the copies' new states, and counts them.
@@ -253,11 +243,13 @@ impl<'a> Audit<'a> {
                 (None, CopyState::Damaged) => CopyState::Damaged,
                 (None, _) => CopyState::Live,
                 (Some(_), CopyState::Abandoned) => CopyState::Abandoned,
+                // The operator has not seen a file with this copy in the list.
+                (Some(_), CopyState::Live) if self.extent(*volume) == Some(Extent::Partial) => {
+                    CopyState::Unreadable
+                }
                 (Some(_), _) if is_requested => CopyState::Abandoned,
                 // The volume's row covers the copy.
-                (Some(_), CopyState::Live) if self.extent(*volume) != Some(Extent::Partial) => {
-                    CopyState::Live
-                }
+                (Some(_), CopyState::Live) => CopyState::Live,
                 (Some(_), _) => CopyState::Unreadable,
             };
             if state != copy.state {

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{UploadId, VolumeId};
-use hay_metadata::losses::{LossReport, LostFiles, LostFilesQuery};
+use hay_common::ids::VolumeId;
+use hay_metadata::losses::{LossReport, LossScope, LostFiles, LostFilesQuery};
 use hay_namespace::audit::Attempt;
-use hay_namespace::command::{Caller, Op};
-use hay_namespace::losses::files::{check_upload, lost_files};
+use hay_namespace::command::Op;
+use hay_namespace::losses::files::lost_files;
 use hay_namespace::losses::{self, LossChange, Record};
 use hay_namespace::refusal::Refusal;
 use tokio::sync::{Notify, watch};
@@ -66,14 +66,6 @@ impl Core {
         self.record_losses(&changes).await?;
         self.loss_record().await
     }
-
-    /// Refuses to complete uploads whose data cannot be read any more.
-    pub(super) async fn check_uploads(&self, caller: Caller, uploads: Vec<UploadId>) -> Result<(), Failure> {
-        let check = move |rows: &dyn hay_namespace::rows::Rows| {
-            uploads.iter().try_for_each(|upload| check_upload(rows, caller, *upload))
-        };
-        self.reader.query(Effort::Large, check).await
-    }
 }
 
 impl Filer {
@@ -98,7 +90,7 @@ impl Filer {
         let is_restore_unaudited = audit.latest.borrow().is_none() && self.restored_from().await?.is_some();
         let mut record = core.loss_record().await?;
         record.retain(|id, _| volume.is_none_or(|volume| volume == *id));
-        let report = rules::report(record);
+        let report = rules::report(record, volume.is_some());
         Ok(LossReport { is_restore_unaudited, covers_faults: has_faults && report.covers_faults, ..report })
     }
 
@@ -106,7 +98,7 @@ impl Filer {
         self.core.backend.read_barrier().await?;
         let (caller, scope) = (query.caller, query.scope.clone());
         let found = self.core.reader.query(Effort::Large, move |rows| lost_files(rows, &query)).await;
-        if let (Err(failure), hay_metadata::losses::LossScope::Path(path)) = (&found, &scope) {
+        if let (Err(failure), LossScope::Path(path)) = (&found, &scope) {
             self.core.count_denied_lookup(caller, Attempt::READ, (None, path), failure).await;
         }
         found

@@ -73,7 +73,8 @@ pub(super) fn audited(row: &VolumeLoss, findings: Findings) -> Option<VolumeLoss
     })
 }
 
-pub(super) fn report(record: Record) -> LossReport {
+/// Without `lists_all`, the report omits the volumes whose fault affects no file.
+pub(super) fn report(record: Record, lists_all: bool) -> LossReport {
     let count = |matches: fn(&VolumeLoss) -> bool| record.values().filter(|row| matches(row)).count() as u64;
     let unaudited_volumes = count(|row| !row.is_audited);
     let mut report = LossReport {
@@ -85,7 +86,7 @@ pub(super) fn report(record: Record) -> LossReport {
         covers_faults: unaudited_volumes == 0 && count(|row| row.fault.is_some()) > 0,
         volumes: record
             .into_iter()
-            .filter(|(_, row)| row.may_affect_files() || awaits_operator(row))
+            .filter(|(_, row)| lists_all || row.may_affect_files() || awaits_operator(row))
             .collect(),
     };
     report.volumes.sort_by_key(|(_, row)| Reverse((row.is_failing(), !row.is_audited, awaits_operator(row))));
@@ -148,6 +149,7 @@ mod tests {
         };
         let report = report(
             [(1, row(0, 0)), (2, row(0, 5)), (3, row(4, 1))].map(|(id, row)| (VolumeId(id), row)).into(),
+            false,
         );
         assert_eq!((report.unreadable, report.abandoned, report.failing_volumes), (4, 6, 1));
         assert!(report.covers_faults);

@@ -75,7 +75,11 @@ function ofWarning(warning) {
     tone: 'warn',
     title,
     advice,
-    action: warning.includes('hay lost') ? 'lost' : /unreadable|cannot be read/.test(warning) ? GUIDES.unreadable : 'servers',
+    action: warning.includes('hay lost')
+      ? 'lost'
+      : /unreadable|cannot be read/.test(warning)
+        ? GUIDES.unreadable
+        : 'servers',
   };
 }
 

@@ -1,14 +1,16 @@
 //! One test for each kind of loss.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::slice::from_ref;
 
 use hay_bucket_mock::{Fault, GcsMock};
 
 use super::{flip_bit, paths, paths_of, stored_at, truncate};
-use crate::harness::{Browser, Cluster, Server, StartOptions, Topology, cluster_permit, hay, seed};
-use crate::tiers::admin::{Admin, TIMEOUT};
+use crate::harness::{Browser, Cluster, Server, Topology, cluster_permit, seed};
+use crate::tiers::admin::{Admin, TIMEOUT, list};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
+use crate::tiers::recovery::replace_server;
 use crate::tiers::store::Store;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,6 +58,8 @@ async fn losses_of_a_disk_are_named_healed_and_abandoned() {
     for route in ["/api/nfs/losses/files", "/api/nfs/losses", "/api/nfs/lost/tenant:default/"] {
         assert!(!other.send(reqwest::Method::GET, route, &[], "").await.is_success(), "{route}");
     }
+
+    admin.try_run(TIMEOUT, &["cp", "/sync/file", "/copy"]).assert_fails_with(&["cannot be read"]);
 
     // Every way of uploading stores the bytes again, and heals the other files with that content.
     api.put("plain", files[0].bytes.clone()).await.ok();
@@ -118,10 +122,35 @@ async fn losses_at_the_tail_of_the_only_replica_are_found_without_a_read() {
     }
     server.restart();
     let admin = Admin(server.endpoint());
+    admin.try_run(TIMEOUT, &["volume", "abandon", "999", "--yes"]).assert_fails_with(&["no known loss"]);
     admin.abandon_all();
     admin.wait_health("healthy");
     assert_eq!(admin.unreadable(&files).await, paths_of([last]), "readable files were given up");
     admin.try_run(TIMEOUT, &["cat", &last.path]).assert_fails_with(&["lost", "upload the file again"]);
+}
+
+#[tokio::test]
+async fn losses_that_a_read_meets_lead_to_the_others_and_end_with_uploads() {
+    let server = Server::start();
+    let (admin, api) = (Admin(server.endpoint()), server.api());
+    let (_, files) = admin.fullest_volume(&File::many(&api, seed(), "files", 12, LARGE_BYTES).await);
+    for file in &files[..2] {
+        let (path, offset) = stored_at(&server.dir().join("volume"), file);
+        flip_bit(&path, offset);
+    }
+    assert_eq!(admin.unreadable(&files[..1]).await, paths_of(&files[..1]));
+    admin.wait_health("critical");
+    assert_eq!(paths(&admin.json(&["lost"])["files"]), paths_of(&files[..2]));
+    for file in &files[..2] {
+        api.put(&file.path, file.bytes.clone()).await.ok();
+    }
+    admin.until_reply("no file is unreadable", "cluster/status", |status| status["degraded"] == false);
+    admin.until("the corrupt volume is given up", || {
+        admin.abandon_all();
+        let status = admin.get("cluster/status")?;
+        if status["health"] == "healthy" { Ok(()) } else { Err(status.to_string()) }
+    });
+    admin.assert_intact(&files, "after the volume was abandoned").await;
 }
 
 #[tokio::test]
@@ -146,6 +175,24 @@ async fn losses_in_the_bucket_survive_a_restart_and_end_with_the_object() {
 }
 
 #[tokio::test]
+async fn losses_of_cold_stubs_are_made_up_from_the_bucket() {
+    let mut store = Store::on_directory();
+    let all = File::many(&store.server.api(), seed(), "cold", 12, SMALL_BYTES).await;
+    let (volume, files) = store.admin().fullest_volume(&all);
+    store.admin().move_files(&files, "cold");
+    assert!(store.server.stop().success());
+    let stubs = store.server.dir().join(format!("cold/{volume:08}.vol"));
+    truncate(&stubs, 4096);
+    store.server.restart();
+    let admin = store.admin();
+    admin.wait_health("critical");
+    admin.abandon_all();
+    admin.wait_health("healthy");
+    admin.until_reply("no content is abandoned", "losses", |losses| losses["abandoned_contents"] == 0);
+    admin.assert_intact(&all, "after the stubs were lost").await;
+}
+
+#[tokio::test]
 async fn losses_upload_is_stored_again_while_the_bucket_is_unreachable() {
     let mock = GcsMock::start("archive");
     let store = Store::on_gcs(&mock, &[]);
@@ -160,34 +207,33 @@ async fn losses_upload_is_stored_again_while_the_bucket_is_unreachable() {
 
 #[tokio::test]
 async fn losses_behind_restored_metadata_are_found() {
-    let (mut server, scratch) = (
-        Server::start_with(StartOptions { args: vec!["--gc-grace=1s".into()], ..StartOptions::default() }),
-        tempfile::tempdir().unwrap(),
-    );
-    let admin = Admin(server.endpoint());
+    let (store, seed) = (Store::on_directory(), seed());
+    let (admin, api) = (store.admin(), store.server.api());
     // New masters assign the first file's volume id again, but not those of the later files.
-    let mut files = vec![File::random(&server.api(), seed(), "first", SMALL_BYTES).await];
+    let mut files = vec![File::random(&api, seed, "first", SMALL_BYTES).await];
     for n in 0..6 {
-        let volume = admin.volumes_of(&files).last().unwrap().to_string();
-        admin.run(&["volume", "seal", &volume, "--yes"]);
         admin.run(&["volume", "create", "--class", "small"]);
-        files.push(File::random(&server.api(), seed(), &format!("later-{n}"), SMALL_BYTES).await);
+        admin.move_files(&files[n..], "warm");
+        files.push(File::random(&api, seed, &format!("later-{n}"), SMALL_BYTES).await);
     }
-    let (backup, dir) = (scratch.path().join("backup").display().to_string(), server.dir().to_owned());
-    admin.run(&["filer", "backup", "--to", &backup]);
-    assert!(server.stop().success());
-    for part in ["filer", "master", "volume"] {
-        fs::remove_dir_all(dir.join(part)).unwrap();
-    }
-    hay(&["filer", "restore", "--from", &backup, "--dir", dir.to_str().unwrap()], &[]).ok();
-    server.restart();
-    let admin = Admin(server.endpoint());
+    admin.run(&["filer", "backup", "--to", &store.tier_dirs.path_text("backup")]);
+    let store = replace_server(store, &["--gc-grace=1s"]);
+    let (admin, api) = (store.admin(), store.server.api());
     assert_ne!(admin.get("cluster/status").unwrap()["health"], "healthy");
-    admin.wait_health("critical");
+    let status = admin.wait_health("critical");
+    let extents: BTreeSet<_> =
+        list(&status["losses"]["volumes"]).iter().map(|loss| loss["extent"].as_str()).collect();
+    assert_eq!(extents, [Some("missing"), Some("partial")].into(), "{status}");
     assert_eq!(paths(&admin.json(&["lost", "--all"])["files"]), paths_of(&files));
     admin.abandon_all();
     admin.wait_health("healthy");
-    for file in &files {
-        server.api().get(&file.path).await.refused(410, "data_lost");
+
+    for backup in list(&admin.get("backups").unwrap()["backups"]) {
+        admin.run(&["filer", "backup", "--release", backup["id"].as_str().unwrap(), "--yes"]);
     }
+    for file in &files {
+        api.get(&file.path).await.refused(410, "data_lost");
+        api.delete(&file.path).await.ok();
+    }
+    admin.until_reply("the copies are collected", "cluster/status", |status| status["filer"]["copies"] == 0);
 }

@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::{flip_bit, paths, stored_at, truncate};
-use crate::harness::{seed, test_size};
+use crate::harness::{hay, seed, test_size};
 use crate::tiers::admin::{TIMEOUT, list};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
 use crate::tiers::store::Store;
@@ -19,7 +19,16 @@ fn destroy(store: &Store, directory: &str, victim: &File, random: &mut StdRng) -
     match damage {
         "flip" => flip_bit(&path, offset),
         "truncate" => truncate(&path, offset),
-        _ => fs::remove_file(&path).unwrap(),
+        _ => {
+            fs::remove_file(&path).unwrap();
+            // The steps of the runbook that let a server start without a volume's file.
+            if directory != "archive" {
+                fs::remove_file(path.with_file_name("inventory")).unwrap();
+                let dir = store.tier_dirs.path(directory);
+                let repaired = hay(&["fsck", dir.to_str().unwrap(), "--repair", "--yes"], &[]);
+                assert!(path.with_file_name("inventory").exists(), "{}", repaired.text());
+            }
+        }
     }
     format!("{damage} {} at {offset}", path.display())
 }

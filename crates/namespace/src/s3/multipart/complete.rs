@@ -180,7 +180,8 @@ fn manifest_lost<T>() -> OpResult<T> {
 /// An outage gets an error that clients retry, so that it does not end a long upload.
 fn check_online(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk) -> OpResult<()> {
     match content::is_offline(rows, tenant, &chunk.hash)? {
-        true => S3Code::SlowDown.fail("a part is in a volume that is offline; try again later, or upload it again"),
+        true => S3Code::SlowDown
+            .fail("a part is in a volume that is offline; try again later, or upload it again"),
         false => Ok(()),
     }
 }
