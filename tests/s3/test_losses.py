@@ -3,6 +3,7 @@
 import os
 
 from bench.errors import BenchError
+
 from harness import Tenant, fails, native
 
 
