@@ -321,7 +321,8 @@ fn run_without_changes_is_one_listing_and_other_trees_are_left_alone() {
         {
             assert_eq!(output.ok().json()["skipped"]["unchanged"], count);
         }
-        assert_eq!((requests() - before) as u64, 3, "{count} files");
+        // Each upload also asks for the lost files.
+        assert_eq!((requests() - before) as u64, 3 + 2, "{count} files");
     }
 
     let file = sides.up.join("d0/f0").display().to_string();

@@ -83,8 +83,12 @@ async fn losses_listed_are_the_files_that_cannot_be_read() {
         check(&store, &files, &format!("{context}, abandoned")).await;
         store.admin().wait_health("healthy");
     }
-    for file in check(&store, &files, "at the end").await {
+    let lost = check(&store, &files, "at the end").await;
+    // A download that meets the loss in its second chunk is aborted instead.
+    for file in lost.iter().filter(|file| file.bytes.len() <= 8 << 20) {
         store.server.api().get(&file.path).await.refused(410, "data_lost");
+    }
+    for file in lost {
         store.server.api().put(&file.path, file.bytes.clone()).await.ok();
     }
     assert!(check(&store, &files, "after uploading everything again").await.is_empty());
