@@ -1,12 +1,12 @@
 //! Allocates listen addresses that stay available across a process's restarts.
 //!
 //! Binding port 0 in advance would not work: while the process is down, the kernel could give the port to
-//! another listener or to an outgoing connection. These ports lie outside the ephemeral range, in a block
+//! another listener or to an outgoing connection. These ports lie outside the ephemeral range, in blocks
 //! reserved by this test process.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::ops::RangeInclusive;
-use std::sync::{Mutex, OnceLock};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Mutex;
 
 const FIRST_PORT: u16 = 5_000;
 const BLOCK_SIZE: u16 = 1_000;
@@ -17,8 +17,7 @@ const PREFERRED_BLOCKS: usize = 12;
 struct Block {
     /// This listener reserves the block.
     _guard: TcpListener,
-    first: u16,
-    next: Mutex<u16>,
+    unused: Range<u16>,
 }
 
 fn try_bind(port: u16) -> Option<TcpListener> {
@@ -52,23 +51,20 @@ fn reserve_block() -> Block {
     let first_ports = blocks(&ephemeral_range(), std::process::id()).into_iter();
     let mut blocks = first_ports.filter_map(|first| Some((first, try_bind(first)?)));
     let (first, guard) = blocks.next().expect("a free block of ports");
-    Block { _guard: guard, first, next: Mutex::new(0) }
+    Block { _guard: guard, unused: first + 1..first + BLOCK_SIZE }
 }
 
 /// Returns an address that no other test will be given.
 pub fn free_address() -> SocketAddr {
-    static RESERVED: OnceLock<Block> = OnceLock::new();
-    let block = RESERVED.get_or_init(reserve_block);
-    let mut next = block.next.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    static RESERVED: Mutex<Vec<Block>> = Mutex::new(Vec::new());
+    let mut reserved = RESERVED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     // Never wrap around, because a stopped process needs its port back.
-    while *next < BLOCK_SIZE - 1 {
-        *next += 1;
-        let port = block.first + *next;
-        if try_bind(port).is_some() {
-            return (Ipv4Addr::LOCALHOST, port).into();
+    loop {
+        match reserved.last_mut().and_then(|block| block.unused.find(|port| try_bind(*port).is_some())) {
+            Some(port) => return (Ipv4Addr::LOCALHOST, port).into(),
+            None => reserved.push(reserve_block()),
         }
     }
-    panic!("the port block at {} is exhausted", block.first);
 }
 
 mod tests {
