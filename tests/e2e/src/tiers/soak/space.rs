@@ -117,7 +117,8 @@ fn check_leftovers(site: &Site, nodes: &[Value]) -> Result<(), String> {
     for directory in nodes.iter().map(|node| volume_directory(site, node)) {
         let volumes = volume_files(&directory);
         let is_leftover = |name: &Path| {
-            let (id, kind) = name.to_str()?.split_once('.')?;
+            // A kill while a volume is created leaves its state file, which holds no needle. `hay fsck` notes it.
+            let (id, kind) = name.to_str()?.split_once('.').filter(|(_, kind)| !kind.starts_with("state"))?;
             Some(
                 !volumes.contains_key(&id.parse().ok()?)
                     || kind.starts_with("anew")
