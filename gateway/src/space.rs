@@ -74,19 +74,22 @@ impl Totals {
     }
 
     fn add(&mut self, volume: &VolumeInfo) {
-        self.size_bytes += volume.size_bytes;
-        self.garbage_bytes += volume.garbage_bytes;
-        self.needles += volume.needles;
-        // The bucket holds nothing but the needles' data.
-        if volume.tier != Tier::Cold.name() {
-            self.overhead_bytes += SUPERBLOCK_BYTES.min(volume.size_bytes)
-                + volume.needles * NEEDLE_OVERHEAD_BYTES
-                + volume.size_bytes.saturating_sub(volume.garbage_bytes) / BYTES_PER_CHECKSUM_BYTE;
-        }
-    }
-
-    fn has_unrecorded_needles(&self) -> bool {
-        self.needles > self.copies
+        let VolumeInfo { size_bytes, garbage_bytes, needles, .. } = *volume;
+        let overhead_bytes = if volume.tier == Tier::Cold.name() {
+            // The bucket holds nothing but the needles' data.
+            0
+        } else {
+            SUPERBLOCK_BYTES.min(size_bytes)
+                + needles * NEEDLE_OVERHEAD_BYTES
+                + size_bytes.saturating_sub(garbage_bytes) / BYTES_PER_CHECKSUM_BYTE
+        };
+        // A volume server rounds the lengths of deleted needles up. The excess must not hide the orphans of
+        // other volumes.
+        let data_bytes = size_bytes.saturating_sub(overhead_bytes);
+        self.garbage_bytes += if needles == 0 { data_bytes } else { garbage_bytes.min(data_bytes) };
+        self.size_bytes += size_bytes;
+        self.overhead_bytes += overhead_bytes;
+        self.needles += needles;
     }
 
     fn account(&self, is_settled: bool) -> SpaceUse {
@@ -104,8 +107,11 @@ impl Totals {
         };
         let in_use_bytes = take(unmarked_bytes - queued_bytes);
         let awaiting_collection_bytes = take(queued_bytes + self.marked_bytes);
+        // Garbage and overhead are upper estimates, but each unrecorded needle has at least one byte.
+        let unrecorded_min = take(self.needles.saturating_sub(self.copies));
         let garbage_bytes = take(self.garbage_bytes);
-        let overhead_bytes = take(if self.has_unrecorded_needles() { self.overhead_bytes } else { u64::MAX });
+        let overhead_bytes = take(if unrecorded_min > 0 { self.overhead_bytes } else { u64::MAX });
+        let rest = rest + unrecorded_min;
         SpaceUse {
             total_bytes: self.size_bytes,
             in_use_bytes,
@@ -216,6 +222,7 @@ mod tests {
         assert_eq!(parts(Totals { queued: 12, ..TOTALS }.account(true)), [0, 1_000, 500, 450, 0, 50]);
         assert_eq!(parts(Totals { size_bytes: 700, ..TOTALS }.account(true)), [500, 200, 0, 0, 0, 0]);
         assert_eq!(parts(Totals::default().account(true)), [0; 6]);
+        assert_eq!(parts(Totals { garbage_bytes: 1_020, ..TOTALS }.account(true)), [500, 500, 999, 1, 0, 0]);
     }
 
     #[test]

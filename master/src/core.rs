@@ -432,7 +432,8 @@ impl MasterCore {
                 }
                 // The garbage in the bucket is not known yet, so a compaction must not skip the volume.
                 _ if volume.class.tier == BUCKET_LABEL => (report.size_bytes, report.garbage_bytes.max(1)),
-                _ => (report.size_bytes, report.garbage_bytes),
+                // The reported garbage is rounded up.
+                _ => (report.size_bytes, report.garbage_bytes.min(report.size_bytes)),
             })
         };
         let view = self.view(state, live);
