@@ -213,6 +213,17 @@ pub(crate) fn rewrites(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>
     Ok(names.into_iter().filter_map(volume).collect())
 }
 
+/// The temporary files that interrupted creations left. They hold no needle, and no update will replace them.
+pub(super) fn unfinished_creations(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let names: BTreeSet<PathBuf> = disk.read_dir(dir).at(dir)?.into_iter().collect();
+    let is_unfinished = |name: &str| {
+        let stem = name.strip_suffix(".state.new").or_else(|| name.strip_suffix(".vol.new"))?;
+        Some(stem.parse::<u32>().is_ok() && !names.contains(Path::new(&format!("{stem}.vol"))))
+    };
+    let unfinished = names.iter().filter(|name| name.to_str().and_then(is_unfinished) == Some(true));
+    Ok(unfinished.map(|name| dir.join(name)).collect())
+}
+
 /// The `.replaced` files that were kept, with the last one listed for each volume.
 pub(crate) fn replaced(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId, PathBuf>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;

@@ -150,6 +150,11 @@ impl Store {
         }
         let (volumes, broken) = open_all(&shared, &unresolved_rewrites)?;
         delete_stale_index_rows(&shared, &volumes, &broken);
+        for file in layout::unfinished_creations(shared.disk.as_ref(), &dir)? {
+            if let Err(error) = shared.disk.remove_file(&file) {
+                tracing::warn!(%error, file = %file.display(), "cannot delete a temporary file");
+            }
+        }
         // Sealed volumes' indexes shrank when they were packed, so return the freed memory to the operating
         // system.
         (shared.config.trim)();

@@ -349,6 +349,18 @@ async fn repeated_creation_only_raises_the_epoch() {
     assert!(matches!(store.create(SMALL, Epoch(6), SizeClass::Large), Err(StoreError::ClassMismatch(_))));
 }
 
+#[tokio::test]
+async fn startup_deletes_the_temporary_files_of_interrupted_creations() {
+    let (dir, store) = fresh();
+    drop(store);
+    // A state file stays, because it may belong to a data file that the operator will restore.
+    let names = ["00000020.state.new", "00000021.vol.new", "00000021.state", "notes.state.new"];
+    let paths = names.map(|name| dir.path().join(name));
+    paths.iter().for_each(|path| std::fs::write(path, "x").unwrap());
+    drop(open(dir.path()));
+    assert_eq!(paths.map(|path| path.exists()), [false, false, true, true]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_appends_share_syncs() {
     let (dir, store) = fresh();

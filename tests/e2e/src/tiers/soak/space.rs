@@ -117,8 +117,9 @@ fn check_leftovers(site: &Site, nodes: &[Value]) -> Result<(), String> {
     for directory in nodes.iter().map(|node| volume_directory(site, node)) {
         let volumes = volume_files(&directory);
         let is_leftover = |name: &Path| {
-            // A kill while a volume is created leaves its state file, which holds no needle. `hay fsck` notes it.
-            let (id, kind) = name.to_str()?.split_once('.').filter(|(_, kind)| !kind.starts_with("state"))?;
+            // A kill while a volume is created leaves its state file. The server keeps it, because it looks the
+            // same as that of a lost data file. `hay fsck` notes it.
+            let (id, kind) = name.to_str()?.split_once('.').filter(|(_, kind)| *kind != "state")?;
             Some(
                 !volumes.contains_key(&id.parse().ok()?)
                     || kind.starts_with("anew")
