@@ -32,9 +32,18 @@ run_beside() {
     [ "${statuses[*]}" = "0 0" ]
 }
 
-# step NAME COMMAND...: records the name if the command fails.
+# step NAME COMMAND...: if the command fails, records the name, and the name, seed and message of each failed test.
+# The record is printed last, because a CI service may keep only the end of the output.
 step() {
-    "${@:2}" || { echo "$1" >>"$logs/failed"; return 1; }
+    local output=$logs/$1.log
+    "${@:2}" 2>&1 | tee "$output"
+    [ "${PIPESTATUS[0]}" = 0 ] && return
+    {
+        echo "FAILED: $1"
+        sed -nE '/^(---- .* stdout ----|seed: |FAILED |ERROR )/p; /^thread .* panicked at /{N;p}' "$output" |
+            tr -cd '[:print:]\n' | cut -c 1-400 | head -n 16 | sed 's/^/  /'
+    } >>"$logs/failed"
+    return 1
 }
 
 end_to_end() {
@@ -47,7 +56,7 @@ end_to_end() {
 }
 
 unit_tests() { step "unit tests" cargo test "${all[@]}" --lib --no-fail-fast -- --skip interop; }
-clippy() { step clippy nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
+clippy() { step "lints" nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
 
 crates() {
     step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run &&
@@ -66,7 +75,7 @@ step doctests cargo test "${all[@]}" --doc || status=1
 sh scripts/dependency-cache.sh save ci
 
 if [ $status != 0 ]; then
-    sed 's/^/FAILED: /' "$logs/failed" >&2
+    cat "$logs/failed" >&2
     echo "To repeat one test with the same build:" >&2
     echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test ${all[*]} --tests TEST_NAME" >&2
     exit 1
