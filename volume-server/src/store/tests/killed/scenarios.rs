@@ -229,7 +229,8 @@ fn erasure(env: &ScenarioEnv) {
     stop(store);
 }
 
-/// A startup with torn tails, records after the last checkpoint, and a flipped bit in a state file.
+/// A startup with torn tails, records after the last checkpoint, a flipped bit in a state file, and the
+/// temporary file of an interrupted creation.
 fn recovery(env: &ScenarioEnv) {
     let store = env.start_with_needles(SMALL, SizeClass::Small);
     env.seal(&store, SMALL);
@@ -242,6 +243,7 @@ fn recovery(env: &ScenarioEnv) {
         corrupt(&torn, |bytes| bytes.extend(b"the first bytes of a batch"));
     }
     corrupt(&env.file(SMALL, "state"), |bytes| bytes[20] ^= 1);
+    std::fs::write(env.file(VolumeId(20), "vol.new"), []).unwrap();
     stop(env.start());
 }
 
