@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{ServerTiering, Tier, TierStatus, TierUsage};
+use hay_common::tiers::{EMPTY_BUCKET_PROBLEM, ServerTiering, Tier, TierStatus, TierUsage};
 
 use super::tiers::{Scope, plan_tiers, pressured};
 use super::view::View;
@@ -111,7 +111,7 @@ pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
         // bucket for the wrong one.
         let has_only_stale = view.state.volume_count_on(node) == 0 && live_node.volumes.count() > 0;
         if let Some(problem) = live_node.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref())
-            && !has_only_stale
+            && !(has_only_stale && problem.starts_with(EMPTY_BUCKET_PROBLEM))
         {
             problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use hay_bucket::Owner;
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
-use hay_common::tiers::{BucketUse, TieringPolicy};
+use hay_common::tiers::{BucketUse, EMPTY_BUCKET_PROBLEM, TieringPolicy};
 use hay_needle::Stub;
 
 use super::audit::{Audited, Depth};
@@ -107,8 +107,7 @@ impl Cold {
             let audits = volumes.filter_map(|volume| state.audited.get(volume));
             let mut audits = audits.filter(|last| last.live_bytes > 0).peekable();
             (audits.peek().is_some() && audits.all(|last| last.is_unknown_to_bucket)).then(|| {
-                "the bucket has no object of any cold volume; check storage.tiers.cold.url, or restore the objects"
-                    .to_owned()
+                format!("{EMPTY_BUCKET_PROBLEM}; check storage.tiers.cold.url, or restore the objects")
             })
         })
     }

@@ -17,6 +17,10 @@ pub use object::{ObjectName, ParseObjectNameError};
 pub use reports::{BucketUse, Cleanup, CleanupKind, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
 pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};
 
+/// The start of the [`ServerTiering::bucket_problem`] of a server whose bucket works but lacks all its objects.
+/// Masters recognise the problem by this text, so it must not change.
+pub const EMPTY_BUCKET_PROBLEM: &str = "the bucket has no object of any cold volume";
+
 /// The tier label of a volume server that keeps its data in a bucket. The label `cold`, in contrast, means
 /// an ordinary disk in the cold tier.
 pub const BUCKET_LABEL: &str = "cold-bucket";

@@ -210,18 +210,22 @@ fn stale_index_in_the_cold_tier_is_released() {
 }
 
 #[test]
-fn only_members_raise_problems_of_the_bucket() {
+fn only_members_report_missing_objects() {
     let (mut site, id) = with_stale_index(&[0, 1, 2]);
-    let report_wrong_bucket = |site: &mut Site, n: u8| {
-        site.world.directories.get_mut(&n).unwrap().1.bucket_problem = Some("it has no object".to_owned());
+    let report_problem = |site: &mut Site, n: u8, problem: &str| {
+        site.world.directories.get_mut(&n).unwrap().1.bucket_problem = Some(problem.to_owned());
         site.world.report(n);
     };
-    report_wrong_bucket(&mut site, 0);
+    // A cancelled move also leaves a stale file. A failure of the bucket itself is reported all the same.
+    report_problem(&mut site, 0, "connection refused");
+    assert_eq!(bucket_problems(&site.world.view()).len(), 1);
+
+    report_problem(&mut site, 0, hay_common::tiers::EMPTY_BUCKET_PROBLEM);
     assert_eq!(bucket_problems(&site.world.view()), [""; 0]);
 
     let tiering = site.world.servers[&0].volumes[&id].tiering.clone();
     site.change(1, id, |report| report.tiering = tiering);
-    report_wrong_bucket(&mut site, 1);
+    report_problem(&mut site, 1, hay_common::tiers::EMPTY_BUCKET_PROBLEM);
     assert_eq!(bucket_problems(&site.world.view()).len(), 2);
 }
 
