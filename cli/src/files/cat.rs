@@ -18,7 +18,7 @@ pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, CommandError> 
         ));
     }
     for path in &args.paths {
-        let path = RemotePath::parse(path)?;
+        let path = RemotePath::parse_argument(path)?;
         // No progress bar, since it would mix with the output on the terminal.
         copy_to_stdout(&context, &path, &Progress::hidden())
             .await

@@ -296,7 +296,7 @@ pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, Com
 
 /// `hay upload list`.
 pub async fn list(path: &str, all: bool, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(path)?;
+    let path = RemotePath::parse_argument(path)?;
     let uploads = all_pages(async |after| {
         context.client.uploads(path.as_str(), all, after).await.map(|page| (page.uploads, page.next))
     })

@@ -18,7 +18,7 @@ use crate::lookup::stat_file_or_directory;
 
 /// Copies a file or a directory's contents on the server.
 pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, CommandError> {
-    let (from, to) = (RemotePath::parse(&args.from)?, RemotePath::parse(&args.to)?);
+    let (from, to) = (RemotePath::parse_argument(&args.from)?, RemotePath::parse_argument(&args.to)?);
     let stat = stat_file_or_directory(&context, &from).await.map_err(|error| error.about(&from.display()))?;
     if stat.kind == EntryKind::Directory {
         if !args.recursive {
@@ -60,9 +60,9 @@ async fn copy_file(
 
 /// Concatenates files on the server.
 pub async fn concat(args: ConcatArgs, context: Context) -> Result<Exit, CommandError> {
-    let target = RemotePath::parse(&args.target)?;
+    let target = RemotePath::parse_argument(&args.target)?;
     let parts: Vec<RemotePath> =
-        args.parts.iter().map(|part| RemotePath::parse(part)).collect::<Result<_, _>>()?;
+        args.parts.iter().map(|part| RemotePath::parse_argument(part)).collect::<Result<_, _>>()?;
     let mut total_bytes: u64 = 0;
     for part in &parts {
         let stat = context.client.stat(part).await;

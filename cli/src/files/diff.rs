@@ -47,7 +47,7 @@ struct ListedDifference {
 
 /// Compares a file or a directory.
 pub async fn diff(args: DiffArgs, context: Context) -> Result<Exit, CommandError> {
-    let remote = RemotePath::parse(&args.remote)?;
+    let remote = RemotePath::parse_argument(&args.remote)?;
     let mut diff = Diff {
         context: &context,
         remote: if args.recursive { remote.as_directory() } else { remote },

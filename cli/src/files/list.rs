@@ -14,7 +14,7 @@ use crate::flags::LsArgs;
 
 /// Lists a directory one page at a time, without holding the full listing in memory.
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let directory = path.as_directory();
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let (mut page, recursive) = match scan::start(&context.client, &path, prefix, args.recursive).await? {

@@ -20,7 +20,7 @@ pub async fn lost(args: LostArgs, context: Context) -> Result<Exit, CommandError
     let (client, volume) = (&context.client, args.volume.map(VolumeId));
     let mut path = None;
     if !args.all {
-        let named = RemotePath::parse(&args.path)?;
+        let named = RemotePath::parse_argument(&args.path)?;
         let is_file =
             !named.is_directory() && client.stat(&named).await?.kind == hay_common::model::EntryKind::File;
         path = Some(if is_file { named } else { named.as_directory() });

@@ -9,7 +9,7 @@ use crate::flags::MkdirArgs;
 pub async fn make_directory(args: MkdirArgs, context: Context) -> Result<Exit, CommandError> {
     let mut created = Vec::new();
     for path in &args.paths {
-        let path = RemotePath::parse(path)?.as_directory();
+        let path = RemotePath::parse_argument(path)?.as_directory();
         context
             .client
             .make_directory(&path)

@@ -8,7 +8,7 @@ use crate::flags::PresignArgs;
 
 /// Prints a URL with which someone without an account can download or upload a path.
 pub async fn presign(args: PresignArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let request = PresignRequest {
         path: path.absolute(),
         method: if args.upload { PresignMethod::Upload } else { PresignMethod::Download },

@@ -50,7 +50,7 @@ pub async fn put(args: PutArgs, context: Context) -> Result<Exit, CommandError> 
         return Err(CommandError::usage("the destination is missing; use `hay put SOURCE... TARGET`"));
     };
     let target = target.to_str().ok_or_else(|| CommandError::usage("the destination path is not UTF-8"))?;
-    let target = RemotePath::parse(target)?;
+    let target = RemotePath::parse_argument(target)?;
     let context = context.with_bandwidth(args.bandwidth);
     match sources {
         [source] if args.recursive => {

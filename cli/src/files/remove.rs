@@ -23,7 +23,7 @@ struct Removed {
 pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, CommandError> {
     let mut targets = Vec::new();
     for argument in &args.paths {
-        let path = RemotePath::parse(argument)?;
+        let path = RemotePath::parse_argument(argument)?;
         // In another tenant's tree, `not_found` may be a denial. Send the delete anyway, so that the audit
         // log shows it. With several paths, a missing one still stops the command before it removes anything.
         let try_anyway = args.paths.len() == 1 && !args.dry_run && path.as_str().starts_with("tenant:");

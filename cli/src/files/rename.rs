@@ -10,7 +10,7 @@ use crate::lookup::stat_file_or_directory;
 
 /// Renames a file or a directory, or moves it into another directory.
 pub async fn rename(args: MvArgs, context: Context) -> Result<Exit, CommandError> {
-    let (from, to) = (RemotePath::parse(&args.from)?, RemotePath::parse(&args.to)?);
+    let (from, to) = (RemotePath::parse_argument(&args.from)?, RemotePath::parse_argument(&args.to)?);
     let is_directory = match stat_file_or_directory(&context, &from).await {
         Ok(target_stat) => target_stat.is_own_directory(),
         Err(error) if error.code == GONE_CODE => false,

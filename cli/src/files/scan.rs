@@ -75,7 +75,7 @@ impl<'c> Scan<'c> {
         path: &str,
         depth_max: Option<usize>,
     ) -> Result<Self, CommandError> {
-        let (path, depth_max) = (RemotePath::parse(path)?, depth_max.unwrap_or(usize::MAX));
+        let (path, depth_max) = (RemotePath::parse_argument(path)?, depth_max.unwrap_or(usize::MAX));
         let (root, page) = match start(client, &path, "", depth_max > 1).await? {
             Start::File(entry) => (path, EntryPage { entries: vec![*entry], next: None }),
             Start::Directory(_) if depth_max == 0 => {

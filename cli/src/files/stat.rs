@@ -16,7 +16,7 @@ pub const GONE_CODE: &str = "http_410";
 
 /// Prints the metadata of a file or directory.
 pub async fn stat(args: StatArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let mut stat =
         stat_file_or_directory(&context, &path).await.map_err(|error| error.about(&path.display()))?;
     if args.chunks {

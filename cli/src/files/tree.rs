@@ -76,7 +76,7 @@ async fn write_json(args: &TreeArgs, client: &Client, out: &mut impl Write) -> R
 /// Lists each directory separately. A branch is drawn differently if it is the last of its directory, which
 /// a recursive listing would reveal only after the whole branch. Memory holds one page for each level.
 async fn draw(args: &TreeArgs, client: &Client, out: &mut impl Write) -> Result<(), CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let depth_max = args.depth.unwrap_or(usize::MAX).min(PATH_DEPTH_MAX);
     let (mut levels, mut counts) = (Vec::new(), Counts::default());
     match scan::start(client, &path, "", false).await? {

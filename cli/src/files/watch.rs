@@ -23,7 +23,7 @@ const CURSOR_BYTES_MAX: u64 = 256;
 
 /// Prints changes as they occur, until the process is stopped.
 pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, CommandError> {
-    let prefix = RemotePath::parse(&args.prefix)?;
+    let prefix = RemotePath::parse_argument(&args.prefix)?;
     let saved = args.resume.as_deref().map(read_cursor).transpose()?.flatten();
     let mut after = args.after.or(saved);
     if after.is_none() {

@@ -16,7 +16,7 @@ impl<'a> Directory<'a> {
     /// Uses `prefix`, or a random name under the root. [`Directory::create`] creates the directory.
     pub fn new(runtime: &'a Runtime, client: &'a Client, prefix: Option<&str>) -> Result<Self, CommandError> {
         let path = match prefix {
-            Some(prefix) => RemotePath::parse(prefix)?.as_directory(),
+            Some(prefix) => RemotePath::parse_argument(prefix)?.as_directory(),
             None => RemotePath::parse(&format!("hay-bench-{:08x}/", client.random().u32()))?,
         };
         if path.is_root() {

@@ -5,6 +5,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 /// Characters to percent-encode: all except RFC 3986's unreserved ones.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// Marks a stored path on a command line, where local paths may begin with a slash too.
+pub const STORED_PREFIX: &str = "hay:";
+
 /// Why a path is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemotePathError {
@@ -44,6 +47,15 @@ impl RemotePath {
             return Err(RemotePathError::EmptySegment(input.to_owned()));
         }
         Ok(Self { text: text.to_owned() })
+    }
+
+    /// Parses a path that a user has typed, which may begin with [`STORED_PREFIX`]. A name that really begins
+    /// so is written after a slash.
+    ///
+    /// # Errors
+    /// As [`RemotePath::parse`].
+    pub fn parse_argument(input: &str) -> Result<Self, RemotePathError> {
+        Self::parse(input.strip_prefix(STORED_PREFIX).unwrap_or(input))
     }
 
     /// Formats the path for display, with a leading slash and control characters escaped.
