@@ -58,6 +58,10 @@ pub const SECRET_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum files and directories on each side of `hay sync`, which holds both listings in memory.
 pub const SYNC_ENTRIES_MAX: usize = 5_000_000;
+/// `hay sync` remembers a comparison only if the local file is this old. File times are as coarse as 2 s.
+pub const SYNC_FILE_AGE_MIN: Duration = Duration::from_secs(3);
+/// How long the remembered comparisons of a sync command are kept after their last change.
+pub const SYNC_CACHE_AGE_MAX: Duration = Duration::from_hours(90 * 24);
 
 /// Lost files that `hay fsck --cluster` and `hay volume abandon` list. `hay lost` lists all.
 pub const LOST_FILES_SHOWN_MAX: usize = 1_000;

@@ -9,7 +9,7 @@ use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::Archive;
 use hay_http_client::remote::RemotePath;
 
-use super::get::{is_stdout, open_root, split_target, sync_directories};
+use super::get::{check_local, is_stdout, open_root, split_target, sync_directories};
 use crate::flags::{ArchiveArgs, ArchiveFormat};
 
 /// Number of trailing archive bytes to keep: enough for the list of missing files and the headers around it.
@@ -17,8 +17,9 @@ const TAIL_BYTES: usize = 2 * ARCHIVE_SKIPPED_REPORT_BYTES_MAX;
 
 /// Downloads a directory as an archive.
 pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, CommandError> {
-    let source = RemotePath::parse(&args.path)?.as_directory();
+    let source = RemotePath::parse_argument(&args.path)?.as_directory();
     let format = args.format.unwrap_or_else(|| format_from_extension(args.output.as_deref()));
+    args.output.as_deref().map(check_local).transpose()?;
     let output = args.output.as_deref().filter(|output| !is_stdout(output));
     if output.is_none() && context.out.json() {
         return Err(CommandError::usage(

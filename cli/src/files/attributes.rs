@@ -1,7 +1,7 @@
 //! The attributes that are stored with a file: mode, modification time and content type.
 //!
-//! Mode and time are the user metadata `mode` and `mtime`, in the formats that rclone writes over S3, so
-//! either tool can restore what the other stored.
+//! Mode and time are the user metadata `mode` and `mtime`, which rclone and s3fs use over S3 too. Their
+//! formats differ. Both are read, and the one that is written means the same to both.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata, Permissions};
@@ -21,6 +21,7 @@ const MTIME_KEY: &str = "mtime";
 const PERMISSION_BITS: u32 = 0o777;
 /// `S_IFREG`, which is part of a stored mode.
 const REGULAR_FILE: u32 = 0o100_000;
+const FILE_TYPE_BITS: u32 = !0o7777;
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// A file's mode and modification time. `None` means unknown, and is neither stored nor applied.
@@ -38,7 +39,7 @@ impl FileAttributes {
 
     /// Reads user metadata. Malformed values are ignored, since other programs may use the same names.
     pub fn from_metadata(metadata: &BTreeMap<String, String>) -> Self {
-        let mode = metadata.get(MODE_KEY).and_then(|mode| u32::from_str_radix(mode, 8).ok());
+        let mode = metadata.get(MODE_KEY).and_then(|mode| parse_mode(mode));
         let modified = metadata.get(MTIME_KEY).and_then(|time| parse_time(time));
         Self { mode: mode.map(|mode| mode & PERMISSION_BITS), modified: modified.map(SystemTime::from) }
     }
@@ -61,7 +62,8 @@ impl FileAttributes {
     }
 
     pub fn to_metadata(self) -> BTreeMap<String, String> {
-        let mode = self.mode.map(|mode| (MODE_KEY.to_owned(), format!("{:o}", REGULAR_FILE | mode)));
+        // rclone always reads octal, and s3fs does after a leading zero.
+        let mode = self.mode.map(|mode| (MODE_KEY.to_owned(), format!("0{:o}", REGULAR_FILE | mode)));
         let time = self.modified.and_then(|time| Timestamp::try_from(time).ok());
         mode.into_iter().chain(time.map(|time| (MTIME_KEY.to_owned(), format_time(time)))).collect()
     }
@@ -79,12 +81,28 @@ impl FileAttributes {
     }
 }
 
-/// Formats a time as decimal seconds since 1970, without trailing zeros in the fraction.
+/// Parses the mode of a regular file: octal as from rclone (`100644`), or decimal as from s3fs (`33188`).
+fn parse_mode(text: &str) -> Option<u32> {
+    let octal = u32::from_str_radix(text, 8).ok();
+    let decimal = text.parse().ok().filter(|_| !text.starts_with('0'));
+    // The type bits fit only one reading. Without them, a wrong one is recognised by giving others a right
+    // that the owner lacks.
+    octal.into_iter().chain(decimal).find(|mode| match mode & FILE_TYPE_BITS {
+        0 => {
+            text.starts_with('0')
+                || (*mode <= PERMISSION_BITS && (mode | (mode >> 3)) & !(mode >> 6) & 0o7 == 0)
+        }
+        file_type => file_type == REGULAR_FILE,
+    })
+}
+
+/// Formats a time as decimal seconds since 1970. A fraction has nine digits, because s3fs reads it as a
+/// number of nanoseconds.
 fn format_time(time: Timestamp) -> String {
     let sign = if time.as_nanosecond() < 0 { "-" } else { "" };
     let nanos = time.as_nanosecond().unsigned_abs();
     let text = format!("{sign}{}.{:09}", nanos / NANOS_PER_SECOND, nanos % NANOS_PER_SECOND);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    text.trim_end_matches(".000000000").to_owned()
 }
 
 /// Parses RFC 3339, or decimal seconds since 1970. A float would lose the nanoseconds.
@@ -115,9 +133,9 @@ mod tests {
 
     #[test]
     fn metadata_round_trips() {
-        for mtime in ["0", "1577836800", "1577836800.5", "1577836800.000000001", "-0.25", "-100.5"] {
+        for mtime in ["0", "1577836800", "1577836800.500000000", "1577836800.000000001", "-0.250000000"] {
             let metadata = read("100755", mtime).to_metadata();
-            assert_eq!((metadata["mode"].as_str(), metadata["mtime"].as_str()), ("100755", mtime));
+            assert_eq!((metadata["mode"].as_str(), metadata["mtime"].as_str()), ("0100755", mtime));
         }
     }
 
@@ -127,6 +145,19 @@ mod tests {
         assert!(expected.modified.is_some());
         assert_eq!(read("0100644", "2020-01-01T01:00:00.123456789+01:00"), expected);
         assert_eq!(read("644", "1577836800.1234567891234"), expected);
+    }
+
+    #[test]
+    fn modes_are_read_in_the_base_of_their_writer() {
+        for mode in 0..=0o777 {
+            let full = REGULAR_FILE | mode;
+            for text in [format!("{full}"), format!("{full:o}"), format!("0{full:o}"), format!("0{mode:o}")] {
+                assert_eq!(read(&text, "").mode, Some(mode), "{text}");
+            }
+        }
+        // The last two are a symlink and a directory of s3fs.
+        let modes = ["600", "384", "420", "436", "41471", "16877"].map(|text| read(text, "").mode);
+        assert_eq!(modes, [Some(0o600), Some(0o600), Some(0o644), Some(0o664), None, None]);
     }
 
     #[test]

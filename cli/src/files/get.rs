@@ -13,7 +13,7 @@ use hay_common::model::EntryKind;
 use hay_common::name_clashes::{NAME_CLASH, NameClashes};
 use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
-use hay_http_client::remote::{RemotePath, RemotePathError};
+use hay_http_client::remote::{RemotePath, RemotePathError, STORED_PREFIX};
 use hay_http_client::{ApiError, Client, Fetched};
 use tokio::task::JoinSet;
 
@@ -22,6 +22,7 @@ use super::cat::copy_to_stdout;
 use super::download::{DownloadError, DownloadStream, download};
 use super::local::{LocalRoot, PartFile, local_segments};
 use super::local_error::LocalError;
+use super::overwrite;
 use super::put::jobs;
 use super::ranged;
 use super::totals::{Summary, Totals};
@@ -31,18 +32,21 @@ const OWNER_WRITE: u32 = 0o200;
 
 /// Downloads a file or a directory.
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> {
-    let source = RemotePath::parse(&args.source)?;
+    let source = RemotePath::parse_argument(&args.source)?;
     let context = context.with_bandwidth(args.bandwidth);
-    if is_stdout(&args.target) && args.recursive {
+    check_local(&args.target)?;
+    let is_stdout = is_stdout(&args.target)
+        || (!args.recursive && source.name().is_ok_and(|name| is_stdout(&args.target.join(name))));
+    if is_stdout && args.recursive {
         return Err(CommandError::usage("a directory cannot be written to stdout; use `hay archive`"));
     }
-    if is_stdout(&args.target) && args.preserve {
+    if is_stdout && args.preserve {
         return Err(CommandError::usage("stdout has no mode or modification time; omit --preserve"));
     }
     if args.recursive {
         return get_directory(&args, &source.as_directory(), &context).await;
     }
-    if is_stdout(&args.target) {
+    if is_stdout {
         copy_to_stdout(&context, &source, &Progress::new("downloading"))
             .await
             .map_err(|error| with_hint(CommandError::from(error), &source))?;
@@ -84,6 +88,18 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> 
 /// Whether a destination means stdout, where no summary may follow the data.
 pub fn is_stdout(target: &Path) -> bool {
     ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| target.as_os_str() == *name)
+        || rustix::fs::stat(target).is_ok_and(|stat| overwrite::is_stdout(&stat))
+}
+
+/// Refuses a local destination that is written like a stored path.
+pub fn check_local(target: &Path) -> Result<(), CommandError> {
+    if !target.as_os_str().as_encoded_bytes().starts_with(STORED_PREFIX.as_bytes()) {
+        return Ok(());
+    }
+    let target = escape_controls(&target.to_string_lossy());
+    Err(CommandError::usage(format!(
+        "{target}: the destination must be local; use `hay cp` to copy on the server, or write ./{target}"
+    )))
 }
 
 /// Adds the path to an error, and suggests `-r` if the path is a directory.

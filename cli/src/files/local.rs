@@ -127,7 +127,11 @@ impl LocalRoot {
     fn create_unique(&self, target: &Target, random: &dyn Random) -> Result<PartFile, LocalError> {
         let unique_name = format!(".hay-{:016x}.part", random.u64());
         match target.open(&unique_name, NEW_PART_FLAGS) {
-            Ok(fd) => Ok(self.part_file(target, unique_name, fd, PartState::Disposable)),
+            Ok(fd) => {
+                // The lock only tells `hay sync --delete` that the file is in use.
+                let _ = flock(&fd, FlockOperation::NonBlockingLockExclusive);
+                Ok(self.part_file(target, unique_name, fd, PartState::Disposable))
+            }
             // A file may be writable although its directory is not.
             Err(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::NOENT)
                 if target.existing == Existing::File =>

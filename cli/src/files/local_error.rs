@@ -23,6 +23,9 @@ pub enum LocalError {
     /// The destination exists, and the user may not write to it.
     #[error("the local file is not writable (permission denied); change its mode or remove it")]
     ReadOnly,
+    /// The command's own output would overwrite the data.
+    #[error("the local target is this command's standard output; redirect that elsewhere")]
+    IsStdout,
     /// An operating system error.
     #[error("cannot write: {0}")]
     Io(#[from] io::Error),

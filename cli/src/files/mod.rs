@@ -52,6 +52,6 @@ pub use put::put;
 pub use remove::remove;
 pub use rename::rename;
 pub use stat::stat;
-pub use sync::sync;
+pub use sync::{DeleteLimit, sync};
 pub use tree::tree;
 pub use watch::watch;

@@ -11,8 +11,8 @@ use std::os::unix::fs::{MetadataExt, fchown};
 
 use parking_lot::Mutex;
 use rustix::fs::{
-    Access, AtFlags, FallocateFlags, FileType, Mode, OFlags, accessat, fallocate, fgetxattr, flistxattr,
-    openat, statat,
+    Access, AtFlags, FallocateFlags, FileType, Mode, OFlags, Stat, accessat, fallocate, fgetxattr,
+    flistxattr, fstat, openat, statat,
 };
 use rustix::io::Errno;
 
@@ -47,10 +47,20 @@ pub fn examine(directory: &OwnedFd, name: &str) -> Result<Existing, LocalError> 
 /// reject.
 pub fn check(directory: &OwnedFd, name: &str) -> Result<(), LocalError> {
     examine(directory, name)?;
+    if statat(directory, name, AtFlags::empty()).is_ok_and(|stat| is_stdout(&stat)) {
+        return Err(LocalError::IsStdout);
+    }
     match accessat(directory, name, Access::WRITE_OK, AtFlags::empty()) {
         Err(Errno::ACCESS) => Err(LocalError::ReadOnly),
         _ => Ok(()),
     }
+}
+
+/// Whether `stat` describes the file or pipe that is this process's stdout, by whatever name. A device does
+/// not count: stdout is often `/dev/null` by coincidence, and no data is read back from one.
+pub fn is_stdout(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode) != FileType::CharacterDevice
+        && fstat(io::stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (stat.st_dev, stat.st_ino))
 }
 
 /// Opens an existing destination for writing, without truncating it. For a FIFO, waits for a reader.

@@ -1,11 +1,16 @@
 //! `hay sync`: lists both sides, plans the changes, and then makes them.
 
 mod apply;
+mod guard;
+mod patterns;
 mod plan;
+mod renamed;
 mod report;
 mod scan;
+mod verified;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use futures::StreamExt;
@@ -13,26 +18,29 @@ use futures::stream::FuturesUnordered;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
-use hay_http_client::remote::RemotePath;
+use hay_http_client::remote::{RemotePath, STORED_PREFIX};
 
-use self::apply::{Applier, Writer};
-use self::plan::{Direction, Node, Options, Plan, Step, Tree};
+use self::apply::{Applier, Outcome, Writer};
+pub use self::guard::DeleteLimit;
+use self::plan::{Action, Direction, Node, Options, Plan, Step, Tree};
+use self::renamed::OldPaths;
 use self::report::Report;
-use super::filter::{Filter, parents};
+use self::scan::Unreadable;
+use self::verified::Verified;
+use super::filter::parents;
 use super::get::{open_root, sync_directories};
 use super::lost;
 use super::put::jobs;
 use crate::flags::SyncArgs;
-
-/// Marks the stored side, since both local and stored paths may begin with a slash.
-const STORED_PREFIX: &str = "hay:";
 
 /// Makes one directory equal to another, of which one is local and one is stored.
 pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError> {
     let (direction, local, stored) = parse_sides(&args.source, &args.target)?;
     let context = context.with_bandwidth(args.bandwidth);
     let (started, jobs) = (context.clock.monotonic(), jobs(args.jobs, args.bandwidth));
-    let filter = Filter { include: args.include, exclude: args.exclude };
+    let started_ms = context.clock.wall_ms();
+    let prefixes = patterns::prefixes(&local, stored.as_str(), direction == Direction::Upload);
+    let filter = patterns::filter(&args.include, &args.exclude, &prefixes)?;
     let options = Options {
         direction,
         filter,
@@ -41,11 +49,23 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
         preserve: !args.no_preserve,
     };
 
-    let (source, target) = list_sides(&context, &options, (&local, &stored), jobs).await?;
+    let Sides { source, target, unreadable } = list_sides(&context, &options, &local, &stored, jobs).await?;
     let source = source.ok_or_else(|| missing_source(&args.source, direction))?;
+    note_ambiguous_patterns(&args, &prefixes, &source, &context);
+    let (target_exists, mut target) = (target.is_some(), target.unwrap_or_default());
+    if direction == Direction::Upload && !target.is_empty() {
+        for path in lost::relative_paths(&context.client, &stored).await? {
+            if let Some(Node::File(file)) = target.get_mut(&path) {
+                file.is_lost = true;
+            }
+        }
+    }
+    let plan = plan::plan(&source, &target, &options);
+    guard::check(&args, &plan)?;
+
     let writer = match direction {
         _ if args.dry_run => Writer::DryRun,
-        Direction::Upload if target.is_some() => Writer::Stored,
+        Direction::Upload if target_exists => Writer::Stored,
         Direction::Upload => {
             let made = context.client.make_directory(&stored).await;
             made.map(|()| Writer::Stored)
@@ -57,15 +77,8 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
             Writer::Local(open_root(&local)?.replacing())
         }
     };
-    let mut target = target.unwrap_or_default();
-    if direction == Direction::Upload && !target.is_empty() {
-        for path in lost::relative_paths(&context.client, &stored).await? {
-            if let Some(Node::File(file)) = target.get_mut(&path) {
-                file.is_lost = true;
-            }
-        }
-    }
-
+    let identity =
+        format!("{:?}", (local.canonicalize().ok(), stored.as_str(), &args.include, &args.exclude));
     let applier = Applier {
         context: &context,
         options: &options,
@@ -74,6 +87,7 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
         source: &source,
         target: &target,
         writer,
+        verified: Verified::load(&identity, started_ms),
         progress: Progress::new("synchronising"),
     };
     let report = Report {
@@ -83,8 +97,16 @@ pub async fn sync(args: SyncArgs, context: Context) -> Result<Exit, CommandError
         complete: true,
         ..Report::default()
     };
-    let mut run = Run { applier: &applier, jobs, report };
-    run.execute(plan::plan(&source, &target, &options)).await;
+    let mut run = Run { applier: &applier, jobs, report, over_quota: None };
+    // Without --delete, an unreadable part of the target matters only if the source has something there.
+    for (path, error) in unreadable.iter().filter(|_| direction == Direction::Upload || args.delete) {
+        run.report.totals.fail(path, error, context.out, &applier.progress);
+    }
+    run.execute(plan).await;
+    if !args.dry_run && run.report.fatal_error.is_none() {
+        // Without the records, the next run is only slower.
+        let _ = applier.verified.save();
+    }
     applier.progress.finish();
     run.report.seconds = (context.clock.monotonic() - started).as_secs_f64();
     run.report.print(context.out)
@@ -111,19 +133,42 @@ fn parse_sides(source: &Path, target: &Path) -> Result<(Direction, PathBuf, Remo
     Ok((direction, local.to_owned(), RemotePath::parse(path)?.as_directory()))
 }
 
-/// Lists the source and the target concurrently. A side that does not exist is `None`.
+/// The listings of a sync. A side that does not exist is `None`.
+struct Sides {
+    source: Option<Tree>,
+    target: Option<Tree>,
+    unreadable: Unreadable,
+}
+
+/// Lists the source and the target concurrently.
 async fn list_sides(
     context: &Context,
     options: &Options,
-    (local, stored): (&Path, &RemotePath),
+    local: &Path,
+    stored: &RemotePath,
     jobs: usize,
-) -> Result<(Option<Tree>, Option<Tree>), CommandError> {
-    let (root, filter) = (local.to_owned(), options.filter.clone());
-    let local = tokio::task::spawn_blocking(move || scan::local(&root, &filter));
+) -> Result<Sides, CommandError> {
+    let (root, filter, mut unreadable) = (local.to_owned(), options.filter.clone(), Unreadable::new());
+    let local =
+        tokio::task::spawn_blocking(move || (scan::local(&root, &filter, &mut unreadable), unreadable));
     let listed = scan::stored(&context.client, stored, &options.filter, jobs).await;
-    let local = local.await.map_err(|panicked| CommandError::local(panicked.to_string()))??;
-    let stored = listed.map_err(|error| error.about(&stored.display()))?;
-    Ok(if options.direction == Direction::Upload { (local, stored) } else { (stored, local) })
+    let (local, unreadable) = local.await.map_err(|panicked| CommandError::local(panicked.to_string()))?;
+    let (local, stored) = (local?, listed.map_err(|error| error.about(&stored.display()))?);
+    let (source, target) =
+        if options.direction == Direction::Upload { (local, stored) } else { (stored, local) };
+    Ok(Sides { source, target, unreadable })
+}
+
+/// Points out a pattern that begins with the directory's own path, if a subdirectory has that name too.
+fn note_ambiguous_patterns(args: &SyncArgs, prefixes: &[String], source: &Tree, context: &Context) {
+    for text in args.include.iter().chain(&args.exclude) {
+        let path = patterns::normalise(text);
+        if let Some(rest) = patterns::without_prefix(text, prefixes)
+            && path.split_inclusive('/').next().is_some_and(|first| source.contains_key(first))
+        {
+            context.out.note(format_args!("hay: the pattern '{text}' matches both /{path} and {rest}"));
+        }
+    }
 }
 
 fn missing_source(source: &Path, direction: Direction) -> CommandError {
@@ -142,10 +187,12 @@ struct Run<'a> {
     applier: &'a Applier<'a>,
     jobs: usize,
     report: Report<'a>,
+    /// Collects the steps that the quota refuses, while deletions may still free some of it.
+    over_quota: Option<BTreeSet<&'a str>>,
 }
 
 impl<'a> Run<'a> {
-    async fn execute(&mut self, plan: Plan<'a>) {
+    async fn execute(&mut self, mut plan: Plan<'a>) {
         let Applier { context, source, progress, .. } = self.applier;
         self.report.totals.skipped = plan.skipped;
         for (path, conflict) in &plan.conflicts {
@@ -156,12 +203,56 @@ impl<'a> Run<'a> {
         progress
             .expect(transfers.filter_map(|(path, _)| apply::file(source, path)).map(|file| file.size).sum());
 
+        self.over_quota = (!plan.deletions.is_empty()).then(BTreeSet::new);
         self.transfer(&plan.transfers).await;
+        if let Some(mut refused) = self.over_quota.take().filter(|refused| !refused.is_empty()) {
+            self.follow_renames(&mut plan, &mut refused).await;
+            plan.transfers.retain(|step| refused.contains(step.0));
+            self.transfer(&plan.transfers).await;
+        }
         self.delete(plan.obstacles).await;
         if self.report.totals.failed == 0 {
             self.transfer(&plan.replacements).await;
         }
         self.delete(plan.deletions).await;
+    }
+
+    /// Frees the quota that renamed files take under their old paths. An old path is given up only once its
+    /// content is stored under the new one. Removes what it has done from the deletions and from `refused`.
+    async fn follow_renames(&mut self, plan: &mut Plan<'a>, refused: &mut BTreeSet<&'a str>) {
+        let applier = self.applier;
+        let (mut old_paths, mut gone) = (OldPaths::new(&plan.deletions, applier.target), BTreeSet::new());
+        let mut new_paths: Vec<&str> = plan.transfers.iter().map(|step| step.0).collect();
+        new_paths.retain(|path| !applier.target.contains_key(*path));
+        // The files that have been uploaded come first, because they are stored twice.
+        new_paths.sort_by_key(|path| refused.contains(path));
+        for new in new_paths {
+            let Some(file) = apply::file(applier.source, new) else { continue };
+            for old in old_paths.candidates(new, file.size) {
+                if self.report.totals.failed > 0 || !applier.was_renamed(old, new).await {
+                    continue;
+                }
+                old_paths.remove(old, file.size);
+                gone.insert(old);
+                if refused.remove(new) {
+                    self.record(new, applier.move_stored(old, new).await);
+                } else {
+                    self.record(old, applier.apply((old, Action::Delete)).await);
+                }
+                break;
+            }
+        }
+        plan.deletions.retain(|step| !gone.contains(step.0));
+    }
+
+    fn record(&mut self, path: &'a str, result: Result<Outcome, CommandError>) {
+        let Applier { options, context, progress, .. } = self.applier;
+        match (&mut self.over_quota, &result) {
+            (Some(refused), Err(error)) if error.code == ErrorCode::QuotaExceeded.as_str() => {
+                refused.insert(path);
+            }
+            _ => self.report.record((path, result), options.direction, context.out, progress),
+        }
     }
 
     /// Runs transfers and makes them durable, so that a crash cannot keep only the deletion of a moved file.
@@ -197,8 +288,8 @@ impl<'a> Run<'a> {
             running.extend(
                 waiting.by_ref().take(free).map(|step| async move { (step.0, applier.apply(step).await) }),
             );
-            let Some(result) = running.next().await else { break };
-            self.report.record(result, applier.options.direction, applier.context.out, &applier.progress);
+            let Some((path, result)) = running.next().await else { break };
+            self.record(path, result);
         }
         self.report.complete &= self.report.fatal_error.is_none();
     }

@@ -11,6 +11,7 @@ use hay_common::model::EntryKind;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{Attributes, Client, Fetched};
 
+use super::attributes::FileAttributes;
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
 use super::source::{self, Source, SourceError};
@@ -90,7 +91,13 @@ pub fn are_equal(one: &Attributes, other: &Attributes) -> bool {
     let [one_type, other_type] = [one, other].map(|attributes| {
         attributes.content_type.as_deref().filter(|text| !text.is_empty()).unwrap_or(DEFAULT_CONTENT_TYPE)
     });
-    one_type == other_type && one.metadata == other.metadata
+    // A mode or time has several spellings.
+    let [one_metadata, other_metadata] = [one, other].map(|attributes| {
+        let mut metadata = attributes.metadata.clone();
+        metadata.extend(FileAttributes::from_metadata(&metadata).to_metadata());
+        metadata
+    });
+    one_type == other_type && one_metadata == other_metadata
 }
 
 /// Whether `local` has the content `stored` of the file at `path`.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::files::{JOBS, parse_bandwidth};
-use crate::files::Pattern;
+use crate::files::DeleteLimit;
 
 /// `hay sync`.
 #[derive(Debug, Clone, Args)]
@@ -15,13 +15,14 @@ Examples:
   hay sync ./docs hay:/docs                      upload what is new or changed
   hay sync hay:/docs ./docs                      download what is new or changed
   hay sync --delete --dry-run ./docs hay:/docs   show what making an exact copy would change
+  hay sync --delete --max-delete 10% ./docs hay:/backup/docs
   hay sync --exclude .git/ --exclude '*.tmp' . hay:/work
 
-The contents of SOURCE go into TARGET, with or without a trailing slash. Files are compared by size and
-modification time. Symlinks, special files, stored links and shared namespaces are skipped on both sides.
+The contents of SOURCE go into TARGET, with or without a trailing slash. Files are compared by content.
+Symlinks, special files, stored links and shared namespaces are skipped on both sides.
 
-A pattern without a slash matches a name at any depth, one with a slash matches the path below SOURCE, and
-a trailing slash matches only directories. `*` stays within a name; `**` spans directories.
+A pattern matches at any depth, unless it starts with a slash, `./` or the path of SOURCE. A trailing slash
+matches only directories. `*` stays within a name; `**` spans directories. --exclude always wins.
 
 --delete removes nothing if a listing or a transfer failed, and never removes excluded files.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
@@ -33,16 +34,22 @@ pub struct SyncArgs {
     /// Delete files and directories in TARGET that SOURCE does not have
     #[arg(long)]
     pub delete: bool,
+    /// Change nothing if more files would be deleted than this number or percentage, e.g. 100 or 10%
+    #[arg(long, value_name = "LIMIT", requires = "delete")]
+    pub max_delete: Option<DeleteLimit>,
+    /// Do not ask before deleting all files in TARGET
+    #[arg(short, long)]
+    pub yes: bool,
     /// Show what would change, and change nothing
     #[arg(short = 'n', long)]
     pub dry_run: bool,
     /// Consider only paths that match this pattern; repeatable
     #[arg(long, value_name = "PATTERN")]
-    pub include: Vec<Pattern>,
+    pub include: Vec<String>,
     /// Ignore paths that match this pattern, even if they are included; repeatable
     #[arg(long, value_name = "PATTERN")]
-    pub exclude: Vec<Pattern>,
-    /// Compare content hashes even if size and time are equal
+    pub exclude: Vec<String>,
+    /// Read every local file, even if an earlier run found it equal and it has not changed since
     #[arg(short, long)]
     pub checksum: bool,
     /// Do not copy modes and modification times

@@ -5,7 +5,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, unlinkat};
+use rustix::io::Errno;
 
 use super::{DIRECTORY_FLAGS, LocalRoot, local_segments};
 
@@ -26,6 +27,15 @@ impl LocalRoot {
         let (directory, name) = self.open_parent(relative)?;
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         Ok(openat(&directory, name, flags, Mode::empty())?.into())
+    }
+
+    /// Deletes a partial download, unless a running command holds its lock. Returns whether it did.
+    pub fn remove_partial(&self, relative: &str) -> io::Result<bool> {
+        let file = self.open_entry(relative)?;
+        if flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Ok(false);
+        }
+        self.remove(relative).map(|()| true)
     }
 
     /// Deletes a file, or an empty directory if `relative` ends in a slash.

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use hay_command::{CommandError, Context, Progress};
 use hay_common::error::ErrorCode;
-use hay_http_client::Fetched;
 use hay_http_client::remote::RemotePath;
+use hay_http_client::{Attributes, Fetched};
 
-use super::plan::{Action, Direction, FileState, Node, Options, Step, Tree};
-use super::scan::local_state;
+use super::plan::{Action, Direction, FileState, Node, Options, SkippedKind, Step, Tree};
+use super::scan::is_as_listed;
+use super::verified::Verified;
 use crate::files::attributes::FileAttributes;
 use crate::files::download::DownloadError;
 use crate::files::get::download_one;
@@ -22,10 +23,16 @@ use crate::files::upload::{UploadOptions, upload_one};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Unchanged,
-    Copied { bytes: u64 },
+    Copied {
+        bytes: u64,
+    },
     AttributesSet,
     DirectoryMade,
     Deleted,
+    /// A stored file was moved here from a path that was to be deleted.
+    Moved,
+    /// The entry to delete was a partial download that has been completed.
+    AlreadyGone,
 }
 
 /// Where a sync makes its changes.
@@ -44,6 +51,7 @@ pub struct Applier<'a> {
     pub source: &'a Tree,
     pub target: &'a Tree,
     pub writer: Writer,
+    pub verified: Verified,
     pub progress: Progress,
 }
 
@@ -57,18 +65,11 @@ pub fn file(tree: &Tree, relative: &str) -> Option<FileState> {
 
 impl Applier<'_> {
     pub async fn apply(&self, (relative, action): Step<'_>) -> Result<Outcome, CommandError> {
-        local_segments(relative).map_err(DownloadError::Local)?;
-        let path = self.stored.join(relative)?;
-        if path.tenant() != self.stored.tenant() {
-            return Err(CommandError::local(
-                "in the root directory, this name would refer to another tenant; rename it or exclude it",
-            ));
-        }
+        let path = self.stored_path(relative)?;
         let source = file(self.source, relative).unwrap_or_default();
         match action {
             Action::MakeDirectory => self.make_directory(relative, &path).await,
             Action::Delete => self.delete(relative, &path).await,
-            Action::SetAttributes => self.set_attributes(relative, &path, source).await,
             Action::Verify if self.has_equal_content(relative, &path).await? => {
                 self.progress.skip(source.size);
                 Ok(Outcome::Unchanged)
@@ -82,14 +83,82 @@ impl Applier<'_> {
         }
     }
 
+    fn stored_path(&self, relative: &str) -> Result<RemotePath, CommandError> {
+        local_segments(relative).map_err(DownloadError::Local)?;
+        let path = self.stored.join(relative)?;
+        if path.tenant() != self.stored.tenant() {
+            return Err(CommandError::local(
+                "in the root directory, this name would refer to another tenant; rename it or exclude it",
+            ));
+        }
+        Ok(path)
+    }
+
     /// A comparison that fails counts as a difference, so that an unreadable target is replaced.
     async fn has_equal_content(&self, relative: &str, path: &RemotePath) -> Result<bool, CommandError> {
-        let tree = if self.options.direction == Direction::Upload { self.target } else { self.source };
-        let Some(stored) = file(tree, relative).and_then(content) else { return Ok(false) };
-        match has_content(&self.context.client, path, &self.local.join(relative), false, stored).await {
-            Err(error) if !error.is_fatal() => Ok(false),
-            result => result,
+        let (local, stored) = match self.options.direction {
+            Direction::Upload => (self.source, self.target),
+            Direction::Download => (self.target, self.source),
+        };
+        let (Some(local), Some(stored)) = (file(local, relative), file(stored, relative).and_then(content))
+        else {
+            return Ok(false);
+        };
+        let is_equal = (!self.options.checksum && self.verified.contains(relative, &local, stored.etag))
+            || match has_content(&self.context.client, path, &self.local.join(relative), false, stored).await
+            {
+                Err(error) if !error.is_fatal() => false,
+                result => result?,
+            };
+        if is_equal {
+            self.verified.insert(relative, &local, stored.etag);
         }
+        Ok(is_equal)
+    }
+
+    /// Whether the stored file `old` has the content of the local file `new`.
+    pub async fn was_renamed(&self, old: &str, new: &str) -> bool {
+        let (Ok(path), Some(stored)) = (self.stored_path(old), file(self.target, old).and_then(content))
+        else {
+            return false;
+        };
+        has_content(&self.context.client, &path, &self.local.join(new), false, stored).await.unwrap_or(false)
+    }
+
+    /// Moves the stored file `old` to `new`. Copying and deleting is preferred, because grants and an ACL
+    /// would follow a rename. But a copy needs quota for the file.
+    pub async fn move_stored(&self, old: &str, new: &str) -> Result<Outcome, CommandError> {
+        let (from, to, client) = (self.stored_path(old)?, self.stored_path(new)?, &self.context.client);
+        let (source, stored) = (file(self.source, new).unwrap_or_default(), file(self.target, old));
+        match client.copy(&from, &to, source.size).await {
+            Ok(_) => drop(self.delete(old, &from).await?),
+            Err(full) if full.code() == Some(ErrorCode::QuotaExceeded) => {
+                // A bucket with versioning allows no renames, and the quota is then the cause.
+                client.rename(&from, &to, false).await.map_err(|_| full)?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        if self.options.preserve && stored.is_some_and(|stored| stored.attributes != source.attributes) {
+            self.set_stored_attributes(&to, stored, source.attributes).await?;
+        }
+        self.progress.skip(source.size);
+        Ok(Outcome::Moved)
+    }
+
+    /// Replaces the mode and time of a stored file, if it still has the `listed` content. No data is sent,
+    /// and the content type and other metadata are kept.
+    async fn set_stored_attributes(
+        &self,
+        path: &RemotePath,
+        listed: Option<FileState>,
+        wanted: FileAttributes,
+    ) -> Result<(), CommandError> {
+        let Some(Fetched { etag, size }) = listed.and_then(content) else { return Ok(()) };
+        let stat = self.context.client.stat(path).await?;
+        let mut attributes = Attributes { content_type: stat.content_type, metadata: stat.metadata };
+        attributes.metadata.extend(wanted.to_metadata());
+        self.context.client.set_attributes(path, (etag, size), &attributes).await?;
+        Ok(())
     }
 
     async fn copy(
@@ -126,18 +195,27 @@ impl Applier<'_> {
         path: &RemotePath,
         source: FileState,
     ) -> Result<Outcome, CommandError> {
-        let Writer::Local(root) = &self.writer else { return Ok(Outcome::AttributesSet) };
         let listed = file(self.target, relative);
+        let root = match &self.writer {
+            Writer::DryRun => return Ok(Outcome::AttributesSet),
+            Writer::Stored => {
+                self.set_stored_attributes(path, listed, source.attributes).await?;
+                self.progress.skip(source.size);
+                return Ok(Outcome::AttributesSet);
+            }
+            Writer::Local(root) => root,
+        };
+        let listed = listed.unwrap_or_default();
         let outcome = on_disk(root, relative, move |root, relative| {
             let file = root.open_entry(relative)?;
             let before = file.metadata()?;
             // The stored time would hide a change made since the listing, and other links must keep theirs.
-            if listed != Some(local_state(&before)) || before.nlink() > 1 {
+            if !is_as_listed(listed, &before) || before.nlink() > 1 {
                 return Ok(None);
             }
             source.attributes.apply(&file)?;
             // A file system may ignore modes, or lack the range for a time.
-            let has_changed = listed != Some(local_state(&file.metadata()?));
+            let has_changed = !is_as_listed(listed, &file.metadata()?);
             Ok(Some(if has_changed { Outcome::AttributesSet } else { Outcome::Unchanged }))
         });
         match outcome.await? {
@@ -171,11 +249,21 @@ impl Applier<'_> {
                     _ => true,
                 }
             }
+            Writer::Local(root)
+                if self.target.get(relative) == Some(&Node::Skipped(SkippedKind::PartialDownload)) =>
+            {
+                let removed = on_disk(root, relative, |root, relative| match root.remove_partial(relative) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                    removed => removed.map(Some),
+                });
+                let Some(is_gone) = removed.await? else { return Ok(Outcome::AlreadyGone) };
+                is_gone
+            }
             Writer::Local(root) => {
                 let local = self.local.join(relative);
                 on_disk(root, relative, move |root, relative| {
                     let removed = local.symlink_metadata().and_then(|current| match listed {
-                        Some(listed) if listed != local_state(&current) => Ok(false),
+                        Some(listed) if !is_as_listed(listed, &current) => Ok(false),
                         _ => root.remove(relative).map(|()| true),
                     });
                     removed.or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(true) } else { Err(e) })

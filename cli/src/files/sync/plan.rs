@@ -30,6 +30,8 @@ pub enum SkippedKind {
     Namespace,
     /// A local name that is not UTF-8.
     InvalidName,
+    /// A local entry that could not be examined, or listed completely.
+    Unreadable,
 }
 
 /// A file at the time of the listing.
@@ -44,6 +46,8 @@ pub struct FileState {
     pub is_lost: bool,
     /// Local files only.
     pub inode: u64,
+    /// Local files only: the time of the last change of data or metadata (`ctime`).
+    pub changed: Option<SystemTime>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,9 +70,8 @@ pub enum Action {
     Copy,
     /// Copies the file if the hashes differ.
     Verify,
-    /// Copies the file if the hashes differ, and otherwise sets the local file's attributes.
+    /// Copies the file if the hashes differ, and otherwise sets the target's attributes.
     VerifyAndSetAttributes,
-    SetAttributes,
     MakeDirectory,
     Delete,
 }
@@ -82,6 +85,8 @@ pub enum Conflict {
     Protected,
     #[error("the target has a link, special file or shared namespace here; move it away or exclude it")]
     Skipped,
+    #[error("cannot be read in the target; fix that or exclude it")]
+    Unreadable,
     #[error("the source also has a directory of this name; rename one of them or exclude it")]
     NameClash,
     #[error("the name is not UTF-8, which stored paths require; rename it or exclude it")]
@@ -102,9 +107,14 @@ pub struct Plan<'a> {
     pub deletions: Vec<Step<'a>>,
     pub conflicts: BTreeMap<&'a str, Conflict>,
     pub skipped: Skipped,
+    /// Number of selected files in the target.
+    pub target_files: usize,
+    /// Number of those that are deleted.
+    pub deleted_files: usize,
 }
 
-/// Plans how to make `target` equal to `source`. Both listings must be complete.
+/// Plans how to make `target` equal to `source`. Both listings must be complete, apart from the entries that
+/// they mark as unreadable.
 pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'a> {
     let mut plan = Plan::default();
     let deletable = deletable(source, target, &options.filter);
@@ -121,13 +131,7 @@ pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'
                 plan.conflicts.insert(path, Conflict::NameClash);
                 continue;
             }
-            (Node::File(from), Some(Node::File(to))) => {
-                let Some(action) = compare(from, to, options) else {
-                    plan.skipped.unchanged += 1;
-                    continue;
-                };
-                action
-            }
+            (Node::File(from), Some(Node::File(to))) => compare(from, to, options),
             (Node::File(_), _) => Action::Copy,
         };
         let Some((obstacle, kind)) = obstacle(target, path) else {
@@ -135,6 +139,7 @@ pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'
             continue;
         };
         let conflict = match kind {
+            Node::Skipped(SkippedKind::Unreadable) => Conflict::Unreadable,
             Node::Skipped(_) => Conflict::Skipped,
             _ if !deletable.contains(obstacle) => Conflict::Protected,
             _ if !options.delete => Conflict::TypeChange,
@@ -147,6 +152,12 @@ pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'
         plan.conflicts.insert(name(obstacle), conflict);
     }
     if options.delete {
+        for (path, node) in target {
+            if matches!(node, Node::File(_)) && is_selected(&options.filter, path, node) {
+                plan.target_files += 1;
+                plan.deleted_files += usize::from(deletable.contains(path.as_str()));
+            }
+        }
         (plan.obstacles, plan.deletions) = (deletable.iter().rev().map(|path| (*path, Action::Delete)))
             .partition(|(path, _)| {
                 obstacles.contains(path) || directories(path).any(|d| obstacles.contains(d))
@@ -162,6 +173,8 @@ impl<'a> Plan<'a> {
             SkippedKind::Special => self.skipped.special += 1,
             SkippedKind::PartialDownload => self.skipped.partial_downloads += 1,
             SkippedKind::Namespace => self.skipped.namespaces += 1,
+            // The listing reports it, with its cause.
+            SkippedKind::Unreadable => {}
             SkippedKind::InvalidName => {
                 self.conflicts.insert(path.trim_end_matches('\0'), Conflict::InvalidName);
             }
@@ -214,7 +227,7 @@ fn deletable<'a>(source: &Tree, target: &'a Tree, filter: &Filter) -> BTreeSet<&
             || kept_directories.contains(path.as_str())
             || !is_selected(filter, path, node)
             || is_skipped(source, path)
-            || is_skipped(target, path);
+            || (is_skipped(target, path) && *node != Node::Skipped(SkippedKind::PartialDownload));
         if is_kept {
             kept_directories.extend(directories(path));
         } else {
@@ -224,34 +237,29 @@ fn deletable<'a>(source: &Tree, target: &'a Tree, filter: &Filter) -> BTreeSet<&
     deletable
 }
 
-/// Chooses the action for a file that both sides have.
-fn compare(source: &FileState, target: &FileState, options: &Options) -> Option<Action> {
+/// Chooses the action for a file that both sides have. Equal times prove nothing: a write can keep them.
+fn compare(source: &FileState, target: &FileState, options: &Options) -> Action {
     if source.size != target.size || target.is_lost {
-        return Some(Action::Copy);
+        return Action::Copy;
     }
     let (source, target) = (source.attributes, target.attributes);
     let is_same_time = match (source.modified, target.modified, options.direction) {
         (Some(stored), Some(local), Direction::Download) => is_rounded(stored, local),
-        (Some(local), Some(stored), Direction::Upload) => local == stored,
+        // A file that was stored without attributes is not rewritten only to add a time.
+        (Some(local), Some(stored), Direction::Upload) => local == stored || target.mode.is_none(),
         _ => false,
     };
     let is_same_mode = match (source.mode, target.mode) {
         (None, _) => true,
-        // A file without a stored mode is downloaded as not executable. Uploading it again would only replace
-        // its metadata and content type.
-        (Some(mode), None) => mode & 0o111 == 0,
+        // A file without a stored mode is downloaded as neither executable nor private.
+        (Some(mode), None) => mode & 0o111 == 0 && mode & 0o004 != 0,
         (source, target) => source == target,
     };
-    let needs_hash = options.checksum || !is_same_time;
     if !options.preserve || (is_same_time && is_same_mode) {
-        return needs_hash.then_some(Action::Verify);
+        Action::Verify
+    } else {
+        Action::VerifyAndSetAttributes
     }
-    Some(match options.direction {
-        // Stored metadata can only be replaced together with the file.
-        Direction::Upload => Action::Copy,
-        Direction::Download if needs_hash => Action::VerifyAndSetAttributes,
-        Direction::Download => Action::SetAttributes,
-    })
 }
 
 /// Whether `local` can be the result of setting the time `stored`. The trailing zeros of `local` bound the

@@ -27,6 +27,8 @@ pub struct Report<'a> {
     /// Number of files of which only the mode or time changed.
     pub updated: u64,
     pub deleted: u64,
+    /// Number of stored files that were moved instead of uploaded, for lack of quota.
+    pub moved: u64,
     /// Number of deletions that were not attempted because of a failure.
     pub not_deleted: u64,
     pub seconds: f64,
@@ -57,6 +59,8 @@ impl<'a> Report<'a> {
             Ok(Outcome::AttributesSet) => (&mut self.updated, "update"),
             Ok(Outcome::DirectoryMade) => (&mut self.totals.directories, "mkdir"),
             Ok(Outcome::Deleted) => (&mut self.deleted, "delete"),
+            Ok(Outcome::Moved) => (&mut self.moved, "move"),
+            Ok(Outcome::AlreadyGone) => return,
             Err(error) => {
                 self.totals.fail(path, &error, out, progress);
                 if error.is_fatal() {
@@ -81,7 +85,7 @@ impl<'a> Report<'a> {
         } else {
             let (files, bytes) =
                 (pluralize(self.totals.files, "file", "files"), format_bytes(self.totals.bytes));
-            let counts = [(self.updated, "updated"), (self.deleted, "deleted")]
+            let counts = [(self.updated, "updated"), (self.moved, "moved"), (self.deleted, "deleted")]
                 .map(|(count, verb)| if count == 0 { String::new() } else { format!(", {count} {verb}") });
             out.line(format_args!(
                 "{files}, {bytes} in {:.1} s to {}{}{}{}",
@@ -101,7 +105,7 @@ impl<'a> Report<'a> {
             return Ok(error.exit);
         }
         Ok(match self.totals.exit() {
-            Exit::Failed if self.updated + self.deleted > 0 => Exit::Partial,
+            Exit::Failed if self.updated + self.moved + self.deleted > 0 => Exit::Partial,
             exit => exit,
         })
     }

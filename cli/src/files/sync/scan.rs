@@ -1,10 +1,11 @@
-//! Lists both sides of a sync. A listing is either complete or an error.
+//! Lists both sides of a sync. A listing marks what it could not read, or fails as a whole.
 
 use std::cell::RefCell;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use hay_api::Entry;
@@ -14,6 +15,7 @@ use hay_common::model::EntryKind;
 use hay_common::text::escape_controls;
 use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
+use jiff::Timestamp;
 use walkdir::DirEntry;
 
 use super::plan::{FileState, Node, SkippedKind, Tree, name};
@@ -24,9 +26,16 @@ use crate::files::local::is_partial_download;
 use crate::files::walk::{WalkEntry, WalkError, walk_where};
 use crate::limits::SYNC_ENTRIES_MAX;
 
+/// The local entries that could not be read, each with the cause.
+pub type Unreadable = Vec<(String, CommandError)>;
+
 /// Lists a local directory, without the contents of excluded directories. Returns `None` if it does not
 /// exist. Blocks.
-pub fn local(root: &Path, filter: &Filter) -> Result<Option<Tree>, CommandError> {
+pub fn local(
+    root: &Path,
+    filter: &Filter,
+    unreadable: &mut Unreadable,
+) -> Result<Option<Tree>, CommandError> {
     let about = |path: &Path, error: CommandError| error.about(&escape_controls(&path.to_string_lossy()));
     match std::fs::metadata(root) {
         Ok(metadata) if metadata.is_dir() => {}
@@ -35,11 +44,20 @@ pub fn local(root: &Path, filter: &Filter) -> Result<Option<Tree>, CommandError>
         Err(error) => return Err(about(root, CommandError::local(error.to_string()))),
     }
     let listing = RefCell::new(Ok(Tree::new()));
-    // Adds an entry, or keeps the first error. Returns whether to continue.
+    let unreadable = RefCell::new(unreadable);
+    // Adds an entry, or keeps the first error that concerns the whole listing. Returns whether to continue.
     let add = |local: &Path, entry: Result<(String, Node), WalkError>| {
         let mut listing = listing.borrow_mut();
         let Ok(tree) = &mut *listing else { return false };
-        let entry = entry.map_err(|cause| CommandError::local(format!("{cause}; fix that or exclude it")));
+        let entry = entry.or_else(|cause| {
+            let relative =
+                local.strip_prefix(root).ok().and_then(Path::to_str).filter(|path| !path.is_empty());
+            let relative = relative.ok_or_else(|| CommandError::local(cause.to_string()))?;
+            tree.remove(&format!("{relative}/"));
+            let error = CommandError::local(format!("{cause}; fix that or exclude it"));
+            unreadable.borrow_mut().push((relative.to_owned(), error));
+            Ok((relative.to_owned(), Node::Skipped(SkippedKind::Unreadable)))
+        });
         if let Err(error) = entry.and_then(|entry| insert(tree, entry)) {
             *listing = Err(about(local, error));
         }
@@ -85,7 +103,14 @@ fn local_node(entry: &DirEntry) -> Result<Node, WalkError> {
 
 pub fn local_state(metadata: &Metadata) -> FileState {
     let attributes = FileAttributes::of_local(metadata);
-    FileState { size: metadata.len(), attributes, inode: metadata.ino(), ..FileState::default() }
+    let changed = Timestamp::new(metadata.ctime(), metadata.ctime_nsec() as i32).ok().map(SystemTime::from);
+    FileState { size: metadata.len(), attributes, inode: metadata.ino(), changed, ..FileState::default() }
+}
+
+/// Whether a local file is still as it was listed. The change time is ignored, because deleting another hard
+/// link updates it.
+pub fn is_as_listed(listed: FileState, current: &Metadata) -> bool {
+    listed == FileState { changed: listed.changed, ..local_state(current) }
 }
 
 /// Lists a stored directory, without the contents of excluded directories. Returns `None` if it does not

@@ -216,7 +216,7 @@ async fn preserve_restores_mode_and_time_but_no_special_bits() {
     set_attributes(&f.path("tree/sub/large"), 0o440);
     assert_eq!(f.counts("put -r --preserve @tree /tree"), (2, 0));
     assert_eq!(f.counts("put -r --preserve @tree /tree"), (0, 2));
-    let metadata = json!({ "mode": "100755", "mtime": "1577836800.123456789" });
+    let metadata = json!({ "mode": "0100755", "mtime": "1577836800.123456789" });
     assert_eq!(f.json("stat /tree/run.sh")["metadata"], metadata);
     f.run("get -r --preserve /tree @copy").ok();
     assert_eq!(attributes(&f.path("copy/run.sh")), (0o755, OLD));
@@ -259,7 +259,7 @@ async fn resumed_upload_gets_the_current_attributes() {
     assert_eq!(f.json("upload list")["uploads"], json!([]));
     assert_eq!(
         f.json("stat /zeros.iso")["metadata"],
-        json!({ "mode": "100640", "mtime": "1577836800.123456789" })
+        json!({ "mode": "0100640", "mtime": "1577836800.123456789" })
     );
 }
 

@@ -8,9 +8,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use crate::harness::{CommandOutput, Server, compare_trees, hay, regular_files, shared_server};
+use crate::harness::{CommandOutput, Server, compare_trees, eventually, hay, regular_files, shared_server};
 
 /// A server, a stored directory, and a local directory for each direction.
 struct Sides {
@@ -32,7 +33,8 @@ impl Sides {
     }
 
     fn hay(&self, args: &[&str]) -> CommandOutput {
-        hay(args, &[("HAY_SERVER", &self.url), ("HAY_TOKEN", self.server.token())])
+        let cache = self.dir.path().to_str().unwrap();
+        hay(args, &[("HAY_SERVER", &self.url), ("HAY_TOKEN", self.server.token()), ("XDG_CACHE_HOME", cache)])
     }
 
     fn upload(&self, flags: &[&str]) -> CommandOutput {
@@ -147,16 +149,47 @@ fn copies_changes_with_mode_and_time() {
 
     fs::write(&up, "RUN.SH").unwrap();
     set_time(&up, time);
-    assert_eq!(changes(&sides.upload(&[]).ok()), NONE);
-    sides.assert_both_ways(&["--checksum"], &["copy run.sh"]);
+    sides.assert_both_ways(&[], &["copy run.sh"]);
     fs::write(&up, "Run.sh").unwrap();
     sides.assert_both_ways(&[], &["copy run.sh"]);
 
     fs::set_permissions(&up, Permissions::from_mode(0o400)).unwrap();
-    assert_eq!(changes(&sides.upload(&[]).ok()), ["upload run.sh"]);
+    assert_eq!(changes(&sides.upload(&[]).ok()), ["update run.sh"]);
     let text = sides.hay(&["sync", &sides.stored, sides.down.to_str().unwrap()]).ok().text();
     assert!(text.starts_with("update    run.sh\n0 files") && text.contains("1 updated"), "{text}");
     assert_eq!((attributes(&down), fs::read(&down).unwrap()), (attributes(&up), b"Run.sh".to_vec()));
+}
+
+#[test]
+fn remembered_comparison_ends_with_a_change_on_either_side() {
+    let mut sides = Sides::new(shared_server(), "cache", &["local", "stored"]);
+    let data = vec![1; (8 << 20) + 1];
+    for name in ["local", "stored"] {
+        fs::write(sides.up.join(name), &data).unwrap();
+    }
+    sides.upload(&[]).ok();
+    // A large file is compared with its chunk list.
+    let (compared, direct) = (Arc::new(AtomicBool::new(false)), sides.url.clone());
+    let flag = compared.clone();
+    sides.intercept(move |request| {
+        flag.fetch_or(request.contains("/chunks/"), Ordering::Relaxed);
+        true
+    });
+    eventually("the files are old enough to be remembered", Duration::from_secs(60), || {
+        assert_eq!(changes(&sides.upload(&[]).ok()), NONE);
+        if compared.swap(false, Ordering::Relaxed) { Err("they are still read".into()) } else { Ok(()) }
+    });
+    sides.upload(&["--checksum"]).ok();
+    assert!(compared.load(Ordering::Relaxed));
+
+    sides.url = direct;
+    let local = sides.up.join("local");
+    let time = attributes(&local).1;
+    let mut file = File::options().write(true).open(&local).unwrap();
+    file.write_all(b"x").unwrap();
+    file.set_modified(time).unwrap();
+    sides.hay(&["put", local.to_str().unwrap(), "/sync-cache/stored"]).ok();
+    assert_eq!(changes(&sides.upload(&[]).ok()), ["upload local", "upload stored"]);
 }
 
 #[test]
@@ -207,7 +240,9 @@ fn deletes_nothing_after_a_failed_listing_or_transfer() {
 
     // Unlike a directory without permissions, one that is too deep cannot be listed by root either.
     create(&sides.up, &[&"deep/".repeat(130), "new"]);
-    sides.upload(&["--delete"]).assert_fails_with(&["directories deep"]);
+    sides
+        .upload(&["--delete", "--dry-run"])
+        .assert_fails_with(&["directories deep", "4 entries not deleted"]);
     let too_long = format!("{}x", format!("{}/", "n".repeat(250)).repeat(5));
     create(&sides.up, &[&too_long]);
     let partial =

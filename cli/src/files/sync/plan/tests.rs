@@ -1,4 +1,4 @@
-use super::Action::{Copy, Delete, MakeDirectory, SetAttributes, Verify, VerifyAndSetAttributes};
+use super::Action::{Copy, Delete, MakeDirectory, Verify, VerifyAndSetAttributes};
 use super::*;
 
 const SECOND_NS: i128 = 1_000_000_000;
@@ -32,13 +32,13 @@ fn options(include: &[&str], exclude: &[&str]) -> Options {
 fn copies_what_is_missing_and_deletes_contents_first() {
     let (source, target) = (tree("a/ a/b/ a/b/new e/ e/f/ same"), tree("old/ old/x old-y same"));
     let planned = plan(&source, &target, &options(&[], &[]));
-    assert_eq!(planned.transfers, [("a/b/new", Copy), ("e/f/", MakeDirectory)]);
+    assert_eq!(planned.transfers, [("a/b/new", Copy), ("e/f/", MakeDirectory), ("same", Verify)]);
     assert_eq!(planned.deletions, [("old/x", Delete), ("old/", Delete), ("old-y", Delete)]);
-    assert_eq!(planned.skipped.unchanged, 1);
+    assert_eq!((planned.deleted_files, planned.target_files), (2, 3));
     assert!(plan(&source, &target, &Options { delete: false, ..options(&[], &[]) }).deletions.is_empty());
     assert_eq!(
         plan(&source, &source, &options(&[], &[])),
-        Plan { skipped: Skipped { unchanged: 2, ..Skipped::default() }, ..Plan::default() }
+        Plan { transfers: vec![("a/b/new", Verify), ("same", Verify)], target_files: 2, ..Plan::default() }
     );
 }
 
@@ -59,7 +59,10 @@ fn links_protect_their_name_on_both_sides() {
     let (source, target) = (tree("a@ b@ c d/ d/x"), tree("a b/ b/x c@ d@ e/ e/link@"));
     let conflicts = [("c", Conflict::Skipped), ("d", Conflict::Skipped)].into();
     let skipped = Skipped { symlinks: 2, ..Skipped::default() };
-    assert_eq!(plan(&source, &target, &options(&[], &[])), Plan { conflicts, skipped, ..Plan::default() });
+    assert_eq!(
+        plan(&source, &target, &options(&[], &[])),
+        Plan { conflicts, skipped, target_files: 2, ..Plan::default() }
+    );
 }
 
 #[test]
@@ -84,28 +87,23 @@ fn stored_file_with_the_name_of_a_directory_is_a_conflict() {
 }
 
 #[test]
-fn comparison_depends_on_direction_and_flags() {
+fn files_of_equal_size_are_always_compared() {
     let targets = [file(1, 1, 0o644), file(2, 1, 0o644), file(1, 2, 0o644), file(1, 1, 0o600)];
-    let (copy, verify, both) = (Some(Copy), Some(Verify), Some(VerifyAndSetAttributes));
-    for (direction, checksum, preserve, expected) in [
-        (Direction::Upload, false, true, [None, copy, copy, copy]),
-        (Direction::Upload, true, true, [verify, copy, copy, copy]),
-        (Direction::Upload, false, false, [None, copy, verify, None]),
-        (Direction::Download, false, true, [None, copy, both, Some(SetAttributes)]),
-        (Direction::Download, true, true, [verify, copy, both, both]),
-        (Direction::Download, true, false, [verify, copy, verify, verify]),
-    ] {
-        let options = Options { direction, checksum, preserve, ..options(&[], &[]) };
-        assert_eq!(targets.map(|target| compare(&targets[0], &target, &options)), expected, "{options:?}");
+    for direction in [Direction::Upload, Direction::Download] {
+        for (preserve, differing) in [(true, VerifyAndSetAttributes), (false, Verify)] {
+            let options = Options { direction, preserve, ..options(&[], &[]) };
+            let actions = targets.map(|target| compare(&targets[0], &target, &options));
+            assert_eq!(actions, [Verify, Copy, differing, differing], "{options:?}");
+        }
     }
 }
 
 #[test]
-fn missing_stored_mode_differs_only_from_an_executable_one() {
-    let mut stored = file(1, 1, 0);
+fn missing_stored_mode_differs_only_from_an_executable_or_private_one() {
+    let mut stored = file(1, 2, 0);
     stored.attributes.mode = None;
-    let actions = [0o644, 0o755].map(|mode| compare(&file(1, 1, mode), &stored, &options(&[], &[])));
-    assert_eq!(actions, [None, Some(Copy)]);
+    let actions = [0o644, 0o755, 0o600].map(|mode| compare(&file(1, 1, mode), &stored, &options(&[], &[])));
+    assert_eq!(actions, [Verify, VerifyAndSetAttributes, VerifyAndSetAttributes]);
 }
 
 #[test]

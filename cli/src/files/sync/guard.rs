@@ -1,0 +1,53 @@
+//! Stops a sync that would delete too much, before it changes anything.
+
+use std::io::{self, IsTerminal};
+use std::str::FromStr;
+
+use hay_command::CommandError;
+use hay_common::text::escape_controls;
+use hay_common::units::pluralize;
+
+use super::plan::Plan;
+use crate::flags::SyncArgs;
+use crate::prompt::confirm;
+
+/// The value of `--max-delete`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum DeleteLimit {
+    Files(usize),
+    Percent(f64),
+}
+
+impl FromStr for DeleteLimit {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let limit = match text.strip_suffix('%') {
+            Some(percent) => percent.parse().ok().filter(|p| (0.0..=100.0).contains(p)).map(Self::Percent),
+            None => text.parse().ok().map(Self::Files),
+        };
+        limit.ok_or("give a number of files, such as 100, or a percentage up to 100%, such as 10%")
+    }
+}
+
+/// Enforces `--max-delete`. Without it, asks on a terminal before all of the target's files are deleted.
+pub fn check(args: &SyncArgs, plan: &Plan<'_>) -> Result<(), CommandError> {
+    let (count, total) = (plan.deleted_files, plan.target_files);
+    let is_too_many = match args.max_delete {
+        Some(DeleteLimit::Files(limit)) => count > limit,
+        Some(DeleteLimit::Percent(limit)) => count as f64 * 100.0 > limit * total as f64,
+        None => false,
+    };
+    let [source, target] = [&args.source, &args.target].map(|path| escape_controls(&path.to_string_lossy()));
+    let files = pluralize(total as u64, "file", "files");
+    if is_too_many {
+        let error = CommandError::local(format!(
+            "{target}: {count} of {files} would be deleted, more than --max-delete allows; nothing was \
+             changed. Check that {source} is complete, or raise the limit"
+        ));
+        return Err(CommandError { code: "too_many_deletions".into(), ..error });
+    }
+    let is_decided = args.yes || args.dry_run || args.max_delete.is_some() || !io::stdin().is_terminal();
+    let question = format!("{source} has none of the files in {target}. Delete all of them ({files})?");
+    confirm(is_decided || count == 0 || count < total, &question, "", "nothing was changed")
+}
