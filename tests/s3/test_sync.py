@@ -299,7 +299,7 @@ def test_other_commands_accept_the_prefix(tenant, hay):
     user = tenant.new_user().user
     hay("permission", "grant", "hay:/docs", "--to", f"user:{user}", "--permission", "viewer")
     assert user in hay("permission", "list", "hay:/docs").stdout
-    assert "docs/" in hay("audit", "list", "--path", "hay:/docs").stdout
+    assert "grant_permission" in hay("audit", "list", "--path", "hay:/docs").stdout
 
 
 def test_get_onto_a_link_to_stdout(s3, bucket, hay, tmp_path):
