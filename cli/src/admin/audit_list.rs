@@ -18,6 +18,11 @@ const HEADER: [&str; 7] = ["TIME", "TENANT", "ACTOR", "OTHER TENANT", "ACTION", 
 /// Prints the matching audit records, one page at a time.
 pub async fn audit_list(args: AuditListArgs, context: Context) -> Result<Exit, CommandError> {
     let AuditListArgs { tenant, principal, since, until, path, order, limit } = args;
+    // Records have paths without a leading slash.
+    let path = path.map(|path| match path.strip_prefix(hay_http_client::remote::STORED_PREFIX) {
+        Some(stored) => stored.trim_start_matches('/').to_owned(),
+        None => path,
+    });
     let first_order = order.unwrap_or(api::AuditOrder::Oldest);
     let mut filter = AuditFilter { tenant, principal, since, until, path, order: first_order, limit: None };
     let (mut after, mut remaining) = (None, limit.map_or(usize::MAX, usize::from));

@@ -100,7 +100,7 @@ pub async fn usage_content(hash_or_path: &str, context: Context) -> Result<Exit,
 }
 
 async fn file_contents(path: &str, context: &Context) -> Result<Vec<String>, CommandError> {
-    let path = RemotePath::parse(path)?;
+    let path = RemotePath::parse_argument(path)?;
     let hashes = all_pages(async |after| {
         context.client.file_contents(path.as_str(), after).await.map(|page| (page.contents, page.next))
     });

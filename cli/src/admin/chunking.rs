@@ -11,7 +11,7 @@ use crate::flags::ChunkingCommand;
 /// Sets or shows a chunking policy.
 pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit, CommandError> {
     let (ChunkingCommand::Set { path, .. } | ChunkingCommand::Show { path }) = &command;
-    let path = RemotePath::parse(path)?;
+    let path = RemotePath::parse_argument(path)?;
     let with_path = |error| CommandError::from(error).about(&path.display());
     let line = |policy: &api::EffectiveChunking| {
         policy_line(&policy.path, policy.chunking.as_str(), policy.set_on.as_deref())

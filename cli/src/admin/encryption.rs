@@ -25,7 +25,7 @@ pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<
     };
     match command {
         EncryptionCommand::Set { path, encryption } => {
-            let path = RemotePath::parse(&path)?;
+            let path = RemotePath::parse_argument(&path)?;
             let policy = context.client.set_encryption(&path, encryption).await;
             print(
                 context.out,
@@ -34,7 +34,7 @@ pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<
             )
         }
         EncryptionCommand::Show { path } => {
-            let path = RemotePath::parse(&path)?;
+            let path = RemotePath::parse_argument(&path)?;
             let policy = context.client.encryption(&path).await;
             let policy = policy.map_err(|error| CommandError::from(error).about(&path.display()))?;
             print(context.out, &policy, |policy| {

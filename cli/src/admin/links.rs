@@ -9,7 +9,8 @@ use crate::flags::LinkArgs;
 
 /// Creates a link from one tenant's directory tree into another's.
 pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError> {
-    let (source, target) = (RemotePath::parse(&args.source)?, RemotePath::parse(&args.target)?);
+    let (source, target) =
+        (RemotePath::parse_argument(&args.source)?, RemotePath::parse_argument(&args.target)?);
     let request = api::CreateLinkRequest {
         source: source.as_str().to_owned(),
         target: target.as_str().to_owned(),

@@ -15,7 +15,7 @@ pub async fn permission(command: PermissionCommand, context: Context) -> Result<
     let (client, out) = (&context.client, context.out);
     match command {
         PermissionCommand::Grant { path, to, permission, expires } => {
-            let path = RemotePath::parse(&path)?;
+            let path = RemotePath::parse_argument(&path)?;
             let grant = client.grant(&path, grantee(&to), permission.name(), expires.as_deref()).await;
             let grant = grant.map_err(|error| CommandError::from(error).about(&path.display()))?;
             let until =
@@ -25,7 +25,8 @@ pub async fn permission(command: PermissionCommand, context: Context) -> Result<
             })
         }
         PermissionCommand::Revoke { path, to, permission } => {
-            let (path, permission) = (RemotePath::parse(&path)?, permission.map(|level| level.name()));
+            let (path, permission) =
+                (RemotePath::parse_argument(&path)?, permission.map(|level| level.name()));
             let revoked = client.revoke(&path, grantee(&to), permission).await;
             revoked.map_err(|error| CommandError::from(error).about(&path.display()))?;
             print(out, &json!({ "revoked": { "path": path.display(), "to": to.to } }), |_| {
@@ -38,7 +39,7 @@ pub async fn permission(command: PermissionCommand, context: Context) -> Result<
             })
         }
         PermissionCommand::Check { path, permission, to, key } => {
-            let path = RemotePath::parse(&path)?;
+            let path = RemotePath::parse_argument(&path)?;
             let subject = to.as_deref().map(|to| Grantee { to, principal: key.as_deref() });
             let check = client.check_permission(&path, permission.name(), subject).await;
             let check = check.map_err(|error| CommandError::from(error).about(&path.display()))?;
@@ -56,7 +57,7 @@ fn grantee(args: &GranteeArgs) -> Grantee<'_> {
 }
 
 async fn list(path: Option<&str>, context: &Context) -> Result<Exit, CommandError> {
-    let path = path.map(RemotePath::parse).transpose()?;
+    let path = path.map(RemotePath::parse_argument).transpose()?;
     let grants = all_pages(async |after| {
         context.client.permissions(path.as_ref(), after).await.map(|page| (page.permissions, page.next))
     })

@@ -23,7 +23,7 @@ use crate::prompt::confirm;
 
 /// Creates a share and prints its reference, the secret token with which other tenants import it.
 pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let stat = stat_file_or_directory(&context, &path).await.map_err(|error| error.about(&path.display()))?;
     let path = if stat.kind == EntryKind::Directory { path.as_directory() } else { path };
@@ -145,7 +145,7 @@ pub async fn share_revoke(
 
 /// Imports another tenant's share.
 pub async fn import(args: ImportArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse(&args.path)?;
+    let path = RemotePath::parse_argument(&args.path)?;
     let request = api::ImportRequest {
         share_ref: args.reference.trim().to_owned(),
         target_path: path.as_str().to_owned(),
@@ -232,7 +232,7 @@ mod tests {
             ("/tenant:acme/photos/", "hay share revoke 0a --tenant acme"),
             ("/tenant:Bob's firm/a", r"hay share revoke 0a --tenant 'Bob'\''s firm'"),
         ] {
-            assert_eq!(revoke_command("0a", &RemotePath::parse(path).unwrap()), expected);
+            assert_eq!(revoke_command("0a", &RemotePath::parse_argument(path).unwrap()), expected);
         }
     }
 

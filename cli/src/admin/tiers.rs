@@ -20,7 +20,7 @@ pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, Comman
         TierCommand::Status => print_unsorted(out, &client.tier_status().await?, status_text),
         TierCommand::Plan => print_unsorted(out, &client.tier_plan().await?, plan_text),
         TierCommand::Show { path } => {
-            let path = RemotePath::parse(&path)?;
+            let path = RemotePath::parse_argument(&path)?;
             let file = client
                 .file_tier(&path)
                 .await
