@@ -21,8 +21,7 @@ pub(super) async fn list_objects(request: &S3Request) -> Result<Reply, Failure> 
     let document = Document { page: &page, range: &range, encoding, has_owner: true };
     Ok(response::xml(document.write("ListBucketResult", |xml| {
         xml.field("Name", &request.bucket);
-        // Clients do not decode the prefix in this version of the listing.
-        xml.field("Prefix", &range.prefix);
+        xml.field("Prefix", encoding.apply(&range.prefix));
         xml.field("Marker", encoding.apply(&range.after));
         xml.optional("NextMarker", page.next.as_deref().map(|next| encoding.apply(next)));
         xml.field("MaxKeys", range.limit);
@@ -92,8 +91,10 @@ pub(super) async fn list_uploads(request: &S3Request) -> Result<Reply, Failure> 
         xml.field("KeyMarker", encoding.apply(&range.after));
         xml.field("UploadIdMarker", marker.unwrap_or_default());
         xml.optional("NextKeyMarker", page.next.as_deref().map(|next| encoding.apply(next)));
-        if let Some(Listed::Upload { id, .. }) = page.next_item() {
-            xml.field("NextUploadIdMarker", id);
+        match page.next_item() {
+            Some(Listed::Upload { id, .. }) => xml.field("NextUploadIdMarker", id),
+            // Clients expect both markers, even if the page ends with a common prefix.
+            _ => xml.optional("NextUploadIdMarker", page.next.as_ref().map(|_| "")),
         }
         xml.field("MaxUploads", range.limit);
     })))
