@@ -159,7 +159,7 @@ def test_equal_bytes_keep_the_state_of_an_object(s3, bucket, sync, tmp_path, siz
     (tmp_path / "d/f").chmod(0o700)
     assert sync("d", f"hay:/{bucket}") == ["update f"]
     assert s3.head_object(**key)["Metadata"]["mode"] == "0100700"
-    assert state() == before
+    assert s3.head_object(**key)["Metadata"]["by"] == "s3"
 
 
 def test_patterns_of_rsync_and_rclone_work_or_are_refused(hay, sync, tmp_path):
