@@ -185,6 +185,20 @@ def test_patterns_of_rsync_and_rclone_work_or_are_refused(hay, sync, tmp_path):
         assert flags[0].partition("=")[2] in hay("sync", *flags, "src", "hay:/to", code=2).stderr
 
 
+def test_delete_keeps_what_may_not_be_meant(tenant, s3, bucket, hay, sync, tmp_path):
+    keys = [".a.hay-part", "logs/x", "old/logs/x"]
+    for key in keys:
+        s3.put_object(Bucket=bucket, Key=key)
+    (tmp_path / "d").mkdir()
+    sides = ["--delete", "d", f"hay:/{bucket}"]
+    assert "old/logs/x" in hay("sync", "--include=logs/x", *sides, code=2).stderr
+    assert stored(tenant, bucket) == keys
+    assert sync("--include=/logs/x", *sides) == ["delete logs/x"]
+    assert sync("--include=**/logs/x", *sides) == ["delete old/logs/x"]
+    sync(*sides)
+    assert stored(tenant, bucket) == keys[:1]
+
+
 def test_deletions_are_limited(tenant, bucket, hay, sync, tmp_path):
     create(tmp_path / "d", "a", "b", "c", "sub/e")
     sides = ["--delete", "d", f"hay:/{bucket}"]
@@ -256,6 +270,17 @@ def test_renamed_folder_needs_no_free_quota(tenant, s3, bucket, sync, tmp_path, 
     (tmp_path / "d/new/0/data").unlink()
     (tmp_path / "d/other").write_bytes(b"x" * 1000)
     assert sync(*sides, code=6) == []
+
+
+def test_full_quota_moves_no_plaintext_into_an_encrypted_directory(tenant, bucket, hay, sync, tmp_path):
+    sides = ["--delete", "d", f"hay:/{bucket}"]
+    create(tmp_path / "d", "plain/f", "secret/g")
+    sync(*sides)
+    hay("encryption", "set", f"/{bucket}/secret", "tenant")
+    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": len("plain/fsecret/g")})
+    (tmp_path / "d/plain/f").rename(tmp_path / "d/secret/f")
+    assert sync(*sides, code=6) == []
+    assert stored(tenant, bucket) == ["plain/f", "secret/g"]
 
 
 def test_delete_removes_partial_downloads_that_are_not_in_use(s3, bucket, sync, tmp_path):

@@ -132,7 +132,10 @@ impl Applier<'_> {
         let (source, stored) = (file(self.source, new).unwrap_or_default(), file(self.target, old));
         match client.copy(&from, &to, source.size).await {
             Ok(_) => drop(self.delete(old, &from).await?),
-            Err(full) if full.code() == Some(ErrorCode::QuotaExceeded) => {
+            Err(full)
+                if full.code() == Some(ErrorCode::QuotaExceeded)
+                    && self.may_rename(&from, &to, stored).await =>
+            {
                 // A bucket with versioning allows no renames, and the quota is then the cause.
                 client.rename(&from, &to, false).await.map_err(|_| full)?;
             }
@@ -143,6 +146,17 @@ impl Applier<'_> {
         }
         self.progress.skip(source.size);
         Ok(Outcome::Moved)
+    }
+
+    /// Whether `from` still has the `listed` content and `to` has its encryption policy. A rename checks
+    /// neither, and does not encrypt.
+    async fn may_rename(&self, from: &RemotePath, to: &RemotePath, listed: Option<FileState>) -> bool {
+        let client = &self.context.client;
+        let policy =
+            async |path: &RemotePath| client.encryption(path).await.ok().map(|policy| policy.encryption);
+        let (old, new) = (policy(from).await, policy(to).await);
+        let etag = client.stat(from).await.ok().and_then(|stat| stat.etag?.trim_matches('"').parse().ok());
+        old.is_some() && old == new && etag.is_some() && etag == listed.and_then(|file| file.etag)
     }
 
     /// Replaces the mode and time of a stored file, if it still has the `listed` content. No data is sent,

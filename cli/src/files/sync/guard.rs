@@ -7,7 +7,8 @@ use hay_command::CommandError;
 use hay_common::text::escape_controls;
 use hay_common::units::pluralize;
 
-use super::plan::Plan;
+use super::plan::{Plan, name};
+use crate::files::filter::Filter;
 use crate::flags::SyncArgs;
 use crate::prompt::confirm;
 
@@ -32,6 +33,7 @@ impl FromStr for DeleteLimit {
 
 /// Enforces `--max-delete`. Without it, asks on a terminal before all of the target's files are deleted.
 pub fn check(args: &SyncArgs, plan: &Plan<'_>) -> Result<(), CommandError> {
+    check_includes(&args.include, plan)?;
     let (count, total) = (plan.deleted_files, plan.target_files);
     let is_too_many = match args.max_delete {
         Some(DeleteLimit::Files(limit)) => count > limit,
@@ -50,4 +52,23 @@ pub fn check(args: &SyncArgs, plan: &Plan<'_>) -> Result<(), CommandError> {
     let is_decided = args.yes || args.dry_run || args.max_delete.is_some() || !io::stdin().is_terminal();
     let question = format!("{source} has none of the files in {target}. Delete all of them ({files})?");
     confirm(is_decided || count == 0 || count < total, &question, "", "nothing was changed")
+}
+
+/// An `--include` such as `logs/*.log` can be meant for the top directory or for any depth. Refuses a deletion
+/// that only the wider reading allows.
+fn check_includes(include: &[String], plan: &Plan<'_>) -> Result<(), CommandError> {
+    let narrow = Filter {
+        include: include.iter().filter_map(|text| text.parse().ok()).collect(),
+        exclude: Vec::new(),
+    };
+    let is_doubtful = |path: &&str| {
+        narrow.include.is_empty() != include.is_empty() || !narrow.selects(name(path), path.ends_with('/'))
+    };
+    plan.obstacles.iter().chain(&plan.deletions).map(|step| step.0).find(is_doubtful).map_or(Ok(()), |path| {
+        Err(CommandError::usage(format!(
+            "{} would be deleted, but an --include may not be meant for it; nothing was changed. Write the \
+             pattern from the top of the source, as in /logs/*.log, or for any depth, as in **/logs/*.log",
+            escape_controls(path)
+        )))
+    })
 }

@@ -117,7 +117,7 @@ pub struct Plan<'a> {
 /// they mark as unreadable.
 pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'a> {
     let mut plan = Plan::default();
-    let deletable = deletable(source, target, &options.filter);
+    let deletable = deletable(source, target, options);
     let mut obstacles = BTreeSet::new();
     for (path, node) in source.iter().filter(|(path, node)| is_selected(&options.filter, path, node)) {
         let action = match (node, target.get(path)) {
@@ -217,17 +217,20 @@ fn obstacle<'a>(target: &'a Tree, path: &str) -> Option<(&'a str, &'a Node)> {
 }
 
 /// The target's entries that `--delete` may remove. A directory is among them only if all its contents are.
-fn deletable<'a>(source: &Tree, target: &'a Tree, filter: &Filter) -> BTreeSet<&'a str> {
+fn deletable<'a>(source: &Tree, target: &'a Tree, options: &Options) -> BTreeSet<&'a str> {
     let is_skipped = |tree: &Tree, path: &str| {
         parents(path).chain([name(path)]).any(|name| matches!(tree.get(name), Some(Node::Skipped(_))))
     };
     let (mut deletable, mut kept_directories) = (BTreeSet::new(), BTreeSet::new());
     for (path, node) in target.iter().rev() {
+        // A stored file with such a name was put there on purpose.
+        let is_leftover =
+            *node == Node::Skipped(SkippedKind::PartialDownload) && options.direction == Direction::Download;
         let is_kept = source.contains_key(path)
             || kept_directories.contains(path.as_str())
-            || !is_selected(filter, path, node)
+            || !is_selected(&options.filter, path, node)
             || is_skipped(source, path)
-            || (is_skipped(target, path) && *node != Node::Skipped(SkippedKind::PartialDownload));
+            || (is_skipped(target, path) && !is_leftover);
         if is_kept {
             kept_directories.extend(directories(path));
         } else {
@@ -251,8 +254,9 @@ fn compare(source: &FileState, target: &FileState, options: &Options) -> Action 
     };
     let is_same_mode = match (source.mode, target.mode) {
         (None, _) => true,
-        // A file without a stored mode is downloaded as neither executable nor private.
-        (Some(mode), None) => mode & 0o111 == 0 && mode & 0o004 != 0,
+        // A file without a stored mode is downloaded as not executable, and with the stored time. If it is
+        // private then, the umask made it so.
+        (Some(mode), None) => mode & 0o111 == 0 && (mode & 0o004 != 0 || source.modified == target.modified),
         (source, target) => source == target,
     };
     if !options.preserve || (is_same_time && is_same_mode) {

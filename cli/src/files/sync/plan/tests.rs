@@ -104,6 +104,7 @@ fn missing_stored_mode_differs_only_from_an_executable_or_private_one() {
     stored.attributes.mode = None;
     let actions = [0o644, 0o755, 0o600].map(|mode| compare(&file(1, 1, mode), &stored, &options(&[], &[])));
     assert_eq!(actions, [Verify, VerifyAndSetAttributes, VerifyAndSetAttributes]);
+    assert_eq!(compare(&file(1, 2, 0o600), &stored, &options(&[], &[])), Verify, "a download under a umask");
 }
 
 #[test]
