@@ -153,12 +153,19 @@ impl Store {
     }
 
     async fn get(&self, caller: &str, route: &str) -> Value {
-        let response = self.send(caller, &format!("GET {route}"), &[], Vec::new()).await;
-        assert_eq!(response.status, 200, "{caller} {route}: {}", response.text());
-        let mut response: Value = serde_json::from_slice(&response.body).unwrap();
-        // The audit chain heads change whenever the store is used.
-        response.as_object_mut().unwrap().remove("chains");
-        response
+        for _ in 0..1200 {
+            let response = self.send(caller, &format!("GET {route}"), &[], Vec::new()).await;
+            assert_eq!(response.status, 200, "{caller} {route}: {}", response.text());
+            let mut response: Value = serde_json::from_slice(&response.body).unwrap();
+            // The audit chain heads change whenever the store is used.
+            response.as_object_mut().unwrap().remove("chains");
+            // A list of lost files is final only once the filer has examined the volumes.
+            if response["auditing"] != true {
+                return response;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        panic!("{caller} {route}: the audit of the volumes does not end");
     }
 
     /// Returns the status and the SHA-256 of a file's bytes (only the last MiB of a large file).
