@@ -272,11 +272,12 @@ def test_renamed_folder_needs_no_free_quota(tenant, s3, bucket, sync, tmp_path, 
     assert sync(*sides, code=6) == []
 
 
-def test_full_quota_moves_no_plaintext_into_an_encrypted_directory(tenant, bucket, hay, sync, tmp_path):
+def test_full_quota_moves_no_plaintext_into_an_encrypted_directory(tenant, bucket, sync, tmp_path):
     sides = ["--delete", "d", f"hay:/{bucket}"]
     create(tmp_path / "d", "plain/f", "secret/g")
     sync(*sides)
-    hay("encryption", "set", f"/{bucket}/secret", "tenant")
+    policy = {"path": f"/tenant:{tenant.name}/{bucket}/secret/", "encryption": "tenant"}
+    tenant.admin("PUT", "encryption", json=policy)
     tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": len("plain/fsecret/g")})
     (tmp_path / "d/plain/f").rename(tmp_path / "d/secret/f")
     assert sync(*sides, code=6) == []

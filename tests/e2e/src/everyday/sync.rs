@@ -207,8 +207,10 @@ fn converges_without_stored_times() {
     set_time(&sides.down.join("a"), Duration::from_secs(1));
     assert_eq!(changes(&sides.download(&[]).ok()), ["update a"]);
     assert_eq!(changes(&sides.download(&[]).ok()), NONE);
-    // Only the private mode is worth storing.
+    // Only the private mode is worth storing, and only once it is not the result of a download.
     let back = || sides.hay(&["sync", "--json", sides.down.to_str().unwrap(), &sides.stored]).ok();
+    assert_eq!(changes(&back()), NONE);
+    set_time(&sides.down.join("a"), Duration::from_secs(1));
     assert_eq!(changes(&back()), ["update a"]);
     assert_eq!(changes(&back()), NONE);
 }
