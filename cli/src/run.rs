@@ -199,6 +199,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Encryption(EncryptionCommand::NewMasterKey { file }) => admin::new_master_key(&file, out),
         Command::Encryption(command) => block_on(admin::encryption(command, context(&global, out)?)),
         Command::Presign(args) => block_on(files::presign(args, context(&global, out)?)),
+        Command::S3(command) => block_on(admin::s3(command, context(&global, out)?)),
         Command::Chunking(command) => block_on(admin::chunking(command, context(&global, out)?)),
         Command::Cluster(ClusterCommand::Status) => block_on(admin::cluster_status(context(&global, out)?)),
         Command::Cluster(ClusterCommand::Members) => block_on(admin::cluster_members(context(&global, out)?)),

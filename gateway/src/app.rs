@@ -239,5 +239,5 @@ fn explain_filer_outage(failure: Failure) -> Failure {
 
 /// Returns the credentials for a filer call: the caller's token hash and the tree that it operates on.
 pub(crate) fn token(caller: &Authenticated) -> Caller {
-    Caller { token: TokenHash(caller.token_hash()), tree: caller.tree() }
+    Caller { token: TokenHash(caller.token_hash()), tree: caller.tree(), connection: caller.connection() }
 }

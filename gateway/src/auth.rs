@@ -6,6 +6,7 @@
 //! revocation takes effect with its commit. A temporary token acts as the key it was issued for (see
 //! [`crate::tokens`]). An external issuer's token acts as the user with that identity (see [`crate::oidc`]).
 
+use hay_client::filer::Connection;
 use hay_common::clock::Clock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
@@ -30,6 +31,7 @@ pub(crate) struct Authenticated {
     /// Whether the token comes from an external issuer.
     is_external: bool,
     is_presigned: bool,
+    connection: Option<Connection>,
 }
 
 impl Authenticated {
@@ -72,13 +74,29 @@ impl Authenticated {
 
     /// Returns the caller of an S3 request, once its signature has been verified.
     pub(crate) fn from_signature(token_hash: [u8; 32]) -> Self {
-        Self { token_hash, tree: None, expires_ms: None, is_external: false, is_presigned: false }
+        Self {
+            token_hash,
+            tree: None,
+            expires_ms: None,
+            is_external: false,
+            is_presigned: false,
+            connection: None,
+        }
     }
 
     /// Returns the key for which a verified presigned URL acts. The handler must keep to the grant.
     pub(crate) fn from_grant(grant: &Grant) -> Self {
         let Grant { token_hash, tree, expires_ms, .. } = *grant;
-        Self { token_hash, tree, expires_ms: Some(expires_ms), is_external: false, is_presigned: true }
+        Self { tree, expires_ms: Some(expires_ms), is_presigned: true, ..Self::from_signature(token_hash) }
+    }
+
+    /// Sets the connection of a native request.
+    pub(crate) fn over(self, connection: Connection) -> Self {
+        Self { connection: Some(connection), ..self }
+    }
+
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        self.connection
     }
 
     /// Whether the caller holds a presigned URL. Such a caller follows no links or mounts, and its uploads

@@ -95,6 +95,8 @@ pub struct GatewayConfig {
     pub backups: Option<BackupSchedule>,
     /// Settings of the S3 API.
     pub s3: S3Config,
+    /// Whether native writes compute an MD5, for S3 clients. A gateway that serves S3 turns this on.
+    pub computes_md5: bool,
 }
 
 impl Default for GatewayConfig {
@@ -126,6 +128,7 @@ impl Default for GatewayConfig {
             default_weight: 1,
             backups: None,
             s3: S3Config::default(),
+            computes_md5: false,
         }
     }
 }

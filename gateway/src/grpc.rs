@@ -6,6 +6,7 @@ mod transcode;
 use std::sync::Arc;
 
 use futures::stream;
+use hay_client::filer::Connection;
 use hay_client::filer::{ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
@@ -35,7 +36,11 @@ pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {
 }
 
 /// Handles a gRPC call, including a call of an unknown method.
-pub(crate) async fn answer(app: &Arc<App>, request: http::Request<Incoming>) -> Reply {
+pub(crate) async fn answer(
+    app: &Arc<App>,
+    connection: Connection,
+    request: http::Request<Incoming>,
+) -> Reply {
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
     let caller = app.authenticate(request.headers()).await;
     let admitted = match caller {
@@ -55,7 +60,7 @@ pub(crate) async fn answer(app: &Arc<App>, request: http::Request<Incoming>) -> 
         Ok(admitted) => admitted,
         Err(failure) => return error_reply(failure),
     };
-    let mut reply = run(app, caller, request).await;
+    let mut reply = run(app, caller.over(connection), request).await;
     reply.body_mut().hold_tenant_permit(tenant_permit);
     reply
 }
@@ -64,7 +69,7 @@ async fn run(app: &Arc<App>, caller: Authenticated, request: http::Request<Incom
     if let Some(call) = transcode::find_call(request.uri().path()) {
         return transcode::handle(app, caller, call, request).await;
     }
-    let service = ChangesServer::new(ChangeFeed(app.clone()));
+    let service = ChangesServer::new(ChangeFeed(app.clone(), caller));
     let mut service = service.max_decoding_message_size(CHANGES_REQUEST_BYTES_MAX);
     match tokio::time::timeout(BODY_RATE_WINDOW, service.call(request)).await {
         Ok(Ok(response)) => response.map(ReplyBody::grpc),
@@ -77,7 +82,7 @@ fn error_reply(failure: Failure) -> Reply {
     to_status(failure).into_http::<tonic::body::Body>().map(ReplyBody::grpc)
 }
 
-struct ChangeFeed(Arc<App>);
+struct ChangeFeed(Arc<App>, Authenticated);
 
 /// The state of a change feed stream between replies.
 struct Watcher {
@@ -104,10 +109,9 @@ impl Service for ChangeFeed {
     type WatchStream = BoxStream<v1::WatchReply>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let caller = self.0.authenticate(request.metadata().as_ref()).await.map_err(to_status)?;
         let v1::WatchRequest { prefix, after } = request.into_inner();
         let prefix = TreePath::parse_unencoded(&prefix).map_err(to_status)?;
-        let (prefix, caller) = tree::open(&self.0, caller, prefix).await.map_err(to_status)?;
+        let (prefix, caller) = tree::open(&self.0, self.1, prefix).await.map_err(to_status)?;
         let query = ChangesQuery {
             since: since(&after).map_err(to_status)?,
             prefix: prefix.as_str().to_owned(),

@@ -217,16 +217,23 @@ pub const CDC_TARGET_BYTES: usize = 2 * MIB;
 /// gets fixed chunks, as does all of a file declared to be longer.
 pub const CDC_FILE_BYTES_MAX: u64 = 1 << 40;
 const _: () = assert!(CDC_FILE_BYTES_MAX / CDC_CHUNK_BYTES_MIN as u64 <= FILE_CHUNKS_MAX as u64);
-/// Largest resumable upload that is reread and rechunked at completion.
+/// Largest resumable or multipart upload that is reread and rechunked at completion.
 pub const RECHUNK_BYTES_MAX: u64 = 64 << 30;
 /// Uploads that a gateway rechunks at once, at most one per tenant. Others wait.
 pub const RECHUNK_CONCURRENCY: usize = 2;
+/// Largest resumable upload that is reread at completion only for its MD5. That takes seconds, within the
+/// timeouts of proxies.
+pub const UPLOAD_MD5_BYTES_MAX: u64 = 2 << 30;
 
 // ---- server-side copy, concatenation and patching ----
 
 /// A smaller chunk where two sources meet is merged with its neighbour, so that many small appends do not
 /// fragment a file.
 pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
+/// Largest concatenated, patched or copied file that is read for its MD5.
+pub const COMPOSED_MD5_BYTES_MAX: u64 = 256 << 20;
+/// The same for an append. It is lower, because a growing file is read again for each one.
+pub const APPENDED_MD5_BYTES_MAX: u64 = 8 << 20;
 /// Manifest pages read at once, and concurrent commands that reference their chunks.
 pub const COMPOSE_PAGE_CONCURRENCY: u64 = 8;
 
@@ -279,6 +286,16 @@ pub const PRESIGNED_TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub const PRESIGNED_AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
 /// Presigned URLs whose latest audited download a gateway remembers.
 pub const PRESIGNED_AUDIT_CACHE_MAX: usize = 65_536;
+
+// ---- slow S3 copies and completions ----
+
+/// Default time after which the response begins. The AWS SDK for C++ gives up after a few seconds of silence.
+pub const S3_KEEP_ALIVE_AFTER: Duration = Duration::from_secs(3);
+/// A response that may have a version id waits this many times longer, because an early one lacks that header.
+/// The default stays below the Java SDK's timeout of 30 seconds.
+pub const S3_KEEP_ALIVE_VERSIONED_FACTOR: u32 = 8;
+/// Time between two spaces. The AWS SDK for C++ requires one byte per second.
+pub const S3_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 // ---- status and scheduled backups ----
 

@@ -358,6 +358,8 @@ impl From<model::EntryInfo> for v1::Entry {
             manifest: entry.manifest.map(|id| id.to_wire()).unwrap_or_default(),
             chunk_count: entry.chunk_count,
             link: entry.link.map(|link| (*link).into()),
+            md5: encode_optional_array(entry.md5),
+            is_ciphertext: entry.is_ciphertext,
         }
     }
 }
@@ -378,6 +380,8 @@ impl TryFrom<v1::Entry> for model::EntryInfo {
             manifest: optional("entry.manifest", &entry.manifest)?,
             chunk_count: entry.chunk_count,
             link: entry.link.map(|link| link.try_into().map(Box::new)).transpose()?,
+            md5: optional_array("entry.md5", &entry.md5)?,
+            is_ciphertext: entry.is_ciphertext,
         })
     }
 }

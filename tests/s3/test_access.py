@@ -111,7 +111,7 @@ def test_native_grants_decide_for_users(tenant, s3, bucket, user):
     assert (user.get(bucket, "in/a"), user.keys(bucket, Prefix="in/"), names(user)) == (b"x", ["in/a"], [])
     with fails("NoSuchKey", 404):
         user.get(bucket, "in/missing")
-    for prefix in ["", "in", "in/../"]:
+    for prefix in ["", "in", "../in/"]:
         with denied():
             user.keys(bucket, Prefix=prefix)
     with denied():

@@ -36,7 +36,7 @@ def test_batch_delete_bounds_what_it_repeats(tenant, s3, bucket):
     with fails("MalformedXML"):
         s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k", "VersionId": '"' * 129}]})
     body, too_large = b"<Delete><Object><Key>k</Key></Object></Delete>", (400, "RequestHeaderSectionTooLarge")
-    assert outcome(tenant.request("POST", f"/{bucket}?delete", body, {"Referer": "r" * 2000})) == too_large
+    assert outcome(tenant.request("POST", f"/{bucket}?delete", body, {"Referer": "r" * 20_000})) == too_large
     assert outcome(tenant.request("PUT", f"/{bucket}/k", b"x", {"Referer": "r" * 20_000})) == too_large
 
 

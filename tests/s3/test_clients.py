@@ -138,6 +138,20 @@ def test_rclone_syncs_and_checks_files_of_both_apis(tenant, bucket, run, folder)
     assert tenant.keys(bucket) == sorted(files(folder), key=str.encode)
 
 
+def test_rclone_notices_a_native_edit_of_equal_size(tenant, bucket, run, tmp_path):
+    rclone, remote, folder = program("rclone"), f"hay:{bucket}", tmp_path / "folder"
+    folder.mkdir()
+    (folder / "file").write_text("new")
+    tenant.file("PUT", f"{bucket}/file", data=b"old")
+    with pytest.raises(AssertionError, match="md5 differ"):
+        run(rclone, "check", folder, remote)
+    run(rclone, "sync", "--checksum", folder, remote)
+    assert tenant.get(bucket, "file") == b"new"
+    tenant.file("PATCH", f"{bucket}/file", data=b"o", headers={"Content-Range": "bytes 1-1/*"})
+    run(rclone, "sync", "--checksum", remote, folder)
+    assert (folder / "file").read_text() == "now"
+
+
 def test_restic_backs_up_prunes_checks_and_restores(server, run, folder, tmp_path):
     def restic(*arguments):
         return run(program("restic"), "--no-cache", "--repo", f"s3:{server.s3_url}/backups", *arguments)

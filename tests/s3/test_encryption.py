@@ -28,6 +28,10 @@ def key_of(mode, prefix=""):
     return {prefix + name: value for name, value in MODES[mode].items() if name.startswith("SSECustomer")}
 
 
+def ciphertext(tenant, path):
+    return tenant.file("GET", path, params={"ciphertext": "true"}).content
+
+
 def assert_mode(response, mode):
     assert response.get("ServerSideEncryption") == MODES[mode].get("ServerSideEncryption")
     assert response.get("SSECustomerAlgorithm") == MODES[mode].get("SSECustomerAlgorithm")
@@ -76,7 +80,7 @@ def test_customer_key_is_required_and_hides_the_data(tenant, s3, bucket):
     data, key = os.urandom(200_000), MODES["customer"]
     puts = [s3.put_object(Bucket=bucket, Key=name, Body=data, **key) for name in "ab"]
     assert len({f'"{hashlib.md5(data).hexdigest()}"', *(put["ETag"] for put in puts)}) == 3
-    assert len({data, *(tenant.file("GET", f"{bucket}/{name}").content for name in "ab")}) == 3
+    assert len({data, *(ciphertext(tenant, f"{bucket}/{name}") for name in "ab")}) == 3
     for first, last in [(0, 0), (4095, 4096), (12_345, 199_999)]:
         assert tenant.get(bucket, "a", Range=f"bytes={first}-{last}", **key) == data[first : last + 1]
     for mode, code in [("plain", "InvalidRequest"), ("other", "InvalidArgument")]:
@@ -147,7 +151,7 @@ def test_each_part_has_its_own_nonce(tenant, s3, bucket):
     ]
     assert s3.upload_part(**upload, PartNumber=3, Body=first[:1000], **key)["ETag"] == parts[1]["ETag"]
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}, **key)
-    stored = tenant.file("GET", f"{bucket}/k").content
+    stored = ciphertext(tenant, f"{bucket}/k")
     assert stored[:1000] != stored[-1000:]
     s3.copy_object(
         Bucket=bucket, Key="copy", CopySource=f"{bucket}/k", **key, **key_of("customer", "CopySource")

@@ -10,6 +10,7 @@ import pytest
 
 from harness import Tenant, error_code, fails
 from servers import hay_binary
+from test_access import grant
 
 
 def put(s3, bucket, *keys):
@@ -77,12 +78,45 @@ def test_invalid_parameters_are_refused(tenant, bucket):
 
 def test_native_entries_are_listed_like_their_heads(tenant, s3, bucket):
     tenant.file("PUT", f"{bucket}/native/file", data=b"data")
-    put(s3, bucket, "implicit/file")
+    tenant.file("PUT", f"{bucket}/native/empty/")
+    put(s3, bucket, "implicit/file", "marker/", "marker/file")
     listed = s3.list_objects_v2(Bucket=bucket)["Contents"]
-    assert [item["Key"] for item in listed] == ["implicit/file", "native/", "native/file"]
+    assert [item["Key"] for item in listed] == [
+        "implicit/file",
+        "marker/",
+        "marker/file",
+        "native/empty/",
+        "native/file",
+    ]
+    assert [item["Key"] for item in s3.list_object_versions(Bucket=bucket, Prefix="native/")["Versions"]] == [
+        "native/empty/",
+        "native/file",
+    ]
+    with fails("404"):
+        s3.head_object(Bucket=bucket, Key="native/")
     for item in listed:
         head = s3.head_object(Bucket=bucket, Key=item["Key"])
         assert (item["ETag"], item["Size"]) == (head["ETag"], head["ContentLength"])
+
+
+def test_native_folders_go_with_their_last_object_and_do_not_keep_a_bucket(tenant, s3, bucket):
+    keys = [f"{name}/x/file" for name in ["gone", "granted", "marker", "shared"]]
+    for key in keys:
+        tenant.file("PUT", f"{bucket}/{key}", data=b"x")
+    s3.put_object(Bucket=bucket, Key="marker/", IfNoneMatch="*")
+    grant(tenant, f"/{bucket}/granted/", tenant.new_user(), "viewer")
+    tenant.native("POST", "shares", json={"path": f"{bucket}/shared/"})
+    assert tenant.keys(bucket) == sorted([*keys, "marker/"])
+    for key in keys:
+        with fails("BucketNotEmpty"):
+            s3.delete_bucket(Bucket=bucket)
+        s3.delete_object(Bucket=bucket, Key=key)
+    assert tenant.keys(bucket) == ["granted/", "marker/", "shared/"]
+    with fails("BucketNotEmpty"):
+        s3.delete_bucket(Bucket=bucket)
+    s3.delete_object(Bucket=bucket, Key="marker/")
+    s3.delete_bucket(Bucket=bucket)
+    tenant.file("GET", f"{bucket}/", expect=404)
 
 
 def test_versions_are_paged_and_can_be_deleted_page_by_page(s3, bucket):
@@ -129,7 +163,7 @@ def test_grant_on_a_subdirectory_allows_listing_only_inside_it(tenant, s3, bucke
     assert user.keys(bucket, Prefix="team/") == ["team/a", "team/sub/b"]
     assert user.keys(bucket, Prefix="team/s") == ["team/sub/b"]
     assert user.keys(bucket, Prefix="team/missing/") == []
-    for prefix in ["", "team", "team2/", "team/../"]:
+    for prefix in ["", "team", "team2/", "../team/"]:
         for operation in [user.s3.list_objects, user.s3.list_object_versions]:
             with fails("AccessDenied", 403):
                 operation(Bucket=bucket, Prefix=prefix)

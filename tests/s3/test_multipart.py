@@ -6,15 +6,18 @@ import os
 import threading
 import zlib
 from concurrent.futures import ThreadPoolExecutor
+from xml.etree import ElementTree
 
 import pytest
+from boto3.s3.transfer import TransferConfig
 from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import MIB, Tenant, error_code, fails
+from test_access import audited
 
 # The smallest part that another may follow.
 FULL = os.urandom(5 * MIB)
-CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"k" * 32}
+CUSTOMER_KEY = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
 
 
 class Upload:
@@ -188,6 +191,11 @@ def test_checksums_are_derived_from_the_parts(s3, bucket):
         with fails("InvalidRequest"):
             upload.part(1, b"x", ChecksumAlgorithm="SHA1")
         parts = upload.part(1, FULL), upload.part(2, b"end")
+        if kind == "COMPOSITE":
+            for part, body in zip(parts, [FULL, b"end"], strict=True):
+                with fails("InvalidRequest", 400):
+                    upload.complete(*parts)
+                part["ChecksumCRC32"] = encoded(crc32(body))
         assert upload.parts()[1]["ChecksumCRC32"] == encoded(crc32(b"end"))
         with fails("BadDigest"):
             upload.complete(*parts, ChecksumCRC32=encoded(crc32(b"")))
@@ -204,7 +212,7 @@ def test_checksums_are_derived_from_the_parts(s3, bucket):
 def test_copied_and_uploaded_parts_are_encrypted_with_the_customers_key(s3, bucket):
     s3.put_object(Bucket=bucket, Key="source", Body=b"0123456789")
     upload = Upload(s3, bucket, **CUSTOMER_KEY)
-    for wrong in [{}, CUSTOMER_KEY | {"SSECustomerKey": b"x" * 32}]:
+    for wrong in [{}, CUSTOMER_KEY | {"SSECustomerKey": "x" * 32}]:
         with pytest.raises(ClientError, match="Invalid"):
             upload.part(1, b"x", **wrong)
     copy = {**upload.name, "PartNumber": 2, "CopySource": f"{bucket}/source", **CUSTOMER_KEY}
@@ -216,6 +224,132 @@ def test_copied_and_uploaded_parts_are_encrypted_with_the_customers_key(s3, buck
     assert upload.part(1, FULL, **CUSTOMER_KEY) == parts[0], "a repeated part must keep its ETag"
     upload.complete(*parts, **CUSTOMER_KEY)
     assert upload.read(**CUSTOMER_KEY) == FULL + b"2345"
+
+
+def encoded_key(key):
+    """boto3 does not encode a customer's key for ListParts."""
+    return CUSTOMER_KEY | {
+        "SSECustomerKey": encoded(key),
+        "SSECustomerKeyMD5": encoded(hashlib.md5(key).digest()),
+    }
+
+
+def test_completion_needs_the_customers_key_only_for_a_checksum(s3, bucket):
+    upload = Upload(s3, bucket, **CUSTOMER_KEY)
+    part = upload.part(1, b"secret", **CUSTOMER_KEY)
+    with fails("InvalidArgument"):
+        upload.complete(part, **CUSTOMER_KEY | {"SSECustomerKey": "x" * 32})
+    with fails("InvalidRequest"):
+        upload.complete(part, ChecksumCRC32=encoded(crc32(b"secret")))
+    for _ in ["first", "retry"]:
+        assert not [name for name in upload.complete(part) if name.startswith("Checksum")]
+    assert upload.read(**CUSTOMER_KEY) == b"secret"
+
+    upload = Upload(s3, bucket, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT", **CUSTOMER_KEY)
+    part = upload.part(1, b"secret", **CUSTOMER_KEY)
+    assert "ChecksumCRC32" not in upload.parts()[0]
+    assert upload.parts(**encoded_key(b"k" * 32))[0]["ChecksumCRC32"] == encoded(crc32(b"secret"))
+    with fails("InvalidArgument"):
+        upload.parts(**encoded_key(b"x" * 32))
+    for _ in ["first", "retry"]:
+        assert outcome(upload.complete, part) == "InvalidRequest"
+        assert upload.complete(part, **CUSTOMER_KEY)["ChecksumCRC32"] == encoded(crc32(b"secret"))
+
+
+def test_page_of_uploads_has_both_markers_after_a_common_prefix(s3, bucket):
+    ids = [Upload(s3, bucket, key).name["UploadId"] for key in ["a", "b/1", "b/2", "c"]]
+    pages, markers = [], {}
+    for _ in range(2):
+        page = s3.list_multipart_uploads(Bucket=bucket, Delimiter="/", MaxUploads=1, **markers)
+        markers = {"KeyMarker": page["NextKeyMarker"], "UploadIdMarker": page["NextUploadIdMarker"]}
+        pages.append(tuple(markers.values()))
+    assert pages == [("a", ids[0]), ("b/", "")]
+    page = s3.list_multipart_uploads(Bucket=bucket, Delimiter="/", **markers)
+    assert ([upload["Key"] for upload in page["Uploads"]], page.get("CommonPrefixes")) == (["c"], None)
+
+
+def link(owner, bucket, other):
+    """Gives the tenant `other` the writable bucket `linked`."""
+    grant = {"path": f"/{bucket}", "to": f"tenant:{other.name}", "permission": "editor"}
+    owner.native("POST", "permissions", json=grant)
+    other.native("POST", "symlinks", json={"source": f"/tenant:{owner.name}/{bucket}", "target": "/linked"})
+
+
+def test_link_reaches_only_the_callers_own_uploads(tenant, s3, bucket):
+    other = Tenant(tenant.server)
+    link(tenant, bucket, other)
+    upload = Upload(s3, bucket, "owners")
+    part = upload.part(1, b"x")
+    name = upload.name | {"Bucket": "linked"}
+    with fails("AccessDenied", 403):
+        other.s3.abort_multipart_upload(**name)
+    with fails("AccessDenied", 403):
+        other.s3.upload_part(**name, PartNumber=1, Body=b"y")
+    with fails("AccessDenied", 403):
+        other.s3.complete_multipart_upload(**name, MultipartUpload={"Parts": [part]})
+    upload.complete(part)
+
+    Upload(other.s3, "linked", "aborted").abort()
+    assert (f"{bucket}/aborted", "multipart upload aborted") in audited(tenant, "write")
+    upload = Upload(other.s3, "linked", "completed")
+    upload.complete(upload.part(1, FULL), upload.part(2, b"end"))
+    assert tenant.get(bucket, "completed") == FULL + b"end"
+    s3.abort_multipart_upload(**Upload(other.s3, "linked").name | {"Bucket": bucket})
+
+
+def test_parts_copied_from_an_import_stay_bound_to_its_share(tenant, s3, bucket):
+    owner, data = Tenant(tenant.server), FULL + FULL[::-1]
+    source, shares = owner.new_bucket(), []
+    for name, body in [("large", data), ("other", b"other")]:
+        owner.s3.put_object(Bucket=source, Key=name, Body=body)
+        share = owner.native("POST", "shares", json={"path": f"/{source}/{name}"}).json()
+        tenant.native(
+            "POST", "imports", json={"share_ref": share["share_ref"], "target_path": f"/{bucket}/{name}"}
+        )
+        shares.append(share["id"])
+
+    def copy_part(upload, number, key, **options):
+        reply = s3.upload_part_copy(**upload.name, PartNumber=number, CopySource=f"{bucket}/{key}", **options)
+        return {"PartNumber": number, "ETag": reply["CopyPartResult"]["ETag"]}
+
+    for part_mib in [5, 8]:
+        config = TransferConfig(multipart_chunksize=part_mib * MIB)
+        s3.copy({"Bucket": bucket, "Key": "large"}, bucket, f"by-{part_mib}", Config=config)
+        assert tenant.get(bucket, f"by-{part_mib}") == data
+    piece, unfinished = Upload(s3, bucket, "piece"), Upload(s3, bucket, "unfinished")
+    piece.complete(copy_part(piece, 1, "large", CopySourceRange="bytes=0-9"))
+    part = copy_part(unfinished, 1, "large")
+    assert outcome(copy_part, unfinished, 2, "other") == "AccessDenied"
+    link(owner, source, tenant)
+    assert outcome(copy_part, Upload(s3, "linked"), 1, "large") == "AccessDenied"
+
+    owner.native("DELETE", f"shares/{shares[0]}")
+    for key in ["large", "by-5", "by-8", "piece"]:
+        assert outcome(tenant.get, bucket, key) == "AccessDenied", key
+    assert outcome(unfinished.complete, part) == "AccessDenied"
+    unfinished.abort()
+
+
+def test_slow_requests_send_their_result_or_error_after_status_200(new_server):
+    with new_server("--s3-keep-alive-after", "0s") as server:
+        tenant = Tenant(server)
+        s3, bucket = tenant.s3, tenant.new_bucket()
+        etag = s3.put_object(Bucket=bucket, Key="source", Body=b"data")["ETag"]
+        upload = Upload(s3, bucket)
+        copied = s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/source")
+        part = s3.upload_part_copy(**upload.name, PartNumber=1, CopySource=f"{bucket}/source")
+        assert copied["CopyObjectResult"]["ETag"] == part["CopyPartResult"]["ETag"] == etag
+        with fails("InvalidPart"):
+            upload.complete({"PartNumber": 2, "ETag": etag})
+        completed = upload.complete({"PartNumber": 1, "ETag": etag})
+        assert completed["ETag"] == etag_of(b"data")
+        for reply in [copied, part, completed]:
+            assert reply["ResponseMetadata"]["HTTPHeaders"]["transfer-encoding"] == "chunked"
+
+        failed = tenant.request("PUT", f"/{bucket}/copy", headers={"x-amz-copy-source": f"{bucket}/missing"})
+        error = ElementTree.fromstring(failed.content)
+        assert (failed.status_code, error.findtext("Code")) == (200, "NoSuchKey")
+        assert error.findtext("RequestId") == failed.headers["x-amz-request-id"]
 
 
 def test_part_from_before_an_encryption_default_must_be_sent_again(s3, bucket):

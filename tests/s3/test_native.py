@@ -98,7 +98,7 @@ def test_import_skips_a_directory_that_has_the_name_of_a_shared_file(server, ten
     reference = tenant.native("POST", "shares", json={"path": f"{bucket}/"}).json()["share_ref"]
     other = Tenant(server)
     totals = other.native("POST", "imports", json={"share_ref": reference, "target_path": "copy/"}).json()
-    assert (totals["left_out"], other.keys("copy")) == (2, ["d/", "d/a", "z"])
+    assert (totals["left_out"], other.keys("copy")) == (2, ["d/a", "z"])
 
 
 def test_only_an_actual_override_is_audited_as_a_bypass(tenant, s3):

@@ -6,7 +6,7 @@ import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import pytest
 from botocore.exceptions import ClientError
@@ -63,7 +63,7 @@ def test_native_file_reads_through_s3(tenant, s3, bucket):
     tenant.file("PUT", f"{bucket}/file", data=b"native", headers={"x-haystore-meta-k": "v"})
     got = s3.get_object(Bucket=bucket, Key="file")
     assert (got["Body"].read(), got["Metadata"]) == (b"native", {"k": "v"})
-    assert got["ETag"] == f'"{hashlib.sha256(b"native").hexdigest()[:32]}-1"'
+    assert got["ETag"] == etag(b"native")
     s3.put_object(Bucket=bucket, Key="file", Body=b"new", IfMatch=got["ETag"])
     assert tenant.file("GET", f"{bucket}/file").content == b"new"
 
@@ -101,7 +101,7 @@ def test_user_metadata_keeps_its_bytes(s3, bucket):
         ({"StorageClass": "GLACIER"}, "NotImplemented"),
         ({"WebsiteRedirectLocation": "/other"}, "NotImplemented"),
         ({"WriteOffsetBytes": 0}, "NotImplemented"),
-        ({"Key": "a/../b"}, None),
+        ({"Key": "k" * 1025}, "KeyTooLongError"),
         ({"Key": "folder/"}, None),
     ],
 )
@@ -164,13 +164,67 @@ def test_ranges_and_conditions(tenant, s3, bucket):
     )
     for options, code in [
         ({"Range": "bytes=100000-"}, "InvalidRange"),
-        ({"PartNumber": 2}, "InvalidPart"),
+        ({"PartNumber": 2}, "InvalidPartNumber"),
         ({"PartNumber": 1, "Range": "bytes=0-0"}, "InvalidRequest"),
         ({"IfMatch": etag(b"")}, "PreconditionFailed"),
         ({"IfNoneMatch": put["ETag"]}, "304"),
     ]:
         with fails(code):
             tenant.get(bucket, "k", **options)
+
+
+def test_put_without_a_checksum_gets_crc64nvme(tenant, s3, bucket):
+    # The check value of the algorithm's specification, 0xae8b14860a799888.
+    expected = "rosUhgp5mIg="
+    assert tenant.request("PUT", f"/{bucket}/k", b"123456789").headers["x-amz-checksum-crc64nvme"] == expected
+    got = s3.head_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")
+    assert (got["ChecksumCRC64NVME"], got["ChecksumType"]) == (expected, "FULL_OBJECT")
+
+
+def test_empty_version_id_selects_the_latest_version(tenant, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"abc")
+    tenant.request("PUT", f"/{bucket}/copy", headers={"x-amz-copy-source": f"{bucket}/k?versionId="})
+    assert tenant.get(bucket, "copy", VersionId="") == b"abc"
+    s3.delete_object(Bucket=bucket, Key="k", VersionId="")
+    assert tenant.keys(bucket) == ["copy"]
+
+
+def test_batch_delete_accepts_the_audit_header_of_hadoop(tenant, s3, bucket):
+    key = "語" * 80
+    s3.put_object(Bucket=bucket, Key=key)
+    path = quote(f"s3a://{bucket}/" + "語" * 341)
+    headers = {"Referer": f"https://audit.example.org/hadoop/1/op_rename/1/?p1={path}&p2={path}"}
+    body = f"<Delete><Object><Key>{key}</Key></Object></Delete>".encode()
+    assert tenant.request("POST", f"/{bucket}?delete", body, headers).status_code == 200
+    assert tenant.keys(bucket) == []
+
+
+@pytest.mark.parametrize(
+    "name", ["REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"]
+)
+def test_storage_class_is_returned_wherever_the_object_is_described(s3, bucket, name):
+    def classes(items):
+        return [item["StorageClass"] for item in items]
+
+    target = {"Bucket": bucket, "Key": "a"}
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(**target, StorageClass="STANDARD", CacheControl="no-cache")
+    assert "StorageClass" not in s3.head_object(**target)
+    s3.copy_object(**target, CopySource=target, StorageClass=name)
+    attributes = s3.get_object_attributes(**target, ObjectAttributes=["StorageClass"])
+    assert classes([s3.head_object(**target), s3.get_object(**target), attributes]) == [name] * 3
+    assert s3.head_object(**target)["CacheControl"] == "no-cache"
+    # A copy does not inherit the class.
+    s3.copy_object(Bucket=bucket, Key="b", CopySource=target)
+    upload = target | {"UploadId": s3.create_multipart_upload(**target, StorageClass=name)["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}
+    assert (
+        classes([s3.list_parts(**upload), *s3.list_multipart_uploads(Bucket=bucket)["Uploads"]]) == [name] * 2
+    )
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    assert classes(s3.list_objects_v2(Bucket=bucket)["Contents"]) == [name, "STANDARD"]
+    pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1})
+    assert classes(pages.search("Versions || `[]`")) == [name, name, "STANDARD", "STANDARD"]
 
 
 def test_attributes(s3, bucket):

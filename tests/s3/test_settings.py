@@ -7,6 +7,7 @@ import pytest
 import requests
 
 from harness import error_code, fails
+from servers import DOMAIN
 
 ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers"
 TAGS = [{"Key": "a <&>", "Value": ""}, {"Key": "é", "Value": "1+1"}]
@@ -97,6 +98,32 @@ def test_settings_are_returned_as_stored_until_they_are_deleted(s3, bucket):
     check("bucket_ownership_controls", "OwnershipControls", rules, "OwnershipControlsNotFoundError")
     name = "ServerSideEncryptionConfiguration"
     check("bucket_encryption", name, {"Rules": [ENCRYPTION]}, f"{name}NotFoundError")
+
+
+def test_lifecycle_is_returned_as_terraform_wrote_it(s3, bucket):
+    # The provider waits until the header and the rules that it reads equal those that it sent.
+    field, default = "TransitionDefaultMinimumObjectSize", "all_storage_classes_128K"
+    filters = [{}, {"Prefix": ""}, {"And": {"Tags": TAGS[:1]}}, {"And": {"Prefix": "", "Tags": TAGS}}]
+    rules = [
+        {"ID": f"{n}" + "語" * 254, "Status": "Enabled", "Filter": selector, "Expiration": {"Days": 1}}
+        for n, selector in enumerate(filters)
+    ]
+    for sent, size in [(rules, default), (rules[:1], "varies_by_storage_class"), (rules[:1], None)]:
+        options = {"LifecycleConfiguration": {"Rules": sent}, **({field: size} if size else {})}
+        put = s3.put_bucket_lifecycle_configuration(Bucket=bucket, **options)
+        got = s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+        assert (put[field], got[field], got["Rules"]) == (size or default, size or default, sent)
+    with fails("InvalidArgument", 400):
+        s3.put_bucket_lifecycle_configuration(Bucket=bucket, **options, **{field: "other"})
+
+
+def test_health_paths_need_no_signature_and_hide_no_object(server, s3, bucket):
+    def get(path, **headers):
+        return requests.get(server.s3_url + path, headers=headers, verify=server.verify, timeout=60)
+
+    assert (get("/_healthz").text, get("/_readyz").json()["ready"]) == ("ok\n", True)
+    s3.put_object(Bucket=bucket, Key="_healthz", Body=b"object", ACL="public-read")
+    assert get("/_healthz", Host=f"{bucket}.{DOMAIN}").text == "object"
 
 
 def nested(path, content):

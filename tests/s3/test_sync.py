@@ -20,10 +20,11 @@ UNPRIVILEGED = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if o
 def hay(server, tenant, tmp_path):
     """Runs `hay` in the test's directory, and checks its exit code."""
     env = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
-    env |= {"HAY_SERVER": server.native_url, "HAY_TOKEN": tenant.token}
+    env |= {"HAY_SERVER": server.native_url}
     env |= {"HAY_CA_FILE": str(server.ca_file)} if server.ca_file else {}
 
-    def run(*words, code=0, wrapper=(), **streams):
+    def run(*words, code=0, wrapper=(), token=tenant.token, **streams):
+        env["HAY_TOKEN"] = token
         streams = {
             "stdin": subprocess.DEVNULL,
             "stdout": subprocess.PIPE,
@@ -159,7 +160,7 @@ def test_equal_bytes_keep_the_state_of_an_object(s3, bucket, sync, tmp_path, siz
     (tmp_path / "d/f").chmod(0o700)
     assert sync("d", f"hay:/{bucket}") == ["update f"]
     assert s3.head_object(**key)["Metadata"]["mode"] == "0100700"
-    assert s3.head_object(**key)["Metadata"]["by"] == "s3"
+    assert state() == before
 
 
 def test_patterns_of_rsync_and_rclone_work_or_are_refused(hay, sync, tmp_path):
@@ -338,3 +339,22 @@ def test_get_onto_a_link_to_stdout(s3, bucket, hay, tmp_path):
     assert hay("get", f"/{bucket}/link", "link").stdout == "data"
     with (tmp_path / "out").open("w") as out:
         assert "standard output" in hay("get", "-r", f"/{bucket}", ".", stdout=out, code=1).stderr
+
+
+def test_delete_keeps_keys_that_no_local_file_can_have(tenant, s3, bucket, sync, tmp_path):
+    keys = ["L" * 300, "d/" + "M" * 300 + "/f"]
+    for key in [*keys, "old"]:
+        s3.put_object(Bucket=bucket, Key=key)
+    (tmp_path / "d").mkdir()
+    (tmp_path / "d/new").write_bytes(b"")
+    sync("--delete", "d", f"hay:/{bucket}")
+    assert tenant.keys(bucket) == [*keys, "new"]
+
+
+def test_new_mode_keeps_server_side_encryption(s3, bucket, sync, tmp_path):
+    s3.put_object(Bucket=bucket, Key="f", Body=b"data", ServerSideEncryption="AES256")
+    (tmp_path / "d").mkdir()
+    (tmp_path / "d/f").write_bytes(b"data")
+    (tmp_path / "d/f").chmod(0o700)
+    assert len(sync("d", f"hay:/{bucket}")) == 1
+    assert s3.head_object(Bucket=bucket, Key="f")["ServerSideEncryption"] == "AES256"

@@ -149,12 +149,12 @@ def test_native_renames_that_touch_settings_or_versions_are_refused(tenant, s3, 
     ]:
         tenant.native("POST", "rename", json={"from": old, "to": new, "replace": True}, expect=412)
     tenant.native("POST", "rename", json={"from": f"{plain}/", "to": f"{tagged}/d/"})
-    assert tenant.keys(tagged) == ["d/", "d/k"]
+    assert tenant.keys(tagged) == ["d/k"]
 
 
 def test_implicit_parents_go_with_their_last_object(tenant, s3, bucket):
-    kept = ["chunked", "granted", "made", "marker", "shared"]
-    keys = [f"{name}/x/k" for name in ["gone", *kept]]
+    kept = ["chunked", "granted", "marker", "shared"]
+    keys = [f"{name}/x/k" for name in ["gone", "made", *kept]]
     for key in [*keys, "marker/"]:
         put(s3, bucket, key)
     tenant.file("PUT", f"{bucket}/made/")

@@ -18,6 +18,15 @@ pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError
     };
     let link = context.client.create_link(&request).await;
     let link = link.map_err(|error| CommandError::from(error).about(&target.display()))?;
+    let (permission, path) = (args.permission.name(), text(source.display()));
+    context.out.note(match target.tenant() {
+        Some(tenant) => format!(
+            "hay: a link grants tenant {} {permission} access to {path}, and the access outlives the link; see \
+             `hay permission list`, and end it with `hay permission revoke`",
+            text(tenant)
+        ),
+        None => format!("hay: your tenant's {permission} access to {path} outlives the link; its owner can revoke it"),
+    });
     print(context.out, &link, |link| {
         format!("created link /{} to /{}", text(&link.target), text(&link.source))
     })

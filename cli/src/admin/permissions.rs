@@ -1,5 +1,8 @@
 //! `hay permission …`.
 
+use std::sync::OnceLock;
+
+use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_http_client::Grantee;
 use hay_http_client::remote::RemotePath;
@@ -58,21 +61,48 @@ fn grantee(args: &GranteeArgs) -> Grantee<'_> {
 
 async fn list(path: Option<&str>, context: &Context) -> Result<Exit, CommandError> {
     let path = path.map(RemotePath::parse_argument).transpose()?;
+    let s3 = OnceLock::new();
     let grants = all_pages(async |after| {
-        context.client.permissions(path.as_ref(), after).await.map(|page| (page.permissions, page.next))
+        let page = context.client.permissions(path.as_ref(), after).await?;
+        s3.get_or_init(|| page.s3);
+        Ok((page.permissions, page.next))
     })
     .await?;
-    print(context.out, &json!({ "permissions": grants }), |_| {
-        table_of(["PATH", "PERMISSION", "GRANTEE", "KEY", "EXPIRES", "GRANTED"], &grants, |grant| {
-            [
-                text(format_args!("/{}", grant.path)),
-                text(&grant.permission),
-                text(&grant.to),
-                optional(grant.principal),
-                optional(grant.expires_at.as_ref()),
-                text(&grant.granted_at),
-            ]
-        })
+    let s3 = s3.into_inner().flatten();
+    if s3.as_ref().is_some_and(|s3| !s3.complete) {
+        context.out.note(
+            "hay: some bucket policies and ACLs are not listed; an owner of a bucket sees all with its path",
+        );
+    }
+    print(context.out, &json!({ "permissions": grants, "s3": s3 }), |_| {
+        let grants =
+            table_of(["PATH", "PERMISSION", "GRANTEE", "KEY", "EXPIRES", "GRANTED"], &grants, |grant| {
+                [
+                    text(format_args!("/{}", grant.path)),
+                    text(&grant.permission),
+                    text(&grant.to),
+                    optional(grant.principal),
+                    optional(grant.expires_at.as_ref()),
+                    text(&grant.granted_at),
+                ]
+            });
+        match s3.as_ref().filter(|s3| !s3.rules.is_empty()) {
+            Some(s3) => format!("{grants}\n\nBucket policies and ACLs:\n{}", rules_table(&s3.rules)),
+            None => grants.to_string(),
+        }
+    })
+}
+
+fn rules_table(rules: &[api::S3AccessRule]) -> impl std::fmt::Display {
+    table_of(["PATH", "SOURCE", "EFFECT", "TO", "ACTIONS", "RESOURCES"], rules, |rule| {
+        [
+            text(format_args!("/{}", rule.path)),
+            text(&rule.source),
+            text(format_args!("{}{}", rule.effect, if rule.conditional { " (conditional)" } else { "" })),
+            text(&rule.to),
+            text(&rule.actions),
+            optional(rule.resources.as_ref()),
+        ]
     })
 }
 

@@ -17,6 +17,7 @@ pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, CommandError> 
             "`hay cat` does not support --json; use `hay get --json` to download to a file",
         ));
     }
+    let context = Context { client: context.client.with_ciphertext(args.ciphertext), ..context };
     for path in &args.paths {
         let path = RemotePath::parse_argument(path)?;
         // No progress bar, since it would mix with the output on the terminal.

@@ -18,6 +18,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client};
+use md5::Md5;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
@@ -141,6 +142,11 @@ async fn send_all(
     let count = usize::try_from(size.div_ceil(CHUNK_BYTES)).unwrap_or(usize::MAX);
     let mut chunks: Vec<Option<Chunk>> = vec![None; count];
     let mut in_flight = JoinSet::new();
+    // A set, so that the task ends with this function.
+    let mut hashing = JoinSet::new();
+    if client.wants_md5(id).await? {
+        hashing.spawn(md5_of(open_file.clone(), count));
+    }
     let mut numbers = 0..count;
     loop {
         while in_flight.len() < CONCURRENCY
@@ -160,13 +166,28 @@ async fn send_all(
             *slot = Some(chunk);
         }
     }
+    let md5 = match hashing.join_next().await {
+        Some(md5) => Some(md5.map_err(|error| SourceError::Io(std::io::Error::other(error)))??),
+        None => None,
+    };
     if open_file.has_changed().map_err(SourceError::Io)? {
         return Err(SourceError::Changed.into());
     }
     let chunks: Vec<Chunk> = chunks.into_iter().flatten().collect();
     let hash = manifest::content_hash(&chunks);
-    compare(hash, &client.complete_upload(id, (hash, size)).await?)?;
+    compare(hash, &client.complete_upload_with_md5(id, hash, size, md5).await?)?;
     Ok(size)
+}
+
+/// Reads the file's `count` chunks again, because MD5 needs them in order.
+async fn md5_of(open_file: Arc<OpenFile>, count: usize) -> Result<[u8; 16], UploadError> {
+    let mut md5 = Md5::new();
+    for number in 0..count {
+        let (open_file, (offset, length)) = (open_file.clone(), chunk_extent(open_file.len(), number));
+        let add = move || Ok::<_, SourceError>(md5.chain_update(open_file.read_at(offset, length)?));
+        md5 = blocking(add).await??;
+    }
+    Ok(md5.finalize().into())
 }
 
 /// The offset and length of chunk `number` in a file of `size` bytes.
@@ -351,6 +372,7 @@ mod tests {
         let (client, log) = start_mock(vec![
             Step::Respond(response("200 OK", "", br#"{"uploads":[]}"#)),
             Step::Respond(response("201 Created", "", started)),
+            Step::Respond(response("200 OK", "", started)),
             Step::Respond(response("413 Payload Too Large", "", rejection)),
             Step::Respond(response("200 OK", "", started)),
             Step::Respond(response("204 No Content", "", b"")),

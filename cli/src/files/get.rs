@@ -34,6 +34,7 @@ const OWNER_WRITE: u32 = 0o200;
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> {
     let source = RemotePath::parse_argument(&args.source)?;
     let context = context.with_bandwidth(args.bandwidth);
+    let context = Context { client: context.client.with_ciphertext(args.ciphertext), ..context };
     check_local(&args.target)?;
     let is_stdout = is_stdout(&args.target)
         || (!args.recursive && source.name().is_ok_and(|name| is_stdout(&args.target.join(name))));

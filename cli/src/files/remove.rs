@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::text::escape_controls;
 use hay_common::units::pluralize;
 use hay_http_client::remote::RemotePath;
@@ -30,6 +31,8 @@ pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, CommandError
         let directory = match stat_file_or_directory(&context, &path).await {
             Ok(stat) => stat.is_own_directory(),
             Err(error) if error.code == GONE_CODE || (try_anyway && error.exit == Exit::NotFound) => false,
+            // A bucket's policy can deny reading a file, and still allow deleting it.
+            Err(error) if error.code == ErrorCode::Forbidden.as_str() && !args.dry_run => false,
             Err(error) => return Err(error.about(&path.display())),
         };
         if directory && !args.recursive {

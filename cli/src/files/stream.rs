@@ -18,6 +18,7 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest;
 use hay_common::model::Chunk;
 use hay_http_client::Client;
+use md5::{Digest, Md5};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -58,7 +59,10 @@ pub async fn upload_stream(
         biased;
         _ = interrupt.recv() => Err(UploadError::Interrupted),
         _ = terminate.recv() => Err(UploadError::Interrupted),
-        sent = send_all(client, &id, (&input, first), STREAM_RENEW_INTERVAL, progress) => sent,
+        sent = async {
+            let md5 = client.wants_md5(&id).await?.then(Md5::new);
+            send_all(client, &id, (&input, first), md5, STREAM_RENEW_INTERVAL, progress).await
+        } => sent,
     };
     if sent.is_err() {
         // The stream cannot be read again, so the upload cannot be resumed. If this fails, it expires.
@@ -72,6 +76,7 @@ async fn send_all(
     client: &Client,
     id: &str,
     (input, mut chunk): (&Arc<File>, HashedChunk),
+    mut md5: Option<Md5>,
     renew_interval: Duration,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
@@ -86,6 +91,10 @@ async fn send_all(
         chunks.push(Chunk { hash: chunk.1, size: size as u32 });
         in_flight.spawn(send(number, chunk.clone()));
         progress.advance(size as u64);
+        if let Some(hasher) = md5.take() {
+            let bytes = chunk.0.clone();
+            md5 = Some(blocking(move || hasher.chain_update(bytes)).await?);
+        }
         if size < CHUNK_BYTES_MAX {
             break;
         }
@@ -106,7 +115,8 @@ async fn send_all(
     }
     let (hash, size) =
         (manifest::content_hash(&chunks), chunks.iter().map(|chunk| u64::from(chunk.size)).sum());
-    compare(hash, &client.complete_upload(id, (hash, size)).await?)?;
+    let md5 = md5.map(|md5| md5.finalize().into());
+    compare(hash, &client.complete_upload_with_md5(id, hash, size, md5).await?)?;
     Ok(size)
 }
 
@@ -176,7 +186,8 @@ mod tests {
         let bytes = Bytes::from(vec![7; CHUNK_BYTES_MAX]);
         let first = (bytes.clone(), content_hash(&bytes));
         let sent =
-            send_all(&client, "ab", (&input, first), Duration::from_millis(1), &Progress::hidden()).await;
+            send_all(&client, "ab", (&input, first), None, Duration::from_millis(1), &Progress::hidden())
+                .await;
         assert!(matches!(sent, Err(UploadError::Api(_))), "{sent:?}");
         let log = log.lock();
         assert_eq!(log.len(), 3);

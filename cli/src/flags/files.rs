@@ -109,6 +109,9 @@ pub struct GetArgs {
     /// Maximum bytes per second, e.g. 10MiB
     #[arg(long, value_name = "RATE", value_parser = parse_bandwidth)]
     pub bandwidth: Option<u64>,
+    /// Deliver the ciphertext of a file that an S3 client encrypted with its own key (SSE-C)
+    #[arg(long)]
+    pub ciphertext: bool,
 }
 
 /// File format of a directory archive.
@@ -155,6 +158,9 @@ pub struct CatArgs {
     /// Stored files to print, in order
     #[arg(required = true)]
     pub paths: Vec<String>,
+    /// Deliver the ciphertext of a file that an S3 client encrypted with its own key (SSE-C)
+    #[arg(long)]
+    pub ciphertext: bool,
 }
 
 /// `hay ls`.

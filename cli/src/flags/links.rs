@@ -16,8 +16,8 @@ In the first example, you link to another tenant's file from your own tree. In t
 link in acme's tree, which requires write access to that directory.
 
 Access is checked at SOURCE each time the link is used. When you link to your own files, the other tenant
-is also granted --permission unless it already has it; undo that with `hay permission revoke`. `hay rm`
-removes only the link.")]
+is also granted --permission unless it already has it. That access outlives the link: `hay rm` removes
+only the link, and `hay permission revoke` ends the access.")]
 pub struct LinkArgs {
     /// Path that the link points to, in your tree or another tenant's
     pub source: String,

@@ -14,6 +14,7 @@ mod offline;
 mod permissions;
 mod presign;
 mod profiles;
+mod s3;
 mod shared_with_me;
 mod shares;
 mod sync;
@@ -52,6 +53,7 @@ pub use offline::{
 pub use permissions::{GranteeArgs, PermissionCommand};
 pub use presign::PresignArgs;
 pub use profiles::{LoginArgs, LogoutArgs, ProfileCommand};
+pub use s3::S3Command;
 pub use shared_with_me::SharedArgs;
 pub use shares::{ImportArgs, ShareArgs, ShareCommand, SharedContentsArgs};
 pub use sync::SyncArgs;
@@ -256,6 +258,9 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     /// Choose fixed-size or content-defined chunking
     #[command(subcommand)]
     Chunking(ChunkingCommand),
+    /// Manage the S3 settings for all tenants
+    #[command(subcommand)]
+    S3(S3Command),
     /// Show cluster status and manage masters, filers and volume servers
     #[command(subcommand)]
     Cluster(ClusterCommand),

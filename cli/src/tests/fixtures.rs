@@ -34,7 +34,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-7";
+const NEWEST: &str = "stores-8";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -175,7 +175,7 @@ impl Store {
         let last = format!("bytes={}-", usize::saturating_sub(size, MIB));
         let headers = [("range", last.as_str())];
         let headers = if size > 32 * MIB { &headers[..] } else { &[] };
-        let response = self.send(caller, &format!("GET {route}"), headers, Vec::new()).await;
+        let response = self.send(caller, &format!("GET {route}?ciphertext=true"), headers, Vec::new()).await;
         // Error messages are allowed to change.
         let bytes = if response.status < 300 { &response.body[..] } else { b"" };
         (response.status, hex::encode(Sha256::digest(bytes)))
@@ -366,6 +366,7 @@ async fn fill(store: &mut Store, dir: &Path) {
         r#"{"path":"/shared/lab","members":["tenant:acme","tenant:globex"],"default_permission":"editor"}"#;
     store.write("admin", "POST nfs/namespaces", lab).await;
     store.write("acme", "PUT nfs/files/shared/lab/notes.txt", "We go on tomorrow.\n").await;
+    store.write("admin", "PUT nfs/s3/settings", r#"{"retention_days_max":3660}"#).await;
     s3::fill(store, "records-2026").await;
     use_presigned_urls(store, "2026").await;
 

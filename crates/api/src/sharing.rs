@@ -46,6 +46,8 @@ pub struct GrantPage {
     pub permissions: Vec<Grant>,
     /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
+    /// What bucket policies and ACLs add or deny. Null after the first page.
+    pub s3: Option<crate::S3Access>,
 }
 
 /// A new grant, with the fields as they were requested.

@@ -146,6 +146,8 @@ codes! {
     SourceChanged = "source_changed", 503, RetryLater;
     /// The file's data is lost, and an operator has given it up. Uploading the file again restores it.
     DataLost = "data_lost", 410, GiveUp;
+    /// The file is encrypted with an S3 client's own key (SSE-C), which the native API does not accept.
+    CustomerKeyRequired = "customer_key_required", 409, FixRequest;
 }
 
 impl fmt::Display for ErrorCode {

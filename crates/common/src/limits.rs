@@ -30,6 +30,11 @@ pub const PATH_BYTES_MAX: usize = 1024;
 pub const SEGMENT_BYTES_MAX: usize = 255;
 /// Maximum number of segments in a path.
 pub const PATH_DEPTH_MAX: usize = 128;
+/// Maximum length of a path that S3 creates for a key. The three limits above do not apply to such a path.
+/// PostgreSQL cannot index much longer ones.
+pub const STORED_PATH_BYTES_MAX: usize = 2048;
+/// Maximum length of an S3 key.
+pub const S3_KEY_BYTES_MAX: usize = 1024;
 /// Maximum size of an entry's user metadata, counting names and values.
 pub const USER_METADATA_BYTES_MAX: usize = 8 * KIB;
 /// Maximum name-value pairs in an entry's user metadata.

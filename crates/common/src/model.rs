@@ -112,6 +112,9 @@ pub struct LinkTarget {
     pub path: String,
 }
 
+/// The MD5 of a file's bytes, which S3 clients use to compare files.
+pub type Md5 = [u8; 16];
+
 /// The attributes of an entry that are visible to callers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryInfo {
@@ -136,6 +139,9 @@ pub struct EntryInfo {
     /// For a link, its target, if the caller may see it. For an entry reached through a link, its real
     /// location.
     pub link: Option<Box<LinkTarget>>,
+    pub md5: Option<Md5>,
+    /// Whether the stored bytes are encrypted with an S3 client's own key (SSE-C).
+    pub is_ciphertext: bool,
 }
 
 /// The caller that the filer identified from a token.

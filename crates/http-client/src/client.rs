@@ -62,6 +62,7 @@ struct Inner {
     /// Rate limit shared by all transfers.
     bandwidth: Option<Arc<Bandwidth>>,
     retries: Option<Arc<RetryReporter>>,
+    reads_ciphertext: bool,
 }
 
 impl Client {
@@ -95,6 +96,7 @@ impl Client {
             stall_timeout: RESPONSE_TIMEOUT,
             bandwidth: None,
             retries: None,
+            reads_ciphertext: false,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -102,6 +104,17 @@ impl Client {
     /// Applies a rate limit to this client's uploads and downloads.
     pub fn with_bandwidth(self, bandwidth: Option<Arc<Bandwidth>>) -> Self {
         Self { inner: Arc::new(Inner { bandwidth, ..self.inner.as_ref().clone() }) }
+    }
+
+    /// Makes downloads deliver the ciphertext of an object that S3 stored with SSE-C, instead of failing.
+    pub fn with_ciphertext(self, reads_ciphertext: bool) -> Self {
+        Self { inner: Arc::new(Inner { reads_ciphertext, ..self.inner.as_ref().clone() }) }
+    }
+
+    /// Adds the parameter of [`Client::with_ciphertext`] to a route that reads a file.
+    pub(super) fn read_route(&self, route: String) -> String {
+        let separator = if route.contains('?') { '&' } else { '?' };
+        if self.inner.reads_ciphertext { format!("{route}{separator}ciphertext=true") } else { route }
     }
 
     /// Calls `report` with the cause when a request is first retried.

@@ -88,6 +88,9 @@ impl ApiError {
                 };
                 let message = readiness_message(body).unwrap_or_else(|| match status {
                     401 => "the token is invalid".to_owned(),
+                    403 if body.is_empty() => {
+                        "access is denied; an owner can see why with `hay permission list`".to_owned()
+                    }
                     404 if !body.is_empty() => {
                         "not found, and the response is not a gateway's; check the path in the server address"
                             .to_owned()

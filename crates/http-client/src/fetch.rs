@@ -125,7 +125,8 @@ impl Client {
         etag: &str,
         after: Option<u64>,
     ) -> Result<FileChunkPage, ApiError> {
-        let page: FileChunkPage = self.json(Method::GET, &routes::chunks(path, after)).await?;
+        let route = self.read_route(routes::chunks(path, after));
+        let page: FileChunkPage = self.json(Method::GET, &route).await?;
         if page.etag.as_deref().map(|quoted| quoted.trim_matches('"')) != Some(etag) {
             return Err(ApiError::Changed { path: path.display() });
         }
@@ -164,7 +165,7 @@ impl Client {
         pieces: &mpsc::Sender<DownloadEvent>,
         progress: &mut Progress,
     ) -> Result<Fetched, ApiError> {
-        let mut request = self.request(Method::GET, &routes::file(path));
+        let mut request = self.request(Method::GET, &self.read_route(routes::file(path)));
         if let Some(etag) = progress.etag {
             request = request.header(IF_MATCH, format!("\"{etag}\""));
         }

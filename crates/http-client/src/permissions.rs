@@ -81,4 +81,17 @@ impl Client {
         };
         self.json(Method::GET, &format!("{}?{query}", routes::PERMISSIONS)).await
     }
+
+    /// Returns the S3 settings for all tenants.
+    pub async fn s3_settings(&self) -> Result<api::S3Settings, ApiError> {
+        self.json(Method::GET, routes::S3_SETTINGS).await
+    }
+
+    /// Changes the S3 settings for all tenants.
+    pub async fn set_s3_settings(
+        &self,
+        change: &api::SetS3SettingsRequest,
+    ) -> Result<api::S3Settings, ApiError> {
+        self.mutate_with(Method::PUT, routes::S3_SETTINGS, change).await
+    }
 }

@@ -47,6 +47,8 @@ pub fn changes(prefix: &RemotePath, after: Option<&str>, wait_s: u64) -> String 
 
 /// The audit log.
 pub const AUDIT: &str = "/api/nfs/audit";
+/// The S3 settings for all tenants.
+pub const S3_SETTINGS: &str = "/api/nfs/s3/settings";
 
 /// The cluster's status.
 pub const CLUSTER: &str = "/api/nfs/cluster";

@@ -9,7 +9,7 @@ use hay_common::ids::ContentHash;
 use http::Method;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 
-use super::client::Client;
+use super::client::{Client, RESPONSE_TIMEOUT};
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
 use super::files::{Attributes, Stored};
@@ -72,6 +72,14 @@ impl Client {
         self.json(Method::GET, &routes::upload(id)).await
     }
 
+    /// Whether the gateway wants the MD5 of an upload's file. See [`Client::complete_upload_with_md5`].
+    pub async fn wants_md5(&self, id: &str) -> Result<bool, ApiError> {
+        let route = routes::upload(id);
+        let send = || self.send(self.request(Method::GET, &route).timeout(RESPONSE_TIMEOUT));
+        let response = self.with_retries(send).await?;
+        Ok(response.headers().contains_key("x-haystore-want-md5"))
+    }
+
     /// Returns the hashes of the received chunks, keyed by chunk number.
     pub async fn received_chunks(&self, id: &str) -> Result<BTreeMap<usize, String>, ApiError> {
         let (mut all, mut after) = (BTreeMap::new(), String::new());
@@ -109,7 +117,19 @@ impl Client {
         id: &str,
         (hash, bytes): (ContentHash, u64),
     ) -> Result<Stored, ApiError> {
-        let route = format!("{}/complete?etag={hash}", routes::upload(id));
+        self.complete_upload_with_md5(id, hash, bytes, None).await
+    }
+
+    /// Like [`Client::complete_upload`], and states the file's MD5, which S3 reports as its ETag.
+    pub async fn complete_upload_with_md5(
+        &self,
+        id: &str,
+        hash: ContentHash,
+        bytes: u64,
+        md5: Option<[u8; 16]>,
+    ) -> Result<Stored, ApiError> {
+        let md5 = md5.map(|md5| format!("&md5={:032x}", u128::from_be_bytes(md5))).unwrap_or_default();
+        let route = format!("{}/complete?etag={hash}{md5}", routes::upload(id));
         let read_time = Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN);
         self.with_retries(|| async {
             let request = self.request(Method::POST, &route).header(CONTENT_LENGTH, "0");

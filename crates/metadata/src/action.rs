@@ -1,7 +1,7 @@
 //! The changes that a caller can commit, and their result.
 
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId};
-use hay_common::model::EntryInfo;
+use hay_common::model::{EntryInfo, Md5};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::{Caller, Idempotency};
@@ -24,6 +24,8 @@ pub struct Command {
     /// Starts at 1. Each number takes effect at most once in its session.
     pub sequence: u64,
     pub action: Action,
+    /// The MD5 of the file that the action publishes. The filer cannot verify it.
+    pub md5: Option<Md5>,
 }
 
 /// The changes that a principal can request.

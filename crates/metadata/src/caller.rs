@@ -1,6 +1,7 @@
 //! The identity of a caller and of its request.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use hay_common::ids::TenantId;
 use hay_common::model::Principal;
@@ -25,11 +26,27 @@ pub struct Caller {
     /// The tenant whose tree is addressed, if it is not the token's own. Requires a grant or an
     /// administrator.
     pub tree: Option<TenantId>,
+    /// `None` if the gateway does not report it.
+    pub connection: Option<Connection>,
+}
+
+impl Caller {
+    /// A caller whose connection is unknown.
+    pub const fn new(token: TokenHash, tree: Option<TenantId>) -> Self {
+        Self { token, tree, connection: None }
+    }
+}
+
+/// How a native request reached the gateway. The denials of a bucket policy can test it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Connection {
+    pub peer: IpAddr,
+    pub is_tls: bool,
 }
 
 impl From<&TokenHash> for Caller {
     fn from(token: &TokenHash) -> Self {
-        Self { token: *token, tree: None }
+        Self::new(*token, None)
     }
 }
 

@@ -3,7 +3,7 @@
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId, TenantId};
-use hay_common::model::{Chunk, Codec, Copy, EntryInfo};
+use hay_common::model::{Chunk, Codec, Copy, EntryInfo, Md5};
 use hay_common::random::Random;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
@@ -248,6 +248,8 @@ pub struct BeginPut {
     pub ticket: Option<(SessionId, u64)>,
     /// Whether the gateway supports encryption. Older gateways are rejected if the path requires it.
     pub can_encrypt: bool,
+    /// The MD5 of `content`.
+    pub md5: Option<Md5>,
 }
 
 /// The reply to a [`BeginPut`].

@@ -8,7 +8,7 @@
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::TenantId;
 
-use super::command::{Action, Audited, Bootstrap, Bootstrapped, Caller, ClientCommand, Op, Proposal, Reply};
+use super::command::{Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Op, Proposal, Reply};
 use super::rows::{Batch, RowsError};
 use super::session::Admission;
 use super::{
@@ -45,6 +45,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         version,
         audited_caller: None,
         across_tenants: false,
+        details: crate::command::Details::default(),
         counters: None,
     };
     let reply = dispatch(&mut context, &proposal.op);
@@ -120,6 +121,10 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             Ok(Reply::Progress { more: removed.is_err(), done: removed.unwrap_or_default() })
         }
         Op::RecordLosses(changes) => losses::apply(context, changes),
+        Op::Detailed(details, op) => {
+            context.details = *details;
+            dispatch(context, op)
+        }
         Op::AcrossTenants(op) => {
             context.across_tenants = true;
             dispatch(context, op)
@@ -226,7 +231,7 @@ fn apply_client_command(
     if let (Action::S3(request), None) = (&command.action, tree) {
         return s3::apply(context, command, request);
     }
-    let requester = permissions::identify(context.batch, Caller { token: command.token, tree })?;
+    let requester = permissions::identify(context.batch, context.caller(command.token, tree))?;
     let auth = requester.auth;
     let overlay = pending_renames::RenameOverlay::load(context.batch, auth.tenant)?;
     context.batch.set_overlay(overlay);
@@ -245,6 +250,7 @@ fn apply_client_command(
     if command.action.changes_tree() {
         require_write(&auth)?;
     }
+    s3::Denials::new(context.batch, &requester).check_action(&command.action)?;
     if let Some(path) = shared_namespaces::destination(&command.action) {
         shared_namespaces::check_not_reserved(context.batch, &requester, path)?;
     }
@@ -302,6 +308,7 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     if context.version < hints::SINCE && version >= hints::SINCE {
         hints::start_scan(context)?;
     }
+    s3::store::on_activation(context, version);
     Ok(Reply::Progress { done: is_raised.into(), more: false })
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hay_common::audit::Denied;
 use hay_common::error::Failure;
 use hay_common::ids::{BackupId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
-use hay_common::model::Copy;
+use hay_common::model::{Copy, Md5};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ use crate::schema::hints::FilePath;
 use crate::schema::values::{Answer, DecodeRowError, Row};
 
 pub use hay_metadata::action::Action;
-pub use hay_metadata::caller::{Caller, Idempotency, TokenHash};
+pub use hay_metadata::caller::{Caller, Connection, Idempotency, TokenHash};
 pub use hay_metadata::files::{
     AddReferences, ChunkRef, Condition, Delete, MakeDirectory, NewContent, PutFile, Rename,
 };
@@ -179,14 +179,24 @@ pub enum Op {
     Lifecycle(super::s3::lifecycle::Expiry),
     /// Updates the record of losses. See [`super::losses::SINCE`].
     RecordLosses(Vec<super::losses::LossChange>),
+    /// A native client command with its details. See [`super::s3::AGREEMENT_SINCE`].
+    Detailed(Details, Box<Op>),
+}
+
+/// What the gateway knows about a native command besides its action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Details {
+    /// The MD5 of the file that the command publishes.
+    pub md5: Option<Md5>,
+    pub connection: Option<Connection>,
 }
 
 impl Op {
-    /// Returns the operation without its `Audited` and `AcrossTenants` wrappers.
+    /// Returns the operation without its `Audited`, `AcrossTenants` and `Detailed` wrappers.
     pub fn inner(&self) -> &Self {
         match self {
             Self::Audited(audited) => audited.op.inner(),
-            Self::AcrossTenants(op) => op.inner(),
+            Self::AcrossTenants(op) | Self::Detailed(_, op) => op.inner(),
             op => op,
         }
     }

@@ -13,9 +13,9 @@ use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ManifestId, ShareId, TenantId};
 use hay_common::limits::COMPOSED_PARTS_MAX;
-use hay_metadata::s3::ObjectEncryption;
+use hay_metadata::s3::S3Action;
 
-use super::command::{Caller, NewContent, TokenHash};
+use super::command::{NewContent, TokenHash};
 use super::context::Context;
 use super::directory::entry_at;
 use super::pending_renames::TreeView;
@@ -24,6 +24,7 @@ use super::refusal::{OpResult, refuse};
 use super::rows::Rows;
 use super::shares::check_import_readable;
 use super::{encryption, put, quota};
+use crate::s3::Denials;
 use crate::schema::keys;
 use crate::schema::values::{Answer, EntryRow, ManifestRow, ManifestState, TokenRow};
 
@@ -68,7 +69,7 @@ fn check_source(
     (token, target): (TokenHash, TenantId),
     source: &SourceFile,
 ) -> OpResult<Option<ShareId>> {
-    let requester = identify(context.batch, Caller { token, tree: source.tree })?;
+    let requester = identify(context.batch, context.caller(token, source.tree))?;
     let tenant = requester.auth.tenant;
     // The batch already applies the pending-rename overlay of the target's tree.
     let other_tree = if tenant == target { None } else { Some(TreeView::new(context.batch, tenant)?) };
@@ -86,7 +87,7 @@ fn check_source(
         return refuse(ErrorCode::SourceChanged, text);
     };
     // The new file would have the ciphertext without the nonces that decrypt it.
-    if entry.object().is_some_and(|object| matches!(object.encryption, ObjectEncryption::Customer(_))) {
+    if entry.is_ciphertext() {
         let text = format!(
             "{:?} is encrypted with a customer's key (SSE-C) and cannot be copied or modified through the \
              native API; use S3's CopyObject with that key",
@@ -94,6 +95,7 @@ fn check_source(
         );
         return refuse(ErrorCode::InvalidArgument, text);
     }
+    Denials::new(rows, &requester).check(S3Action::GetObject, &source.path, Some(&entry))?;
     let source_share = entry.source_share();
     check_import_readable(rows, source_share, requester.is_foreign())?;
     if source_share.is_some() && tenant != target {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hay_common::ids::TenantId;
 
 use crate::charging;
-use crate::command::TokenHash;
+use crate::command::{Caller, Details, TokenHash};
 use crate::limits::{LOG_TIME_LEAD_MAX, TIMESTAMP_LEAD_MAX};
 use crate::rows::{Batch, Rows, RowsError, read};
 use crate::schema::keys;
@@ -28,11 +28,17 @@ pub(super) struct Context<'c, 'b> {
     pub audited_caller: Option<(TokenHash, Option<u64>)>,
     /// Whether the command may reference other tenants' copies. See [`super::cross_tenant`].
     pub across_tenants: bool,
+    pub details: Details,
     /// The counters as updated so far. Cached because one command may update them several times.
     pub counters: Option<Counters>,
 }
 
 impl Context<'_, '_> {
+    /// The caller of the native command that is being applied.
+    pub fn caller(&self, token: TokenHash, tree: Option<TenantId>) -> Caller {
+        Caller { token, tree, connection: self.details.connection }
+    }
+
     pub fn read<R: Row>(&self, key: &[u8]) -> Result<Option<R>, RowsError> {
         read(self.batch, key)
     }

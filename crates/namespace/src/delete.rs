@@ -34,7 +34,7 @@ pub(super) fn delete(
     expected_directory: Option<EntryId>,
 ) -> OpResult<Answer> {
     let tenant = auth.tenant;
-    let path = EntryPath::parse(&request.path)?;
+    let path = EntryPath::stored(&request.path)?;
     if path.is_root() {
         return refuse(ErrorCode::InvalidPath, "the root directory cannot be deleted");
     }
@@ -96,7 +96,7 @@ pub(super) fn delete(
     })
 }
 
-pub(super) fn last_entries(
+pub(crate) fn last_entries(
     rows: &dyn Rows,
     range: &std::ops::Range<Key>,
     max: usize,

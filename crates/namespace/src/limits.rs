@@ -269,3 +269,14 @@ pub const MULTIPART_PAGE_MAX: usize = 1_000;
 pub const LOST_FILES_LOOKUPS_MAX: usize = 1_024;
 /// Chunks of a new file that its command checks while data is lost. It bounds the delay of other commands.
 pub const PUBLISH_CHECK_CHUNKS_MAX: usize = 16_384;
+
+/// Entries that one rename or share checks against the denials of a bucket's policy.
+pub const DENIALS_CHECKED_MAX: usize = 1_000;
+/// Steps of pattern matching in all these checks together. It bounds the delay of other tenants' commands.
+pub const DENIAL_STEPS_MAX: usize = 4_000_000;
+/// Steps of pattern matching that count as one more file of an import.
+pub const DENIAL_STEPS_PER_FILE: usize = 4_000;
+/// Buckets whose policies the status searches for a denial that does not bind the native API.
+pub const BUCKETS_SEARCHED_MAX: usize = 200;
+/// The encoded policy statements and ACL grants in one listing of all buckets.
+pub const ACCESS_RULES_BYTES_MAX: usize = 1 << 20;

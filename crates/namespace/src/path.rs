@@ -2,8 +2,10 @@
 //!
 //! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id.
 
+pub mod escape;
+
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
+use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX, STORED_PATH_BYTES_MAX};
 
 /// The prefix that names a tree explicitly in a request path. No entry's path may begin with it.
 pub const RESERVED_PREFIX: &str = "tenant:";
@@ -13,8 +15,8 @@ pub const RESERVED_PREFIX: &str = "tenant:";
 pub enum PathError {
     #[error("path is not valid UTF-8")]
     NotUtf8,
-    #[error("path is {0} bytes long; the limit is {PATH_BYTES_MAX}")]
-    TooLong(usize),
+    #[error("path is {0} bytes long; the limit is {1}")]
+    TooLong(usize, usize),
     /// Too many segments.
     #[error("path has {0} segments; the limit is {PATH_DEPTH_MAX}")]
     TooDeep(usize),
@@ -50,10 +52,24 @@ impl From<PathError> for Failure {
 pub struct EntryPath<'a>(&'a str);
 
 impl<'a> EntryPath<'a> {
-    /// Validates a path.
+    /// Validates a path that the native API may create.
     pub fn parse(text: &'a str) -> Result<Self, PathError> {
-        if text.len() > PATH_BYTES_MAX {
-            return Err(PathError::TooLong(text.len()));
+        Self::within(text, PATH_BYTES_MAX, SEGMENT_BYTES_MAX, PATH_DEPTH_MAX)
+    }
+
+    /// Validates a path that may exist. Those of S3 keys can exceed the native limits.
+    pub fn stored(text: &'a str) -> Result<Self, PathError> {
+        Self::within(text, STORED_PATH_BYTES_MAX, usize::MAX, usize::MAX)
+    }
+
+    fn within(
+        text: &'a str,
+        bytes_max: usize,
+        segment_bytes_max: usize,
+        depth_max: usize,
+    ) -> Result<Self, PathError> {
+        if text.len() > bytes_max {
+            return Err(PathError::TooLong(text.len(), bytes_max));
         }
         let segments = text.strip_suffix('/').unwrap_or(text);
         if segments.is_empty() {
@@ -73,11 +89,11 @@ impl<'a> EntryPath<'a> {
             match segment {
                 "" => return Err(PathError::EmptySegment(text.to_owned())),
                 "." | ".." => return Err(PathError::DotSegment(text.to_owned())),
-                long if long.len() > SEGMENT_BYTES_MAX => return Err(PathError::SegmentTooLong(long.len())),
+                long if long.len() > segment_bytes_max => return Err(PathError::SegmentTooLong(long.len())),
                 _ => {}
             }
         }
-        if depth > PATH_DEPTH_MAX {
+        if depth > depth_max {
             return Err(PathError::TooDeep(depth));
         }
         if text.as_bytes().contains(&0) {
@@ -94,8 +110,12 @@ impl<'a> EntryPath<'a> {
 
     /// Like [`EntryPath::parse`], but rejects a file path.
     pub fn directory(text: &'a str) -> Result<Self, PathError> {
-        let path = Self::parse(text)?;
-        if path.is_directory() { Ok(path) } else { Err(PathError::NotADirectory(text.to_owned())) }
+        Self::parse(text)?.require_directory()
+    }
+
+    /// Rejects a file path.
+    pub fn require_directory(self) -> Result<Self, PathError> {
+        if self.is_directory() { Ok(self) } else { Err(PathError::NotADirectory(self.0.to_owned())) }
     }
 
     pub fn as_str(&self) -> &'a str {

@@ -31,7 +31,10 @@ pub(super) fn record(
 ) -> OpResult<Answer> {
     let PresignedEvent { id, path, method, expires_ms, is_use } = request;
     let tenant = auth.tenant;
-    let parsed = EntryPath::parse(path)?;
+    let parsed = match method {
+        PresignedMethod::Download => EntryPath::stored(path)?,
+        PresignedMethod::Upload => EntryPath::parse(path)?,
+    };
     check_no_link(context.batch, tenant, parsed)?;
     let entry = entry_at(context.batch, tenant, path)?.map(|row| row.id);
     let verb = match method {

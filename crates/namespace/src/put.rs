@@ -132,11 +132,15 @@ pub(super) fn put_with_share(
     let (content, hint) = reference_content(context, tenant, (content, min_encryption))?;
     let mut attributes = file_attributes(request.content_type.as_deref(), &request.user_metadata);
     attributes.extend(objects::mark_encrypted(context.batch, tenant, &request.path, min_encryption)?);
+    if let Some(old) = target.existing.as_ref().filter(|_| context.version >= crate::s3::AGREEMENT_SINCE) {
+        objects::keep_state(old, &content, &mut attributes);
+    }
     if target.existing.as_ref().is_some_and(EntryRow::has_grants) {
         attributes.push(Attribute::HasGrants);
     }
     attributes.extend(source_share.map(Attribute::Imported));
     attributes.extend(hint.map(Attribute::LocationHint));
+    attributes.extend(context.details.md5.map(Attribute::md5));
     write_entry(context, tenant, (request, target), (content, attributes), usage_before)
 }
 
@@ -203,7 +207,8 @@ pub(super) fn store_entry(
     let mut row =
         EntryRow { id, version, delete_marker: false, content, modified_ms: context.wall_ms, attributes };
     if let Some(settings) = settings {
-        objects::apply_default_retention(context, settings, &mut row);
+        objects::apply_default_retention(context, settings, &mut row)?;
+        objects::check_not_imported(context, path, &row)?;
     }
     context.batch.put(keys::entry(tenant, path.as_bytes()), &row);
     context.update_usage(tenant, |u| {

@@ -7,14 +7,15 @@
 //! is from another tenant, or is a user who does not manage the tenant. Its *home* is its own tenant. An
 //! *answer* is the reply to a client command, which is stored for retries.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::RequiredEncryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId, SessionId, ShareId, TenantId};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
+use hay_metadata::s3::S3Action;
 use hay_permissions::Relation;
 
 use super::authentication::{authenticate, require_write};
@@ -34,6 +35,7 @@ use super::shares::{check_import_readable, is_share_revoked};
 use super::staging::staging_totals;
 use super::{chunking, content, encryption, links, put, quota, shared_namespaces, uploads};
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
+use crate::s3::Denials;
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
@@ -161,6 +163,7 @@ pub fn check_put<'k>(
     require_write(&auth)?;
     let tree = TreeView::new(rows, tenant)?;
     shared_namespaces::check_not_reserved(&tree, &requester, &request.path)?;
+    Denials::new(&tree, &requester).check(S3Action::PutObject, &request.path, None)?;
     let target = requester.redact(put::check_target(&tree, tenant, request))?;
     let ContentHint { known, size } = hint.into();
     let size = match known {
@@ -226,7 +229,7 @@ pub fn resolve_reporting_hints(
         requester.authorize_now(&cache, RequiredAccess::Read(path))?;
         &cache
     };
-    let (tenant, path) = (requester.auth.tenant, EntryPath::parse(path)?);
+    let (tenant, path) = (requester.auth.tenant, EntryPath::stored(path)?);
     let tree = TreeView::new(rows, tenant)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
         return with_chunks(&tree, &requester, (path.as_str(), entry), request, report);
@@ -249,6 +252,9 @@ fn with_chunks(
     report: &dyn Fn(FilePath),
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
+    if entry.content != Content::Directory {
+        Denials::new(rows, requester).check(S3Action::GetObject, path, Some(&entry))?;
+    }
     let tenant = requester.auth.tenant;
     let chunks = chunks_of(rows, tenant, (path, &entry), request, report)?;
     Ok((entry.into_info(path.to_owned()), chunks))
@@ -346,18 +352,22 @@ pub fn list(
     let caller = caller.into();
     let requester = identify(rows, caller)?;
     requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
-    let (tenant, directory) = (requester.auth.tenant, EntryPath::directory(&query.directory)?);
-    if query.after.len() > PATH_BYTES_MAX {
-        return refuse(ErrorCode::InvalidArgument, format!("`after` must be at most {PATH_BYTES_MAX} bytes"));
+    let (tenant, directory) =
+        (requester.auth.tenant, EntryPath::stored(&query.directory)?.require_directory()?);
+    if query.after.len() > STORED_PATH_BYTES_MAX {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("`after` must be at most {STORED_PATH_BYTES_MAX} bytes"),
+        );
     }
-    if query.prefix.len() > PATH_BYTES_MAX || query.prefix.contains(['/', '\0']) {
+    if query.prefix.len() > STORED_PATH_BYTES_MAX || query.prefix.contains(['/', '\0']) {
         let text =
             "`prefix` must be the start of a name, without a slash; put directories in the listed path";
         return refuse(ErrorCode::InvalidArgument, text);
     }
     let tree = TreeView::new(rows, tenant)?;
     if entry_at(&tree, tenant, directory.as_str())?.is_some() {
-        return Ok(page(&tree, &requester, query)?);
+        return page(&tree, &requester, query);
     }
     let Some(target) = links::follow(rows, caller, &requester, directory)? else {
         return not_found(&tree, tenant, directory);
@@ -377,12 +387,9 @@ pub fn list(
 }
 
 /// Lists one page of an existing directory.
-fn page(
-    rows: &dyn Rows,
-    requester: &Requester,
-    query: &ListQuery,
-) -> Result<(Vec<EntryInfo>, bool), RowsError> {
-    let tenant = requester.auth.tenant;
+fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(Vec<EntryInfo>, bool)> {
+    let (tenant, mut denials) = (requester.auth.tenant, Denials::new(rows, requester));
+    denials.check_listing(&[query.directory.as_str(), &query.prefix].concat(), query.recursive)?;
     let limit = match query.limit {
         0 => LIST_PAGE_DEFAULT,
         limit => limit.min(LIST_PAGE_MAX),
@@ -420,7 +427,13 @@ fn page(
         };
         // Restricted callers may not see a link's target.
         let link = if requester.restricted_home.is_none() { links::target_of(rows, &entry)? } else { None };
-        let info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
+        let is_denied =
+            entry.content.hash().is_some() && denials.denies(S3Action::GetObject, &path, Some(&entry))?;
+        let mut info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
+        if is_denied {
+            // With the hash, one of the tenant's own keys could store the file again without sending it.
+            info = EntryInfo { user_metadata: Vec::new(), ..redact_entry(info, false) };
+        }
         entries.push(if is_unreadable { redact_entry(info, requester.is_foreign()) } else { info });
         Ok(match slash {
             // One seek skips the subdirectory, whatever its size.
@@ -428,13 +441,20 @@ fn page(
             _ => Walk::Continue,
         })
     })?;
+    if query.directory.is_empty() {
+        // A recursive listing of the root also lists buckets.
+        let inside =
+            entries.iter().filter_map(|entry| entry.path.split_once('/')).filter(|(_, key)| !key.is_empty());
+        let names: BTreeSet<&str> = inside.map(|(name, _)| name).collect();
+        names.into_iter().try_for_each(|name| denials.check_listing(&[name, "/"].concat(), true))?;
+    }
     Ok((entries, more))
 }
 
 /// Redacts a file that the caller may not read, but must see in order to delete it. The content's identity is
 /// hidden. Other tenants never had access, so they do not see its size, media type or user metadata either.
 fn redact_entry(info: EntryInfo, is_foreign: bool) -> EntryInfo {
-    let info = EntryInfo { content_hash: None, manifest: None, ..info };
+    let info = EntryInfo { content_hash: None, manifest: None, md5: None, ..info };
     match is_foreign {
         true => EntryInfo { size: 0, chunk_count: 0, content_type: None, user_metadata: Vec::new(), ..info },
         false => info,

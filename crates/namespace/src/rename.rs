@@ -34,7 +34,7 @@ pub(super) fn rename(context: &mut Context<'_, '_>, auth: &TokenRow, request: &R
 
 fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename) -> OpResult<Answer> {
     let tenant = auth.tenant;
-    let (from, to) = (EntryPath::parse(&request.from)?, EntryPath::parse(&request.to)?);
+    let (from, to) = (EntryPath::stored(&request.from)?, EntryPath::parse(&request.to)?);
     if from.is_root() || to.is_root() {
         return refuse(ErrorCode::InvalidPath, "the root directory cannot be renamed or replaced");
     }
@@ -90,7 +90,11 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         let relative_path =
             String::from_utf8_lossy(key.get(old_key.len()..).unwrap_or_default()).into_owned();
         let path = format!("{}{relative_path}", to.as_str());
-        EntryPath::parse(&path)?;
+        // A path that S3 created beyond the native limits may stay beyond them.
+        match EntryPath::parse(&format!("{}{relative_path}", from.as_str())) {
+            Ok(_) => EntryPath::parse(&path)?,
+            Err(_) => EntryPath::stored(&path)?,
+        };
         context.batch.move_row(key, keys::entry(tenant, path.as_bytes()), value);
         track_path_size(context, tenant, &path)?;
     }
@@ -217,11 +221,12 @@ fn path_too_long_error(from: &str, to: &str, is_uncertain: bool) -> OpResult<()>
     )
 }
 
-/// The greatest path length and depth after renaming `from` to `to`, or `None` if either exceeds its limit.
+/// The greatest path length and depth after renaming `from` to `to`, or `None` if either grows beyond its limit.
 fn path_size_after(from: &str, to: &str, (bytes, depth): (usize, usize)) -> Option<(usize, usize)> {
+    let (bytes_max, depth_max) = (bytes.max(PATH_BYTES_MAX), depth.max(PATH_DEPTH_MAX));
     let bytes = (bytes + to.len()).saturating_sub(from.len());
     let depth = (depth + segments(to)).saturating_sub(segments(from));
-    (bytes <= PATH_BYTES_MAX && depth <= PATH_DEPTH_MAX).then_some((bytes, depth))
+    (bytes <= bytes_max && depth <= depth_max).then_some((bytes, depth))
 }
 
 /// The greatest path length and depth in a directory, or `None` if it has too many entries to scan.

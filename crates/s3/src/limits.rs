@@ -10,7 +10,7 @@ pub const XML_DEPTH_MAX: usize = 16;
 pub const XML_ELEMENTS_MAX: usize = 50_000;
 /// Maximum number of query parameters.
 pub const QUERY_PARAMS_MAX: usize = 128;
-/// Maximum total size of a request's values for policy conditions.
+/// Maximum total size of a request's values for policy conditions. S3 allows 8 KiB for all headers.
 pub const CONDITION_BYTES_MAX: usize = 16 << 10;
 /// Maximum difference between the time in a signature and the server's clock.
 pub const CLOCK_SKEW_MS_MAX: u64 = 15 * 60 * 1000;
@@ -34,8 +34,10 @@ pub const KEY_FILENAME_VARIABLES_MAX: usize = 8;
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
 /// Maximum number of grants in an ACL.
 pub const ACL_GRANTS_MAX: usize = 100;
-/// Maximum length of the id of a grantee, a CORS rule or a lifecycle rule.
+/// Maximum length of the id of a grantee.
 pub const SETTING_ID_BYTES_MAX: usize = 255;
+/// Maximum length of the id of a CORS rule or a lifecycle rule.
+pub const RULE_ID_CHARS_MAX: usize = 255;
 /// Maximum number of tags on an object, or in a lifecycle filter.
 pub const OBJECT_TAGS_MAX: usize = 10;
 /// Maximum number of tags on a bucket.
@@ -70,8 +72,6 @@ pub const DELETE_KEYS_MAX: usize = 1000;
 pub const DELETE_KEY_BYTES_MAX: usize = 1024;
 /// Maximum length of a version id in a batch delete. A valid one has 32 bytes.
 pub const DELETE_VERSION_BYTES_MAX: usize = 128;
-/// Like [`CONDITION_BYTES_MAX`], for a batch delete, which repeats the values in the command of each key.
-pub const DELETE_CONDITION_BYTES_MAX: usize = 1024;
 /// Maximum number of keys of one batch that are being deleted at once.
 pub const DELETE_KEYS_IN_FLIGHT: usize = 64;
 /// How often a copy is attempted if its source is replaced meanwhile.

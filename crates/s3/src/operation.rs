@@ -2,10 +2,11 @@
 //! would otherwise be taken for the plain operation with the same method.
 
 use hay_common::error::Failure;
-use hay_metadata::s3::{S3Code, SettingKind};
+use hay_metadata::s3::{ErrorFields, S3Code, STANDARD_CLASS, SettingKind};
 use http::{HeaderMap, Method};
 
 use crate::address::Address;
+use crate::headers::text_of;
 use crate::params::Params;
 
 /// A supported operation.
@@ -100,6 +101,12 @@ const MODIFIERS: [&str; 21] = [
 /// Headers that promise something that Haystore does not provide.
 const UNSUPPORTED_HEADERS: [&str; 4] =
     ["x-amz-mfa", "x-amz-rename-source", "x-amz-website-redirect-location", "x-amz-write-offset-bytes"];
+
+/// The storage classes that an object can have. They are only labels.
+const STORAGE_CLASSES: [&str; 6] =
+    [STANDARD_CLASS, "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
+/// The storage classes whose objects must be restored before a read.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 impl Operation {
     /// Selects the operation.
@@ -219,10 +226,19 @@ fn on_object(method: &str, selector: &str, has_source: bool) -> Option<Operation
 pub fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
     for (name, value) in headers {
         if UNSUPPORTED_HEADERS.contains(&name.as_str()) {
-            return unsupported(format_args!("the header {name}"));
+            return unsupported(format_args!("the header {name}"))
+                .map_err(|failure| failure.with("Header", name));
         }
-        if name == "x-amz-storage-class" && value != "STANDARD" {
-            return unsupported("a storage class other than STANDARD");
+        if name == "x-amz-storage-class" && !STORAGE_CLASSES.contains(&text_of(value)) {
+            let (class, known) = (text_of(value), STORAGE_CLASSES.join(", "));
+            let code = if ARCHIVE_CLASSES.contains(&class) {
+                S3Code::NotImplemented
+            } else {
+                S3Code::InvalidStorageClass
+            };
+            let failure =
+                code.failure(format_args!("storage class {class:?} is not supported; use one of {known}"));
+            return Err(failure.with("StorageClassRequested", class));
         }
     }
     Ok(())

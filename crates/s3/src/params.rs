@@ -31,6 +31,8 @@ impl Params {
             }
             params.0.push((name, value));
         }
+        // Some clients send the empty id that they hold for an object without versions.
+        params.0.retain(|(name, value)| name != "versionId" || !value.is_empty());
         Ok(params)
     }
 
@@ -51,10 +53,14 @@ impl Params {
 
     /// The value of a numeric parameter.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let invalid = |_| {
-            S3Code::InvalidArgument.failure(format_args!("{name} must be a whole number within its range"))
+        let invalid = |value| {
+            S3Code::invalid_argument(
+                name,
+                value,
+                format_args!("{name} must be a whole number within its range"),
+            )
         };
-        self.get(name).map(|value| value.parse().map_err(invalid)).transpose()
+        self.get(name).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
     }
 }
 

@@ -13,6 +13,11 @@ pub fn iso8601(ms: u64) -> String {
     format!("{:.3}", Timestamp::from_millisecond(ms.min(LATEST_MS) as i64).unwrap_or_default())
 }
 
+/// Formats a time as in error documents: `2009-10-12T17:50:30Z`.
+pub fn iso8601_seconds(ms: u64) -> String {
+    format!("{:.0}", Timestamp::from_millisecond(ms.min(LATEST_MS) as i64).unwrap_or_default())
+}
+
 /// Parses an ISO 8601 time with an offset. Times before 1970 become 0.
 pub fn parse_iso8601(text: &str) -> Option<u64> {
     let time: Timestamp = text.trim().parse().ok()?;

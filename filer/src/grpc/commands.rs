@@ -13,6 +13,7 @@ use hay_metadata::tenants::Change;
 use hay_metadata::uploads::{BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, UploadOp};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::ClientCommand;
+use hay_namespace::command::Details;
 use hay_namespace::limits::IMPORT_BATCH_MAX;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, Content, EntryRow};
@@ -24,13 +25,14 @@ use crate::server::core::AddressedCommand;
 
 /// Decodes a command and applies this filer's limits to it.
 pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, Failure> {
-    let Command { caller, session, sequence, mut action } = command.try_into()?;
+    let Command { caller, session, sequence, mut action, md5 } = command.try_into()?;
     if caller.tree.is_some() && matches!(action, Action::S3(_)) {
         return Err(Failure::new(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"));
     }
     apply_limits(&mut action)?;
     let command = ClientCommand { token: caller.token, session, sequence, action };
-    Ok(AddressedCommand { command, tree: caller.tree })
+    let details = Details { md5, connection: caller.connection };
+    Ok(AddressedCommand { command, tree: caller.tree, details })
 }
 
 /// Sets the limits that are stored with an action, so that every replica applies the same ones. Rejects an

@@ -12,6 +12,7 @@ use hay_metadata::files::Attributes;
 use hay_metadata::namespaces::{Member, Namespace};
 use hay_metadata::policies::{DirectoryPolicy, EffectiveChunking, EffectiveEncryption, TreeEncryption};
 use hay_metadata::principals::{PrincipalKind, PrincipalRef, PrincipalSummary, Role};
+use hay_metadata::s3::{ETag, ObjectLookup, S3Reply, is_markup};
 use hay_metadata::shares::Share;
 use hay_metadata::status::{GarbageStatus, StagingStatus};
 use hay_metadata::tenants::{Tenant, Usage};
@@ -257,4 +258,17 @@ pub(super) fn staging(row: StagingRow, staging: &Staging) -> StagingStatus {
         bytes: row.bytes,
         problem: staging.problem(),
     }
+}
+
+/// An older gateway recognises a native file by its ETag, and only then keeps it from running scripts. It
+/// therefore gets such a page without its MD5.
+pub(super) fn for_older_gateway(mut reply: S3Reply) -> S3Reply {
+    if let S3Reply::Object(ObjectLookup::Found(found)) = &mut reply
+        && found.is_native
+        && found.info.size > 0
+        && found.info.settings.content_type.as_ref().is_some_and(|text| is_markup(text.as_bytes()))
+    {
+        found.info.digests.etag = ETag::of_native(&found.info.content_hash);
+    }
+    reply
 }

@@ -49,9 +49,8 @@ impl v1::filer_server::Filer for Filer {
         let commands = request.into_inner().commands;
         check_batch_size(commands.len()).map_err(to_status)?;
         let commands: Vec<_> = commands.into_iter().map(decode_command).collect();
-        let context = |AddressedCommand { command, tree }: &AddressedCommand| {
-            (Caller { token: command.token, tree: *tree }, ReplyContext::new(&command.action))
-        };
+        let context =
+            |addressed: &AddressedCommand| (addressed.caller(), ReplyContext::new(&addressed.command.action));
         let contexts: Vec<_> = commands.iter().map(|command| command.as_ref().ok().map(context)).collect();
         let answers = self.core.commit_all(commands).await;
         // If every command failed as `not_leader` or `unavailable`, the problem is this filer. Fail the whole
@@ -104,8 +103,10 @@ impl v1::filer_server::Filer for Filer {
         &self,
         request: Request<v1::QueryS3Request>,
     ) -> Result<Response<v1::QueryS3Reply>, Status> {
+        let is_older = !request.get_ref().reads_is_native;
         let (token, query) = decode(request)?;
-        self.reply(self.core.query_s3(token, query).await)
+        let reply = self.core.query_s3(token, query).await;
+        self.reply(if is_older { reply.map(replies::for_older_gateway) } else { reply })
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
@@ -353,7 +354,8 @@ impl Filer {
 
     async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {
         let context = ReplyContext::for_put(&begin.put);
-        match self.core.begin(begin.caller, begin.put, (begin.content, begin.size), begin.ticket).await? {
+        let content = (begin.content, begin.size);
+        match self.core.begin(begin.caller, begin.put, content, begin.ticket, begin.md5).await? {
             BeginOutcome::SendBytes(check, _) if check.seal.is_some() && !begin.can_encrypt => {
                 let text =
                     "the path requires encryption, which this gateway does not support; upgrade the gateway";

@@ -19,8 +19,10 @@ impl Core {
     /// retry of a command that was applied.
     pub(super) async fn admit_staged(
         &self,
-        AddressedCommand { command, tree }: AddressedCommand,
+        addressed: AddressedCommand,
     ) -> Result<AddressedCommand, Failure> {
+        let caller = addressed.caller();
+        let AddressedCommand { command, tree, details } = addressed;
         let ClientCommand { token, session, sequence, action } = command;
         let action = match action {
             Action::PutStaged(put) if put.data.length() > self.staging.bytes_max() => {
@@ -30,15 +32,15 @@ impl Core {
                 tracing::warn!(path = %put.file.path, "staged bytes failed their checksum; dropped");
                 Action::PutFile(put.file)
             }
-            Action::PutStaged(put) if !self.meets_encryption_policy(Caller { token, tree }, &put).await => {
+            Action::PutStaged(put) if !self.meets_encryption_policy(caller, &put).await => {
                 Action::PutFile(put.file)
             }
             action => action,
         };
         if let Action::PutStaged(put) = &action {
-            self.admit(Caller { token, tree }, put, (session, sequence)).await?;
+            self.admit(caller, put, (session, sequence)).await?;
         }
-        Ok(AddressedCommand { command: ClientCommand { token, session, sequence, action }, tree })
+        Ok(AddressedCommand { command: ClientCommand { token, session, sequence, action }, tree, details })
     }
 
     /// Rejects a put that would fail, before its bytes enter every filer's log. The common case is one

@@ -11,7 +11,7 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
-use hay_common::model::{EntryInfo, LocatedChunk};
+use hay_common::model::{EntryInfo, LocatedChunk, Md5};
 use hay_common::random::SharedRandom;
 use hay_metadata::keys::KeyQuery;
 use hay_metadata::lookup::ResolveItem;
@@ -19,7 +19,7 @@ use hay_metadata::status::StorageSizes;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
-    Action, Caller, Change, ClientCommand, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
+    Action, Caller, Change, ClientCommand, Details, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
 };
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
@@ -30,6 +30,7 @@ use hay_namespace::query::{self, ClusterTotals, ContentHint, ListQuery, PutCheck
 use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::{Rows, RowsError};
+use hay_namespace::s3::AGREEMENT_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::staging::authorize_put;
@@ -103,6 +104,13 @@ pub struct AddressedCommand {
     pub command: ClientCommand,
     /// The addressed tree, as in [`Caller::tree`].
     pub tree: Option<TenantId>,
+    pub details: Details,
+}
+
+impl AddressedCommand {
+    pub fn caller(&self) -> Caller {
+        Caller { token: self.command.token, tree: self.tree, connection: self.details.connection }
+    }
 }
 
 /// Returns the entry, its chunks, and the id of the tenant that `item` names, if that is not the caller's
@@ -187,7 +195,7 @@ impl Core {
             // From now on, staged plaintext is checked against the encryption policy.
             self.staging.set_encrypting(true);
         }
-        let AddressedCommand { command, tree } = match addressed.command.action {
+        let AddressedCommand { command, tree, details } = match addressed.command.action {
             Action::PutStaged(_) => self.admit_staged(addressed).await?,
             _ => addressed,
         };
@@ -220,6 +228,11 @@ impl Core {
             None if self.may_reuse_other_tenants(&op) => Box::pin(self.allow_cross_tenant_dedup(op)).await?,
             None => op,
         };
+        // While an older filer may be running, the file is stored without its MD5.
+        let is_detailed = details != Details::default()
+            && (self.is_version_cached(AGREEMENT_SINCE)
+                || Box::pin(self.is_version_active(AGREEMENT_SINCE)).await?);
+        let op = if is_detailed { Op::Detailed(details, Box::new(op)) } else { op };
         let reply = self.propose(op).await?;
         if changes_encryption {
             // Set the flag again: the packer may have cleared it after reading the old encryption policy.
@@ -252,7 +265,7 @@ impl Core {
         if !matches!(&command.action, Action::Rename(rename) if rename.from.ends_with('/')) {
             return Ok(None);
         }
-        let caller = Caller { token: command.token, tree };
+        let caller = Caller::new(command.token, tree);
         match self.reader.query(Effort::Small, move |rows| authorize_put(rows, caller)).await {
             Ok(tenant) => self.rename_locks.acquire(tenant).await.map(Some),
             // The command itself will report the error, or this filer's state is stale.
@@ -280,6 +293,7 @@ impl Core {
         request: PutFile,
         (content, size): (Option<NewContent>, Option<u64>),
         command_id: Option<(SessionId, u64)>,
+        md5: Option<Md5>,
     ) -> Result<BeginOutcome, Failure> {
         self.backend.read_barrier().await?;
         let put = Arc::new(request);
@@ -316,7 +330,8 @@ impl Core {
         }
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
-        match self.commit(AddressedCommand { command, tree: caller.tree }).await {
+        let details = Details { md5, connection: caller.connection };
+        match self.commit(AddressedCommand { command, tree: caller.tree, details }).await {
             Ok(answer) => Ok(BeginOutcome::Done(checked, answer)),
             // The copy disappeared in the meantime, so the bytes are needed after all. No reply was stored
             // for the sequence number.

@@ -63,9 +63,11 @@ impl Core {
             }
         };
         let result = match query.op {
-            S3Read::ListBuckets { .. } | S3Read::Listing(_) | S3Read::Multipart(_) => {
-                Box::pin(self.reader.query(Effort::Large, run)).await
-            }
+            S3Read::ListBuckets { .. }
+            | S3Read::StoreSettings
+            | S3Read::AccessRules { .. }
+            | S3Read::Listing(_)
+            | S3Read::Multipart(_) => Box::pin(self.reader.query(Effort::Large, run)).await,
             _ => {
                 let bucket = self.reader.known_bucket(token, &query.bucket).await;
                 self.reader.lookup(|rows| rows.s3_query(token, bucket.as_deref(), &query.op), run).await
@@ -97,6 +99,12 @@ impl Core {
         envelope: impl FnOnce(Action) -> ClientCommand,
     ) -> Result<Answer, Failure> {
         self.require_s3().await?;
+        if command.op.has_labels()
+            || matches!(command.op, S3Write::SetStore(_))
+            || matches!(&command.op, S3Write::Multipart(write) if !write.is_known_to_all_versions())
+        {
+            Box::pin(self.require_version(s3::AGREEMENT_SINCE)).await?;
+        }
         if let Some(ObjectData::Staged(_)) = command.op.data() {
             command = self.admit_staged_object(token, command).await?;
         }
@@ -182,6 +190,7 @@ fn is_audited(op: &S3Write) -> bool {
         S3Write::CreateBucket(_)
         | S3Write::DeleteBucket
         | S3Write::SetBucket(_)
+        | S3Write::SetStore(_)
         | S3Write::UpdateObject(..) => true,
         S3Write::DeleteObject(delete) => delete.bypass_governance,
         _ => false,
@@ -192,7 +201,7 @@ fn is_audited(op: &S3Write) -> bool {
 fn read_attempt(op: &S3Read) -> Attempt {
     match op {
         S3Read::CheckWrite { .. } | S3Read::FindOwned { .. } => Attempt::WRITE,
-        S3Read::Setting(_) | S3Read::PolicyStatus => Attempt::ADMINISTER,
+        S3Read::Setting(_) | S3Read::PolicyStatus | S3Read::StoreSettings => Attempt::ADMINISTER,
         _ => Attempt::READ,
     }
 }
@@ -202,7 +211,7 @@ fn write_attempt(op: &S3Write) -> Option<Attempt> {
     match op {
         S3Write::Discard(..) => None,
         S3Write::DeleteBucket | S3Write::DeleteObject(_) => Some(Attempt::Delete),
-        S3Write::SetBucket(_) => Some(Attempt::ADMINISTER),
+        S3Write::SetBucket(_) | S3Write::SetStore(_) => Some(Attempt::ADMINISTER),
         _ => Some(Attempt::WRITE),
     }
 }

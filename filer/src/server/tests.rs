@@ -102,7 +102,7 @@ fn without_copy(n: u64) -> v1::put_file::Content {
 }
 
 fn command(sequence: u64, op: v1::command::Op) -> v1::Command {
-    v1::Command { caller: caller(), session: session(), sequence, op: Some(op) }
+    v1::Command { caller: caller(), session: session(), sequence, op: Some(op), ..Default::default() }
 }
 
 async fn commit(filer: &Filer, commands: Vec<v1::Command>) -> Vec<v1::Outcome> {

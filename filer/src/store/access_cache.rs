@@ -84,7 +84,8 @@ mod tests {
 
     fn decision_key(path: &str) -> DecisionKey {
         let auth_row = TokenRow::new(hay_common::ids::PrincipalId::from_random(7), tenant(1), Access::Read);
-        Requester { auth: auth_row, restricted_home: Some(tenant(2)) }.decision_key(tenant(2), path)
+        Requester { auth: auth_row, restricted_home: Some(tenant(2)), connection: None }
+            .decision_key(tenant(2), path)
     }
 
     #[test]

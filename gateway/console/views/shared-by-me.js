@@ -1,6 +1,6 @@
 // Everything that the caller's tenant has shared: permissions, shares and the namespaces that it owns.
 
-import { Badge, Button, Name } from '../components/basics.js';
+import { Badge, Button, Name, Notice } from '../components/basics.js';
 import { openDialog } from '../components/dialog.js';
 import { Card, Page } from '../components/layout.js';
 import { Menu } from '../components/menu.js';
@@ -9,11 +9,11 @@ import { Pager, pagedTable } from '../components/table.js';
 import { call } from '../lib/api.js';
 import { capitalize, visible } from '../lib/format.js';
 import { html } from '../lib/preact.js';
-import { usePages } from '../lib/query.js';
+import { usePages, useQuery } from '../lib/query.js';
 import { linkTo } from '../lib/router.js';
 import { DeleteNamespaceDialog, MemberList, MembersDialog, formatContents } from './share/namespace.js';
 import { IconLabel, canWrite, formatExpiry, hasPassed } from './share/parts.js';
-import { RevokeGrant, granteeOf } from './share/permission.js';
+import { RevokeGrant, granteeOf, s3Row } from './share/permission.js';
 import { RevokeShare, ShareState, formatImports, recipientsOf } from './share/reference.js';
 import { grantKey } from './share/revoke-grant.js';
 
@@ -75,6 +75,18 @@ const Permissions = () => {
     description="Access to your originals. Each path is shown as it was when access was granted."
     >${list}<//
   >`;
+};
+
+/** @type {() => View} */
+const S3Rules = () => {
+  const s3 = useQuery((signal) => call('GET permissions', { signal }), []).data?.s3;
+  if (!s3 || (s3.complete && s3.rules.length === 0)) return null;
+  return html`<${Card} title="Bucket policies and ACLs" description="Change them with an S3 client.">
+    <ul class="access-list">
+      ${s3.rules.map(s3Row)}
+    </ul>
+    ${!s3.complete && html`<${Notice}>Some are not listed. Choose Share on a bucket to see its own.<//>`}
+  <//>`;
 };
 
 /** @type {() => View} */
@@ -169,6 +181,6 @@ export const SharedByMe = () => html`
     title="Shared by me"
     description="Who can reach your tenant’s files. Presigned links are recorded only in the audit log."
   >
-    <${Permissions} /><${Shares} /><${Namespaces} />
+    <${Permissions} /><${S3Rules} /><${Shares} /><${Namespaces} />
   <//>
 `;

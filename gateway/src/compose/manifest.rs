@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
-use hay_common::model::{Chunk, LocatedChunk};
+use hay_common::model::{Chunk, LocatedChunk, Md5};
 use tokio::task::JoinHandle;
 
 use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into};
@@ -61,6 +61,7 @@ struct FileWriter {
     is_encrypted: bool,
     /// Bytes newly stored for this file.
     stored_bytes: AtomicU64,
+    md5: Option<Md5>,
 }
 
 pub(super) struct ManifestBuilder {
@@ -82,10 +83,11 @@ impl ManifestBuilder {
         app: &Arc<App>,
         (target, session): (&Target, Arc<Session>),
         (size, is_encrypted): (u64, bool),
+        md5: Option<Md5>,
     ) -> Self {
         let manifest = ManifestId::from_random(app.deps.random.u128());
         let (app, target, stored_bytes) = (Arc::clone(app), target.clone(), AtomicU64::new(0));
-        let writer = FileWriter { app, target, session, manifest, is_encrypted, stored_bytes };
+        let writer = FileWriter { app, target, session, manifest, is_encrypted, stored_bytes, md5 };
         Self {
             writer: Arc::new(writer),
             size,
@@ -386,7 +388,11 @@ impl FileWriter {
     async fn commit_file(&self, content: NewContent, versions: &[SourceFile]) -> Result<Put, Failure> {
         let Target { caller, put } = &self.target;
         let put = (put.clone(), content);
-        self.app.deps.filer.compose(token(caller), &self.session.ticket(), put, versions.to_vec()).await
+        self.app
+            .deps
+            .filer
+            .compose(token(caller), &self.session.ticket(), put, versions.to_vec(), self.md5)
+            .await
     }
 }
 

@@ -5,6 +5,7 @@
 //! copied, because one tenant's reference to a content does not entitle another to it.
 
 mod manifest;
+mod md5;
 mod source;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::retry::RetryPolicy;
 
 pub(crate) use self::manifest::Target;
+pub(crate) use self::md5::{read_md5, without_md5};
 pub(crate) use self::source::{ByteSource, Segment};
 use crate::app::{App, token};
 use crate::ingest::links::follow_link;
@@ -114,8 +116,9 @@ async fn build_at(
         && let Some(content) = source_range.content()
         && source_range.source.is_in_tree_of(app, &target.caller).await?
     {
-        match filer.compose(caller, &session.ticket(), (target.put.clone(), content), versions.to_vec()).await
-        {
+        let md5 = md5::composed_md5(app, segments, versions).await?;
+        let put = (target.put.clone(), content);
+        match filer.compose(caller, &session.ticket(), put, versions.to_vec(), md5).await {
             // The existing copies are unreliable or lack the required encryption. Their data can still be
             // read and stored again.
             Err(missing_copy) if missing_copy.code == ErrorCode::CopyGone => {}
@@ -130,7 +133,8 @@ async fn build_at(
             BeginResult::Proceed { required_encryption: required, .. } => is_encrypted = required.is_some(),
         }
     }
-    manifest::ManifestBuilder::new(app, (target, session), (size, is_encrypted))
+    let md5 = md5::composed_md5(app, segments, versions).await?;
+    manifest::ManifestBuilder::new(app, (target, session), (size, is_encrypted), md5)
         .build(segments, versions)
         .await
 }

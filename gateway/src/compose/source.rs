@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use hay_client::filer::{ChunkRef, NewContent, SourceFile, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
-use hay_common::model::{Chunk, EntryInfo, LocatedChunk};
+use hay_common::model::{Chunk, EntryInfo, LocatedChunk, Md5};
 
 use crate::app::{App, token};
 use crate::auth::Authenticated;
@@ -31,6 +31,7 @@ pub(crate) struct ByteSource {
     size: u64,
     /// The whole content, in a form that another file in the same tree can share.
     content: Option<NewContent>,
+    md5: Option<Md5>,
 }
 
 /// A byte range of a source.
@@ -81,13 +82,16 @@ impl ByteSource {
         let version =
             SourceFile { tree: caller.tree(), path: path.clone(), entry: entry.id, hash, modified_ms };
         let file = FileRef { path, content_hash: Some(hash), manifest: entry.manifest, is_hinted: false };
-        Ok((Arc::new(Self { file, caller, size: entry.size, content: content_of(entry) }), version))
+        Ok((
+            Arc::new(Self { file, caller, size: entry.size, content: content_of(entry), md5: entry.md5 }),
+            version,
+        ))
     }
 
     /// Uses the received data of an upload as a source.
     pub(crate) fn upload(handle: &UploadHandle, upload: &Upload) -> Arc<Self> {
         let (file, size) = (source_of(upload), upload.progress.bytes);
-        Arc::new(Self { file, caller: handle.caller, size, content: None })
+        Arc::new(Self { file, caller: handle.caller, size, content: None, md5: None })
     }
 
     /// Returns the range `start..end`, clamped to the source's size.
@@ -118,6 +122,16 @@ impl SourceRange {
     /// Returns the source's content if this range covers all of it.
     pub(super) fn content(&self) -> Option<NewContent> {
         self.source.content.filter(|_| self.start == 0 && self.end == self.source.size)
+    }
+
+    /// Returns the source's MD5 if this range covers all of it.
+    pub(super) fn md5(&self) -> Option<Md5> {
+        self.content().and(self.source.md5)
+    }
+
+    /// Returns a reader for the overlap of a chunk with this range.
+    pub(super) fn reader<'a>(&'a self, app: &'a App, located: LocatedChunk) -> Reader<'a> {
+        Reader::new(app, &self.source.caller, &self.source.file, self.within(located))
     }
 
     /// Returns the overlap of a chunk with this range.

@@ -55,6 +55,8 @@ fn file(text: &str, cookie: u32) -> Resolved {
         manifest: None,
         chunk_count: 1,
         link: None,
+        md5: None,
+        is_ciphertext: false,
     };
     let located = LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None };
     Resolved { entry, chunks: vec![located] }

@@ -115,6 +115,7 @@ fn put_params(app: &App) -> PutParams {
         attributes: Attributes::default(),
         idempotency_key: None,
         digest: None,
+        md5: None,
         ids: NewIds::generate(app.deps.random.as_ref()),
     }
 }

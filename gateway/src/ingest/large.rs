@@ -14,7 +14,7 @@ use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
-use hay_common::model::Chunk;
+use hay_common::model::{Chunk, Md5};
 use http_body::Body;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::chunk::{BufferedChunk, Chunker};
 use super::digest::{Digest, StreamingDigest};
+use super::md5::FileMd5;
 use super::params::PutParams;
 use super::small::commit;
 use super::store::{Destination, append, chunk_of, hash_of, reuse_or_append};
@@ -55,6 +56,8 @@ pub(crate) struct IngestedBody {
     pub(crate) stored_bytes: u64,
     /// The result of [`Digest::FixedChunkHash`].
     fixed_chunk_hash: Option<ContentHash>,
+    /// Set only by [`BodyIngest::run_with_md5`].
+    pub(crate) md5: Option<Md5>,
 }
 
 impl IngestedBody {
@@ -131,13 +134,26 @@ impl<C: Uploader> BodyIngest<C> {
     where
         B: Body<Data = Bytes> + Unpin,
     {
+        self.run_with_md5(manifest, chunker, FileMd5::OFF).await
+    }
+
+    /// Like [`BodyIngest::run`], and passes the body through `md5`.
+    pub(crate) async fn run_with_md5<B>(
+        &self,
+        manifest: ManifestId,
+        chunker: &mut Chunker<B>,
+        mut md5: FileMd5,
+    ) -> Result<IngestedBody, Failure>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
         let (sender, receiver) = mpsc::channel(1);
         let failed = CancellationToken::new();
         let receive = async {
-            let received = self.receive(chunker, sender, &failed).await;
+            let received = self.receive(chunker, sender, &failed, &mut md5).await;
             // Free the buffer now, because the remaining stores and the cleanup may take long.
             chunker.release_buffer();
-            received
+            Ok::<_, Failure>((received?, md5.finish().await?))
         };
         let store = async {
             let (mut pending_stores, mut awaiting_reference, mut referenced_bytes) =
@@ -174,8 +190,8 @@ impl<C: Uploader> BodyIngest<C> {
         let (received, (stored, referenced_bytes, mut unreferenced)) = tokio::join!(receive, store);
         let referenced_chunks = stored.as_ref().map_or(1, |o| o.referenced_chunks);
         let failure = match (received, stored) {
-            (Ok(fixed_chunk_hash), Ok(outcome)) => {
-                return Ok(IngestedBody { fixed_chunk_hash, stored_bytes: referenced_bytes, ..outcome });
+            (Ok((fixed_chunk_hash, md5)), Ok(outcome)) => {
+                return Ok(IngestedBody { fixed_chunk_hash, md5, stored_bytes: referenced_bytes, ..outcome });
             }
             (Err(failure), Ok(outcome)) => {
                 unreferenced.extend(outcome.single_chunk.map(|single_chunk| single_chunk.reference));
@@ -192,6 +208,7 @@ impl<C: Uploader> BodyIngest<C> {
         chunker: &mut Chunker<B>,
         sender: mpsc::Sender<ReceivedChunk>,
         failed: &CancellationToken,
+        md5: &mut FileMd5,
     ) -> Result<Option<ContentHash>, Failure>
     where
         B: Body<Data = Bytes> + Unpin,
@@ -217,6 +234,7 @@ impl<C: Uploader> BodyIngest<C> {
             let from_client = chunk.data.slice(prefix_bytes.min(chunk.data.len())..);
             prefix_bytes -= chunk.data.len() - from_client.len();
             self.app.meters.received_bytes.increment(from_client.len() as u64);
+            md5.update(&chunk.data).await?;
             if let Some(digest) = &mut digest {
                 digest.update(from_client).await?;
             }
@@ -297,6 +315,7 @@ impl<C: Uploader> BodyIngest<C> {
             referenced_chunks,
             stored_bytes: *referenced_bytes,
             fixed_chunk_hash: None,
+            md5: None,
         })
     }
 
@@ -450,12 +469,16 @@ impl LargeUpload {
 
     /// Receives and stores the body, then publishes the file. Must run in its own task, like
     /// [`BodyIngest::run`]. Also returns the result of [`Digest::FixedChunkHash`].
-    pub(crate) async fn run<B>(self, chunker: &mut Chunker<B>) -> Result<(Put, Option<ContentHash>), Failure>
+    pub(crate) async fn run<B>(
+        mut self,
+        chunker: &mut Chunker<B>,
+    ) -> Result<(Put, Option<ContentHash>), Failure>
     where
         B: Body<Data = Bytes> + Unpin,
     {
         let manifest = ManifestId::from_random(self.ingest.app.deps.random.u128());
-        let mut outcome = self.ingest.run(manifest, chunker).await?;
+        let mut outcome = self.ingest.run_with_md5(manifest, chunker, FileMd5::new(&self.ingest.app)).await?;
+        self.params.md5 = outcome.md5;
         let put = self.publish(manifest, &mut outcome).await;
         self.ingest.abandon_unless_published(manifest, &outcome, &put).await;
         Ok((put?, outcome.fixed_chunk_hash))
@@ -468,7 +491,8 @@ impl LargeUpload {
             return self.publish_single(single_chunk).await;
         }
         let (hash, content) = outcome.content(manifest)?;
-        app.deps.filer.put(token(caller), &session.ticket(), self.params.commit_command(hash), content).await
+        let put = self.params.commit_command(hash);
+        app.deps.filer.put(token(caller), &session.ticket(), put, content, self.params.md5).await
     }
 
     async fn publish_single(&self, mut single_chunk: StoredChunk) -> Result<Put, Failure> {

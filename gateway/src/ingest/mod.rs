@@ -6,6 +6,7 @@ pub(crate) mod chunk;
 pub(crate) mod digest;
 pub(crate) mod large;
 pub(crate) mod links;
+pub(crate) mod md5;
 pub(crate) mod params;
 pub(crate) mod replay;
 pub(crate) mod small;

@@ -2,6 +2,7 @@
 
 use hay_client::filer::{Attributes, Condition, Idempotency, NewIds, PutFile};
 use hay_common::ids::{ContentHash, TenantId};
+use hay_common::model::Md5;
 
 use crate::fingerprint::Fingerprint;
 
@@ -18,6 +19,8 @@ pub(crate) struct PutParams {
     pub(crate) idempotency_key: Option<String>,
     /// SHA-256 of the whole body, if the client sent one.
     pub(crate) digest: Option<[u8; 32]>,
+    /// Set once the body has been received, if the gateway computes it.
+    pub(crate) md5: Option<Md5>,
     pub(crate) ids: NewIds,
 }
 

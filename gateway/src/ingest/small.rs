@@ -14,6 +14,7 @@ use hay_common::staged::StagedData;
 use super::chunk::BufferedChunk;
 use super::digest::check_digest;
 use super::links::follow_link;
+use super::md5::FileMd5;
 use super::params::PutParams;
 use super::store::{append, chunk_of, encode, hash_of};
 use crate::app::{App, token};
@@ -52,11 +53,14 @@ pub(crate) async fn retry_ticket(app: &App, ticket: Ticket, error: &Failure) -> 
 pub(crate) async fn put_small(
     app: &Arc<App>,
     caller: Authenticated,
-    params: PutParams,
+    mut params: PutParams,
     mut buffered: BufferedChunk,
     permit: impl Send + 'static,
 ) -> Result<Put, Failure> {
+    let mut md5 = FileMd5::new(app);
+    md5.update(&buffered.data).await?;
     let hash = hash_of(&buffered.data).await?;
+    params.md5 = md5.finish().await?;
     check_digest(params.digest, hash.0)?;
     let chunk = chunk_of(hash, &buffered.data)?;
     let stage_attempt = match try_staged(app, &caller, &params, chunk, &mut buffered).await? {
@@ -152,7 +156,7 @@ async fn stage(
         codec: buffered.codec,
         data: StagedData::new(buffered.data.clone()),
     };
-    let put = app.deps.filer.put_staged(token(caller), ticket, staged).await?;
+    let put = app.deps.filer.put_staged(token(caller), ticket, staged, params.md5).await?;
     app.meters.staged_chunks.increment(1);
     Ok(put)
 }
@@ -180,7 +184,7 @@ async fn begin_with_hash(
         false => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
     };
     // Without the hash, the time taken cannot tell a presigned URL's holder that the tenant has the content.
-    let content = (!caller.is_presigned()).then_some(content);
+    let content = (!caller.is_presigned()).then_some((content, params.md5));
     let outcome =
         app.deps.filer.begin(token(caller), &ticket, &command, content, Some(u64::from(chunk.size))).await?;
     match outcome {
@@ -202,7 +206,7 @@ async fn begin_with_hash(
             commit(app, caller, params, chunk, buffered, ticket, Some(existing)).await
         }
         BeginResult::Proceed { .. } if is_empty => {
-            app.deps.filer.put(token(caller), &ticket, command, NewContent::Empty).await
+            app.deps.filer.put(token(caller), &ticket, command, NewContent::Empty, params.md5).await
         }
         BeginResult::Proceed { required_encryption: required, stage_bytes_max, .. } => {
             buffered.required_encryption = required.map(Box::new);
@@ -235,7 +239,10 @@ pub(crate) async fn commit(
     stored: Option<ChunkRef>,
 ) -> Result<Put, Failure> {
     let publish = |ticket, content| async move {
-        app.deps.filer.put(token(caller), &ticket, params.commit_command(chunk.hash), content).await
+        app.deps
+            .filer
+            .put(token(caller), &ticket, params.commit_command(chunk.hash), content, params.md5)
+            .await
     };
     commit_with(app, (chunk, buffered), ticket, stored, publish).await
 }

@@ -10,7 +10,7 @@ use hay_common::model::{EntryInfo, EntryKind};
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict};
+use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
 use crate::fingerprint::Fingerprint;
 use crate::tasks::run_detached;
 
@@ -116,6 +116,7 @@ pub(crate) async fn copy_file(
             let attributes = Attributes {
                 content_type: overrides.content_type.clone().or(entry.content_type),
                 user_metadata: match overrides.user_metadata.is_empty() {
+                    true if source.range.is_some() => without_md5(entry.user_metadata),
                     true => entry.user_metadata,
                     false => overrides.user_metadata.clone(),
                 },

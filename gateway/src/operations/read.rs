@@ -143,6 +143,16 @@ pub(crate) async fn look_up(
     Ok(Some(FoundEntry { entry, chunks, path, caller, is_hinted }))
 }
 
+/// Refuses a file whose stored bytes a client would mistake for its content.
+///
+/// # Errors
+/// Returns `customer_key_required` for an SSE-C object.
+pub(crate) fn refuse_ciphertext(entry: &EntryInfo) -> Result<(), Failure> {
+    let message = "the file is encrypted with a customer's key (SSE-C); read it through S3 with that key, or \
+         ask for its ciphertext with `hay get --ciphertext` or `?ciphertext=true`";
+    if entry.is_ciphertext { Err(Failure::new(ErrorCode::CustomerKeyRequired, message)) } else { Ok(()) }
+}
+
 /// Opens a non-empty byte range of a file.
 ///
 /// # Errors

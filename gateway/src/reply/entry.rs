@@ -23,6 +23,9 @@ const LINK_HEADER: HeaderName = HeaderName::from_static("x-haystore-link");
 /// The chunk count of a multi-chunk file, whose ETag is not the SHA-256 of its data.
 const CHUNKS_HEADER: HeaderName = HeaderName::from_static("x-haystore-chunks");
 
+/// Has the value `customer` for an object that S3 stored with SSE-C.
+const ENCRYPTION_HEADER: HeaderName = HeaderName::from_static("x-haystore-encryption");
+
 /// The ETag computed with the client's chunk boundaries. If the server stored different chunks, the client
 /// cannot predict the file's real ETag, and verifies its upload against this one instead.
 const SENT_ETAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-etag");
@@ -121,6 +124,9 @@ pub(crate) fn content_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     if entry.chunk_count > 1 {
         headers.insert(CHUNKS_HEADER, HeaderValue::from(entry.chunk_count));
     }
+    if entry.is_ciphertext {
+        headers.insert(ENCRYPTION_HEADER, HeaderValue::from_static("customer"));
+    }
     link_header(entry, headers);
     headers.extend(metadata_headers(&entry.user_metadata));
 }
@@ -151,6 +157,8 @@ mod tests {
                 manifest: None,
                 chunk_count: 1,
                 link: None,
+                md5: None,
+                is_ciphertext: false,
             };
             let json = serde_json::to_value(entry_json(entry, "")).unwrap();
             assert_eq!(json["name"], name);

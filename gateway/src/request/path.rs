@@ -3,11 +3,12 @@
 //! A URL's path is decoded exactly once and then split. An encoded slash is thus a separator, and nothing
 //! that later code could interpret as `..` passes. Names are kept byte for byte. Apart from the size limits,
 //! a path is rejected only if it would be a second spelling of another path or could leave its tree.
+//! S3 creates longer and deeper paths than the native API may, so the filer checks the limits of a new path.
 
 use std::borrow::Cow;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
+use hay_common::limits::{SEGMENT_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use percent_encoding::percent_decode_str;
 
 /// Path prefix that selects another tenant's tree.
@@ -150,30 +151,21 @@ fn split_tenant(decoded: &str) -> Result<(Option<String>, &str), Failure> {
 }
 
 fn check(text: &str) -> Result<(), Failure> {
-    if text.len() > PATH_BYTES_MAX {
-        return Err(invalid(&format!("it has {} bytes, at most {PATH_BYTES_MAX} are allowed", text.len())));
+    if text.len() > STORED_PATH_BYTES_MAX {
+        return Err(invalid(&format!(
+            "it has {} bytes, and no path exceeds {STORED_PATH_BYTES_MAX}",
+            text.len()
+        )));
     }
     if text.is_empty() {
         return Ok(());
     }
-    let segments = text.strip_suffix('/').unwrap_or(text);
-    let mut depth = 0;
-    for segment in segments.split('/') {
-        depth += 1;
+    for segment in text.strip_suffix('/').unwrap_or(text).split('/') {
         match segment {
             "" => return Err(invalid("it has an empty segment (a doubled or leading slash)")),
             "." | ".." => return Err(invalid("\".\" and \"..\" are not allowed as names")),
-            long if long.len() > SEGMENT_BYTES_MAX => {
-                return Err(invalid(&format!(
-                    "a segment has {} bytes, at most {SEGMENT_BYTES_MAX} are allowed",
-                    long.len()
-                )));
-            }
             _ => {}
         }
-    }
-    if depth > PATH_DEPTH_MAX {
-        return Err(invalid(&format!("it has {depth} segments, at most {PATH_DEPTH_MAX} are allowed")));
     }
     Ok(())
 }
@@ -271,16 +263,11 @@ mod tests {
 
     #[test]
     fn limits_are_exact() {
-        assert!(TreePath::parse(&"s".repeat(SEGMENT_BYTES_MAX)).is_ok());
-        assert!(TreePath::parse(&"s".repeat(SEGMENT_BYTES_MAX + 1)).is_err());
-        assert!(TreePath::parse(&vec!["d"; PATH_DEPTH_MAX].join("/")).is_ok());
-        assert!(TreePath::parse(&vec!["d"; PATH_DEPTH_MAX + 1].join("/")).is_err());
-        let long = vec!["s".repeat(204); 5].join("/");
-        assert_eq!(long.len(), PATH_BYTES_MAX);
-        assert!(TreePath::parse(&long).is_ok());
-        assert!(TreePath::parse(&format!("{long}s")).is_err());
+        assert!(TreePath::parse(&"s".repeat(STORED_PATH_BYTES_MAX)).is_ok());
+        assert!(TreePath::parse(&"s".repeat(STORED_PATH_BYTES_MAX + 1)).is_err());
+        assert!(TreePath::parse(&"d/".repeat(STORED_PATH_BYTES_MAX / 2)).is_ok());
         // The limits count bytes, not characters.
-        assert!(TreePath::parse(&"%C3%A4".repeat(SEGMENT_BYTES_MAX / 2 + 1)).is_err());
+        assert!(TreePath::parse(&"%C3%A4".repeat(STORED_PATH_BYTES_MAX / 2 + 1)).is_err());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use hay_client::filer::{ConcatPart, JoinUploads, Put, Upload, UploadResult, Uplo
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::manifest::{RootBuilder, content_hash};
-use hay_common::model::Chunk;
+use hay_common::model::{Chunk, Md5};
 use tokio_util::sync::CancellationToken;
 
 use super::data::{Target, add_to_upload, buffer_failure, last_chunk, verify_upload_digest};
@@ -15,9 +15,19 @@ use super::rechunk::{Rechunking, is_out_of_space};
 use super::rereads::client_disconnected;
 use super::{FULL_CHUNK_BYTES, UploadHandle, UploadNote, already_complete, path_of};
 use crate::app::{App, token};
+use crate::compose::{ByteSource, read_md5};
 use crate::ingest::chunk::BufferedChunk;
 use crate::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
-use crate::limits::UPLOAD_COMPLETION_ATTEMPTS_MAX;
+use crate::limits::{UPLOAD_COMPLETION_ATTEMPTS_MAX, UPLOAD_MD5_BYTES_MAX};
+
+/// What a client states about an upload's data when it completes it.
+#[derive(Clone, Copy)]
+pub(crate) struct StatedDigests {
+    /// The required content hash of the chunks as sent.
+    pub(crate) hash: ContentHash,
+    /// It is not verified, because its purpose is to spare the reread.
+    pub(crate) md5: Option<Md5>,
+}
 
 /// The file that an upload became.
 pub(crate) struct Completed {
@@ -33,8 +43,8 @@ impl Completed {
     }
 }
 
-/// Publishes an upload's file. A retry returns the same result. `expected` is the required content hash of
-/// the chunks as sent. `disconnected` is cancelled when the client disconnects.
+/// Publishes an upload's file. A retry returns the same result. `disconnected` is cancelled when the client
+/// disconnects.
 ///
 /// # Errors
 /// Returns `upload_incomplete` naming the missing data, `digest_mismatch`, or any error that a PUT of the
@@ -42,9 +52,10 @@ impl Completed {
 pub(crate) async fn complete(
     app: &Arc<App>,
     handle: &UploadHandle,
-    expected: Option<ContentHash>,
+    stated: Option<StatedDigests>,
     disconnected: &CancellationToken,
 ) -> Result<Completed, Failure> {
+    let (expected, stated_md5) = (stated.map(|stated| stated.hash), stated.and_then(|stated| stated.md5));
     for _ in 0..UPLOAD_COMPLETION_ATTEMPTS_MAX {
         let upload = match handle.find(app).await? {
             UploadStatus::Done { result: UploadResult::Put(put), client_metadata: note, .. } => {
@@ -102,8 +113,22 @@ pub(crate) async fn complete(
             let check = Box::pin(verify_upload_digest(app, handle, (&upload, first), digest));
             app.rereads.verify_digest(handle.id, disconnected, check).await?;
         }
-        let completed =
-            app.deps.filer.complete_upload(token(&handle.caller), &upload, upload.progress, hash).await;
+        let commit =
+            |md5| app.deps.filer.complete_upload(token(&handle.caller), &upload, upload.progress, hash, md5);
+        let completed = if stated_md5.is_some() || !app.config.computes_md5 {
+            commit(stated_md5).await
+        } else {
+            let reread = Box::pin(async {
+                let data = [ByteSource::upload(handle, &upload).whole()];
+                let md5 = read_md5(app, &data, UPLOAD_MD5_BYTES_MAX).await?;
+                Ok::<_, Failure>(commit(md5).await)
+            });
+            match app.rereads.run(handle.id, disconnected, reread).await? {
+                None => continue,
+                Some(Err(_)) if has_changed(app, handle, &upload).await? => continue,
+                Some(completed) => completed?,
+            }
+        };
         match completed {
             // Data arrived meanwhile, so the upload may differ from what was verified.
             Err(failure) if failure.code == ErrorCode::UploadConflict => {}
@@ -237,6 +262,7 @@ pub(crate) async fn join(
     };
     let mut hash_builder = ContentHashBuilder::default();
     let mut concat_parts: Vec<ConcatPart> = Vec::with_capacity(parts.len());
+    let mut data = Vec::with_capacity(parts.len());
     for part in parts {
         let upload = part.open(app).await?;
         if upload.size != Some(upload.progress.bytes) {
@@ -246,7 +272,9 @@ pub(crate) async fn join(
             return Err(Failure::new(ErrorCode::UploadConflict, "a part is still receiving data"));
         }
         concat_parts.push(ConcatPart { upload: part.id, progress: upload.progress });
+        data.push(ByteSource::upload(part, &upload).whole());
     }
     let join = JoinUploads { parts: concat_parts, root: hash_builder.content_hash(), ..join };
-    app.deps.filer.join_uploads(token(&first.caller), join).await
+    let md5 = read_md5(app, &data, UPLOAD_MD5_BYTES_MAX).await?;
+    app.deps.filer.join_uploads(token(&first.caller), join, md5).await
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::UploadId;
+use hay_common::ids::{ManifestId, UploadId};
 use hay_common::limits::{REFS_PER_ROW_MAX, RPC_STREAM_DEPTH};
 use hay_common::model::{Chunk, LocatedChunk};
 use sha2::{Digest as _, Sha256};
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::{FULL_CHUNK_BYTES, UploadHandle, manifest_of};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
+use crate::download::downloader::Downloader;
 use crate::download::plan::ChunkSlice;
 use crate::download::reader::{FileRef, Reader};
 use crate::ingest::body::BodyError;
@@ -56,18 +57,32 @@ pub(super) async fn add_to_upload(
     commit_reference(app, stored, add_to_upload).await
 }
 
+/// The chunks that an upload has received.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UploadData {
+    pub(crate) manifest: ManifestId,
+    pub(crate) chunks: u32,
+    pub(crate) bytes: u64,
+}
+
+impl UploadData {
+    pub(super) fn of(upload: &Upload) -> Self {
+        Self { manifest: manifest_of(upload), chunks: upload.progress.chunks, bytes: upload.progress.bytes }
+    }
+}
+
 /// Returns an upload's data as a download source.
 pub(crate) fn source_of(upload: &Upload) -> FileRef {
     FileRef { path: String::new(), content_hash: None, manifest: Some(manifest_of(upload)), is_hinted: false }
 }
 
 /// Returns a reader for one whole chunk of an upload.
-pub(super) fn reader<'a>(
+pub(super) fn reader<'a, C: Downloader>(
     app: &'a App,
-    caller: &'a Authenticated,
+    caller: &'a C,
     source: &'a FileRef,
     located: LocatedChunk,
-) -> Reader<'a> {
+) -> Reader<'a, C> {
     let end = located.chunk.size;
     Reader::new(app, caller, source, ChunkSlice { located, start: 0, end })
 }
@@ -76,7 +91,10 @@ pub(super) fn reader<'a>(
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub(crate) async fn next_part(app: &App, reader: &mut Reader<'_>) -> Result<Option<Bytes>, Failure> {
+pub(crate) async fn next_part(
+    app: &App,
+    reader: &mut Reader<'_, impl Downloader>,
+) -> Result<Option<Bytes>, Failure> {
     if reader.remaining() == 0 {
         return Ok(None);
     }
@@ -95,15 +113,16 @@ pub(crate) async fn next_part(app: &App, reader: &mut Reader<'_>) -> Result<Opti
 /// from the filer or the volume servers.
 pub(super) async fn read_all(
     app: &App,
-    (handle, upload): (&UploadHandle, &Upload),
+    caller: &impl Downloader,
+    data: UploadData,
     parts: &mpsc::Sender<Bytes>,
     for_rechunking: bool,
 ) -> Result<(), Failure> {
-    let source = source_of(upload);
+    let source =
+        FileRef { path: String::new(), content_hash: None, manifest: Some(data.manifest), is_hinted: false };
     let (mut number, count) = (0, u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX));
-    while number < upload.progress.chunks {
-        let page =
-            app.deps.filer.read_manifest(token(&handle.caller), manifest_of(upload), number, count).await?;
+    while number < data.chunks {
+        let page = caller.read_manifest(app, data.manifest, number, count).await?;
         let Some(last) = page.last() else {
             return Err(Failure::new(ErrorCode::UploadConflict, "the upload changed while it was read"));
         };
@@ -114,7 +133,7 @@ pub(super) async fn read_all(
                 return Err(Failure::new(ErrorCode::Unavailable, message));
             }
             let hash = located.chunk.hash;
-            let mut reader = reader(app, &handle.caller, &source, located);
+            let mut reader = reader(app, caller, &source, located);
             let mut digest = for_rechunking.then(|| StreamingDigest::new(Digest::FixedChunkHash));
             while let Some(mut part) = next_part(app, &mut reader).await? {
                 if let Some(mut chunk_digest) = digest.take() {
@@ -159,7 +178,7 @@ pub(super) async fn verify_upload_digest(
         }
         hasher.finalize().into()
     });
-    read_all(app, (handle, upload), &parts, false).await?;
+    read_all(app, &handle.caller, UploadData::of(upload), &parts, false).await?;
     drop(parts);
     let found = hashing
         .await

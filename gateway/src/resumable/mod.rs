@@ -10,7 +10,7 @@ pub(crate) mod complete;
 pub(crate) mod data;
 pub(crate) mod piece;
 pub(crate) mod ranges;
-mod rechunk;
+pub(crate) mod rechunk;
 pub(crate) mod rereads;
 
 use hay_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};

@@ -16,14 +16,17 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::sync::mpsc;
 
-use super::data::read_all;
+use super::data::{UploadData, read_all};
 use super::{UploadHandle, UploadNote, path_of};
 use crate::app::{App, token};
+use crate::download::downloader::Downloader;
 use crate::ingest::body::{BodyReader, BodyRules, EndDetection, SHUTDOWN_STALL_TIMEOUT};
 use crate::ingest::boundaries::BoundaryFinder;
 use crate::ingest::chunk::Chunker;
 use crate::ingest::digest::Digest;
-use crate::ingest::large::BodyIngest;
+use crate::ingest::large::{BodyIngest, IngestedBody};
+use crate::ingest::md5::FileMd5;
+use crate::ingest::uploader::Uploader;
 use crate::limits::RECHUNK_BYTES_MAX;
 use crate::memory::rate::RateLimits;
 
@@ -34,7 +37,7 @@ pub(super) struct Rechunking {
 }
 
 /// Whether quota or disks cannot hold the file alongside the upload. The file then keeps its original chunks.
-pub(super) fn is_out_of_space(failure: &Failure) -> bool {
+pub(crate) fn is_out_of_space(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::QuotaExceeded | ErrorCode::StorageFull)
 }
 
@@ -90,27 +93,8 @@ impl Rechunking {
             path: path_of(upload).map(str::to_owned),
             is_put: false,
         };
-        let (parts, mut incoming) = mpsc::channel::<Bytes>(1);
-        let body = StreamBody::new(futures::stream::poll_fn(move |cx| {
-            incoming.poll_recv(cx).map(|part| part.map(|part| Ok::<_, Failure>(Frame::data(part))))
-        }));
-        let reader = BodyReader::new(body, Some(upload.progress.bytes), rules(app), app.deps.clock.clone());
-        let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
-        chunker.use_content_defined_chunks(self.finder);
-        let storing = async {
-            let stored = ingest.run(manifest, &mut chunker).await;
-            // Dropping the chunker stops the reader.
-            drop(chunker);
-            stored
-        };
-        let reading = async move {
-            let read = read_all(app, (handle, upload), &parts, true).await;
-            drop(parts);
-            read
-        };
-        let (read, stored) = tokio::join!(reading, storing);
-        // Prefer the read error, which explains a truncated body.
-        let mut outcome = stored.map_err(|failure| read.err().unwrap_or(failure))?;
+        let (data, md5) = (UploadData::of(upload), FileMd5::new(app));
+        let mut outcome = Box::pin(store_again(&ingest, data, manifest, Some(self.finder), md5)).await?;
         let note = UploadNote {
             fixed_chunk_hash: fixed_chunk_hash.to_string(),
             ..UploadNote::parse(&upload.client_metadata)
@@ -119,8 +103,11 @@ impl Rechunking {
         let put = match outcome.content(manifest) {
             Ok((hash, content)) => {
                 let (caller, session) = (token(&handle.caller), &ingest.session);
-                let put =
-                    app.deps.filer.complete_rechunked_upload(caller, session, upload, (content, note)).await;
+                let put = app
+                    .deps
+                    .filer
+                    .complete_rechunked_upload(caller, session, upload, (content, note), outcome.md5)
+                    .await;
                 put.and_then(|put| check_content_hash(put, hash))
             }
             Err(failure) => Err(failure),
@@ -128,6 +115,43 @@ impl Rechunking {
         ingest.abandon_unless_published(manifest, &outcome, &put).await;
         put
     }
+}
+
+/// Rereads `data` and stores it in the unpublished `manifest`. Without a `finder`, the chunks have a fixed size.
+///
+/// # Errors
+/// Returns any error from the filer or the volume servers, after abandoning the manifest.
+pub(crate) async fn store_again<C: Uploader + Downloader>(
+    ingest: &BodyIngest<C>,
+    data: UploadData,
+    manifest: ManifestId,
+    finder: Option<BoundaryFinder>,
+    md5: FileMd5,
+) -> Result<IngestedBody, Failure> {
+    let app: &App = &ingest.app;
+    let (parts, mut incoming) = mpsc::channel::<Bytes>(1);
+    let body = StreamBody::new(futures::stream::poll_fn(move |cx| {
+        incoming.poll_recv(cx).map(|part| part.map(|part| Ok::<_, Failure>(Frame::data(part))))
+    }));
+    let reader = BodyReader::new(body, Some(data.bytes), rules(app), app.deps.clock.clone());
+    let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
+    if let Some(finder) = finder {
+        chunker.use_content_defined_chunks(finder);
+    }
+    let storing = async {
+        let stored = ingest.run_with_md5(manifest, &mut chunker, md5).await;
+        // Dropping the chunker stops the reader.
+        drop(chunker);
+        stored
+    };
+    let reading = async move {
+        let read = read_all(app, &ingest.caller, data, &parts, true).await;
+        drop(parts);
+        read
+    };
+    let (read, stored) = tokio::join!(reading, storing);
+    // Prefer the read error, which explains a truncated body.
+    stored.map_err(|failure| read.err().unwrap_or(failure))
 }
 
 /// Checks that the file has the expected content. Another gateway may have completed the upload first with

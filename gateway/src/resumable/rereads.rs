@@ -1,5 +1,5 @@
-//! Limits the rereading of uploads at completion, to verify a digest or to rechunk. Only one request rereads
-//! an upload at a time, and a digest is verified only while a client waits for it.
+//! Limits the rereading of uploads at completion, to verify a digest, to compute an MD5 or to rechunk. Only
+//! one request rereads an upload at a time, and a digest is verified only while a client waits for it.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -57,15 +57,15 @@ impl Rereads {
         }
     }
 
-    /// Runs `work` to rechunk an upload into `tree`, even if the client disconnects. If another request is
-    /// already rereading the upload, waits for it and returns `None`.
+    /// Runs `work` to reread an upload, even if the client disconnects. If another request is already
+    /// rereading the upload, waits for it and returns `None`.
     ///
     /// # Errors
     /// Returns `unavailable` if the client disconnects during that wait. Otherwise each abandoned request
     /// could cause another full read.
-    pub(super) async fn rechunk<T>(
+    pub(super) async fn run<T>(
         &self,
-        (tree, upload): (TenantId, UploadId),
+        upload: UploadId,
         disconnected: &CancellationToken,
         work: impl Future<Output = T>,
     ) -> Result<Option<T>, Failure> {
@@ -79,10 +79,33 @@ impl Rereads {
                 };
             }
         };
-        let _tenant_lock = self.tenant_locks.acquire((tree, String::new())).await;
-        // The semaphore is never closed.
-        let _permit = self.rechunk_permits.acquire().await;
         Ok(Some(work.await))
+    }
+
+    /// Like [`Rereads::run`], to rechunk an upload into `tree`. Few of those run at once.
+    pub(super) async fn rechunk<T>(
+        &self,
+        (tree, upload): (TenantId, UploadId),
+        disconnected: &CancellationToken,
+        work: impl Future<Output = T>,
+    ) -> Result<Option<T>, Failure> {
+        let limited = async {
+            let _tenant_lock = self.tenant_locks.acquire((tree, String::new())).await;
+            // The semaphore is never closed.
+            let _permit = self.rechunk_permits.acquire().await;
+            work.await
+        };
+        self.run(upload, disconnected, limited).await
+    }
+
+    /// Runs `work` once no other request is rereading the upload. The caller bounds how many wait or run.
+    pub(crate) async fn exclusive<T>(&self, upload: UploadId, work: impl Future<Output = T>) -> T {
+        loop {
+            match self.register(upload) {
+                Ok(_registration) => return work.await,
+                Err(finished) => finished.cancelled().await,
+            }
+        }
     }
 
     /// Runs `check`, and cancels it if the client disconnects.

@@ -28,7 +28,7 @@ use crate::download::producer::{StreamItem, forward, send, spawn_producer};
 use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_PREFETCH_FILES, DOWNLOAD_PIECE_BYTES};
 use crate::memory::archives::ArchivePermit;
 use crate::meters::RouteLabel;
-use crate::operations::read::{ChunkPage, FoundEntry, read_range};
+use crate::operations::read::{ChunkPage, FoundEntry, read_range, refuse_ciphertext};
 use crate::reply::entry::sandbox;
 use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::json;
@@ -154,6 +154,7 @@ impl ArchiveSource {
         if entry.kind != EntryKind::File || entry.link.is_some() {
             return Err(Failure::new(ErrorCode::IsLink, "the file was replaced by another kind of entry"));
         }
+        refuse_ciphertext(&entry)?;
         let body = match entry.size {
             0 => ReplyBody::empty(),
             size => {
@@ -226,6 +227,7 @@ fn may_skip(reason: &Failure, is_unreadable: bool) -> bool {
         | ErrorCode::NotDirectory
         | ErrorCode::IsLink
         | ErrorCode::ShareWithdrawn
+        | ErrorCode::CustomerKeyRequired
         | ErrorCode::DataLost
         | ErrorCode::Corrupt => true,
         // If the listing showed the file as readable, the caller has since lost access to the directory.

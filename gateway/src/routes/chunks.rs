@@ -8,13 +8,14 @@ use hay_common::limits::{FILE_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::{EntryKind, LocatedChunk};
 use http::StatusCode;
 
+use super::read::CIPHERTEXT;
 use super::table::{AFTER, AccessLevel, LIMIT, Operation, handler};
 use super::tree::parse_lookup;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::download::plan::end_of;
 use crate::meters::RouteLabel;
-use crate::operations::read::{ChunkPage, FoundEntry, file_replaced, look_up};
+use crate::operations::read::{ChunkPage, FoundEntry, file_replaced, look_up, refuse_ciphertext};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::conditions::entity_tag;
 use crate::request::query::Query;
@@ -25,8 +26,9 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => chunks(call.app, call.caller, (call.params.0, call.query()))))
             .json_response::<api::FileChunkPage>(200)
             .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
-            .query([AFTER, LIMIT])
+            .query([AFTER, LIMIT, CIPHERTEXT])
             .errors([
+                ErrorCode::CustomerKeyRequired,
                 ErrorCode::IsDirectory,
                 ErrorCode::NotDirectory,
                 ErrorCode::ShareWithdrawn,
@@ -59,6 +61,9 @@ async fn chunks(
             "the path is a directory; only files have chunks",
         ));
     };
+    if !query.flag(CIPHERTEXT.name)? {
+        refuse_ciphertext(&entry)?;
+    }
     let (mut chunks, mut end) = (Vec::new(), offset);
     // The filer returns a limited number of chunks per call.
     while let Some(last) = batch.last() {

@@ -66,13 +66,13 @@ async fn document(app: &Arc<App>, caller: &Authenticated, headers: &HeaderMap) -
 }
 
 /// Liveness check: any response shows that the process is running.
-pub(super) fn health() -> Reply {
+pub(crate) fn health() -> Reply {
     reply::text(StatusCode::OK, "text/plain; charset=utf-8", "ok\n".into())
 }
 
 /// Returns 200 if every role is ready, otherwise 503 with the reasons. No token is required, because the
 /// reasons name no tenant or file.
-pub(super) async fn ready(app: &Arc<App>) -> Reply {
+pub(crate) async fn ready(app: &Arc<App>) -> Reply {
     let not_ready = cached_reasons(app).await;
     let status = if not_ready.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     reply::json(status, &api::Readiness { ready: not_ready.is_empty(), not_ready })

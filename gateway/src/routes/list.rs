@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::StatusCode;
 use http::request::Parts;
@@ -55,7 +55,7 @@ pub(super) async fn list(
     let with_metadata = query.flag("metadata")?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").filter(|a| !a.is_empty());
-    if after.is_some_and(|a| a.len() > PATH_BYTES_MAX || a.contains('\0')) {
+    if after.is_some_and(|a| a.len() > STORED_PATH_BYTES_MAX || a.contains('\0')) {
         return Err(
             Failure::new(ErrorCode::InvalidArgument, "parameter \"after\" is not a valid path").into()
         );

@@ -32,6 +32,7 @@ mod put;
 mod read;
 mod remove;
 mod rename;
+mod s3_settings;
 mod sequential;
 mod share_recipients;
 mod shared_with_me;
@@ -65,6 +66,7 @@ use crate::request::envelope;
 use crate::request::unread::RequestBody;
 use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Route, RouteMatch, Table};
 use crate::server::activity::InFlight;
+use hay_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI
@@ -100,6 +102,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Presigned URLs", presigned::operations()),
         ("Sharing", namespaces::operations()),
         ("Sharing", shared_with_me::operations()),
+        ("Sharing", s3_settings::operations()),
         ("Usage and charges", usage::operations()),
         ("Encryption", encryption::operations()),
         ("Audit log", audit::operations()),
@@ -123,13 +126,14 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
 pub(crate) async fn answer(
     app: &Arc<App>,
     in_flight: &InFlight,
+    connection: Connection,
     permit: Option<Arc<OwnedSemaphorePermit>>,
     found: Option<RouteMatch<'static, '_>>,
     request: Request<Incoming>,
 ) -> Reply {
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.
     if grpc::is_call(&request) {
-        return Box::pin(grpc::answer(app, request)).await;
+        return Box::pin(grpc::answer(app, connection, request)).await;
     }
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
@@ -144,7 +148,7 @@ pub(crate) async fn answer(
         }
         found => match admit(app, found, &mut request).await {
             Ok((caller, tenant_permit)) => {
-                let tenant_permit = Arc::new(tenant_permit);
+                let (caller, tenant_permit) = (caller.over(connection), Arc::new(tenant_permit));
                 request.body.hold_permits((permit, Arc::clone(&tenant_permit)));
                 let handled = async {
                     let mut reply = dispatch_authenticated(app, caller, found, request).await?;

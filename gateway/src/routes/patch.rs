@@ -25,7 +25,7 @@ use super::write_reply::{receive_error, written_entry};
 use super::{ietf_start, tree};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict};
+use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
 use crate::ingest::body::BodyReader;
 use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
 use crate::ingest::digest::{Digest, check_digest};
@@ -358,7 +358,8 @@ async fn try_patch(
     };
     let segments = [source.slice(0, start), data.segment(), source.slice(end, entry.size)];
     let segments: Vec<Segment> = segments.into_iter().filter(|segment| !segment.is_empty()).collect();
-    let attributes = Attributes { content_type: entry.content_type, user_metadata: entry.user_metadata };
+    let attributes =
+        Attributes { content_type: entry.content_type, user_metadata: without_md5(entry.user_metadata) };
     let put = target.put.clone().with_attributes(attributes);
     build_file(app, &Target { put, ..target.clone() }, &segments, &[version]).await
 }

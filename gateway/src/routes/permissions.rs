@@ -12,7 +12,7 @@ use http::StatusCode;
 use http::request::Parts;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, Operation, Parameter, handler};
-use super::{tree, users};
+use super::{s3_settings, tree, users};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::fingerprint::Fingerprint;
@@ -177,9 +177,16 @@ pub(super) async fn list(
             (GrantSelector::All(after), String::new(), caller)
         }
     };
-    let (grants, next) = app.deps.filer.grants(token(&caller), selector).await?;
+    let (grants, next) = app.deps.filer.grants(token(&caller), selector.clone()).await?;
+    let s3 = match selector {
+        GrantSelector::At(path) => Some(s3_settings::access(app, &caller, Some(path), &tree_prefix).await),
+        GrantSelector::All(after) if after.is_empty() => {
+            Some(s3_settings::access(app, &caller, None, "").await)
+        }
+        GrantSelector::All(_) => None,
+    };
     let permissions = grants.iter().map(|grant| grant_json(grant, &tree_prefix)).collect();
-    Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode) }))
+    Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode), s3 }))
 }
 
 /// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.

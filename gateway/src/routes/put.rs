@@ -125,6 +125,7 @@ async fn store(
         attributes: parse_attributes(&head.headers)?,
         idempotency_key: idempotency::key(&head.headers)?,
         digest: digest::declared(&head.headers)?,
+        md5: None,
         ids: NewIds::generate(app.deps.random.as_ref()),
     };
     let options = StoreOptions {

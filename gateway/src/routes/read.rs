@@ -16,10 +16,11 @@ use crate::auth::Authenticated;
 use crate::download::multipart::Multipart;
 use crate::download::producer::{forward, send, spawn_producer};
 use crate::meters::RouteLabel;
-use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range};
+use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
 use crate::reply::entry::{TYPE_HEADER, content_headers, file_headers, link_header};
 use crate::reply::{self, HttpError, Reply, ReplyBody};
 use crate::request::conditions::{Conditions, PreconditionOutcome, if_range_matches};
+use crate::request::query::Query;
 use crate::request::range::{RangeRequest, Selection, Span, content_range};
 
 /// Range and precondition headers of a read.
@@ -35,9 +36,13 @@ pub(super) const CONDITIONS: [Parameter; 6] = [
     Parameter::text("If-Unmodified-Since", "Returns 412 if the file has been modified since this date."),
 ];
 
+pub(super) const CIPHERTEXT: Parameter =
+    Parameter::flag("ciphertext", "Allows reading the ciphertext of an object that S3 stored with SSE-C.");
+
 pub(super) fn operations() -> Vec<Operation> {
     let reads = |operation: Operation| {
-        operation.headers(CONDITIONS).errors([
+        operation.headers(CONDITIONS).query([CIPHERTEXT]).errors([
+            ErrorCode::CustomerKeyRequired,
             ErrorCode::IsDirectory,
             ErrorCode::NotDirectory,
             ErrorCode::ShareWithdrawn,
@@ -125,6 +130,13 @@ async fn read_once(
         let mut reply = directory_reply(request.is_head(), &conditions)?;
         link_header(entry, reply.headers_mut());
         return Ok(reply);
+    }
+    // HEAD shows nothing of the plaintext, and clients need it to replace or delete the file.
+    if entry.is_ciphertext
+        && !request.is_head()
+        && !Query::parse(request.head.uri.query())?.flag(CIPHERTEXT.name)?
+    {
+        refuse_ciphertext(entry)?;
     }
     match conditions.evaluate_for_file(entry.content_hash, entry.modified_ms) {
         PreconditionOutcome::Failed => {

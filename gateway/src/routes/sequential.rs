@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hay_client::filer::{Attributes, BeginUpload, Condition, NewIds, PutFile, Upload, UploadMode};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, UploadId};
+use hay_common::ids::UploadId;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
@@ -22,7 +22,7 @@ use crate::reply::HttpError;
 use crate::request::path::TreePath;
 use crate::request::unread::RequestBody;
 use crate::resumable::append::{Appended, append, append_atomically};
-use crate::resumable::complete::{self, Completed};
+use crate::resumable::complete::{self, Completed, StatedDigests};
 use crate::resumable::{UploadHandle, UploadNote, begin};
 use crate::tasks::run_detached;
 
@@ -123,13 +123,13 @@ pub(super) async fn append_body(
 pub(super) async fn finish(
     app: &Arc<App>,
     handle: UploadHandle,
-    expected: Option<ContentHash>,
+    stated: Option<StatedDigests>,
 ) -> Result<Completed, Failure> {
     let disconnected = CancellationToken::new();
     let _cancel_on_drop = disconnected.clone().drop_guard();
     let work = {
         let app = Arc::clone(app);
-        async move { complete::complete(&app, &handle, expected, &disconnected).await }
+        async move { complete::complete(&app, &handle, stated, &disconnected).await }
     };
     run_detached(app, work).await?
 }

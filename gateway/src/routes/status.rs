@@ -9,6 +9,7 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::health::not_ready_reasons;
+use super::s3_settings;
 use super::table::{AccessLevel, Operation, handler};
 use crate::app::App;
 use crate::auth::Authenticated;
@@ -66,12 +67,13 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
-    let (cluster, filer, maintenance, backups, losses, volumes, unusable_master_keys, mut not_ready) = tokio::join!(
+    let (cluster, filer, maintenance, backups, losses, s3, volumes, unusable_master_keys, mut not_ready) = tokio::join!(
         within(time, "master", app.deps.master.cluster_status()),
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
+        within(time, "filer", s3_settings::report(app, caller)),
         within(time, "master", Totals::of_volumes(app)),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
@@ -94,6 +96,9 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for (name, cause) in &unusable_master_keys {
         let warning = format!("files encrypted under master key {name} cannot be read: {cause}");
         warnings.get_or_insert_default().push(warning);
+    }
+    if s3.is_ok_and(|report| report.needs_decision) {
+        warnings.get_or_insert_default().push(s3_settings::UNDECIDED_WARNING.to_owned());
     }
     let (cluster, filer) = (cluster.as_ref(), filer.as_ref());
     let of_masters = cluster.into_iter().flat_map(|status| &status.metadata_warnings);

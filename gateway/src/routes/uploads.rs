@@ -18,7 +18,7 @@ use hay_common::limits::{
     UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 use hay_common::model::Chunk;
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use hyper::body::Body;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
@@ -38,10 +38,13 @@ use crate::request::conditions::{Conditions, entity_tag};
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 use crate::request::{digest, idempotency, json};
-use crate::resumable::complete::Completed;
+use crate::resumable::complete::{Completed, StatedDigests};
 use crate::resumable::ranges::received;
 use crate::resumable::{UploadHandle, UploadNote, begin, piece};
 use crate::tasks::run_detached;
+
+/// With the value `?1`, tells the client that stating the file's MD5 at completion spares a reread.
+const WANT_MD5: &str = "x-haystore-want-md5";
 
 const CONDITIONS: [Parameter; 2] = [
     Parameter::text(
@@ -108,7 +111,9 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::Entry>(200)
             .json_response::<api::Entry>(201)
             .summary("Completes an upload and publishes the file. A retry returns the same response.")
-            .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published.")])
+            .query([Parameter::text("etag", "The expected ETag. On a mismatch, the file is not published."),
+                Parameter::text("md5", "The file's hexadecimal MD5, which becomes its ETag in S3. Requires `etag`."),
+            ])
             .errors([
                 ErrorCode::NotFound,
                 ErrorCode::UploadIncomplete,
@@ -310,7 +315,11 @@ async fn show(
             }
         }
     };
-    Ok(reply::json(StatusCode::OK, &body))
+    let mut reply = reply::json(StatusCode::OK, &body);
+    if app.config.computes_md5 {
+        reply.headers_mut().insert(WANT_MD5, HeaderValue::from_static("?1"));
+    }
+    Ok(reply)
 }
 
 async fn chunks(
@@ -365,11 +374,17 @@ async fn finish(
     let query = Query::parse(query)?;
     let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
     let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
+    let md5 = query.text("md5").map(<[u8; 16] as hex::FromHex>::from_hex).transpose();
+    let md5 = md5.map_err(|_| invalid_argument("`md5` must be 32 hexadecimal digits"))?;
+    if md5.is_some() && expected.is_none() {
+        return Err(invalid_argument("`md5` requires `etag`, which ties it to the uploaded data").into());
+    }
+    let stated = expected.map(|hash| StatedDigests { hash, md5 });
     let client_metadata = match handle.find(app).await? {
         UploadStatus::Open(upload) => upload.client_metadata,
         UploadStatus::Done { client_metadata, .. } => client_metadata,
     };
-    Ok(done(sequential::finish(app, handle, expected).await?, UploadNote::parse(&client_metadata).path))
+    Ok(done(sequential::finish(app, handle, stated).await?, UploadNote::parse(&client_metadata).path))
 }
 
 async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {

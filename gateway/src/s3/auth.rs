@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hay_client::filer::s3::{ANONYMOUS, BucketRequest, RequestContext, S3Code, S3Read, S3Reply};
+use hay_client::filer::s3::{ANONYMOUS, BucketRequest, ErrorFields, RequestContext, S3Code, S3Read, S3Reply};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::KeyId;
 use hay_s3::address::Address;
@@ -76,7 +76,7 @@ pub(crate) async fn authenticate(
 
 /// Checks a signature against the secret of its access key.
 pub(super) async fn verify(app: &App, claim: Claim) -> Result<Identity, Failure> {
-    let id: KeyId = claim.access_key_id.parse().map_err(|_| unknown_key())?;
+    let id: KeyId = claim.access_key_id.parse().map_err(|_| unknown_key(&claim.access_key_id))?;
     let (token_hash, signing) = match app.s3_secrets.get(id) {
         Some(cached) if claim.accepts(&cached.signing_key) => {
             (cached.token_hash, claim.verify(&cached.signing_key)?)
@@ -97,6 +97,13 @@ pub(super) async fn verify(app: &App, claim: Claim) -> Result<Identity, Failure>
     Ok(Identity { caller: Authenticated::from_signature(token_hash), is_anonymous: false, signing })
 }
 
+/// Returns the caller that an access key id stands for, without any proof that the request comes from it.
+/// It may be used only to find the CORS rules of that key's tenant.
+pub(super) async fn unverified_caller(app: &App, id: &str) -> Result<Authenticated, Failure> {
+    let token = fetch_token(app, id.parse().map_err(|_| unknown_key(id))?).await?;
+    Ok(Authenticated::from_signature(Sha256::digest(&token).into()))
+}
+
 async fn fetch_token(app: &App, id: KeyId) -> Result<Vec<u8>, Failure> {
     let query = BucketRequest {
         bucket: String::new(),
@@ -107,7 +114,7 @@ async fn fetch_token(app: &App, id: KeyId) -> Result<Vec<u8>, Failure> {
         Ok(S3Reply::Secret(encrypted)) => app.key_secret_cipher.decrypt(id.as_bytes(), &encrypted.0),
         Ok(_) => return S3Code::InternalError.fail("the filer's reply has an unexpected type"),
         Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {
-            return Err(unknown_key());
+            return Err(unknown_key(id));
         }
         Err(failure) => return Err(failure),
     };
@@ -117,7 +124,8 @@ async fn fetch_token(app: &App, id: KeyId) -> Result<Vec<u8>, Failure> {
     })
 }
 
-fn unknown_key() -> Failure {
+fn unknown_key(id: impl std::fmt::Display) -> Failure {
     S3Code::InvalidAccessKeyId
         .failure("the access key id is not known; use the access_key_id that `hay key create` prints")
+        .with("AWSAccessKeyId", id)
 }

@@ -1,14 +1,26 @@
 //! Cross-origin requests: preflight, and the headers of other responses.
+//!
+//! Several tenants can have a bucket of one name, and a preflight request is not signed. Its answer depends on
+//! the request that will follow:
+//!
+//! | That request | The answer comes from |
+//! |---|---|
+//! | has a presigned URL | the bucket of the tenant whose key the URL names |
+//! | is signed in a header or a form | no bucket; the request itself is checked against its own |
+//! | is unsigned | the bucket that has claimed the name, which is also the one that it will reach |
 
-use hay_client::filer::s3::{CorsRule, S3Code, S3Read};
-use hay_common::error::Failure;
+use hay_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
+use hay_common::error::{ErrorCode, Failure};
 use hay_s3::documents::cors::find_rule;
 use hay_s3::limits::CORS_REQUEST_HEADERS_MAX;
-use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, VARY};
+use hay_s3::signature::presigning_key;
+use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, VARY};
 use http::{HeaderValue, StatusCode};
 
+use super::auth::unverified_caller;
 use super::request::S3Request;
 use super::response::set_header;
+use crate::auth::Authenticated;
 use crate::reply::{Reply, empty};
 
 const REQUEST_METHOD: &str = "access-control-request-method";
@@ -28,24 +40,62 @@ pub(super) async fn preflight(request: &S3Request) -> Result<Reply, Failure> {
         return S3Code::BadRequest
             .fail(format_args!("a preflight request names at most {CORS_REQUEST_HEADERS_MAX} headers"));
     }
-    let rules = rules(request).await?;
-    let Some(rule) = find_rule(&rules, origin, method, &names) else {
-        return S3Code::AccessForbidden
-            .fail("no CORS rule of the bucket allows this origin, method and headers");
+    let rules = match presigning_key(&request.params) {
+        Some(id) => rules_for_key(request, id).await?,
+        None if hides_tenant(request, method, &names) => vec![CorsRule {
+            allowed_origins: vec![origin.to_owned()],
+            allowed_methods: vec![method.to_owned()],
+            allowed_headers: vec!["*".to_owned()],
+            // A browser would reuse a cached answer for an unsigned request with the same method.
+            max_age_s: Some(0),
+            ..CorsRule::default()
+        }],
+        None => rules(request, None).await?,
     };
+    let rule = find_rule(&rules, origin, method, &names).ok_or_else(|| forbidden(method))?;
     let mut reply = empty(StatusCode::OK);
     allow(&mut reply, rule, origin);
     if !names.is_empty() {
-        set_header(&mut reply, "access-control-allow-headers", names.join(", "));
+        set_header(&mut reply, "access-control-allow-headers", names.join(", ").to_ascii_lowercase());
     }
     vary(&mut reply);
     Ok(reply)
 }
 
+/// Whether the announced request will be signed in a header, or is a form. Any page can post a form without a
+/// preflight request, so refusing one would protect nothing.
+fn hides_tenant(request: &S3Request, method: &str, names: &[&str]) -> bool {
+    let is_form = method == "POST" && request.key.is_empty() && request.params.iter().next().is_none();
+    let is_signed = names.iter().any(|name| name.eq_ignore_ascii_case(AUTHORIZATION.as_str()));
+    !request.bucket.is_empty() && (is_form || is_signed)
+}
+
+/// Refuses a browser's cross-origin write that is signed in a header, unless a rule allows it. Its preflight request
+/// could not be checked. A read needs no check, because a browser hides a response that has no CORS headers.
+pub(super) async fn check_write(request: &S3Request) -> Result<(), Failure> {
+    // Other programs also send `Origin`, and S3 does not refuse them.
+    let is_cross_origin = matches!(request.header("sec-fetch-site")?, Some("cross-site" | "same-site"));
+    if !is_cross_origin || request.method.is_safe() || !request.headers.contains_key(AUTHORIZATION) {
+        return Ok(());
+    }
+    let (origin, method) = (request.header("origin")?.unwrap_or_default(), request.method.as_str());
+    find_rule(&rules(request, None).await?, origin, method, &[]).map(drop).ok_or_else(|| forbidden(method))
+}
+
+fn forbidden(method: &str) -> Failure {
+    S3Code::AccessForbidden
+        .failure(
+            "no CORS rule of the bucket allows this origin, method and headers; add one with PutBucketCors",
+        )
+        .with("Method", method)
+}
+
 /// Adds the headers of the rule that matches a request with an `Origin`, if there is one.
-pub(super) async fn add_headers(request: &S3Request, reply: &mut Reply) {
+pub(super) async fn add_headers(request: &S3Request, form_signer: Option<Authenticated>, reply: &mut Reply) {
     // The operation has already happened, so its response is sent even if the rules cannot be read.
-    let (Ok(Some(origin)), Ok(rules)) = (request.header("origin"), rules(request).await) else { return };
+    let (Ok(Some(origin)), Ok(rules)) = (request.header("origin"), rules(request, form_signer).await) else {
+        return;
+    };
     let method = request.header(REQUEST_METHOD).ok().flatten().unwrap_or(request.method.as_str());
     if let Some(rule) = find_rule(&rules, origin, method, &[]) {
         allow(reply, rule, origin);
@@ -55,8 +105,24 @@ pub(super) async fn add_headers(request: &S3Request, reply: &mut Reply) {
     }
 }
 
-async fn rules(request: &S3Request) -> Result<Vec<CorsRule>, Failure> {
-    if request.bucket.is_empty() { Ok(Vec::new()) } else { request.query(S3Read::CorsRules).await }
+/// Returns the rules of the bucket that `caller`, or else the request's own caller, reaches under this name.
+async fn rules(request: &S3Request, caller: Option<Authenticated>) -> Result<Vec<CorsRule>, Failure> {
+    match caller {
+        _ if request.bucket.is_empty() => Ok(Vec::new()),
+        Some(caller) => S3Request { caller, ..request.clone() }.query(S3Read::CorsRules).await,
+        None => request.query(S3Read::CorsRules).await,
+    }
+}
+
+/// An invalid key gets the same answer as a bucket without rules.
+async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, Failure> {
+    let found = async { rules(request, Some(unverified_caller(&request.app, id).await?)).await };
+    match found.await {
+        Err(failure) if matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
+            Ok(Vec::new())
+        }
+        found => found,
+    }
 }
 
 fn allow(reply: &mut Reply, rule: &CorsRule, origin: &str) {

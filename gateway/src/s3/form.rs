@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::filer::s3::{ETag, S3Code, WriteCondition};
+use hay_client::filer::s3::{ETag, ErrorFields, S3Code, WriteCondition};
 use hay_common::error::Failure;
 use hay_s3::address::ESCAPED;
 use hay_s3::checksum::Declared;
@@ -24,14 +24,16 @@ use super::payload::{Payload, Verdict};
 use super::request::{Permits, S3Request};
 use super::response::{self, set_header};
 use super::service::check_anonymous;
+use crate::auth::Authenticated;
 use crate::ingest::body::BodyReader;
 use crate::reply::Reply;
 
-/// Stores the file of a form.
+/// Stores the file of a form. Sets `signer` once the form's signature is verified.
 pub(super) async fn post_object(
     post: &Arc<S3Request>,
     body: Payload,
     (permit, mut share): Permits,
+    signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
     let decoder = FormDecoder::new(post.header("content-type")?.unwrap_or_default())?;
     let (body, verdict) = body.into_document_reader();
@@ -49,6 +51,7 @@ pub(super) async fn post_object(
     let app = &post.app;
     if let Some(claim) = Claim::from_form(&form)? {
         (request.caller, request.is_anonymous) = (verify(app, claim).await?.caller, false);
+        *signer = Some(request.caller);
         let policy = PostPolicy::parse(form.require("policy")?)?;
         policy.check(&form, &request.bucket, app.deps.clock.wall_ms())?;
         reader.sizes = policy.sizes;
@@ -106,14 +109,19 @@ impl FormReader {
         let (min, max) = (*self.sizes.start(), *self.sizes.end());
         let Some(FormEvent::Data(data)) = self.next_event().await? else {
             if self.file_bytes < min {
-                return S3Code::EntityTooSmall
-                    .fail(format!("the form's policy requires at least {min} bytes"));
+                return Err(S3Code::EntityTooSmall
+                    .failure(format!("the form's policy requires at least {min} bytes"))
+                    .with("ProposedSize", self.file_bytes)
+                    .with("MinSizeAllowed", min));
             }
             return Ok(None);
         };
         self.file_bytes += data.len() as u64;
         if self.file_bytes > max {
-            return S3Code::EntityTooLarge.fail(format!("the form's policy permits at most {max} bytes"));
+            return Err(S3Code::EntityTooLarge
+                .failure(format!("the form's policy permits at most {max} bytes"))
+                .with("ProposedSize", self.file_bytes)
+                .with("MaxSizeAllowed", max));
         }
         Ok(Some((data, self)))
     }

@@ -7,7 +7,9 @@ mod auth;
 mod buckets;
 mod cors;
 mod dispatch;
+mod error_fields;
 mod form;
+mod keep_alive;
 mod listing;
 mod multipart;
 mod object_settings;
@@ -28,4 +30,6 @@ pub struct S3Config {
     pub domains: Vec<String>,
     /// Whether bucket policies and ACLs can admit unsigned requests.
     pub allow_anonymous: bool,
+    /// How long a copy or completion may take before its response begins. `None` selects the default.
+    pub keep_alive_after: Option<std::time::Duration>,
 }

@@ -170,6 +170,11 @@ impl Payload {
         self.0.expects_continue
     }
 
+    /// Computes this checksum unless the request has another.
+    pub(crate) fn default_checksum(&mut self, algorithm: ChecksumAlgorithm) {
+        self.0.digests.declared.algorithm.get_or_insert(algorithm);
+    }
+
     /// Computes this checksum even if the request has none.
     ///
     /// # Errors

@@ -93,15 +93,12 @@ impl S3Request {
         let version = self.params.get("versionId").and_then(VersionId::parse);
         values.extend(version.map(|version| (ConditionKey::VersionId, version.to_string())));
         self.context = RequestContext { values, expected_owner };
-        self.check_context_size(&self.context, CONDITION_BYTES_MAX)
+        self.check_context_size()
     }
 
     /// Bounds what each command repeats. A long value is refused, because a shortened one could avoid a Deny.
-    pub(super) fn check_context_size(
-        &self,
-        context: &RequestContext,
-        bytes_max: usize,
-    ) -> Result<(), Failure> {
+    fn check_context_size(&self) -> Result<(), Failure> {
+        let (context, bytes_max) = (&self.context, CONDITION_BYTES_MAX);
         let values = context.values.iter().map(|(_, value)| value).chain(&context.expected_owner);
         if self.bucket.len() + values.map(String::len).sum::<usize>() > bytes_max {
             return S3Code::RequestHeaderSectionTooLarge.fail(format_args!(
@@ -152,21 +149,24 @@ impl S3Request {
 
     /// The key with the parameter `versionId`.
     pub(crate) fn object(&self) -> Result<ObjectRef, Failure> {
-        let invalid = || S3Code::InvalidArgument.failure("versionId is not a valid version id");
-        let version = self.params.get("versionId").map(|text| VersionId::parse(text).ok_or_else(invalid));
+        let invalid =
+            |text| S3Code::invalid_argument("versionId", text, "versionId is not a valid version id");
+        let version =
+            self.params.get("versionId").map(|text| VersionId::parse(text).ok_or_else(|| invalid(text)));
         Ok(ObjectRef { key: self.key.clone(), version: version.transpose()? })
     }
 
     /// Runs a query on the bucket. `R` is the reply type that the query's comment names.
     pub(crate) async fn query<R: TryFrom<S3Reply>>(&self, read: S3Read) -> Result<R, Failure> {
-        let reply = self.app.deps.filer.s3_query(self.token(), self.in_bucket(read)).await?;
-        R::try_from(reply)
+        let reply = self.app.deps.filer.s3_query(self.token(), self.in_bucket(read)).await;
+        R::try_from(reply.map_err(|failure| self.describe(failure))?)
             .map_err(|_| Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type"))
     }
 
     /// Commits a change that references no new copy.
     pub(crate) async fn commit(&self, write: S3Write) -> Result<Written, Failure> {
-        self.app.deps.filer.s3_commit(self.token(), self.in_bucket(write)).await
+        let written = self.app.deps.filer.s3_commit(self.token(), self.in_bucket(write)).await;
+        written.map_err(|failure| self.describe(failure))
     }
 
     /// Commits a change under a ticket of the session in which its copies were appended.

@@ -36,6 +36,7 @@ pub(super) fn error(failure: &Failure) -> Reply {
     let document = XmlWriter::with_attributes("Error", "", |xml| {
         xml.field("Code", code.as_str());
         xml.field("Message", message);
+        hay_client::filer::s3::ErrorFields::fields(failure).for_each(|(name, value)| xml.field(name, value));
         xml.optional("RequestId", request_id());
     });
     let mut reply = xml(document);

@@ -10,17 +10,19 @@ use hay_s3::operation::Operation;
 use hay_s3::params::Params;
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
-use http::{Method, Request};
+use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::{Permits, S3Request};
-use super::{cors, dispatch, form, response};
+use super::{buckets, cors, dispatch, form, response};
 use crate::app::App;
+use crate::auth::Authenticated;
 use crate::fair_share::try_acquire;
 use crate::reply::{HttpError, Reply};
 use crate::request::unread::RequestBody;
+use crate::routes::health;
 use crate::server::activity::InFlight;
 use crate::server::service::check_head;
 
@@ -54,6 +56,14 @@ async fn admit(
 ) -> Result<Reply, Failure> {
     let host = head.uri.host().or_else(|| head.headers.get(HOST)?.to_str().ok());
     let address = Address::parse(host.unwrap_or_default(), head.uri.path(), &app.config.s3.domains)?;
+    // No bucket's name has an underscore. Health checks need no permit, since they matter most under load.
+    if matches!(head.method, Method::GET | Method::HEAD) && !address.is_virtual_host {
+        match head.uri.path() {
+            "/_healthz" => return Ok(health::health()),
+            "/_readyz" => return Ok(Box::pin(health::ready(app)).await),
+            _ => {}
+        }
+    }
     let params = Params::parse(head.uri.query().unwrap_or_default())?;
     // Held until the operation is known, because authentication may call the filer.
     let request_permit = try_acquire(&app.requests)?;
@@ -102,10 +112,15 @@ async fn admit(
     if request.method == Method::OPTIONS {
         return Box::pin(cors::preflight(&request)).await;
     }
-    let handled = async { handle(&request, operation?, payload?, form_permits).await };
-    let mut reply = handled.await.unwrap_or_else(|failure| response::error(&failure));
+    let (is_head_bucket, mut form_signer) = (matches!(operation, Ok(Operation::HeadBucket)), None);
+    let handled = async { handle(&request, operation?, payload?, form_permits, &mut form_signer).await };
+    let mut reply = handled.await.unwrap_or_else(|failure| response::error(&request.describe(failure)));
+    // SDKs find a bucket's region with an unsigned request, and read it from the refusal.
+    if is_head_bucket && reply.status() == StatusCode::FORBIDDEN {
+        buckets::set_region(&mut reply);
+    }
     if request.headers.contains_key(ORIGIN) {
-        Box::pin(cors::add_headers(&request, &mut reply)).await;
+        Box::pin(cors::add_headers(&request, form_signer, &mut reply)).await;
     }
     app.charge_response(&request.caller, &request.method, &mut reply).await?;
     // Hold the permits until the last byte has been handed to the connection.
@@ -121,12 +136,16 @@ async fn handle(
     operation: Operation,
     payload: Payload,
     form_permits: Option<Permits>,
+    form_signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
     if let Some(permits) = form_permits {
         // A form carries its signature in its body.
-        return Box::pin(form::post_object(request, payload, permits)).await;
+        return Box::pin(form::post_object(request, payload, permits, form_signer)).await;
     }
     check_anonymous(request)?;
+    if request.headers.contains_key(ORIGIN) {
+        Box::pin(cors::check_write(request)).await?;
+    }
     dispatch::dispatch(request, operation, payload).await
 }
 

@@ -59,7 +59,9 @@ impl Listeners {
                 .map(|(stream, peer)| (stream, Port::S3 { peer: peer.ip().to_canonical() }))
         };
         tokio::select! {
-            accepted = self.http.accept() => accepted.map(|(stream, _)| (stream, Port::Native)),
+            accepted = self.http.accept() => {
+                accepted.map(|(stream, peer)| (stream, Port::Native { peer: peer.ip().to_canonical() }))
+            }
             accepted = s3 => accepted,
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::Either;
+use hay_client::filer::Connection;
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
@@ -31,14 +32,11 @@ use crate::{cors, grpc, routes, s3};
 /// The request ID under the name that S3 clients report.
 const S3_REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 
-/// The port on which a request arrived.
+/// The port on which a request arrived, with the peer's address. Bucket policies can test it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Port {
-    Native,
-    /// Bucket policies can test the peer's address.
-    S3 {
-        peer: IpAddr,
-    },
+    Native { peer: IpAddr },
+    S3 { peer: IpAddr },
 }
 
 /// Serves one request. Never fails, because errors become responses.
@@ -54,7 +52,7 @@ pub(crate) async fn serve(
     let fallback_label = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
     // The clone shares the URI's bytes.
     let uri = request.uri().clone();
-    let is_native = matches!(port, Port::Native);
+    let is_native = matches!(port, Port::Native { .. });
     let path = routes::console::routed_path(request.method(), uri.path(), request.headers());
     let found = is_native.then(|| TABLE.find(path)).flatten();
     let label = match found {
@@ -71,8 +69,18 @@ pub(crate) async fn serve(
     let mut reply = {
         // Pinned, so that the wrappers move a pointer instead of the whole future.
         let reply = pin!(match port {
-            Port::Native =>
-                Either::Left(admit_and_route(&app, &in_flight, (always_admit, is_upload), found, request)),
+            Port::Native { peer } => {
+                let connection = Connection { peer, is_tls: app.config.certificate.is_some() };
+                Either::Left(admit_and_route(
+                    &app,
+                    &in_flight,
+                    connection,
+                    always_admit,
+                    is_upload,
+                    found,
+                    request,
+                ))
+            }
             Port::S3 { peer } => Either::Right(s3::answer(&app, &in_flight, Some(peer), request).boxed()),
         });
         context.clone().scope(reply).instrument(span.clone()).await
@@ -115,7 +123,9 @@ pub(crate) async fn serve(
 async fn admit_and_route(
     app: &Arc<App>,
     in_flight: &InFlight,
-    (always_admit, is_upload): (bool, bool),
+    connection: Connection,
+    always_admit: bool,
+    is_upload: bool,
     found: Option<RouteMatch<'static, '_>>,
     mut request: Request<Incoming>,
 ) -> Reply {
@@ -143,7 +153,7 @@ async fn admit_and_route(
             return reply;
         }
     };
-    let mut reply = routes::answer(app, in_flight, permit.clone(), found, request).await;
+    let mut reply = routes::answer(app, in_flight, connection, permit.clone(), found, request).await;
     // Hold the permit until the last byte has been handed to the connection.
     reply.body_mut().keep(permit);
     reply

@@ -11,7 +11,9 @@ use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::files::Put;
 
 use super::shares::decode_import_progress;
-use super::{WireId, decode_caller, encode_optional, encode_optional_array, optional, required, s3};
+use super::{
+    WireId, decode_caller, encode_optional, encode_optional_array, optional, optional_array, required, s3,
+};
 use crate::v1;
 use crate::v1::command::Op;
 
@@ -22,6 +24,7 @@ impl From<Command> for v1::Command {
             session: command.session.to_wire(),
             sequence: command.sequence,
             op: Some(command.action.into()),
+            md5: encode_optional_array(command.md5),
         }
     }
 }
@@ -35,6 +38,7 @@ impl TryFrom<v1::Command> for Command {
             session: SessionId::from_wire("command.session", &command.session)?,
             sequence: command.sequence,
             action: required("command.op", command.op)?.try_into()?,
+            md5: optional_array("command.md5", &command.md5)?,
         })
     }
 }

@@ -1,10 +1,12 @@
 //! Conversions of the types in `hay_metadata::caller`.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::model::Principal;
-use hay_metadata::caller::{Caller, Idempotency, TokenHash, Whoami};
+use hay_metadata::caller::{Caller, Connection, Idempotency, TokenHash, Whoami};
 use hay_metadata::keys::Access;
 
 use super::keys::decode_access;
@@ -16,7 +18,19 @@ const GROUP: u32 = 0;
 
 impl From<Caller> for v1::Caller {
     fn from(caller: Caller) -> Self {
-        Self { token_hash: caller.token.to_wire(), group: GROUP, tree: encode_optional(caller.tree) }
+        let peer = match caller.connection.map(|connection| connection.peer) {
+            Some(IpAddr::V4(address)) => Bytes::copy_from_slice(&address.octets()),
+            Some(IpAddr::V6(address)) => Bytes::copy_from_slice(&address.octets()),
+            None => Bytes::new(),
+        };
+        let is_tls = caller.connection.is_some_and(|connection| connection.is_tls);
+        Self {
+            token_hash: caller.token.to_wire(),
+            group: GROUP,
+            tree: encode_optional(caller.tree),
+            peer,
+            is_tls,
+        }
     }
 }
 
@@ -28,7 +42,13 @@ impl TryFrom<v1::Caller> for Caller {
             let text = format!("filer group {} does not exist; the only group is {GROUP}", caller.group);
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
+        let peer = match caller.peer.len() {
+            0 => None,
+            4 => Some(IpAddr::from(array::<4>("caller.peer", &caller.peer)?)),
+            _ => Some(IpAddr::from(array::<16>("caller.peer", &caller.peer)?)),
+        };
         Ok(Self {
+            connection: peer.map(|peer| Connection { peer, is_tls: caller.is_tls }),
             tree: optional("caller.tree", &caller.tree)?,
             token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,
         })

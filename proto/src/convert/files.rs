@@ -19,8 +19,8 @@ use hay_metadata::files::{
 
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::{
-    ConvertError, WireId, codec, decode_all, decode_caller, encode_all, encode_optional, name_values,
-    optional, pairs, required,
+    ConvertError, WireId, codec, decode_all, decode_caller, encode_all, encode_optional,
+    encode_optional_array, name_values, optional, optional_array, pairs, required,
 };
 use crate::v1;
 use crate::v1::put_file::Content;
@@ -220,6 +220,7 @@ impl From<BeginPut> for v1::BeginRequest {
             sequence: begin.ticket.map_or(0, |(_, sequence)| sequence),
             size: begin.size,
             encrypts: begin.can_encrypt,
+            md5: encode_optional_array(begin.md5),
         }
     }
 }
@@ -231,7 +232,8 @@ impl TryFrom<v1::BeginRequest> for BeginPut {
         let caller = decode_caller(request.caller)?;
         let (put, content) = decode_put(required("begin.put", request.put)?)?;
         let ticket = optional("begin.session", &request.session)?.map(|session| (session, request.sequence));
-        Ok(Self { caller, put, content, size: request.size, ticket, can_encrypt: request.encrypts })
+        let md5 = optional_array("begin.md5", &request.md5)?;
+        Ok(Self { caller, put, content, size: request.size, ticket, can_encrypt: request.encrypts, md5 })
     }
 }
 

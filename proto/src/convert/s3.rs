@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::caller::TokenHash;
-use hay_metadata::s3::{S3Query, S3Reply};
+use hay_metadata::s3::{ObjectLookup, S3Query, S3Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,7 +31,7 @@ pub fn decode<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Result<T, Failu
 
 impl From<(TokenHash, &S3Query)> for v1::QueryS3Request {
     fn from((token, query): (TokenHash, &S3Query)) -> Self {
-        Self { token_hash: token.to_wire(), query: encode(query) }
+        Self { token_hash: token.to_wire(), query: encode(query), reads_is_native: true }
     }
 }
 
@@ -46,7 +46,8 @@ impl TryFrom<v1::QueryS3Request> for (TokenHash, S3Query) {
 
 impl From<S3Reply> for v1::QueryS3Reply {
     fn from(reply: S3Reply) -> Self {
-        Self { reply: encode(&reply) }
+        let is_native = matches!(&reply, S3Reply::Object(ObjectLookup::Found(found)) if found.is_native);
+        Self { reply: encode(&reply), is_native }
     }
 }
 
@@ -54,7 +55,11 @@ impl TryFrom<v1::QueryS3Reply> for S3Reply {
     type Error = Failure;
 
     fn try_from(reply: v1::QueryS3Reply) -> Result<Self, Failure> {
-        decode("query_s3.reply", &reply.reply)
+        let mut decoded = decode("query_s3.reply", &reply.reply)?;
+        if let Self::Object(ObjectLookup::Found(found)) = &mut decoded {
+            found.is_native = reply.is_native;
+        }
+        Ok(decoded)
     }
 }
 

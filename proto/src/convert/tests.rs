@@ -68,6 +68,8 @@ proptest! {
             manifest: (chunks > 1).then_some(id(bits ^ 1)),
             chunk_count: chunks,
             link: (kind == 2).then_some(Box::new(link)),
+            md5: (kind == 0).then_some([8; 16]),
+            is_ciphertext: chunks % 2 == 1,
         };
         prop_assert_eq!(EntryInfo::try_from(v1::Entry::from(entry.clone())).unwrap(), entry);
     }

@@ -84,6 +84,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::UploadConflict
         | ErrorCode::KeyUnavailable
         | ErrorCode::SourceChanged
+        | ErrorCode::CustomerKeyRequired
         | ErrorCode::NotLeader => Code::FailedPrecondition,
         ErrorCode::RangeNotSatisfiable | ErrorCode::TooLarge | ErrorCode::ChangesGone => Code::OutOfRange,
         ErrorCode::QuotaExceeded | ErrorCode::StorageFull | ErrorCode::Overloaded => Code::ResourceExhausted,

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use hay_common::limits::SEGMENT_BYTES_MAX;
+
 use hay_common::ids::ContentHash;
 use jiff::Timestamp;
 
@@ -117,7 +119,15 @@ pub struct Plan<'a> {
 /// they mark as unreadable.
 pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'a> {
     let mut plan = Plan::default();
-    let deletable = deletable(source, target, options);
+    let mut deletable = deletable(source, target, options);
+    // No local directory can have such a name, so its absence there does not mean that it was deleted.
+    for path in target.keys().filter(|path| path.split('/').any(|name| name.len() > SEGMENT_BYTES_MAX)) {
+        if options.direction == Direction::Upload && !source.contains_key(path) {
+            for kept in directories(path).chain([path.as_str()]) {
+                deletable.remove(kept);
+            }
+        }
+    }
     let mut obstacles = BTreeSet::new();
     for (path, node) in source.iter().filter(|(path, node)| is_selected(&options.filter, path, node)) {
         let action = match (node, target.get(path)) {

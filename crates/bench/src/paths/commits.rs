@@ -67,8 +67,12 @@ impl Load for Puts<'_> {
         );
         let chunk = Chunk { hash: ContentHash(hash), size: 4_096 };
         let content = NewContent::Chunk(ChunkRef { chunk, new_copy: Some(copy) });
-        let caller = Caller { token: TOKEN, tree: None };
-        self.client.put(caller, &session.ticket(), put, content).await.map(drop).map_err(LoadError::local)
+        let caller = Caller::new(TOKEN, None);
+        self.client
+            .put(caller, &session.ticket(), put, content, None)
+            .await
+            .map(drop)
+            .map_err(LoadError::local)
     }
 }
 

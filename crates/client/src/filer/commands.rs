@@ -8,6 +8,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{
     ContentHash, CopyId, EntryId, ImportId, ManifestId, PrincipalId, SessionId, ShareId, UploadId,
 };
+use hay_common::model::Md5;
 use hay_metadata::action::{Action, Command, Outcome};
 use hay_metadata::caller::{Caller, Idempotency};
 use hay_metadata::files::{
@@ -30,14 +31,24 @@ use crate::grpc::{into_reply, single_result};
 impl FilerClient {
     /// Commits an action that references no new copy, and can therefore use any live session.
     pub async fn commit(&self, caller: Caller, action: Action) -> Result<Outcome, Failure> {
+        self.commit_file(caller, action, None).await
+    }
+
+    /// Like [`FilerClient::commit`]. `md5` is that of the file which the action publishes.
+    async fn commit_file(
+        &self,
+        caller: Caller,
+        action: Action,
+        md5: Option<Md5>,
+    ) -> Result<Outcome, Failure> {
         let session = self.session().await?;
-        let command = encode_command(caller, &session.ticket(), action.clone());
+        let command = encode_command(caller, &session.ticket(), action.clone(), md5);
         // Only a rejection of the first attempt proves that the command was not applied. After an unanswered
         // attempt it may have been, so it must not be resent with another ticket.
         match self.send(command.clone()).await {
             Err(failure) if failure.code == ErrorCode::SessionExpired => {
                 self.0.sessions.retire(session.id());
-                self.commit_with(caller, &self.session().await?.ticket(), action).await
+                self.commit_file_with(caller, &self.session().await?.ticket(), action, md5).await
             }
             Err(failure) if is_unanswered(&failure) => {
                 self.retry(command, |command| self.send(command), failure).await
@@ -58,7 +69,18 @@ impl FilerClient {
         ticket: &Ticket,
         action: Action,
     ) -> Result<Outcome, Failure> {
-        let command = encode_command(caller, ticket, action);
+        self.commit_file_with(caller, ticket, action, None).await
+    }
+
+    /// Like [`FilerClient::commit_with`]. `md5` is that of the file which the action publishes.
+    async fn commit_file_with(
+        &self,
+        caller: Caller,
+        ticket: &Ticket,
+        action: Action,
+        md5: Option<Md5>,
+    ) -> Result<Outcome, Failure> {
+        let command = encode_command(caller, ticket, action, md5);
         let result = self.with_retries(command, |command| self.send(command)).await;
         self.retire_if_expired(ticket.session(), result)
     }
@@ -88,14 +110,15 @@ impl FilerClient {
         caller: Caller,
         ticket: &Ticket,
         put: &PutFile,
-        content: Option<NewContent>,
+        content: Option<(NewContent, Option<Md5>)>,
         size: Option<u64>,
     ) -> Result<BeginResult, Failure> {
         let (session, sequence) = (ticket.session(), ticket.sequence());
         let begin = BeginPut {
             caller,
             put: put.clone(),
-            content,
+            content: content.map(|(content, _)| content),
+            md5: content.and_then(|(_, md5)| md5),
             size,
             ticket: Some((session, sequence)),
             can_encrypt: true,
@@ -111,8 +134,10 @@ impl FilerClient {
         ticket: &Ticket,
         put: PutFile,
         content: NewContent,
+        md5: Option<Md5>,
     ) -> Result<Put, Failure> {
-        put_result(self.commit_with(caller, ticket, Action::PutFile(PutFile { content, ..put })).await?)
+        let action = Action::PutFile(PutFile { content, ..put });
+        put_result(self.commit_file_with(caller, ticket, action, md5).await?)
     }
 
     /// Puts a single-chunk file whose bytes are staged in the command.
@@ -120,8 +145,14 @@ impl FilerClient {
     /// `copy_gone` means that staging is disabled and the tenant does not own the content. Nothing was done,
     /// and the caller must continue the put with the same ticket. Other failures are as for
     /// [`FilerClient::commit_with`].
-    pub async fn put_staged(&self, caller: Caller, ticket: &Ticket, put: PutStaged) -> Result<Put, Failure> {
-        put_result(self.commit_with(caller, ticket, Action::PutStaged(put)).await?)
+    pub async fn put_staged(
+        &self,
+        caller: Caller,
+        ticket: &Ticket,
+        put: PutStaged,
+        md5: Option<Md5>,
+    ) -> Result<Put, Failure> {
+        put_result(self.commit_file_with(caller, ticket, Action::PutStaged(put), md5).await?)
     }
 
     /// Publishes a file composed from `sources`. It may share the manifest of one of them.
@@ -134,9 +165,10 @@ impl FilerClient {
         ticket: &Ticket,
         (put, content): (PutFile, NewContent),
         sources: Vec<SourceFile>,
+        md5: Option<Md5>,
     ) -> Result<Put, Failure> {
         let compose = Compose { file: PutFile { content, ..put }, sources };
-        put_result(self.commit_with(caller, ticket, Action::Compose(compose)).await?)
+        put_result(self.commit_file_with(caller, ticket, Action::Compose(compose), md5).await?)
     }
 
     /// Adds references to an unpublished manifest. Fails as [`FilerClient::commit_with`] does.
@@ -287,9 +319,13 @@ impl FilerClient {
         upload: &Upload,
         progress: UploadProgress,
         root: ContentHash,
+        md5: Option<Md5>,
     ) -> Result<Put, Failure> {
         let complete = CompleteUpload { upload: upload.id, path: upload.path.clone(), progress, root };
-        upload_result(upload, self.commit(caller, Action::Upload(UploadOp::Complete(complete))).await?)
+        upload_result(
+            upload,
+            self.commit_file(caller, Action::Upload(UploadOp::Complete(complete)), md5).await?,
+        )
     }
 
     /// Like `complete_upload`, but publishes the rechunked `content` and releases the original chunks.
@@ -300,6 +336,7 @@ impl FilerClient {
         session: &Arc<Session>,
         upload: &Upload,
         (content, client_metadata): (NewContent, String),
+        md5: Option<Md5>,
     ) -> Result<Put, Failure> {
         let op = UploadOp::CompleteRechunked(CompleteRechunked {
             upload: upload.id,
@@ -308,7 +345,10 @@ impl FilerClient {
             content,
             client_metadata,
         });
-        upload_result(upload, self.commit_with(caller, &session.ticket(), Action::Upload(op)).await?)
+        upload_result(
+            upload,
+            self.commit_file_with(caller, &session.ticket(), Action::Upload(op), md5).await?,
+        )
     }
 
     /// Aborts an upload. A manager of the tree can abort another principal's upload by setting `started_by`.
@@ -322,14 +362,19 @@ impl FilerClient {
     }
 
     /// Concatenates several uploads into one file.
-    pub async fn join_uploads(&self, caller: Caller, join: JoinUploads) -> Result<Put, Failure> {
-        put_result(self.commit(caller, Action::Upload(UploadOp::Join(join))).await?)
+    pub async fn join_uploads(
+        &self,
+        caller: Caller,
+        join: JoinUploads,
+        md5: Option<Md5>,
+    ) -> Result<Put, Failure> {
+        put_result(self.commit_file(caller, Action::Upload(UploadOp::Join(join)), md5).await?)
     }
 }
 
 /// Builds the message that every retry sends unchanged.
-fn encode_command(caller: Caller, ticket: &Ticket, action: Action) -> v1::Command {
-    Command { caller, session: ticket.session(), sequence: ticket.sequence(), action }.into()
+fn encode_command(caller: Caller, ticket: &Ticket, action: Action, md5: Option<Md5>) -> v1::Command {
+    Command { caller, session: ticket.session(), sequence: ticket.sequence(), action, md5 }.into()
 }
 
 fn put_result(outcome: Outcome) -> Result<Put, Failure> {

@@ -10,7 +10,7 @@ use super::*;
 use crate::limits::SESSIONS_PER_CLIENT;
 use crate::testing::{FakeFiler, Fault};
 
-const TOKEN: Caller = Caller { token: TokenHash([4; 32]), tree: None };
+const TOKEN: Caller = Caller::new(TokenHash([4; 32]), None);
 
 fn fixture() -> (Arc<FakeFiler>, Arc<ManualClock>, FilerClient) {
     let filer = FakeFiler::new();
@@ -106,7 +106,7 @@ async fn command_applies_once_despite_lost_replies() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
     inject_faults(&filer, &[Fault::ReplyLost, Fault::Lost, Fault::ReplyLost]);
-    let put = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap();
+    let put = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty, None).await.unwrap();
     assert!(put.created);
     inject_faults(&filer, &[Fault::ReplyLost]);
     let deleted = Deleted { removed: 1, more: false, directory: None };
@@ -128,7 +128,8 @@ async fn retries_are_bounded() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
     inject_faults(&filer, &[Fault::Lost; 100]);
-    let failure = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap_err();
+    let failure =
+        client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty, None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Unavailable);
     assert_eq!(filer.faults.lock().len(), 96);
 }
@@ -158,14 +159,15 @@ async fn command_with_copies_reports_expired_session() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
     expire_sessions(&filer);
-    let failure = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap_err();
+    let failure =
+        client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty, None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::SessionExpired);
     let failure = client.begin(TOKEN, &session.ticket(), &put_file("a"), None, None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::SessionExpired);
     assert!(filer.applied.lock().is_empty());
     // The sessions that were pooled with the expired one are no longer handed out.
     let session = client.session().await.unwrap();
-    client.put(TOKEN, &session.ticket(), put_file("b"), NewContent::Empty).await.unwrap();
+    client.put(TOKEN, &session.ticket(), put_file("b"), NewContent::Empty, None).await.unwrap();
 }
 
 #[tokio::test]
@@ -216,7 +218,7 @@ fn futures_are_send(client: &FilerClient, ticket: &Ticket, put: &PutFile, range:
     assert_send(&client.session());
     assert_send(&client.whoami(TOKEN));
     assert_send(&client.begin(TOKEN, ticket, put, None, None));
-    assert_send(&client.put(TOKEN, ticket, put.clone(), NewContent::Empty));
+    assert_send(&client.put(TOKEN, ticket, put.clone(), NewContent::Empty, None));
     assert_send(&client.find_owned(TOKEN, &[], (None, None)));
     assert_send(&client.read_manifest(TOKEN, ManifestId::from_random(1), 0, 1));
     assert_send(&client.resolve(TOKEN, "a".into(), range));
@@ -239,11 +241,11 @@ async fn staging_limit_follows_every_reply() {
     };
     // The command applies once, however often it is sent.
     inject_faults(&filer, &[Fault::ReplyLost]);
-    client.put_staged(TOKEN, &session.ticket(), staged("a")).await.unwrap();
+    client.put_staged(TOKEN, &session.ticket(), staged("a"), None).await.unwrap();
     assert_eq!(*filer.applied.lock(), ["a"]);
     filer.stage_bytes_max.store(0, Ordering::SeqCst);
     inject_faults(&filer, &[Fault::Refused(ErrorCode::CopyGone)]);
-    let refused = client.put_staged(TOKEN, &session.ticket(), staged("b")).await;
+    let refused = client.put_staged(TOKEN, &session.ticket(), staged("b"), None).await;
     assert_eq!(refused.unwrap_err().code, ErrorCode::CopyGone);
     assert_eq!(client.stage_bytes_max(), 0);
 }

@@ -84,6 +84,24 @@ pub struct LifecycleRule {
     pub abort_upload_days: Option<u32>,
 }
 
+/// How a client wrote a [`LifecycleFilter`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilterSpelling {
+    /// Whether an `And` encloses fewer than two conditions.
+    pub has_needless_and: bool,
+    pub has_empty_prefix: bool,
+}
+
+/// The details of a lifecycle configuration that have no effect. Terraform waits until it reads back exactly
+/// what it wrote.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LifecycleSpelling {
+    /// Whether `x-amz-transition-default-minimum-object-size` was `varies_by_storage_class`.
+    pub varies_by_class: bool,
+    /// One for each rule, or none if all filters have their shortest form.
+    pub filters: Vec<FilterSpelling>,
+}
+
 /// The length of a default retention period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionPeriod {
@@ -112,6 +130,8 @@ pub enum Setting {
     Lock(Option<LockSettings>),
     /// Whether new objects get SSE-S3 by default.
     Encryption(bool),
+    /// In place of `Lifecycle`, if the spelling is not the default one.
+    SpelledLifecycle(Vec<LifecycleRule>, LifecycleSpelling),
 }
 
 /// Selects a [`Setting`].

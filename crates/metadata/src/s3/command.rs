@@ -33,6 +33,8 @@ pub enum S3Write {
     CreateSecret(WriteTarget, WrappedKey),
     /// Reports that a copy of one of the object's chunks is damaged or missing.
     ReportDamaged(ObjectRef, ContentHash, CopyId),
+    /// For administrators, without a bucket.
+    SetStore(super::ChangeStoreSettings),
 }
 
 impl S3Write {
@@ -48,6 +50,7 @@ impl S3Write {
             Self::Multipart(write) => !matches!(write, MultipartWrite::Abort(_)),
             // Access must be revocable even on a full disk.
             Self::SetBucket(_)
+            | Self::SetStore(_)
             | Self::UpdateObject(..)
             | Self::DeleteBucket
             | Self::DeleteObject(_)
@@ -56,10 +59,24 @@ impl S3Write {
         }
     }
 
+    /// Whether the change has a storage class or a lifecycle spelling, which older filers cannot decode.
+    pub fn has_labels(&self) -> bool {
+        let settings = match self {
+            Self::PutObject(PutObject { object, .. }) | Self::CopyObject(CopyObject { object, .. }) => {
+                &object.settings
+            }
+            Self::Multipart(MultipartWrite::Create(create)) => &create.settings,
+            _ => return matches!(self, Self::SetBucket(Setting::SpelledLifecycle(..))),
+        };
+        super::storage_class(&settings.headers).is_some()
+    }
+
     /// The key of the object or upload that the change concerns.
     pub fn key(&self) -> Option<&str> {
         Some(match self {
-            Self::CreateBucket(_) | Self::DeleteBucket | Self::SetBucket(_) => return None,
+            Self::CreateBucket(_) | Self::DeleteBucket | Self::SetBucket(_) | Self::SetStore(_) => {
+                return None;
+            }
             Self::PutObject(PutObject { object, .. }) | Self::CopyObject(CopyObject { object, .. }) => {
                 &object.key
             }
@@ -70,10 +87,15 @@ impl S3Write {
                 &target.key
             }
             Self::Multipart(MultipartWrite::Create(create)) => &create.upload.key,
-            Self::Multipart(MultipartWrite::Complete(complete)) => &complete.last_batch.upload.key,
+            Self::Multipart(
+                MultipartWrite::Complete(complete) | MultipartWrite::CompleteRechunked(complete, _),
+            ) => &complete.last_batch.upload.key,
             Self::PutPart(PutPart { upload, .. })
             | Self::Multipart(
-                MultipartWrite::Assemble(_, super::ChunkBatch { upload, .. }) | MultipartWrite::Abort(upload),
+                MultipartWrite::Assemble(_, super::ChunkBatch { upload, .. })
+                | MultipartWrite::Abort(upload)
+                | MultipartWrite::AddRechunked(upload, _)
+                | MultipartWrite::InheritShare(upload, _),
             ) => &upload.key,
         })
     }
@@ -89,8 +111,13 @@ impl S3Write {
     /// The chunks that the change stores or references, other than staged ones.
     pub fn chunks(&self) -> &[ChunkRef] {
         match (self, self.data()) {
-            (_, Some(ObjectData::Stored(NewContent::Chunk(chunk)))) => std::slice::from_ref(chunk),
-            (Self::AddChunks(_, add), _) => &add.chunks,
+            (_, Some(ObjectData::Stored(NewContent::Chunk(chunk))))
+            | (Self::Multipart(MultipartWrite::CompleteRechunked(_, NewContent::Chunk(chunk))), _) => {
+                std::slice::from_ref(chunk)
+            }
+            (Self::AddChunks(_, add) | Self::Multipart(MultipartWrite::AddRechunked(_, add)), _) => {
+                &add.chunks
+            }
             (Self::Discard(_, discard), _) => &discard.chunks,
             _ => &[],
         }

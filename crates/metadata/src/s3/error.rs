@@ -2,11 +2,41 @@
 //!
 //! S3 distinguishes more cases than [`ErrorCode`]. An S3 error is therefore a [`Failure`] with the closest
 //! native code, whose message starts with the S3 code and a colon. Retries, rollbacks and the audit log treat
-//! it like any other failure.
+//! it like any other failure. Further elements of the error document follow the message: see [`ErrorFields`].
 
 use std::fmt::Display;
 
 use hay_common::error::{ErrorCode, Failure};
+
+/// Precedes each `NAME=VALUE` that follows a message.
+const FIELD_SEPARATOR: char = '\u{1f}';
+
+/// The elements of an error document besides its code and message, such as `BucketName`.
+pub trait ErrorFields: Sized {
+    /// Adds an element, unless its value has a control character. XML parsers reject most of those.
+    #[must_use]
+    fn with(self, name: &'static str, value: impl Display) -> Self;
+
+    /// The names and values, in the order in which they were added.
+    fn fields(&self) -> impl Iterator<Item = (&str, &str)>;
+}
+
+impl ErrorFields for Failure {
+    fn with(mut self, name: &'static str, value: impl Display) -> Self {
+        let field = format!("{name}={value}");
+        if !field.contains(char::is_control) {
+            self.message.push(FIELD_SEPARATOR);
+            self.message.push_str(&field);
+        }
+        self
+    }
+
+    fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        let fields = self.message.split(FIELD_SEPARATOR).skip(1).filter_map(|field| field.split_once('='));
+        // A message can quote the request, which must not be able to break the document.
+        fields.filter(|(name, _)| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic()))
+    }
+}
 
 macro_rules! codes {
     ($($name:ident = $status:literal, $native:ident;)*) => {
@@ -120,12 +150,17 @@ impl S3Code {
         Err(self.failure(message).into())
     }
 
+    /// Returns `InvalidArgument` for the value of a parameter or header.
+    pub fn invalid_argument(name: &str, value: &str, message: impl Display) -> Failure {
+        Self::InvalidArgument.failure(message).with("ArgumentName", name).with("ArgumentValue", value)
+    }
+
     /// Returns the S3 code and message of any failure.
     pub fn of(failure: &Failure) -> (Self, &str) {
-        let tagged =
-            failure.message.split_once(": ").and_then(|(code, rest)| Some((Self::parse(code)?, rest)));
+        let message = failure.message.split(FIELD_SEPARATOR).next().unwrap_or_default();
+        let tagged = message.split_once(": ").and_then(|(code, rest)| Some((Self::parse(code)?, rest)));
         let tagged = tagged.filter(|(code, _)| code.native() == failure.code);
-        tagged.unwrap_or_else(|| (Self::closest(failure.code), &failure.message))
+        tagged.unwrap_or_else(|| (Self::closest(failure.code), message))
     }
 
     fn closest(code: ErrorCode) -> Self {

@@ -3,7 +3,7 @@
 use hay_common::ids::UploadId;
 use serde::{Deserialize, Serialize};
 
-use super::{ETag, VersionId};
+use super::{ETag, STANDARD_CLASS, StoredHeader, VersionId, storage_class};
 
 /// Selects a page of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -57,6 +57,27 @@ pub enum Listed {
         initiator: String,
         initiated_ms: u64,
     },
+    /// An object, version or upload with a storage class other than the standard one.
+    InClass(String, Box<Listed>),
+}
+
+impl Listed {
+    /// Adds the storage class that these stored headers name, if any.
+    #[must_use]
+    pub fn with_class(self, headers: &[(StoredHeader, String)]) -> Self {
+        match storage_class(headers) {
+            Some(class) => Self::InClass(class.to_owned(), Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// Separates an item from its storage class.
+    pub fn split_class(&self) -> (&Self, &str) {
+        match self {
+            Self::InClass(class, item) => (item, class),
+            item => (item, STANDARD_CLASS),
+        }
+    }
 }
 
 /// One page of a listing, in key order. It can be short, or even empty, although more pages follow.
@@ -104,7 +125,7 @@ impl ListingReply {
 
     /// The item after which the next page starts, if any. Its key may have further versions or uploads.
     pub fn next_item(&self) -> Option<&Listed> {
-        self.last().filter(|(key, _)| self.next.as_deref() == Some(key)).map(|(_, item)| item)
+        self.last().filter(|(key, _)| self.next.as_deref() == Some(key)).map(|(_, item)| item.split_class().0)
     }
 
     /// The last item with its key.

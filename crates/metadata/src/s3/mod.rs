@@ -10,6 +10,7 @@ mod listing;
 mod multipart;
 mod object;
 mod query;
+mod store;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,12 +18,13 @@ use crate::caller::TokenHash;
 
 pub use bucket::*;
 pub use command::*;
-pub use error::S3Code;
+pub use error::{ErrorFields, S3Code};
 pub use hay_permissions::s3::*;
 pub use listing::*;
 pub use multipart::*;
 pub use object::*;
 pub use query::*;
+pub use store::*;
 
 /// The token of an unsigned request. No key has it, so every native call refuses it.
 pub const ANONYMOUS: TokenHash = TokenHash([0; 32]);

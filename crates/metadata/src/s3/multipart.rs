@@ -2,14 +2,21 @@
 //!
 //! To complete an upload, the gateway reads the parts' chunks in batches to compute the root hash, and has the
 //! filer add each batch to the object's manifest. The command that publishes the object adds the last batch.
+//!
+//! If the parts' chunks differ from those that a PUT would make, the gateway *rechunks* instead: it reads the
+//! parts and stores their data again, in a manifest that it fills itself.
 
+use hay_common::chunking::Chunking;
+use hay_common::encryption::RequiredEncryption;
 use hay_common::ids::{ContentHash, EntryId, ManifestId, UploadId};
-use hay_common::model::Chunk;
+use hay_common::model::{Chunk, LocatedChunk};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ChecksumAlgorithm, Digests, ObjectData, ObjectEncryption, ObjectSettings, WriteCondition, Written,
+    ChecksumAlgorithm, Digests, ObjectData, ObjectEncryption, ObjectRef, ObjectSettings, WriteCondition,
+    Written,
 };
+use crate::files::{AddReferences, NewContent};
 
 /// The highest part number.
 pub const PART_NUMBER_MAX: u16 = 10_000;
@@ -93,6 +100,16 @@ pub struct PartInfo {
     pub digests: Digests,
 }
 
+/// The object from which a part will be copied. The fields are those of [`super::CopyObject`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartSource {
+    pub bucket: String,
+    pub object: ObjectRef,
+    pub owner: Option<String>,
+    pub hash: ContentHash,
+    pub modified_ms: u64,
+}
+
 /// Commands on uploads, other than [`PutPart`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MultipartWrite {
@@ -101,6 +118,19 @@ pub enum MultipartWrite {
     Assemble(ManifestId, ChunkBatch),
     Complete(CompleteMultipart),
     Abort(UploadRef),
+    /// Appends the next new chunks to a manifest. Like the parts' chunks, they add nothing to the quota.
+    AddRechunked(UploadRef, AddReferences),
+    /// Like `Complete`, with a content that replaces the parts' chunks. `skip`, `manifest` and `root` are ignored.
+    CompleteRechunked(CompleteMultipart, NewContent),
+    /// Makes the object inherit the revocable share from which the source was imported.
+    InheritShare(UploadRef, PartSource),
+}
+
+impl MultipartWrite {
+    /// Whether filers before state-machine version 11 can decode the command.
+    pub fn is_known_to_all_versions(&self) -> bool {
+        matches!(self, Self::Create(_) | Self::Assemble(..) | Self::Complete(_) | Self::Abort(_))
+    }
 }
 
 /// Queries on uploads.
@@ -112,6 +142,10 @@ pub enum MultipartRead {
     Prepare { upload: UploadRef, parts: Vec<u16> },
     /// [`MultipartReply::Chunks`].
     Chunks(ChunkBatch),
+    /// [`MultipartReply::Plan`]. Fails if the object could not be published under `condition`.
+    Plan { upload: UploadRef, condition: WriteCondition },
+    /// [`MultipartReply::Located`]: the first page of a batch. The chunks' numbers and offsets are 0.
+    Locate(ChunkBatch),
 }
 
 /// Replies to [`MultipartRead`].
@@ -121,6 +155,20 @@ pub enum MultipartReply {
     Open(OpenUpload),
     Completed(CompletedUpload),
     Chunks(Vec<Chunk>),
+    /// In place of `Page`, for an upload with a storage class other than the standard one.
+    PageInClass(PartPage, String),
+    Plan(CompletionPlan),
+    Located(Vec<LocatedChunk>),
+}
+
+/// How an upload's object is to be stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompletionPlan {
+    /// How a PUT would be chunked. `None` if the upload cannot be rechunked.
+    pub chunking: Option<Chunking>,
+    pub required_encryption: Option<RequiredEncryption>,
+    /// Whether the object will get a version id.
+    pub is_versioned: bool,
 }
 
 /// A part of an open upload.

@@ -18,7 +18,7 @@ pub struct ETag {
 }
 
 impl ETag {
-    /// The tag of a file that was written through the native API, which computes no MD5.
+    /// The tag of a file that was written through the native API without an MD5.
     pub fn of_native(hash: &ContentHash) -> Self {
         Self { digest: hash.0.first_chunk().copied().unwrap_or_default(), parts: 1 }
     }
@@ -39,6 +39,12 @@ impl fmt::Display for ETag {
         write!(f, "{:032x}", u128::from_be_bytes(self.digest))?;
         if self.parts > 0 { write!(f, "-{}", self.parts) } else { Ok(()) }
     }
+}
+
+/// Whether a media type is HTML or XML, which includes SVG. Browsers run the scripts of both.
+pub fn is_markup(content_type: &[u8]) -> bool {
+    let contains = |word: &[u8]| content_type.windows(word.len()).any(|text| text.eq_ignore_ascii_case(word));
+    contains(b"html") || contains(b"xml")
 }
 
 /// Parses exactly 32 hexadecimal digits.
@@ -116,6 +122,18 @@ pub enum StoredHeader {
     ContentEncoding,
     ContentLanguage,
     Expires,
+    /// Only a label: it does not affect where the data is stored. Absent for [`STANDARD_CLASS`].
+    StorageClass,
+}
+
+/// The storage class of an object that has no other.
+pub const STANDARD_CLASS: &str = "STANDARD";
+
+/// Returns the storage class among an object's stored headers, unless it is the standard one.
+pub fn storage_class(headers: &[(StoredHeader, String)]) -> Option<&str> {
+    headers
+        .iter()
+        .find_map(|(header, value)| (*header == StoredHeader::StorageClass).then_some(value.as_str()))
 }
 
 /// How strictly a retention period binds.

@@ -47,6 +47,10 @@ pub enum S3Read {
     Multipart(MultipartRead),
     /// `()`: fails if every delete in the bucket would be denied, whatever its key and the policy.
     CheckDelete,
+    /// [`super::StoreSettingsReport`]. For administrators, without a bucket.
+    StoreSettings,
+    /// [`super::AccessRules`] for a native path, or for all buckets of the tree. Without a bucket.
+    AccessRules { tree: Option<hay_common::ids::TenantId>, path: Option<String> },
 }
 
 impl S3Read {
@@ -58,6 +62,8 @@ impl S3Read {
             Self::Multipart(
                 MultipartRead::ListParts { upload, .. }
                 | MultipartRead::Prepare { upload, .. }
+                | MultipartRead::Plan { upload, .. }
+                | MultipartRead::Locate(super::ChunkBatch { upload, .. })
                 | MultipartRead::Chunks(super::ChunkBatch { upload, .. }),
             ) => Some(&upload.key),
             _ => None,
@@ -106,10 +112,14 @@ pub struct FoundObject {
     pub chunks: Vec<LocatedChunk>,
     /// In object order.
     pub parts: Vec<PartInfo>,
-    /// The number of tags, if the caller may read them.
+    /// The number of tags. `info` lacks them if the caller may not read them.
     pub tag_count: u32,
     /// The name of the bucket's tenant. Set only for [`ObjectAspect::Acl`].
     pub owner: String,
+    /// Whether the data was written through the native API. It travels in a gRPC field of its own, which older
+    /// servers skip.
+    #[serde(skip)]
+    pub is_native: bool,
 }
 
 /// A setting of a bucket.
@@ -170,6 +180,8 @@ replies! {
     Owned(OwnedContents),
     Listing(ListingReply),
     Multipart(MultipartReply),
+    StoreSettings(super::StoreSettingsReport),
+    AccessRules(super::AccessRules),
 }
 
 /// A reply has another type than its query requires.

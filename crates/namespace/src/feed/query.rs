@@ -12,11 +12,14 @@ use sha2::{Digest, Sha256};
 use super::{read_feed, truncated};
 use crate::command::Caller;
 use crate::limits::{CHANGES_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
-use crate::permissions::{RequiredAccess, authorize_for, authorize_full};
+use crate::pending_renames::TreeView;
+use crate::permissions::{RequiredAccess, authorize_for, authorize_full, identify};
 use crate::refusal::{OpResult, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, read};
+use crate::s3::Denials;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::shared_namespaces::member;
+use crate::schema::values::TreeChange;
 use crate::schema::values::{ChangeRow, EntryRow, RestoredRow, Row, TokenRow};
 use crate::shared_namespaces::is_shared_namespace;
 
@@ -138,6 +141,8 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         },
     };
     let (mut changes, mut scanned, mut bytes) = (Vec::new(), 0, 0);
+    let tree = TreeView::new(rows, tenant)?;
+    let mut denials = Denials::new(&tree, &identify(rows, caller)?);
     let range =
         keys::change(tenant, position.saturating_add(1))..keys::change(tenant, feed.last.saturating_add(1));
     rows.walk(&range, Order::Forward, &mut |key, value| {
@@ -150,7 +155,20 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         }
         (position, scanned) = (number, scanned + 1);
         let row = ChangeRow::decode(value)?;
-        if row.change.affects(&query.prefix) {
+        // The record of a file has its hash, which is as good as its content.
+        let is_denied = match &row.change {
+            TreeChange::Put { path, .. } => denials.hides(path)? || denials.denies_read(path)?,
+            TreeChange::Renamed { from, path, file, .. } => {
+                denials.hides(from)?
+                    || denials.hides(path)?
+                    || (file.is_some() && denials.denies_read(path)?)
+            }
+            TreeChange::DirectoryCreated { path, .. }
+            | TreeChange::Removed { path, .. }
+            | TreeChange::Linked { path, .. }
+            | TreeChange::Mounted { path, .. } => denials.hides(path)?,
+        };
+        if row.change.affects(&query.prefix) && !is_denied {
             // The 128 bytes allow for the record's cursor and framing in the reply.
             bytes += value.len() + 128;
             changes.push(FeedRecord { cursor: signer.cursor(number), row });

@@ -60,7 +60,7 @@ pub(crate) fn destination_of(
     tenant: TenantId,
     path: &str,
 ) -> OpResult<Option<(TenantId, String)>> {
-    let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
+    let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::stored(path)?)?;
     Ok(link.map(|(link_path, link_target)| {
         let relative_path = path.get(link_path.len()..).unwrap_or_default();
         let is_directory = link_target.path.is_empty() || link_target.path.ends_with('/');
@@ -130,7 +130,7 @@ pub(crate) fn follow(
             format!("{link_path:?} is a link to a file, not to a directory"),
         );
     }
-    EntryPath::parse(&target_path)?;
+    EntryPath::stored(&target_path)?;
     Ok(Some(ResolvedLink { requester: target_requester, path: target_path, link: (link_path, link_target) }))
 }
 
@@ -200,7 +200,7 @@ impl ResolvedLink {
     /// `link_dangling`; `is_link` if the target leads to another link; `not_found`, `is_directory`,
     /// `not_directory`.
     pub fn entry(&self, tree: &TreeView<'_>) -> OpResult<EntryRow> {
-        let (tenant, path) = (self.tenant(), EntryPath::parse(&self.path)?);
+        let (tenant, path) = (self.tenant(), EntryPath::stored(&self.path)?);
         if let Some(row) = entry_at(tree, tenant, &self.path)?.filter(|row| !row.is_link()) {
             return Ok(row);
         }

@@ -108,7 +108,7 @@ fn resolve_target(
 ) -> OpResult<StoredTarget> {
     let (tree, target_path, relation) = (request.source_tree, request.source.as_str(), request.relation);
     let now_ms = context.wall_ms.max(context.log_ms);
-    let requester = identify(context.batch, Caller { token, tree: Some(tree) })?;
+    let requester = identify(context.batch, Caller::new(token, Some(tree)))?;
     requester.authorize(context.batch, RequiredAccess::Read(target_path), now_ms)?;
     if let Some((link, _)) = find_link(context.batch, tree, EntryPath::parse(target_path)?)? {
         return refuse(

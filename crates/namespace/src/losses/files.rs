@@ -33,7 +33,7 @@ pub fn lost_files(rows: &dyn Rows, query: &LostFilesQuery) -> OpResult<LostFiles
         return Ok(Scan::new(rows, query)?.all_trees()?);
     };
     requester.authorize_now(rows, RequiredAccess::Read(path))?;
-    let (tenant, parsed) = (requester.auth.tenant, EntryPath::parse(path)?);
+    let (tenant, parsed) = (requester.auth.tenant, EntryPath::stored(path)?);
     let mut scan = Scan::new(rows, query)?;
     if scan.record.is_empty() {
         return Ok(scan.page);

@@ -127,7 +127,7 @@ fn list_shared_contents(
     loop {
         let hash = only_content.map(|content| chunk(content).hash);
         let request = SharedQuery { side, hash, after: after.clone(), limit: 1 };
-        let caller = Caller { token: token(tenant), tree: None };
+        let caller = Caller::new(token(tenant), None);
         let (page_items, next) =
             view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
         listed.extend(page_items.iter().map(|shared| (shared.hash, shared.other, shared.row.share_type)));

@@ -49,7 +49,7 @@ pub fn link(source_tenant: u8, source: &str, target: &str, id_seed: u64) -> Acti
 impl MultiTenant<'_> {
     /// The size of the entry that `tenant` resolves at a path of `tree`.
     pub fn resolved_size(&self, tenant: u8, tree: u8, path: &str) -> Result<u64, ErrorCode> {
-        let caller = Caller { token: token(tenant), tree: Some(tenant_id(tree)) };
+        let caller = Caller::new(token(tenant), Some(tenant_id(tree)));
         let inspect =
             |rows: &dyn Rows| with_error_code(query::resolve(rows, caller, path, ChunkRange::default()));
         view(self.engine, inspect).map(|(entry, _)| entry.size)
@@ -62,7 +62,7 @@ impl MultiTenant<'_> {
         tree: u8,
         directory: &str,
     ) -> Result<Vec<(String, Option<String>)>, ErrorCode> {
-        let caller = Caller { token: token(tenant), tree: Some(tenant_id(tree)) };
+        let caller = Caller::new(token(tenant), Some(tenant_id(tree)));
         let query = ListQuery { directory: directory.to_owned(), recursive: true, ..ListQuery::default() };
         let (entries, _) = view(self.engine, |rows| with_error_code(query::list(rows, caller, &query)))?;
         let with_target = |entry: EntryInfo| {

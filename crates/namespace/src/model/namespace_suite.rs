@@ -85,13 +85,13 @@ impl MultiTenant<'_> {
     /// The shared namespace that a path of `tenant` leads to, and the path within it. `None` if the
     /// path is not below a mount.
     pub fn resolve_mount(&self, tenant: u8, path: &str) -> Result<Option<(TenantId, String)>, ErrorCode> {
-        let caller = Caller { token: token(tenant), tree: None };
+        let caller = Caller::new(token(tenant), None);
         view(self.engine, |rows| with_error_code(mounted(rows, caller, path)))
     }
 
     /// The number of changes that `tenant` reads from the feed of another tenant or a shared namespace.
     pub fn feed_length(&self, tenant: u8, tree: u8) -> Result<usize, ErrorCode> {
-        let caller = Caller { token: token(tenant), tree: Some(tenant_id(tree)) };
+        let caller = Caller::new(token(tenant), Some(tenant_id(tree)));
         let request = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
         view(self.engine, |rows| with_error_code(changes(rows, caller, &request)))
             .map(|page| page.changes.len())

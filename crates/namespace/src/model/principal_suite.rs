@@ -125,7 +125,7 @@ impl MultiTenant<'_> {
 
     /// The size of a file of `tenant`, as seen with `token`.
     pub fn visible_size(&self, token: TokenHash, tenant: u8, path: &str) -> Result<u64, ErrorCode> {
-        let caller = Caller { token, tree: Some(tenant_id(tenant)) };
+        let caller = Caller::new(token, Some(tenant_id(tenant)));
         let inspect =
             |rows: &dyn Rows| with_error_code(query::resolve(rows, caller, path, ChunkRange::default()));
         view(self.engine, inspect).map(|(entry, _)| entry.size)

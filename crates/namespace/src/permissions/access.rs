@@ -14,7 +14,7 @@ use hay_common::ids::{TenantId, UploadId};
 use hay_permissions::{Relation, Subject};
 
 use crate::authentication::authenticate;
-use crate::command::{Action, Caller};
+use crate::command::{Action, Caller, Connection};
 use crate::log_state::log_time;
 use crate::path::EntryPath;
 use crate::pending_renames::TreeView;
@@ -42,6 +42,7 @@ pub struct Requester {
     pub auth: TokenRow,
     /// A restricted caller's own tenant. `None` if the caller has full access to the tree.
     pub restricted_home: Option<TenantId>,
+    pub connection: Option<Connection>,
 }
 
 /// The access that an operation requires.
@@ -123,16 +124,20 @@ impl<'p> RequiredAccess<'p> {
 /// # Errors
 /// `unauthenticated`; `not_found` if an administrator names a nonexistent tenant.
 pub fn identify(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<Requester> {
-    let Caller { token, tree } = caller.into();
+    let Caller { token, tree, connection } = caller.into();
     let auth = authenticate(rows, &token)?;
     let Some(tree) = tree.filter(|tree| *tree != auth.tenant) else {
-        return Ok(Requester { auth, restricted_home: auth.is_ordinary_user().then_some(auth.tenant) });
+        return Ok(Requester {
+            auth,
+            restricted_home: auth.is_ordinary_user().then_some(auth.tenant),
+            connection,
+        });
     };
     let restricted_home = (!auth.administrator).then_some(auth.tenant);
     if restricted_home.is_none() && rows.get(&keys::tenant(tree))?.is_none() {
         return refuse(ErrorCode::NotFound, format!("tenant {tree} not found"));
     }
-    Ok(Requester { auth: TokenRow { tenant: tree, ..auth }, restricted_home })
+    Ok(Requester { auth: TokenRow { tenant: tree, ..auth }, restricted_home, connection })
 }
 
 /// Authenticates a caller for an operation that requires full access. Returns its token row, with `tenant`
@@ -338,7 +343,7 @@ impl Requester {
             RequiredAccess::RemoveOrReplace(path) => (path, false),
         };
         let relation = need.relation();
-        let path = EntryPath::parse(path)?;
+        let path = EntryPath::stored(path)?;
         let tuples_on_path = tuples.at(path, include_self)?;
         if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
             return Ok(());
@@ -372,7 +377,8 @@ impl Requester {
         let Some(TenantRow { name: mount, .. }) = tree else {
             return Ok(SubjectSet::for_token(rows, home, &self.auth)?);
         };
-        let at_home = Self { auth: TokenRow { tenant: home, ..self.auth }, restricted_home: Some(home) };
+        let at_home =
+            Self { auth: TokenRow { tenant: home, ..self.auth }, restricted_home: Some(home), ..*self };
         let need = match relation {
             Relation::VIEWER => RequiredAccess::Read(&mount),
             Relation::EDITOR => RequiredAccess::Write(&mount),

@@ -61,7 +61,7 @@ impl Requester {
         }
         let subject_set = SubjectSet::for_token(tree, home, &self.auth)?;
         let tuples =
-            PathTuples::new(tree, tenant, &subject_set).at(EntryPath::parse(directory_of(path))?, true)?;
+            PathTuples::new(tree, tenant, &subject_set).at(EntryPath::stored(directory_of(path))?, true)?;
         // Grants with an expiry do not count.
         Ok(tuples.has(Relation::VIEWER, u64::MAX)?)
     }

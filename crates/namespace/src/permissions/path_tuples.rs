@@ -6,6 +6,7 @@
 use std::sync::LazyLock;
 
 use hay_common::ids::TenantId;
+use hay_common::limits::PATH_DEPTH_MAX;
 use hay_permissions::model::haystore;
 use hay_permissions::{
     Grant, Id, Kind, Limits, Model, Object, Permissions, Relation, Subject, SubjectFilter, Tuple, Tuples,
@@ -56,8 +57,10 @@ impl<'r> PathTuples<'r> {
     /// Returns the view for `path`. Without `include_self`, only the path's ancestors are included.
     pub fn at(&self, path: EntryPath<'_>, include_self: bool) -> Result<Self, RowsError> {
         let found = entries_on_path(self.rows, self.tenant, path, include_self)?;
+        // Only S3 creates deeper entries, and they cannot have grants.
         let path_entries = found
             .iter()
+            .skip(found.len().saturating_sub(PATH_DEPTH_MAX + 1))
             .map(|(_, row)| PathEntry { id: Id(*row.id.as_bytes()), has_grants: row.has_grants() });
         Ok(Self { path_entries: path_entries.collect(), ..*self })
     }
@@ -132,7 +135,7 @@ pub(crate) fn tenant_has_access(
 ) -> OpResult<bool> {
     let subject_set = SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?;
     let tuples = PathTuples::new(rows, tenant, &subject_set);
-    Ok(tuples.at(EntryPath::parse(path)?, true)?.has(relation, u64::MAX)?)
+    Ok(tuples.at(EntryPath::stored(path)?, true)?.has(relation, u64::MAX)?)
 }
 
 /// Returns the existing entries at a path and its ancestors, from the innermost outwards. A directory may be

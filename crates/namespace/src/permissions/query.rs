@@ -7,15 +7,18 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
+use hay_metadata::s3::S3Action;
 use hay_permissions::{Relation, Subject};
 
 use super::path_tuples::{PathTuples, entries_on_path};
 use super::subjects::SubjectSet;
 use super::{
-    Grantee, RequiredAccess, authorize_for, find_tenant, identify, name_of, object_of, principal_in,
+    Grantee, Requester, RequiredAccess, authorize_for, find_tenant, identify, name_of, object_of,
+    principal_in,
 };
 use crate::authentication::authenticate;
 use crate::command::{Caller, TokenHash};
+use crate::directory::entry_at;
 use crate::limits::GRANTS_LISTED_MAX;
 use crate::log_state::log_time;
 use crate::path::EntryPath;
@@ -23,8 +26,9 @@ use crate::pending_renames::TreeView;
 use crate::principals::principal_by_id;
 use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::s3::Denials;
 use crate::schema::keys::{Family, Key};
-use crate::schema::values::{Access, GrantRow, Row};
+use crate::schema::values::{Access, GrantRow, Role, Row, TokenRow};
 use crate::schema::{grants, principals};
 use crate::shared_namespaces::is_shared_namespace;
 use crate::tenants::keys_of_principal;
@@ -40,7 +44,7 @@ pub type GrantsPage = (Vec<GrantInfo>, Option<Vec<u8>>);
 /// `not_found`, whether or not the tenant or path exists. Only administrators get more detail.
 pub fn open(rows: &dyn Rows, token: &TokenHash, name: &str, path: &str) -> OpResult<TenantId> {
     let tree = resolve_tree(rows, token, name)?;
-    let auth = authorize_for(rows, Caller { token: *token, tree }, RequiredAccess::Read(path))?;
+    let auth = authorize_for(rows, Caller::new(*token, tree), RequiredAccess::Read(path))?;
     Ok(auth.tenant)
 }
 
@@ -78,6 +82,9 @@ pub fn check(
     )?;
     let now_ms = log_time(rows)?.max(rows.clock_ms());
     let key_allows = |access| relation == Relation::VIEWER || access == Access::Write;
+    if grantee.is_none() && is_denied(rows, &requester, path, relation)? {
+        return Ok(false);
+    }
     let (subject_set, access) = match (grantee, requester.restricted_home) {
         (None, None) => return Ok(key_allows(auth.access)),
         (None, Some(home)) => match requester.subject_set(rows, home, (relation, now_ms)) {
@@ -92,6 +99,18 @@ pub fn check(
                 return refuse(ErrorCode::InvalidArgument, text);
             }
             let (home, subject) = super::resolve_grantee(grantee, rows, auth.tenant)?;
+            if let (Subject::Principal(_), Some(principal)) = (&subject, principal_in(&subject)) {
+                let is_user = rows.get(&principals::principal(home, principal))?.is_some();
+                let auth = TokenRow { principal, user: is_user.then_some(Role::Member), ..auth };
+                if is_denied(
+                    rows,
+                    &Requester { auth, restricted_home: Some(home), ..requester },
+                    path,
+                    relation,
+                )? {
+                    return Ok(false);
+                }
+            }
             (SubjectSet::for_subject(rows, home, subject)?, access_of(rows, home, grantee)?)
         }
     };
@@ -99,11 +118,28 @@ pub fn check(
     if !key_allows(access) || (subject_set.home == auth.tenant && subject_set.acts_for_tenant()) {
         return Ok(key_allows(access));
     }
-    let (path, tree) = (EntryPath::parse(path)?, TreeView::new(rows, auth.tenant)?);
+    let (path, tree) = (EntryPath::stored(path)?, TreeView::new(rows, auth.tenant)?);
     let tuples = PathTuples::new(&tree, auth.tenant, &subject_set);
     // Use the same steps as the real access check, so that the results agree.
     let Some(known_grant) = tuples.any(Relation::VIEWER, now_ms)? else { return Ok(false) };
     Ok(tuples.at(path, true)?.has_with_known_grant(&known_grant, relation, now_ms)?)
+}
+
+/// Whether a bucket's policy denies listing the directory at `path`, or what `relation` allows on the file.
+fn is_denied(
+    rows: &dyn Rows,
+    requester: &Requester,
+    path: &str,
+    relation: Relation,
+) -> Result<bool, RowsError> {
+    let tree = TreeView::new(rows, requester.auth.tenant)?;
+    let (mut denials, directory) =
+        (Denials::new(&tree, requester), [path.trim_end_matches('/'), "/"].concat());
+    match entry_at(&tree, requester.auth.tenant, &directory)? {
+        Some(_) => Ok(relation == Relation::VIEWER && denials.denies_listing(&directory, false)?),
+        None if relation == Relation::VIEWER => denials.denies_read(path),
+        None => Ok(relation == Relation::EDITOR && denials.denies(S3Action::PutObject, path, None)?),
+    }
 }
 
 /// The access limit of a tenant's own key. Users, groups and tenants count as having write access, since
@@ -135,7 +171,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
     match selector {
         GrantSelector::At(path) => {
             let tree = TreeView::new(rows, tenant)?;
-            for (path, row) in entries_on_path(&tree, tenant, EntryPath::parse(path)?, true)? {
+            for (path, row) in entries_on_path(&tree, tenant, EntryPath::stored(path)?, true)? {
                 if row.has_grants() {
                     match requester.authorize_now(rows, RequiredAccess::Share(&path)) {
                         Ok(()) => {}

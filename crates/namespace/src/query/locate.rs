@@ -55,7 +55,7 @@ pub(crate) fn chunks_of(
     })
 }
 
-fn locate_chunk(
+pub(crate) fn locate_chunk(
     rows: &dyn Rows,
     tenant: TenantId,
     number: u32,

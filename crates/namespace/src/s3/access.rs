@@ -6,9 +6,10 @@ use std::borrow::Cow;
 use hay_common::error::Failure;
 use hay_metadata::s3::{
     Acl, AclGrantee, ConditionKey, Controls, Member, NamedPrincipal, Policy, Request, Requester, S3Action,
-    S3Code, Versioning, decide,
+    S3Code, Test, Versioning, decide,
 };
 
+use super::is_agreement_active;
 use super::scope::{Bucket, Route, is_granted};
 use crate::directory::entry_at;
 use crate::limits::ACL_GRANTS_MAX;
@@ -23,6 +24,7 @@ use crate::schema::s3::objects::ObjectAttributes;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
 use crate::schema::values::{Access, EntryRow, KeyRow, PrincipalNameRow};
 use crate::shared_namespaces::check_not_reserved;
+use crate::tenants::keys_of_principal;
 
 /// The native right that allows an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,17 +200,53 @@ impl Bucket {
         if !self.is_restricted() && self.policy.is_none() {
             return Ok(true);
         }
-        let now_ms = self.now_ms(rows)?;
         let has_native_right =
-            self.has_native_right(rows, (right, subject), key.unwrap_or_default(), now_ms)?;
+            self.has_native_right(rows, (right, subject), key.unwrap_or_default(), self.now_ms(rows)?)?;
+        Ok(self.with_request(rows, action, key, object, |controls, request| {
+            let put = Request { action: S3Action::PutObject, ..*request };
+            let is_acl_writer =
+                subject == Subject::New && decide(&Controls { policy: None, ..*controls }, &put, false);
+            decide(controls, request, has_native_right || is_acl_writer)
+        })?)
+    }
+
+    /// Whether the policy denies an action explicitly, and the steps of pattern matching that this took.
+    pub(super) fn is_denied(
+        &self,
+        rows: &dyn Rows,
+        action: S3Action,
+        key: Option<&str>,
+        object: Option<&ObjectAttributes>,
+    ) -> Result<(bool, u32), RowsError> {
+        self.with_request(rows, action, key, object, |controls, request| {
+            controls.policy.map_or((false, 0), |policy| policy.denies(request))
+        })
+    }
+
+    /// Whether [`Bucket::is_denied`] may hold for a key that starts with `prefix`.
+    pub(super) fn may_deny_below(&self, action: S3Action, prefix: &str) -> bool {
+        self.policy.as_ref().is_some_and(|policy| policy.may_apply_below(&self.caller_ids(), action, prefix))
+    }
+
+    /// Describes a request and the settings that govern it to `judge`.
+    fn with_request<T>(
+        &self,
+        rows: &dyn Rows,
+        action: S3Action,
+        key: Option<&str>,
+        object: Option<&ObjectAttributes>,
+        judge: impl FnOnce(&Controls<'_>, &Request<'_>) -> T,
+    ) -> Result<T, RowsError> {
+        let right = Right::of(action);
         // Every step of an upload sees the tags of the object that it replaces.
         let replaced = match key.filter(|_| action == S3Action::PutObject && self.policy.is_some()) {
-            Some(key) => entry_at(rows, self.tenant, &[&self.directory, key].concat())?,
+            Some(key) => entry_at(rows, self.tenant, &self.unchecked_path(key))?,
             None => None,
         };
         let object = object.or(replaced.as_ref().and_then(EntryRow::object));
         let needs_names = !self.is_anonymous() && self.policy.as_ref().is_some_and(Policy::needs_names);
         let (user_name, arn) = if needs_names { self.caller_names(rows)? } else { (None, None) };
+        let key_arn = if needs_names { self.key_arn(rows)? } else { None };
         let controls = Controls {
             policy: self.policy.as_ref(),
             bucket_acl: Some(&self.settings.acl),
@@ -221,18 +259,16 @@ impl Bucket {
             requester: Requester {
                 user_name: user_name.as_deref(),
                 arn: arn.as_deref(),
+                key_arn: key_arn.as_deref(),
                 ..self.caller_ids()
             },
             action,
             key: key.as_deref(),
             values: &self.owner_values(right),
             object_tags: object.map_or(&[], |object| &object.tags),
-            now_ms,
+            now_ms: self.now_ms(rows)?,
         };
-        let put = Request { action: S3Action::PutObject, ..request };
-        let is_acl_writer =
-            subject == Subject::New && decide(&Controls { policy: None, ..controls }, &put, false);
-        Ok(decide(&controls, &request, has_native_right || is_acl_writer))
+        Ok(judge(&controls, &request))
     }
 
     /// Returns `failure`, which reports a missing key, if the caller may list that key. Otherwise returns
@@ -268,7 +304,7 @@ impl Bucket {
         if !self.is_restricted() || self.is_anonymous() {
             return Ok(!self.is_anonymous());
         }
-        let full_path = [&self.directory, key].concat();
+        let full_path = self.unchecked_path(key);
         let parent = full_path.rfind('/').and_then(|end| full_path.get(..=end)).unwrap_or_default();
         let path = match right {
             _ if subject == Subject::History => {
@@ -277,7 +313,7 @@ impl Bucket {
             Right::Remove => &full_path,
             // A native check takes a missing file for the directory of the same name, but these are distinct keys.
             _ if right != Right::List && entry_at(rows, self.tenant, &full_path)?.is_some() => &full_path,
-            _ if EntryPath::parse(parent).is_ok() => parent,
+            _ if EntryPath::stored(parent).is_ok() => parent,
             _ => &self.directory,
         };
         let (need, now_ms) = match right {
@@ -324,6 +360,38 @@ impl Bucket {
         let member = user.as_ref().map_or_else(|| "root".to_owned(), |user| format!("user/{user}"));
         // Another tenant chooses its users' names, so they must not match those of the owner's users.
         Ok((user.filter(|_| !self.is_foreign()), Some(format!("arn:aws:iam::{tenant}:{member}"))))
+    }
+
+    /// The ARN of the caller's key, if it is one of the tenant's own and the policy tests ARNs.
+    fn key_arn(&self, rows: &dyn Rows) -> Result<Option<String>, RowsError> {
+        if let Some(known) = self.key_arn.get() {
+            return Ok(known.clone());
+        }
+        let (_, caller) = &self.caller;
+        let is_tested = self.policy.as_ref().is_some_and(|policy| policy.arn_conditions().next().is_some());
+        if !is_tested || caller.user.is_some() || !is_agreement_active(rows)? {
+            return Ok(None);
+        }
+        let (tenant, found) =
+            (name_of(rows, caller.tenant)?, keys_of_principal(rows, caller.tenant, caller.principal)?);
+        let name = found.first().map(|(key, _)| String::from_utf8_lossy(keys::tenant_key_name(key)));
+        Ok(self.key_arn.get_or_init(|| name.map(|name| format!("arn:aws:iam::{tenant}:key/{name}"))).clone())
+    }
+
+    /// Refuses a condition on the ARN of a user's key. It would never match, because such a key has its user's ARN.
+    pub(super) fn check_arn_conditions(&self, rows: &dyn Rows, policy: &Policy) -> OpResult<()> {
+        let prefix = format!("arn:aws:iam::{}:key/", self.owner_name(rows)?);
+        for condition in policy.arn_conditions() {
+            let (Test::Like(patterns) | Test::LikeIgnoringCase(patterns)) = &condition.test else { continue };
+            for name in patterns.iter().filter_map(|pattern| pattern.0.strip_prefix(&prefix)) {
+                let exists = rows.get(&keys::tenant_key(self.tenant, name))?.is_some();
+                if exists && self.own_key_id(rows, name)?.is_none() {
+                    return S3Code::MalformedPolicy
+                        .fail(format!("key/{name} belongs to a user; test the ARN of that user instead"));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Checks an ACL against the bucket's settings, and returns it with its accounts resolved. For a new object

@@ -32,8 +32,11 @@ pub(super) fn record(
         S3Write::Multipart(MultipartWrite::Create(CreateUpload { upload, settings, .. })) => {
             (&upload.key, None, initial_acl(settings))
         }
-        S3Write::Multipart(MultipartWrite::Complete(complete)) => {
-            (&complete.last_batch.upload.key, Some("stored"), None)
+        S3Write::Multipart(
+            MultipartWrite::Complete(complete) | MultipartWrite::CompleteRechunked(complete, _),
+        ) => (&complete.last_batch.upload.key, Some("stored"), None),
+        S3Write::Multipart(MultipartWrite::Abort(upload)) if context.version >= super::AGREEMENT_SINCE => {
+            (&upload.key, Some("multipart upload aborted"), None)
         }
         S3Write::DeleteObject(delete) => (&delete.object.key, Some("removed"), None),
         S3Write::UpdateObject(object, update) => {
@@ -42,6 +45,7 @@ pub(super) fn record(
         }
         S3Write::CreateBucket(_)
         | S3Write::DeleteBucket
+        | S3Write::SetStore(_)
         | S3Write::PutPart(_)
         | S3Write::Multipart(_)
         | S3Write::AddChunks(..)
@@ -114,7 +118,7 @@ pub(super) fn record_setting(
         Setting::Ownership(Some(Ownership::BucketOwnerEnforced)) => "ACLs disabled".to_owned(),
         Setting::Ownership(_) => "ACLs enabled".to_owned(),
         Setting::Cors(cors) => rules(cors.len()),
-        Setting::Lifecycle(lifecycle) => rules(lifecycle.len()),
+        Setting::Lifecycle(lifecycle) | Setting::SpelledLifecycle(lifecycle, _) => rules(lifecycle.len()),
         Setting::Lock(Some(lock)) => match lock.default {
             None => "no default retention".to_owned(),
             Some((mode, RetentionPeriod::Days(days))) => format!("{} for {days} days", mode_name(mode)),
@@ -138,7 +142,7 @@ fn append(
 ) -> Result<(), RowsError> {
     detail.truncate(detail.floor_char_boundary(AUDIT_DETAIL_BYTES_MAX));
     let entry = (action == Action::ConfigureBucket).then_some(bucket.id);
-    let event = Event { entry, detail, ..new_event(action, [&bucket.directory, key].concat()) };
+    let event = Event { entry, detail, ..new_event(action, bucket.unchecked_path(key)) };
     let caller = Some(&bucket.caller.1).filter(|_| !bucket.is_anonymous());
     let (chain, event) = attribute_to(context, caller, (bucket.tenant, event));
     // Frequent records and callers from outside must not displace the tenant's own changes of access.

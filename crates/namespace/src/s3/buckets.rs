@@ -8,7 +8,7 @@ use hay_metadata::s3::{
 };
 
 use super::scope::{Bucket, Caller, Route, SHARED_PREFIX};
-use super::{SINCE, audit, multipart, settings};
+use super::{AGREEMENT_SINCE, SINCE, audit, multipart, settings};
 use crate::command::{Condition, Delete, MakeDirectory};
 use crate::context::Context;
 use crate::directory::{entry_at, make_directory};
@@ -19,8 +19,8 @@ use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::keys;
 use crate::schema::s3::buckets::{
-    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, PublicNameRow, TagsRow,
-    bucket, buckets, public_name,
+    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, PublicNameRow, SpellingRow,
+    TagsRow, bucket, buckets, public_name,
 };
 use crate::schema::values::{Attribute, EntryRow, Row, TenantRow};
 
@@ -122,7 +122,7 @@ pub(super) fn delete(context: &mut Context<'_, '_>, bucket: &Bucket) -> OpResult
     let request = Delete {
         path: bucket.directory.clone(),
         condition: Condition::default(),
-        recursive: false,
+        recursive: super::objects::has_only_folders(context, bucket)?,
         idempotency: None,
     };
     match crate::delete::delete(context, &bucket.auth(), &request, None) {
@@ -157,12 +157,8 @@ pub(super) fn store(
         return Err(target.denial().into());
     };
     match (target.settings.has_public_name(), settings.has_public_name()) {
-        (false, true) if claimant(context.batch, name)?.is_some() => {
-            return S3Code::BucketAlreadyExists.fail(format!(
-                "another public bucket has the name {name:?}; public access and CORS need a name that is unique \
-                 in the cluster"
-            ));
-        }
+        (_, true) if context.version >= AGREEMENT_SINCE => claim_name(context, tenant, name, &settings)?,
+        (false, true) if claimant(context.batch, name)?.is_some() => return name_is_taken(name),
         (false, true) => context.batch.put(public_name(name), &PublicNameRow { tenant }),
         (true, false) => release_name(context, tenant, name)?,
         _ => {}
@@ -182,6 +178,34 @@ pub(super) fn store(
         false => context.batch.remove(bucket(tenant, target.id)),
     }
     Ok(settings)
+}
+
+/// Claims a public name. A bucket that only has CORS rules gets it if it is free, and yields it to one that
+/// admits unsigned requests, so CORS rules never make another tenant's request fail.
+fn claim_name(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    name: &str,
+    settings: &BucketSettings,
+) -> OpResult<()> {
+    if let Some(holder) = claimant(context.batch, name)? {
+        if holder == tenant || !settings.admits_anonymous() {
+            return Ok(());
+        }
+        // The holder's overlay is not needed, because a bucket with settings cannot be renamed.
+        if settings_at(context.batch, holder, &format!("{name}/"))?.is_none_or(|held| held.admits_anonymous())
+        {
+            return name_is_taken(name);
+        }
+    }
+    context.batch.put(public_name(name), &PublicNameRow { tenant });
+    Ok(())
+}
+
+fn name_is_taken<T>(name: &str) -> OpResult<T> {
+    S3Code::BucketAlreadyExists.fail(format!(
+        "another public bucket has the name {name:?}; public access needs a name that is unique in the cluster"
+    ))
 }
 
 /// Prepares a tenant for one more bucket with settings.
@@ -222,8 +246,15 @@ pub(crate) fn on_delete(
     multipart::on_bucket_deleted(context, tenant, directory.id)?;
     let Some(settings) = settings_of(context.batch, tenant, directory)? else { return Ok(()) };
     release_name(context, tenant, &settings.name)?;
-    let keys: [fn(TenantId, EntryId) -> keys::Key; 6] =
-        [bucket, PolicyRow::key, PolicyTextRow::key, TagsRow::key, CorsRow::key, LifecycleRow::key];
+    let keys: [fn(TenantId, EntryId) -> keys::Key; 7] = [
+        bucket,
+        PolicyRow::key,
+        PolicyTextRow::key,
+        TagsRow::key,
+        CorsRow::key,
+        LifecycleRow::key,
+        SpellingRow::key,
+    ];
     keys.into_iter().for_each(|key| context.batch.remove(key(tenant, directory.id)));
     Ok(())
 }

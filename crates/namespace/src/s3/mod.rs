@@ -7,9 +7,10 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, TenantId};
 use hay_metadata::s3::{S3Action, S3Code, S3Command, S3Query, S3Read, S3Reply, S3Write, Written};
 
-use crate::command::{ClientCommand, TokenHash};
+use crate::command::{Caller, ClientCommand, TokenHash};
 use crate::context::Context;
 use crate::entry_cache::EntryCache;
+use crate::log_state::active_version;
 use crate::pending_renames::{RenameOverlay, TreeView};
 use crate::refusal::{OpResult, refuse};
 use crate::rows::{Rows, RowsError, read};
@@ -20,23 +21,35 @@ mod access;
 pub(crate) mod audit;
 mod bucket_list;
 pub(crate) mod buckets;
+mod denials;
 mod host;
 pub mod lifecycle;
 mod listing;
 pub(crate) mod multipart;
 pub(crate) mod objects;
 pub mod prefetch;
+mod rules;
 mod scope;
 mod settings;
+pub(crate) mod store;
 mod transfer;
 
 pub(crate) use buckets::settings_at;
+pub(crate) use denials::Denials;
 pub use host::QueryHost;
 pub(crate) use scope::Bucket;
 pub use transfer::admit_staged;
 
 /// First state-machine version with the S3 API.
 pub const SINCE: u8 = 8;
+/// First state-machine version in which S3 and the native API agree on access, names and checksums. The changes
+/// are listed in docs/formats/metadata.md.
+pub const AGREEMENT_SINCE: u8 = 11;
+
+/// Whether [`AGREEMENT_SINCE`] is active, for code that also serves queries.
+pub(crate) fn is_agreement_active(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(active_version(rows, u8::MAX)? >= AGREEMENT_SINCE)
+}
 
 /// Applies an S3 command at most once.
 pub(crate) fn apply(
@@ -60,8 +73,9 @@ pub(crate) fn apply(
         S3Write::CreateBucket(create) => {
             buckets::create(context, (command.token, caller), &request.bucket, create)?
         }
+        S3Write::SetStore(change) => store::change(context, &caller, *change)?,
         write => {
-            let bucket = Bucket::open(context.batch, &command.token, request)?;
+            let bucket = Bucket::open(context.batch, &command.token, request)?.at_version(context.version);
             let overlay = RenameOverlay::load(context.batch, bucket.tenant)?;
             context.batch.set_overlay(overlay);
             let written = bucket.requester().redact(apply_write(context, &bucket, write))?;
@@ -76,7 +90,9 @@ pub(crate) fn apply(
 
 fn apply_write(context: &mut Context<'_, '_>, bucket: &Bucket, write: &S3Write) -> OpResult<Written> {
     match write {
-        S3Write::CreateBucket(_) => S3Code::BucketAlreadyOwnedByYou.fail("the bucket already exists"),
+        S3Write::CreateBucket(_) | S3Write::SetStore(_) => {
+            refuse(ErrorCode::Internal, "the command does not apply to an existing bucket")
+        }
         S3Write::DeleteBucket => buckets::delete(context, bucket),
         S3Write::SetBucket(setting) => settings::set(context, bucket, setting).map(|_| Written::default()),
         S3Write::PutObject(put) => objects::put(context, bucket, put),
@@ -124,6 +140,10 @@ pub fn query(
         S3Read::AccessKey(id) => secret_of(rows, *id),
         S3Read::ListBuckets { prefix, after, limit } => {
             Ok(bucket_list::list(rows, caller()?, prefix, after, *limit)?.into())
+        }
+        S3Read::StoreSettings => Ok(store::report(rows, &caller()?.1)?.into()),
+        S3Read::AccessRules { tree, path } => {
+            Ok(rules::list(rows, Caller::new(*token, *tree), path.as_deref())?.into())
         }
         S3Read::CorsRules => Ok(settings::cors_rules(rows, caller()?, request)?.into()),
         S3Read::HeadBucket => {

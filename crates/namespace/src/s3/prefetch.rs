@@ -12,6 +12,7 @@ use hay_metadata::s3::{ObjectData, PutPart, S3Action, S3Read, S3Write, UploadRef
 use super::{Bucket, scope};
 use crate::command::TokenHash;
 use crate::links;
+use crate::path::escape::escape;
 use crate::pending_renames::TreeView;
 use crate::prefetch::add_path_keys;
 use crate::refusal::{OpResult, Refusal};
@@ -89,8 +90,9 @@ pub fn denied_owner(
     (bucket, key): (&str, &str),
 ) -> OpResult<Option<(TenantId, String)>> {
     let home = read::<TokenRow>(rows, &keys::token(token))?.map(|row| row.tenant);
+    let key = escape(key);
     let owner = match locate(rows, token, bucket) {
-        Ok(location) => Some((location.tenant, location.directory + key)),
+        Ok(location) => Some((location.tenant, location.directory + key.as_ref())),
         // A link cannot be opened once its grant is revoked.
         Err(Refusal::Failure(_)) => match home {
             Some(home) => links::destination_of(rows, home, &format!("{bucket}/{key}"))?,
@@ -105,7 +107,7 @@ impl BucketLocation {
     /// Adds the keys that a query reads once the bucket is open.
     pub fn add_query_keys(&self, op: &S3Read, out: &mut Vec<Key>) {
         let Some(key) = op.key() else { return };
-        let path = [&self.directory, key].concat();
+        let path = [self.directory.as_str(), &escape(key)].concat();
         match op {
             S3Read::CheckWrite { target, .. } => {
                 add_path_keys(&path, self.tenant, out);
@@ -129,7 +131,7 @@ impl BucketLocation {
 
     fn upload_key(&self, key: &str, id: UploadId) -> Key {
         let linked = self.directory.split_once('/').map_or("", |(_, below)| below);
-        multipart::upload(self.tenant, self.id, &UploadRef { key: [linked, key].concat(), id })
+        multipart::upload(self.tenant, self.id, &UploadRef { key: [linked, &escape(key)].concat(), id })
     }
 
     /// Adds the keys that a command reads.
@@ -159,7 +161,7 @@ pub(crate) fn add_command_keys(op: &S3Write, (tenant, directory): (TenantId, &st
         S3Write::PutPart(part) => out.push(multipart::part(tenant, part.upload.id, part.number)),
         _ => {
             if let Some(key) = op.key() {
-                add_path_keys(&[directory, key].concat(), tenant, out);
+                add_path_keys(&[directory, &escape(key)].concat(), tenant, out);
             }
         }
     }

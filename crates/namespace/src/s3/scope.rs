@@ -7,16 +7,19 @@ use std::borrow::Cow;
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_common::limits::{S3_KEY_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use hay_metadata::s3::{
     ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, VersionId, is_bucket_name,
 };
 
+use super::AGREEMENT_SINCE;
 use super::buckets::{claimant, settings_of};
 use crate::authentication::authenticate;
 use crate::command::TokenHash;
 use crate::context::Context;
 use crate::directory::entry_at;
 use crate::log_state::log_time;
+use crate::path::escape::{escape, unescape};
 use crate::path::{EntryPath, PathError};
 use crate::pending_renames::{RenameOverlay, TreeView};
 use crate::permissions::{Requester, RequiredAccess, name_of};
@@ -84,6 +87,10 @@ pub(crate) struct Bucket {
     pub(super) caller: Caller,
     /// Kept because a [`TreeView`] has no clock.
     clock_ms: u64,
+    /// Whether a key may be other than a valid native path. See [`Bucket::at_version`].
+    has_all_keys: bool,
+    /// Finding the name of the caller's key scans the tenant's keys, so it is done once.
+    pub(super) key_arn: std::sync::OnceLock<Option<String>>,
 }
 
 impl Bucket {
@@ -99,6 +106,12 @@ impl Bucket {
         let caller = (*token, identify(rows, token)?);
         let bucket = Self::find(rows, caller, &request.bucket, request.context.expected_owner.as_deref())?;
         Ok(Self { values: request.context.values.clone(), ..bucket })
+    }
+
+    /// The bucket as a command of this state-machine version sees it. A query needs no such step: before
+    /// [`AGREEMENT_SINCE`], it finds nothing under the keys that commands refuse.
+    pub(crate) fn at_version(self, version: u8) -> Self {
+        Self { has_all_keys: version >= AGREEMENT_SINCE, ..self }
     }
 
     /// Opens the source bucket of a copy for the same caller. The batch keeps the overlay of this bucket's tree.
@@ -119,7 +132,7 @@ impl Bucket {
         };
         let version = version.map(|version| (ConditionKey::VersionId, version.to_string()));
         let values = self.values.iter().filter(is_of_connection).cloned().chain(version).collect();
-        Ok(Self { values, ..source? })
+        Ok(Self { values, has_all_keys: self.has_all_keys, ..source? })
     }
 
     /// Opens a bucket that has settings for a background job, which has full access.
@@ -144,6 +157,8 @@ impl Bucket {
             route: Route::Own,
             caller,
             clock_ms: rows.clock_ms(),
+            has_all_keys: true,
+            key_arn: std::sync::OnceLock::new(),
         }
     }
 
@@ -215,7 +230,7 @@ impl Bucket {
         Ok(())
     }
 
-    fn load_settings(&mut self, rows: &dyn Rows, directory: &EntryRow) -> Result<(), RowsError> {
+    pub(super) fn load_settings(&mut self, rows: &dyn Rows, directory: &EntryRow) -> Result<(), RowsError> {
         self.settings_id = directory.id;
         if let Some(settings) = settings_of(rows, self.tenant, directory)? {
             self.policy = self.document(rows, settings.has_policy)?.map(|row: PolicyRow| row.policy);
@@ -242,29 +257,48 @@ impl Bucket {
     /// Returns the path of a key in the bucket's tree.
     ///
     /// # Errors
-    /// `KeyTooLongError`; `InvalidArgument` for another key that is not a valid path.
+    /// `KeyTooLongError`; `InvalidArgument` for another key that cannot be stored.
     pub fn path(&self, key: &str) -> OpResult<String> {
         if key.is_empty() {
             return S3Code::InvalidArgument.fail("the key is empty");
         }
-        let path = [&self.directory, key].concat();
-        match EntryPath::parse(&path) {
-            Ok(_) => Ok(path),
-            Err(error @ (PathError::TooLong(_) | PathError::TooDeep(_) | PathError::SegmentTooLong(_))) => {
-                S3Code::KeyTooLongError
-                    .fail(format!("a key is stored as a path in its bucket, and the {error}"))
-            }
-            Err(_) => S3Code::InvalidArgument.fail(format!(
-                "key {key:?} cannot be stored as a path; use a key without a leading slash, NUL bytes, and \
-                 empty, `.` or `..` segments"
-            )),
+        if key.len() > S3_KEY_BYTES_MAX {
+            return S3Code::KeyTooLongError
+                .fail(format!("the key has {} bytes; the limit is {S3_KEY_BYTES_MAX}", key.len()));
         }
+        let path = self.unchecked_path(key);
+        if !self.has_all_keys
+            && let Err(error) = EntryPath::parse(&path)
+        {
+            return S3Code::InvalidArgument.fail(format!(
+                "until all filers have been upgraded, a key must be a valid path, but the {error}"
+            ));
+        }
+        match EntryPath::stored(&path) {
+            Ok(_) => Ok(path),
+            Err(PathError::TooLong(bytes, _)) => S3Code::KeyTooLongError.fail(format!(
+                "the key's stored path has {bytes} bytes and the limit is {STORED_PATH_BYTES_MAX}; use fewer \
+                 empty, `.` and `..` segments, which take 5 more bytes each"
+            )),
+            Err(error) => S3Code::InvalidArgument.fail(format!("key {key:?} cannot be stored: the {error}")),
+        }
+    }
+
+    /// Like [`Bucket::path`], for any text, such as a prefix.
+    pub fn unchecked_path(&self, key: &str) -> String {
+        [self.directory.as_str(), &self.stored_key(key)].concat()
+    }
+
+    /// A key as it appears in the keys of rows.
+    pub(super) fn stored_key<'k>(&self, key: &'k str) -> Cow<'k, str> {
+        if self.has_all_keys { escape(key) } else { Cow::Borrowed(key) }
     }
 
     /// Returns a key as the owner's policy and rules see it. It differs through a link to a subdirectory.
     pub fn settings_key<'k>(&self, key: &'k str) -> Cow<'k, str> {
         match self.directory.split_once('/') {
             None | Some((_, "")) => Cow::Borrowed(key),
+            Some((_, below)) if self.has_all_keys => Cow::Owned(unescape(below).into_owned() + key),
             Some((_, below)) => Cow::Owned([below, key].concat()),
         }
     }
@@ -286,7 +320,11 @@ impl Bucket {
     /// The caller for native checks. In another tree, an administrator has only what its own tenant was
     /// granted, since that tree's owner may have placed the link.
     pub fn requester(&self) -> Requester {
-        Requester { auth: self.auth(), restricted_home: self.is_restricted().then_some(self.caller.1.tenant) }
+        Requester {
+            auth: self.auth(),
+            restricted_home: self.is_restricted().then_some(self.caller.1.tenant),
+            connection: None,
+        }
     }
 
     /// Whether the caller has only the access that was granted to it.

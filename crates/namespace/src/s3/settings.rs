@@ -12,7 +12,7 @@ use crate::limits::BUCKET_DOCUMENT_BYTES_MAX;
 use crate::refusal::{OpResult, Refusal};
 use crate::rows::{Rows, RowsError};
 use crate::schema::s3::buckets::{
-    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, TagsRow,
+    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, SpellingRow, TagsRow,
 };
 
 /// The action that changes a setting to this value.
@@ -26,7 +26,7 @@ pub(super) fn action_for(setting: &Setting) -> S3Action {
         Setting::PublicAccessBlock(_) => S3Action::PutBucketPublicAccessBlock,
         Setting::Ownership(_) => S3Action::PutBucketOwnershipControls,
         Setting::Cors(_) => S3Action::PutBucketCORS,
-        Setting::Lifecycle(_) => S3Action::PutLifecycleConfiguration,
+        Setting::Lifecycle(_) | Setting::SpelledLifecycle(..) => S3Action::PutLifecycleConfiguration,
         Setting::Lock(_) => S3Action::PutBucketObjectLockConfiguration,
         Setting::Encryption(_) => S3Action::PutEncryptionConfiguration,
     }
@@ -49,7 +49,12 @@ pub(super) fn set(
         Setting::Acl(acl) => settings.acl = bucket.check_acl(context.batch, acl, None)?,
         Setting::PublicAccessBlock(block) => settings.block = *block,
         Setting::Ownership(ownership) => settings.ownership = *ownership,
-        Setting::Lock(lock) => settings.lock = *lock,
+        Setting::Lock(lock) => {
+            if let Some((_, period)) = lock.and_then(|lock| lock.default) {
+                super::objects::check_default_period(context.batch, period)?;
+            }
+            settings.lock = *lock;
+        }
         Setting::Encryption(is_encrypted) => settings.is_encrypted = *is_encrypted,
         Setting::Tags(tags) => {
             settings.has_tags = write(context, bucket, listed(tags).map(|tags| TagsRow { tags }))?
@@ -57,7 +62,12 @@ pub(super) fn set(
         Setting::Cors(rules) => {
             settings.has_cors = write(context, bucket, listed(rules).map(|rules| CorsRow { rules }))?;
         }
-        Setting::Lifecycle(rules) => {
+        Setting::Lifecycle(rules) | Setting::SpelledLifecycle(rules, _) => {
+            let spelling = match setting {
+                Setting::SpelledLifecycle(_, spelling) if !rules.is_empty() => Some(spelling.clone()),
+                _ => None,
+            };
+            write(context, bucket, spelling.map(|spelling| SpellingRow { spelling }))?;
             settings.has_lifecycle =
                 write(context, bucket, listed(rules).map(|rules| LifecycleRow { rules }))?;
         }
@@ -105,6 +115,9 @@ fn check_state(current: &BucketSettings, setting: &Setting) -> OpResult<()> {
 fn resolve(rows: &dyn Rows, bucket: &Bucket, document: &PolicyDocument) -> OpResult<Policy> {
     let mut policy = Policy { bucket: bucket.name.clone(), ..document.policy.clone() };
     policy.named_principals_mut().try_for_each(|named| bucket.resolve_principal(rows, named))?;
+    if super::is_agreement_active(rows)? {
+        bucket.check_arn_conditions(rows, &policy)?;
+    }
     Ok(policy)
 }
 
@@ -163,7 +176,11 @@ pub(super) fn get(rows: &dyn Rows, bucket: &Bucket, kind: SettingKind) -> OpResu
         }
         SettingKind::Lifecycle => {
             authorize(S3Action::GetLifecycleConfiguration)?;
-            Setting::Lifecycle(bucket.lifecycle(rows)?)
+            let rules = bucket.lifecycle(rows)?;
+            match bucket.document(rows, settings.has_lifecycle)? {
+                Some(SpellingRow { spelling }) => Setting::SpelledLifecycle(rules, spelling),
+                None => Setting::Lifecycle(rules),
+            }
         }
         SettingKind::Lock => {
             authorize(S3Action::GetBucketObjectLockConfiguration)?;

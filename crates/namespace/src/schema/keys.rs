@@ -212,6 +212,8 @@ pub enum Family {
     MultipartCount = 0x9a,
     /// {tenant}{manifest} → the parts of the objects that use the manifest.
     PartList = 0x9b,
+    /// → the operator's settings for all buckets. Absent in a new store.
+    StoreSettings = 0x9f,
 
     // ---- known losses: see [`super::losses`] ----
     /// {volume} → what the volume has lost, or may have.

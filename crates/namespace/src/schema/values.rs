@@ -77,7 +77,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 10 adds:
 /// - the record of losses ([`crate::losses::SINCE`]);
 /// - timestamps that follow the clock after a long downtime ([`crate::context::LONG_LEAD_SINCE`]).
-pub const STATE_VERSION: u8 = 10;
+///
+/// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
+pub const STATE_VERSION: u8 = 11;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
@@ -443,10 +445,13 @@ impl EntryRow {
 
     /// Converts the row to the form that callers receive.
     pub fn into_info(self, path: String) -> EntryInfo {
+        let (md5, is_ciphertext) = (self.md5(), self.is_ciphertext());
         let (mut content_type, mut user_metadata) = (None, Vec::new());
         for attribute in self.attributes {
             match attribute {
                 Attribute::ContentType(value) => content_type = Some(value),
+                // As in S3, it needs the key. rclone and s3cmd keep the plaintext's MD5 there.
+                Attribute::UserMetadata(_) if is_ciphertext => {}
                 Attribute::UserMetadata(pairs) => user_metadata = pairs,
                 Attribute::EntityTag { .. }
                 | Attribute::Checksum { .. }
@@ -477,6 +482,8 @@ impl EntryRow {
             manifest: self.content.manifest(),
             chunk_count: self.content.chunk_count(),
             link: None,
+            md5,
+            is_ciphertext,
         }
     }
 }

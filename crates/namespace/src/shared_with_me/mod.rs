@@ -179,7 +179,7 @@ impl Listing<'_> {
     /// The caller's strongest permission on a path in another tree, without administrator rights.
     fn strongest_access(&self, tree: TenantId, path: &str) -> OpResult<Option<Relation>> {
         let auth = TokenRow { tenant: tree, ..self.auth };
-        let requester = Requester { auth, restricted_home: Some(self.auth.tenant) };
+        let requester = Requester { auth, restricted_home: Some(self.auth.tenant), connection: None };
         let mut strongest = None;
         for (relation, need) in [
             (Relation::VIEWER, RequiredAccess::Read(path)),

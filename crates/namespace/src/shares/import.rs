@@ -14,6 +14,7 @@ use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, ImportId, ManifestId, ShareId, TenantId};
 use hay_common::limits::PATH_DEPTH_MAX;
+use hay_metadata::s3::S3Action;
 
 use super::ImportShared;
 use crate::command::{AddReferences, ChunkRef, Condition, MakeDirectory, NewContent, PutFile};
@@ -25,6 +26,7 @@ use crate::limits::{
 };
 use crate::manifest::{self, ImportOrigin};
 use crate::pending_renames::TreeView;
+use crate::permissions::Requester;
 use crate::refusal::{OpResult, Refusal, refuse};
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::charging::{ShareType, Source};
@@ -366,6 +368,37 @@ fn is_below_file(
     Ok(false)
 }
 
+/// Returns whether the owner's bucket policy lets the importer read the file that is to be stored at `path`.
+///
+/// # Errors
+/// `forbidden` if the importer's own bucket policy denies the write.
+fn is_allowed_by_policies(
+    context: &Context<'_, '_>,
+    auth: &TokenRow,
+    import: &ImportRow,
+    path: &str,
+    entry: &EntryRow,
+    remaining: &mut usize,
+) -> OpResult<bool> {
+    let at_home = Requester { auth: *auth, restricted_home: None, connection: context.details.connection };
+    let mut own = s3::Denials::new(context.batch, &at_home);
+    own.check(S3Action::PutObject, path, None)?;
+    let source = [&import.from, path.get(import.to.len()..).unwrap_or_default()].concat();
+    let abroad = Requester {
+        auth: TokenRow { tenant: import.owner, ..*auth },
+        restricted_home: Some(auth.tenant),
+        ..at_home
+    };
+    let tree = TreeView::new(context.batch, import.owner)?;
+    let mut denials = s3::Denials::new(&tree, &abroad);
+    let is_hidden = import.from.ends_with('/') && denials.hides(&source)?;
+    let is_allowed = !is_hidden && !denials.denies(S3Action::GetObject, &source, Some(entry))?;
+    // One unit stays for the file itself.
+    let cost = (own.steps + denials.steps) / crate::limits::DENIAL_STEPS_PER_FILE;
+    *remaining -= cost.min(remaining.saturating_sub(1));
+    Ok(is_allowed)
+}
+
 /// Imports a file. Returns whether it is complete, since a large file may take several commands.
 fn import_file(
     context: &mut Context<'_, '_>,
@@ -392,7 +425,10 @@ fn import_file(
         Err(refusal) if is_below_file(context, (auth.tenant, import), &request.path, &refusal)? => None,
         target => Some(target?).filter(|target| target.existing.is_none()),
     };
-    let Some(target) = target.filter(|_| entry.source_share().is_none() && !entry.is_link()) else {
+    let is_importable = entry.source_share().is_none()
+        && !entry.is_link()
+        && is_allowed_by_policies(context, auth, import, &request.path, &entry, remaining)?;
+    let Some(target) = target.filter(|_| is_importable) else {
         import.totals.skipped += 1;
         return Ok(true);
     };

@@ -259,7 +259,7 @@ fn namespace_matches_do_not_displace_imports() {
     driver.act_in(1, NAMESPACE, file("f", 8)).unwrap();
     // `Side::From` lists what tenant 2 has received from others; `other` names the provider.
     let request = SharedQuery { side: Side::From, hash: Some(chunk(8).hash), after: Vec::new(), limit: 1 };
-    let caller = Caller { token: token(2), tree: None };
+    let caller = Caller::new(token(2), None);
     let (found, next) =
         view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
     let found: Vec<_> = found.iter().map(|listed| (listed.other, listed.row.share_type)).collect();

@@ -57,7 +57,7 @@ fn hash_gives_no_access_to_foreign_content() {
     refused_with(&mut world, Action::PutFile(put("mine", published())), ErrorCode::CopyGone);
 
     // Queries reveal nothing either.
-    let caller = |tree: Option<TenantId>| Caller { token: token(OTHER), tree };
+    let caller = |tree: Option<TenantId>| Caller::new(token(OTHER), tree);
     let hashes = [1, 2, 3].map(|content| chunk(content).hash);
     for (tree, refused) in
         [(None, ErrorCode::NotFound), (Some(tenant_id(u128::from(OWNER))), ErrorCode::Forbidden)]

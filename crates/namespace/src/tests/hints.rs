@@ -27,7 +27,7 @@ fn read_reporting(
     path: &str,
     hints: HintUse,
 ) -> Result<(CopyId, Vec<FilePath>), ErrorCode> {
-    let (caller, reported) = (Caller { token: token(tenant), tree: None }, RefCell::new(Vec::new()));
+    let (caller, reported) = (Caller::new(token(tenant), None), RefCell::new(Vec::new()));
     let request = ChunkRange { count: 1, hints, ..ChunkRange::default() };
     let report = |file| reported.borrow_mut().push(file);
     let (entry, chunks) = view(driver.engine, |rows| {

@@ -37,8 +37,7 @@ fn rename(from: &str, to: &str) -> Action {
 
 /// The message with which the check before a put refuses `tenant` in the tree of tenant 2.
 fn refusal_message(driver: &MultiTenant<'_>, tenant: u8, path: &str) -> String {
-    let (caller, request) =
-        (Caller { token: token(tenant), tree: Some(tenant_id(2)) }, put(path, NewContent::Empty));
+    let (caller, request) = (Caller::new(token(tenant), Some(tenant_id(2))), put(path, NewContent::Empty));
     match view(driver.engine, |rows| query::check_put(rows, caller, &request, None, None)) {
         Err(Refusal::Failure(failure)) => failure.message,
         other => panic!("{other:?}"),

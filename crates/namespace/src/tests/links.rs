@@ -89,7 +89,7 @@ fn resolve_follows_link_and_reports_target() {
         (write_target.tenant, write_target.tenant_name.as_str(), write_target.path.as_str()),
         (tenant_id(1), "t1", "dir/sub/g")
     );
-    let caller = Caller { token: token(2), tree: None };
+    let caller = Caller::new(token(2), None);
     let write_target =
         |path| with_error_code(resolve_write_target(&rows, caller, path)).map(|(_, path)| path);
     assert_eq!(write_target("own/f"), Ok("dir/f".to_owned()));
@@ -164,7 +164,7 @@ fn only_link_owner_learns_why_it_is_broken() {
     };
     let (revoked, dangling) = (Err(ErrorCode::LinkRevoked), Err(ErrorCode::LinkDangling));
     driver.act(2, grant("own", 1, Relation::EDITOR)).unwrap();
-    let foreign_caller = Caller { token: token(1), tree: Some(tenant_id(2)) };
+    let foreign_caller = Caller::new(token(1), Some(tenant_id(2)));
     let write_target = view(driver.engine, |rows| {
         with_error_code(resolve_write_target(rows, foreign_caller, "own/dir/new"))
     });
@@ -175,7 +175,7 @@ fn only_link_owner_learns_why_it_is_broken() {
     );
     driver.act(1, revoke("dir", 2)).unwrap();
     assert_eq!(link_results(&driver), [revoked, revoked]);
-    let caller = Caller { token: token(2), tree: None };
+    let caller = Caller::new(token(2), None);
     let write_target =
         view(driver.engine, |rows| with_error_code(resolve_write_target(rows, caller, "own/f")));
     assert_eq!(write_target, Err(ErrorCode::LinkRevoked));
@@ -214,7 +214,7 @@ fn link_by_ordinary_user_is_read_only() {
     driver.act(2, permit("trap", ann, EDITOR)).unwrap();
     driver.act_as(user_token(1), link(2, "trap", "in/reports", 8)).unwrap();
     let write_target = |driver: &MultiTenant<'_>, path: &str| {
-        let caller = Caller { token: token(1), tree: None };
+        let caller = Caller::new(token(1), None);
         view(driver.engine, |rows| with_error_code(resolve_write_target(rows, caller, path)))
             .map(|(_, path)| path)
     };
@@ -243,7 +243,7 @@ fn administrator_write_through_link_needs_tenant_access() {
     driver.act(2, grant("pub", 1, VIEWER)).unwrap();
     driver.act_as(TOKEN, new_file("inbox/there", 3)).unwrap();
     driver.act_as(TOKEN, grant("inbox", 1, EDITOR)).unwrap();
-    let inbox = Caller { token: token(1), tree: Some(tenant()) };
+    let inbox = Caller::new(token(1), Some(tenant()));
     driver.in_tree(inbox, link(2, "pub", "inbox/out", 4)).unwrap();
     let write_target = |driver: &MultiTenant<'_>| {
         view(driver.engine, |rows| {

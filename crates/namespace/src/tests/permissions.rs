@@ -95,13 +95,13 @@ impl World {
 
     /// The size of a file of tenant `a`, as read by tenant `b`.
     fn grantee_reads(&self, path: &str) -> Result<u64, ErrorCode> {
-        self.reads_in(Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) }, path)
+        self.reads_in(Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1))), path)
     }
 
     /// The number of entries that tenant `b` sees below a directory of tenant `a`.
     fn grantee_lists(&self, directory: &str) -> Result<usize, ErrorCode> {
         let query = ListQuery { directory: directory.into(), recursive: true, ..ListQuery::default() };
-        let caller = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+        let caller = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
         with_error_code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
@@ -154,7 +154,7 @@ fn grant_covers_subtree_until_revoked() {
         assert_eq!(dump_without_copies(&world.rows), rows_before);
     }
     // The same holds for a tree that does not exist.
-    let missing_tree_caller = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(9)) };
+    let missing_tree_caller = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(9)));
     assert_eq!(world.reads_in(missing_tree_caller, "dir/one"), not_found);
 
     assert_eq!(
@@ -186,7 +186,7 @@ fn revocation_during_download_is_forbidden() {
     let large_file = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
     world.act_as_owner(Action::PutFile(large_file)).unwrap();
     let continue_download = |world: &World| {
-        let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+        let grantee = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
         with_error_code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
     };
     world.act_as_owner(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
@@ -258,7 +258,7 @@ fn editor_writes_count_against_owner() {
     assert_eq!((file_count(&world, 1), file_count(&world, 2)), (4, 0));
     world.act_as_grantee(new_file("dir/deep/new", 21)).unwrap();
     assert_eq!((file_count(&world, 1), file_count(&world, 2)), (5, 0));
-    assert_eq!(world.reads_in(Caller { token: token(OWNER_TENANT), tree: None }, "dir/deep/new"), Ok(121));
+    assert_eq!(world.reads_in(Caller::new(token(OWNER_TENANT), None), "dir/deep/new"), Ok(121));
     world.act_as_grantee(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
     world.act_as_grantee(delete("dir/one", false)).unwrap();
     world.act_as_grantee(new_file("file", 22)).unwrap();
@@ -285,17 +285,17 @@ fn editor_writes_count_against_owner() {
     let hash_only = without_copy(3);
     let request = put("dir/same", hash_only);
     let needs_no_upload = |token: u8, tree| {
-        let caller = Caller { token: super::tenants::token(token), tree };
+        let caller = Caller::new(super::tenants::token(token), tree);
         query::check_put(&world.rows, caller, &request, Some(&hash_only), None).unwrap().needs_no_upload
     };
     assert!(needs_no_upload(OWNER_TENANT, None) && !needs_no_upload(GRANTEE_TENANT, Some(tenant_id(1))));
-    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+    let grantee = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
     assert_eq!(query::contents_owned(&world.rows, grantee, &[chunk(3).hash]).unwrap(), [false]);
 
     // A read-only key cannot write anywhere.
     world.act(create_key(tenant_id(2), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_in(token(3), tenant_id(1), new_file("dir/x", 24)), Err(ErrorCode::Forbidden));
-    assert_eq!(world.reads_in(Caller { token: token(3), tree: Some(tenant_id(1)) }, "dir/newer"), Ok(121));
+    assert_eq!(world.reads_in(Caller::new(token(3), Some(tenant_id(1))), "dir/newer"), Ok(121));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn owners_can_grant_to_single_key() {
     let first_principal = PrincipalId::from_random(u128::from(GRANTEE_TENANT) << 8);
     let key = |principal| Grantee::Key { tenant: "b".into(), principal };
     world.act_as_owner(grant("dir", key(first_principal), Relation::OWNER)).unwrap();
-    let second_key_caller = Caller { token: token(4), tree: Some(tenant_id(1)) };
+    let second_key_caller = Caller::new(token(4), Some(tenant_id(1)));
     assert_eq!(
         (world.grantee_reads("dir/one"), world.reads_in(second_key_caller, "dir/one")),
         (Ok(102), Err(ErrorCode::NotFound))
@@ -330,7 +330,7 @@ fn owners_can_grant_to_single_key() {
         assert_eq!(world.act_as_owner(action.clone()), Err(refused), "{action:?}");
     }
 
-    let caller = Caller { token: token(OWNER_TENANT), tree: None };
+    let caller = Caller::new(token(OWNER_TENANT), None);
     let listed_grants = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
         grants.into_iter().map(|info| (info.path, info.relation, info.to)).collect()
     };
@@ -408,7 +408,7 @@ fn only_tree_owner_creates_shares() {
     world.act(create_key(tenant_id(1), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_as(token(3), share("dir/one", 3)), Err(ErrorCode::Forbidden));
     let listing = |token, tree| {
-        with_error_code(list_shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len())
+        with_error_code(list_shares(&world.rows, Caller::new(token, tree), None, 0)).map(|page| page.0.len())
     };
     assert_eq!(listing(token(GRANTEE_TENANT), Some(tenant_id(1))), Err(ErrorCode::NotFound));
     assert_eq!(listing(token(3), None), Err(ErrorCode::Forbidden));
@@ -446,7 +446,7 @@ fn grantees_read_only_irrevocable_imports() {
         (world.grantee_reads("dir/gift"), world.grantee_reads("dir/kept")),
         (Err(ErrorCode::Forbidden), Ok(131))
     );
-    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+    let grantee = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
     let request = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
     let (listing, _) = query::list(&world.rows, grantee, &request).unwrap();
     let hash_shown_and_size = |path: &str| {
@@ -454,7 +454,7 @@ fn grantees_read_only_irrevocable_imports() {
         (entry.content_hash.is_some(), entry.size)
     };
     assert_eq!((hash_shown_and_size("dir/gift"), hash_shown_and_size("dir/kept")), ((false, 0), (true, 131)));
-    let owner = Caller { token: token(OWNER_TENANT), tree: None };
+    let owner = Caller::new(token(OWNER_TENANT), None);
     assert_eq!(world.reads_in(owner, "dir/gift"), Ok(131));
     world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
     assert_eq!(world.reads_in(owner, "dir/gift"), Err(ErrorCode::ShareWithdrawn));
@@ -503,7 +503,7 @@ fn grant_expires_while_log_time_lags() {
     let change = grant_lasting(&world, 50_000);
     world.act_as_owner(set_permission("file", tenant_b(), change)).unwrap();
     assert_eq!(world.grantee_reads("file"), Ok(101));
-    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+    let grantee = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
     let read_at = |clock_ms| {
         let rows: &dyn Rows = &ClockedRows { rows: &world.rows, clock_ms };
         with_error_code(
@@ -585,10 +585,8 @@ fn check_cost_is_independent_of_grantee_count() {
         query::resolve(&rows, caller, path, ChunkRange::default()).unwrap();
         rows.1.get()
     };
-    let (grantee, owner) = (
-        Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) },
-        Caller { token: token(OWNER_TENANT), tree: None },
-    );
+    let (grantee, owner) =
+        (Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1))), Caller::new(token(OWNER_TENANT), None));
     let cost_before = [rows_read(&world, grantee, "dir/one"), rows_read(&world, owner, "dir/one")];
     for tenant_number in 10..30 {
         let name = format!("t{tenant_number}");
@@ -677,7 +675,7 @@ fn errors_are_redacted_for_grantees() {
     let (error_code, text) = refusal(&mut world, new_file("dir/new", 42));
     assert_eq!(error_code, ErrorCode::QuotaExceeded);
     assert!(!text.contains(|c: char| c.is_ascii_digit()), "{text}");
-    let grantee = Caller { token: token(GRANTEE_TENANT), tree: Some(tenant_id(1)) };
+    let grantee = Caller::new(token(GRANTEE_TENANT), Some(tenant_id(1)));
     let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("expected a put") };
     match query::check_put(&world.rows, grantee, &put, None, None) {
         Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
@@ -690,7 +688,7 @@ fn errors_are_redacted_for_grantees() {
         grants.into_iter().map(|grant| grant.path).collect::<Vec<_>>()
     };
     assert_eq!(listed_grants(grantee), ["dir/"]);
-    assert_eq!(listed_grants(Caller { token: token(OWNER_TENANT), tree: None }), ["dir/", ""]);
+    assert_eq!(listed_grants(Caller::new(token(OWNER_TENANT), None)), ["dir/", ""]);
 }
 
 #[test]

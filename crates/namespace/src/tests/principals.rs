@@ -120,7 +120,7 @@ fn ordinary_users_cannot_query_tenant() {
         let audit_query = AuditQuery::default();
         let since = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
         for (token_number, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
-            let caller = Caller { token: user_token(token_number), tree: None };
+            let caller = Caller::new(user_token(token_number), None);
             view(driver.engine, |rows| {
                 let results = [
                     with_error_code(tenants(rows, &user_token(token_number), &TenantSelector::Own)).map(drop),
@@ -160,7 +160,7 @@ fn other_tenants_must_use_principal_ids() {
     for to in [&ann, &staff, &Grantee::Tenant { name: "t2".into() }] {
         driver.act(1, permit("d", to.clone(), Relation::OWNER)).unwrap();
     }
-    let caller = Caller { token: tenant_token(2), tree: Some(tenant_id(1)) };
+    let caller = Caller::new(tenant_token(2), Some(tenant_id(1)));
     // Another tenant must not learn whether a user name exists.
     let grant_by_name = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
     assert_eq!(grant_by_name, Err(ErrorCode::Forbidden));
@@ -176,7 +176,7 @@ fn other_tenants_must_use_principal_ids() {
     };
     let tenant_2 = Grantee::Tenant { name: "t2".into() };
     assert_eq!(
-        listed_grants(&driver, Caller { token: tenant_token(1), tree: None }),
+        listed_grants(&driver, Caller::new(tenant_token(1), None)),
         [tenant_2.clone(), staff, ann.clone()]
     );
     assert_eq!(listed_grants(&driver, caller), [tenant_2, by_id(3), by_id(1)]);
@@ -184,7 +184,7 @@ fn other_tenants_must_use_principal_ids() {
         let query_result = with_error_code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
         assert_eq!(query_result, Err(ErrorCode::Forbidden));
         assert_eq!(with_error_code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
-        let owner = Caller { token: tenant_token(1), tree: None };
+        let owner = Caller::new(tenant_token(1), None);
         assert_eq!(with_error_code(check(rows, owner, "", Relation::VIEWER, Some(&ann))), Ok(false));
         let eve = Grantee::Named(user("eve"));
         assert_eq!(with_error_code(check(rows, owner, "", Relation::OWNER, Some(&eve))), Ok(true));
@@ -380,7 +380,7 @@ fn group_lookup_is_bounded() {
         for (version, expected) in [(4, Ok(())), (5, bounded_result)] {
             use_version(&mut rows, version);
             let counting_rows = CountingRows(&rows, Cell::default());
-            let caller = Caller { token: user_token(1), tree: None };
+            let caller = Caller::new(user_token(1), None);
             let query_result =
                 with_error_code(query::check_put(&counting_rows, caller, &file, None, None)).map(drop);
             let lookups = counting_rows.1.take();

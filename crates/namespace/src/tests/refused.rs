@@ -111,7 +111,7 @@ fn refused_bytes_count_against_sender() {
     let file = Action::PutFile(put("file", with_copy(1, 100)));
     assert_eq!(world.act_in(token(2), tenant_id(1), file), Err(ErrorCode::NotFound));
     assert_eq!(has_refused_bytes(&world), [false, true]);
-    let grantee = Caller { token: token(2), tree: Some(tenant_id(1)) };
+    let grantee = Caller::new(token(2), Some(tenant_id(1)));
     let incoming = IncomingBytes { bytes: 1, replaces: false };
     for path in [Some("file"), None] {
         let result = check_incoming(&world.rows, grantee, path, incoming);

@@ -28,7 +28,7 @@ const SHARED_TO_OTHERS: Side = Side::To;
 /// Lists a tenant's shared contents as (content number, share type), fetching one per page.
 fn list_contents(driver: &MultiTenant<'_>, tenant: u8, side: Side) -> Vec<(u8, ShareType)> {
     let mut request = SharedQuery { side, hash: None, after: Vec::new(), limit: 1 };
-    let (caller, mut all_pages) = (Caller { token: token(tenant), tree: None }, Vec::new());
+    let (caller, mut all_pages) = (Caller::new(token(tenant), None), Vec::new());
     loop {
         let (found, next) =
             view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
@@ -136,7 +136,7 @@ fn new_import_replaces_revoked_share() {
     driver.import(2, 3, "c").unwrap();
     let request =
         SharedQuery { side: IMPORTED_FROM_OTHERS, hash: Some(chunk(1).hash), after: Vec::new(), limit: 0 };
-    let caller = Caller { token: token(2), tree: None };
+    let caller = Caller::new(token(2), None);
     let (found, _) = view(driver.engine, |rows| with_error_code(contents(rows, caller, &request))).unwrap();
     // `other` is the tenant that the content was imported from.
     assert_eq!(found.iter().map(|listed| listed.other).collect::<Vec<_>>(), [tenant_id(3)]);

@@ -72,7 +72,7 @@ fn visible_namespaces(
     token: TokenHash,
     selector: &NamespaceSelector,
 ) -> Result<Vec<NamespaceInfo>, ErrorCode> {
-    let caller = Caller { token, tree: None };
+    let caller = Caller::new(token, None);
     view(driver.engine, |rows| with_error_code(list_namespaces(rows, caller, selector)))
         .map(|(found, _)| found)
 }
@@ -428,7 +428,7 @@ fn user_access_is_limited_by_mount_and_membership() {
     let mut rows = MemoryRows::new();
     let mut driver = with_user(&mut rows);
     driver.act_in(2, NAMESPACE, file("f", 20)).unwrap();
-    let in_namespace = Caller { token: user_token(1), tree: Some(tenant_id(NAMESPACE)) };
+    let in_namespace = Caller::new(user_token(1), Some(tenant_id(NAMESPACE)));
     let read_size = |driver: &MultiTenant<'_>| {
         view(driver.engine, |rows| {
             with_error_code(query::resolve(rows, in_namespace, "f", ChunkRange::default()))

@@ -94,7 +94,7 @@ fn import_enforces_share_restrictions() {
 
     // A revocable file cannot be shared onward.
     assert_eq!(driver.share(2, share_of("a", 9)), Err(ErrorCode::Forbidden));
-    let caller = Caller { token: TokenHash([101; 32]), tree: None };
+    let caller = Caller::new(TokenHash([101; 32]), None);
     let page = |after, limit| {
         let (shares, more) = view(driver.engine, |rows| list(rows, caller, after, limit).unwrap());
         (shares.into_iter().map(|(id, row)| (id, row.imports)).collect::<Vec<_>>(), more)

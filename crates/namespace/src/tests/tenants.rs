@@ -89,7 +89,7 @@ impl World {
     }
 
     fn readable_size(&self, token: TokenHash, path: &str) -> Result<u64, ErrorCode> {
-        self.reads_in(Caller { token, tree: None }, path)
+        self.reads_in(Caller::new(token, None), path)
     }
 
     /// The size of the entry at `path`, as read by `caller`.
@@ -182,16 +182,13 @@ fn tenant_management_requires_administrator() {
     // Only administrators learn whether a tenant exists.
     for tree in [tenant_id(2), tenant_id(7)] {
         assert_eq!(world.act_in(token(1), tree, file()), Err(ErrorCode::NotFound));
-        assert_eq!(
-            world.reads_in(Caller { token: token(1), tree: Some(tree) }, ""),
-            Err(ErrorCode::NotFound)
-        );
+        assert_eq!(world.reads_in(Caller::new(token(1), Some(tree)), ""), Err(ErrorCode::NotFound));
     }
     world.act_in(token(1), tenant_id(1), file()).unwrap();
     world.act_in(TOKEN, tenant_id(2), file()).unwrap();
     assert_eq!(world.act_in(TOKEN, tenant_id(7), file()), Err(ErrorCode::NotFound));
     assert_eq!(world.readable_size(token(2), "f"), Ok(101));
-    assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(2)) }, "f"), Ok(101));
+    assert_eq!(world.reads_in(Caller::new(TOKEN, Some(tenant_id(2))), "f"), Ok(101));
     assert_eq!(world.tenants(TenantSelector::Named("b".into()))[0].usage.files, 1);
 }
 
@@ -300,10 +297,7 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     let command = world.command(delete_tenant(tenant_id(1)));
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: tenant_id(1) }));
     assert_eq!(world.readable_size(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
-    assert_eq!(
-        world.reads_in(Caller { token: TOKEN, tree: Some(tenant_id(1)) }, ""),
-        Err(ErrorCode::NotFound)
-    );
+    assert_eq!(world.reads_in(Caller::new(TOKEN, Some(tenant_id(1))), ""), Err(ErrorCode::NotFound));
     let deleted = world.tenants(TenantSelector::Deleted);
     assert_eq!((deleted[0].name.as_str(), deleted[0].usage.files), ("a", files as u64));
     // The name can be reused immediately, but only with a new id.

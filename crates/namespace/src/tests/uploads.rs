@@ -266,7 +266,7 @@ fn manager_lists_and_aborts_other_uploads() {
     assert_eq!(world.act_in(grantee, tenant_id(1), more), Err(ErrorCode::NotFound));
 
     let list_all_uploads = |world: &World, token, tree, after| {
-        with_error_code(list_all(&world.rows, Caller { token, tree }, after, 1))
+        with_error_code(list_all(&world.rows, Caller::new(token, tree), after, 1))
     };
     assert_eq!(list_all_uploads(&world, grantee, tree, None), Err(ErrorCode::NotFound));
     assert_eq!(list_all_uploads(&world, grantee, None, None), Ok((Vec::new(), false)));

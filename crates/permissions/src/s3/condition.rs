@@ -58,10 +58,19 @@ impl Comparison {
 
 impl Condition {
     pub(super) fn holds(&self, request: &Request<'_>, matcher: &Matcher) -> bool {
-        let name = request.requester.user_name;
-        let passes = match (&self.test, request.value(&self.key).as_deref()) {
+        let value = request.value(&self.key);
+        if value.is_none() && !matches!(self.test, Test::Null(_)) {
+            return self.if_exists || self.is_negated;
+        }
+        let passes = |value| self.passes(value, request.requester.user_name, matcher);
+        let second = request.requester.key_arn.filter(|_| self.key == ConditionKey::PrincipalArn);
+        (passes(value.as_deref()) || second.is_some() && passes(second)) != self.is_negated
+    }
+
+    fn passes(&self, value: Option<&str>, name: Option<&str>, matcher: &Matcher) -> bool {
+        match (&self.test, value) {
             (Test::Null(wanted), value) => wanted.contains(&value.is_none()),
-            (_, None) => return self.if_exists || self.is_negated,
+            (_, None) => false,
             (Test::Like(patterns), Some(value)) => {
                 patterns.iter().any(|pattern| matcher.matches(pattern, value, name))
             }
@@ -76,8 +85,7 @@ impl Condition {
                 let mut networks = networks.iter().filter_map(|(base, bits)| IpNet::new(*base, *bits).ok());
                 networks.any(|network| network.contains(&address.to_canonical()))
             }),
-        };
-        passes != self.is_negated
+        }
     }
 
     /// Whether only fixed callers or narrow networks can meet the condition, which keeps a statement for

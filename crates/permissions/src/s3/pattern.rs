@@ -23,6 +23,14 @@ impl Pattern {
         Matcher::new().matches(self, text, None)
     }
 
+    /// Whether the pattern may match a text that starts with `prefix`. It errs towards true.
+    pub(super) fn may_match_below(&self, prefix: &str) -> bool {
+        match self.0.split_once(['*', '?', '$']) {
+            Some((fixed, _)) => fixed.starts_with(prefix) || prefix.starts_with(fixed),
+            None => self.0.starts_with(prefix),
+        }
+    }
+
     pub(super) fn has_variable(&self) -> bool {
         self.0.contains(USER_NAME_VARIABLE)
     }
@@ -41,6 +49,10 @@ impl Matcher {
     /// Whether a result may have been wrong for lack of steps.
     pub(super) fn is_exhausted(&self) -> bool {
         self.steps_left.get() == 0
+    }
+
+    pub(super) fn steps_taken(&self) -> u32 {
+        MATCH_STEPS_MAX - self.steps_left.get()
     }
 
     pub(super) fn matches(&self, pattern: &Pattern, mut text: &str, user_name: Option<&str>) -> bool {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::pattern::Matcher;
-use super::{Condition, Pattern, Request, Requester};
+use super::{Condition, ConditionKey, Pattern, Request, Requester, S3Action};
 
 /// A parsed bucket policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,16 @@ pub enum Member {
 impl Policy {
     /// Returns the effect on a request, or `None` if no statement applies. Deny overrides Allow.
     pub fn effect(&self, request: &Request<'_>) -> Option<Effect> {
+        self.evaluate(request, &Matcher::new())
+    }
+
+    /// Whether the effect is a denial, and the steps taken to find out. They bound the work for many requests.
+    pub fn denies(&self, request: &Request<'_>) -> (bool, u32) {
         let matcher = Matcher::new();
+        (self.evaluate(request, &matcher) == Some(Effect::Deny), matcher.steps_taken())
+    }
+
+    fn evaluate(&self, request: &Request<'_>, matcher: &Matcher) -> Option<Effect> {
         let action = request.action.name().to_ascii_lowercase();
         let resource =
             request.key.map_or_else(|| self.bucket.clone(), |key| format!("{}/{key}", self.bucket));
@@ -80,7 +89,7 @@ impl Policy {
             let applies = statement.names(&request.requester)
                 && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
                 && statement.resources.selects(|pattern| matcher.matches(pattern, &resource, name))
-                && statement.conditions.iter().all(|condition| condition.holds(request, &matcher));
+                && statement.conditions.iter().all(|condition| condition.holds(request, matcher));
             if matcher.is_exhausted() || (applies && statement.effect == Effect::Deny) {
                 return Some(Effect::Deny);
             }
@@ -89,6 +98,50 @@ impl Policy {
             }
         }
         effect
+    }
+
+    /// The statements that bind the native API: the denials. If the request's connection is unknown, the conditions
+    /// on it count as met.
+    pub fn into_native_denials(mut self, knows_connection: bool) -> Self {
+        self.statements.retain(|statement| statement.effect == Effect::Deny);
+        for statement in &mut self.statements {
+            statement.conditions.retain(|condition| {
+                knows_connection
+                    || !matches!(condition.key, ConditionKey::SourceIp | ConditionKey::SecureTransport)
+            });
+        }
+        self
+    }
+
+    /// Whether a statement may apply to `action` on a key that starts with `prefix`. It errs towards true.
+    pub fn may_apply_below(&self, requester: &Requester<'_>, action: S3Action, prefix: &str) -> bool {
+        let (matcher, action) = (Matcher::new(), action.name().to_ascii_lowercase());
+        let applies = self.statements.iter().any(|statement| {
+            statement.names(requester)
+                && statement.actions.selects(|pattern| matcher.matches(pattern, &action, None))
+                && self.may_cover(statement, prefix)
+        });
+        applies || matcher.is_exhausted()
+    }
+
+    /// Whether a statement's resources may include a key that starts with `prefix`. It errs towards true.
+    pub fn may_cover(&self, statement: &Statement, prefix: &str) -> bool {
+        let (Selection { items, is_negated }, prefix) =
+            (&statement.resources, format!("{}/{prefix}", self.bucket));
+        *is_negated || items.iter().any(|pattern| pattern.may_match_below(&prefix))
+    }
+
+    /// Whether a statement's resources may include exactly this key. It errs towards true.
+    pub fn may_name(&self, statement: &Statement, key: &str) -> bool {
+        let resource = format!("{}/{key}", self.bucket);
+        statement.resources.items.iter().any(Pattern::has_variable)
+            || statement.resources.selects(|pattern| pattern.matches(&resource))
+    }
+
+    /// The conditions on `aws:PrincipalArn`.
+    pub fn arn_conditions(&self) -> impl Iterator<Item = &Condition> {
+        let conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
+        conditions.filter(|condition| condition.key == ConditionKey::PrincipalArn)
     }
 
     /// Whether a statement allows something to everyone without a condition that limits the callers.

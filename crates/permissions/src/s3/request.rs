@@ -122,6 +122,8 @@ pub struct Requester<'a> {
     pub user_name: Option<&'a str>,
     /// `aws:PrincipalArn`. Needed only if [`super::Policy::needs_names`].
     pub arn: Option<&'a str>,
+    /// A second value of `aws:PrincipalArn`, which names one of the tenant's own keys.
+    pub key_arn: Option<&'a str>,
 }
 
 /// One action on a bucket or an object.

@@ -3,7 +3,7 @@
 use hay_common::error::Failure;
 use hay_metadata::s3::{CorsRule, S3Code};
 
-use crate::limits::{CORS_BYTES_MAX, CORS_RULES_MAX, SETTING_ID_BYTES_MAX};
+use crate::limits::{CORS_BYTES_MAX, CORS_RULES_MAX, RULE_ID_CHARS_MAX};
 use crate::xml::{Element, XmlWriter, malformed};
 
 const METHODS: [&str; 5] = ["GET", "PUT", "HEAD", "POST", "DELETE"];
@@ -41,9 +41,9 @@ fn parse_rule(element: &Element) -> Result<CorsRule, Failure> {
     if rule.allowed_origins.is_empty() || rule.allowed_methods.is_empty() {
         return Err(malformed("a CORS rule needs an AllowedOrigin and an AllowedMethod"));
     }
-    if rule.id.as_ref().is_some_and(|id| id.len() > SETTING_ID_BYTES_MAX) {
+    if rule.id.as_ref().is_some_and(|id| id.chars().count() > RULE_ID_CHARS_MAX) {
         return S3Code::InvalidArgument
-            .fail(format_args!("a rule's ID has at most {SETTING_ID_BYTES_MAX} bytes"));
+            .fail(format_args!("a rule's ID has at most {RULE_ID_CHARS_MAX} characters"));
     }
     if !rule.allowed_methods.iter().all(|method| METHODS.contains(&method.as_str())) {
         return S3Code::InvalidRequest

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use hay_common::error::Failure;
-use hay_metadata::s3::{Expiration, LifecycleFilter, LifecycleRule, NoncurrentExpiration, S3Code};
+use hay_metadata::s3::{
+    Expiration, FilterSpelling, LifecycleFilter, LifecycleRule, LifecycleSpelling, NoncurrentExpiration,
+    S3Code, Setting,
+};
+use http::HeaderMap;
 
 use super::tags;
 use crate::limits::{
-    LIFECYCLE_PREFIX_BYTES_MAX, LIFECYCLE_RULES_MAX, NEWER_VERSIONS_MAX, OBJECT_TAGS_MAX,
-    SETTING_ID_BYTES_MAX,
+    LIFECYCLE_PREFIX_BYTES_MAX, LIFECYCLE_RULES_MAX, NEWER_VERSIONS_MAX, OBJECT_TAGS_MAX, RULE_ID_CHARS_MAX,
 };
 use crate::operation::unsupported;
 use crate::time::{iso8601, parse_iso8601};
@@ -20,8 +23,31 @@ const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const DELETE_MARKER: &str = "ExpiredObjectDeleteMarker";
 const GREATER: &str = "ObjectSizeGreaterThan";
 const LESS: &str = "ObjectSizeLessThan";
+const SHORTEST: FilterSpelling = FilterSpelling { has_needless_and: false, has_empty_prefix: false };
+const ALL_CLASSES: &str = "all_storage_classes_128K";
+const VARIES_BY_CLASS: &str = "varies_by_storage_class";
 
-pub(super) fn parse(body: &[u8]) -> Result<Vec<LifecycleRule>, Failure> {
+/// The header that says which objects are too small for a transition. It is only stored and returned.
+pub const MINIMUM_SIZE_HEADER: &str = "x-amz-transition-default-minimum-object-size";
+
+/// Returns the value of [`MINIMUM_SIZE_HEADER`], if the setting is a lifecycle configuration.
+pub fn minimum_size(setting: &Setting) -> Option<&'static str> {
+    match setting {
+        Setting::SpelledLifecycle(_, spelling) if spelling.varies_by_class => Some(VARIES_BY_CLASS),
+        Setting::SpelledLifecycle(..) | Setting::Lifecycle(_) => Some(ALL_CLASSES),
+        _ => None,
+    }
+}
+
+pub(super) fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Setting, Failure> {
+    let varies_by_class = match crate::headers::text(headers, MINIMUM_SIZE_HEADER)? {
+        None | Some(ALL_CLASSES) => false,
+        Some(VARIES_BY_CLASS) => true,
+        Some(value) => {
+            let message = format!("{MINIMUM_SIZE_HEADER} must be {ALL_CLASSES} or {VARIES_BY_CLASS}");
+            return Err(S3Code::invalid_argument(MINIMUM_SIZE_HEADER, value, message));
+        }
+    };
     // SDKs differ in the name of the root element.
     let root = Element::parse_any(body)?;
     if !(1..=LIFECYCLE_RULES_MAX).contains(&root.only(&["Rule"])?.children.len()) {
@@ -38,7 +64,25 @@ pub(super) fn parse(body: &[u8]) -> Result<Vec<LifecycleRule>, Failure> {
     for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(unused_ids) {
         rule.id = id;
     }
-    Ok(rules)
+    let mut filters: Vec<_> =
+        root.children.iter().zip(&rules).map(|(element, rule)| spelling_of(element, &rule.filter)).collect();
+    if filters.iter().all(|spelling| *spelling == SHORTEST) {
+        filters.clear();
+    }
+    Ok(match varies_by_class || !filters.is_empty() {
+        true => Setting::SpelledLifecycle(rules, LifecycleSpelling { varies_by_class, filters }),
+        false => Setting::Lifecycle(rules),
+    })
+}
+
+fn spelling_of(rule: &Element, filter: &LifecycleFilter) -> FilterSpelling {
+    let Some(element) = rule.all("Filter").next() else { return SHORTEST };
+    let and = element.all("And").next();
+    let has_prefix = and.unwrap_or(element).all("Prefix").next().is_some();
+    FilterSpelling {
+        has_needless_and: and.is_some_and(|and| and.children.len() < 2),
+        has_empty_prefix: has_prefix && filter.prefix.is_empty(),
+    }
 }
 
 fn parse_rule(element: &Element) -> Result<LifecycleRule, Failure> {
@@ -91,9 +135,10 @@ fn has_misplaced_content(element: &Element) -> bool {
 
 fn check_rule(rule: &LifecycleRule) -> Result<(), Failure> {
     let filter = &rule.filter;
-    if rule.id.len() > SETTING_ID_BYTES_MAX || filter.prefix.len() > LIFECYCLE_PREFIX_BYTES_MAX {
+    if rule.id.chars().count() > RULE_ID_CHARS_MAX || filter.prefix.len() > LIFECYCLE_PREFIX_BYTES_MAX {
         return S3Code::InvalidArgument.fail(format_args!(
-            "a rule's ID has at most {SETTING_ID_BYTES_MAX} bytes, and its prefix {LIFECYCLE_PREFIX_BYTES_MAX}"
+            "a rule's ID has at most {RULE_ID_CHARS_MAX} characters, and its prefix \
+             {LIFECYCLE_PREFIX_BYTES_MAX} bytes"
         ));
     }
     if filter.size_greater_than.zip(filter.size_less_than).is_some_and(|(low, high)| low >= high) {
@@ -166,17 +211,19 @@ fn midnight(text: &str) -> Result<u64, Failure> {
     date_ms.ok_or_else(|| S3Code::InvalidArgument.failure("Date must be an ISO 8601 time at midnight UTC"))
 }
 
-pub(super) fn write(rules: &[LifecycleRule]) -> String {
+pub(super) fn write(rules: &[LifecycleRule], spellings: &[FilterSpelling]) -> String {
     XmlWriter::document("LifecycleConfiguration", |xml| {
-        for rule in rules {
-            xml.element("Rule", |xml| write_rule(xml, rule));
+        for (index, rule) in rules.iter().enumerate() {
+            xml.element("Rule", |xml| {
+                write_rule(xml, rule, spellings.get(index).copied().unwrap_or(SHORTEST))
+            });
         }
     })
 }
 
-fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule) {
+fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule, spelling: FilterSpelling) {
     xml.field("ID", &rule.id);
-    write_filter(xml, &rule.filter);
+    write_filter(xml, &rule.filter, spelling);
     xml.field("Status", if rule.is_enabled { "Enabled" } else { "Disabled" });
     if let Some(expiration) = rule.expiration {
         xml.element("Expiration", |xml| match expiration {
@@ -196,11 +243,11 @@ fn write_rule(xml: &mut XmlWriter, rule: &LifecycleRule) {
     }
 }
 
-fn write_filter(xml: &mut XmlWriter, filter: &LifecycleFilter) {
+fn write_filter(xml: &mut XmlWriter, filter: &LifecycleFilter, spelling: FilterSpelling) {
     if filter.is_bare_prefix {
         return xml.field("Prefix", &filter.prefix);
     }
-    let prefix = Some(&filter.prefix).filter(|prefix| !prefix.is_empty());
+    let prefix = Some(&filter.prefix).filter(|prefix| !prefix.is_empty() || spelling.has_empty_prefix);
     let sizes = [filter.size_greater_than, filter.size_less_than];
     let count = prefix.iter().count() + filter.tags.len() + sizes.iter().flatten().count();
     let conditions = |xml: &mut XmlWriter| {
@@ -209,5 +256,6 @@ fn write_filter(xml: &mut XmlWriter, filter: &LifecycleFilter) {
         xml.optional(GREATER, filter.size_greater_than);
         xml.optional(LESS, filter.size_less_than);
     };
-    xml.element("Filter", |xml| if count > 1 { xml.element("And", conditions) } else { conditions(xml) });
+    let has_and = count > 1 || spelling.has_needless_and;
+    xml.element("Filter", |xml| if has_and { xml.element("And", conditions) } else { conditions(xml) });
 }

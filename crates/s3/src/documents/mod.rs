@@ -35,7 +35,7 @@ pub fn parse_setting(
         SettingKind::PublicAccessBlock => Setting::PublicAccessBlock(Some(bucket::parse_block(body)?)),
         SettingKind::Ownership => Setting::Ownership(Some(bucket::parse_ownership(body)?)),
         SettingKind::Cors => Setting::Cors(cors::parse(body)?),
-        SettingKind::Lifecycle => Setting::Lifecycle(lifecycle::parse(body)?),
+        SettingKind::Lifecycle => lifecycle::parse(headers, body)?,
         SettingKind::Lock => Setting::Lock(Some(lock::parse_settings(body)?)),
         SettingKind::Encryption => bucket::check_encryption(body).map(|()| Setting::Encryption(true))?,
     })
@@ -77,7 +77,8 @@ pub fn write_setting(setting: &Setting, owner: &str) -> Result<String, Failure> 
         Setting::Lifecycle(rules) if rules.is_empty() => {
             (S3Code::NoSuchLifecycleConfiguration, "lifecycle rules")
         }
-        Setting::Lifecycle(rules) => return Ok(lifecycle::write(rules)),
+        Setting::Lifecycle(rules) => return Ok(lifecycle::write(rules, &[])),
+        Setting::SpelledLifecycle(rules, spelling) => return Ok(lifecycle::write(rules, &spelling.filters)),
         Setting::Lock(None) => (S3Code::ObjectLockConfigurationNotFoundError, "object lock"),
         Setting::Lock(Some(settings)) => return Ok(lock::write_settings(*settings)),
         Setting::Encryption(false) => {

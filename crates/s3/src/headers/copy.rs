@@ -24,13 +24,15 @@ impl CopySourceName {
     /// # Errors
     /// Returns `InvalidArgument` for any other form.
     pub fn parse(headers: &HeaderMap) -> Result<Self, Failure> {
+        let source = text(headers, "x-amz-copy-source")?.unwrap_or_default();
         let invalid = || {
-            S3Code::InvalidArgument
-                .failure("x-amz-copy-source must be a URL-encoded BUCKET/KEY, with an optional ?versionId=ID")
+            let message =
+                "x-amz-copy-source must be a URL-encoded BUCKET/KEY, with an optional ?versionId=ID";
+            S3Code::invalid_argument("x-amz-copy-source", source, message)
         };
-        let source = text(headers, "x-amz-copy-source")?.ok_or_else(invalid)?;
         let (path, version) = match source.split_once('?') {
             None => (source, None),
+            Some((path, "versionId=")) => (path, None),
             Some((path, query)) => {
                 (path, Some(query.strip_prefix("versionId=").and_then(VersionId::parse).ok_or_else(invalid)?))
             }
@@ -57,7 +59,11 @@ pub fn copy_range(headers: &HeaderMap) -> Result<Option<Range<u64>>, Failure> {
     let bounds = value.strip_prefix("bytes=").and_then(|range| range.split_once('-'));
     match bounds.and_then(|(first, last)| number(first).zip(number(last)?.checked_add(1))) {
         Some((start, end)) if start < end => Ok(Some(start..end)),
-        _ => S3Code::InvalidArgument.fail("x-amz-copy-source-range must have the form bytes=FIRST-LAST"),
+        _ => Err(S3Code::invalid_argument(
+            "x-amz-copy-source-range",
+            value,
+            "x-amz-copy-source-range must have the form bytes=FIRST-LAST",
+        )),
     }
 }
 
@@ -69,6 +75,10 @@ pub fn replaces(headers: &HeaderMap, directive: &str) -> Result<bool, Failure> {
     match text(headers, directive)? {
         None | Some("COPY") => Ok(false),
         Some("REPLACE") => Ok(true),
-        Some(_) => S3Code::InvalidArgument.fail(format_args!("{directive} must be COPY or REPLACE")),
+        Some(value) => Err(S3Code::invalid_argument(
+            directive,
+            value,
+            format_args!("{directive} must be COPY or REPLACE"),
+        )),
     }
 }

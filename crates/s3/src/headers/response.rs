@@ -94,7 +94,7 @@ pub fn put_object(headers: &mut HeaderMap, object: &FoundObject) {
         put_text(headers, name_of(*header), value);
     }
     put_user_metadata(headers, &settings.user_metadata);
-    if object.tag_count > 0 {
+    if !object.info.settings.tags.is_empty() {
         headers.insert("x-amz-tagging-count", object.tag_count.into());
     }
     if let Some(retention) = settings.retention {

@@ -2,7 +2,7 @@
 
 use hay_common::error::Failure;
 use hay_common::limits::{USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX};
-use hay_metadata::s3::{ObjectEncryption, ObjectSettings, S3Code, StoredHeader};
+use hay_metadata::s3::{ObjectEncryption, ObjectSettings, S3Code, STANDARD_CLASS, StoredHeader};
 use http::HeaderMap;
 
 use super::{joined, text};
@@ -10,12 +10,13 @@ use crate::documents::{acl, lock, tags};
 
 pub(super) const METADATA_PREFIX: &str = "x-amz-meta-";
 
-const STORED_HEADERS: [StoredHeader; 5] = [
+const STORED_HEADERS: [StoredHeader; 6] = [
     StoredHeader::CacheControl,
     StoredHeader::ContentDisposition,
     StoredHeader::ContentEncoding,
     StoredHeader::ContentLanguage,
     StoredHeader::Expires,
+    StoredHeader::StorageClass,
 ];
 
 pub(super) fn name_of(header: StoredHeader) -> &'static str {
@@ -25,6 +26,7 @@ pub(super) fn name_of(header: StoredHeader) -> &'static str {
         StoredHeader::ContentEncoding => "content-encoding",
         StoredHeader::ContentLanguage => "content-language",
         StoredHeader::Expires => "expires",
+        StoredHeader::StorageClass => "x-amz-storage-class",
     }
 }
 
@@ -40,7 +42,13 @@ pub fn object_settings(headers: &HeaderMap) -> Result<ObjectSettings, Failure> {
     let mut stored = Vec::new();
     for header in STORED_HEADERS {
         let value = joined(headers, name_of(header))?;
-        let value = if header == StoredHeader::ContentEncoding { value.map(without_framing) } else { value };
+        let value = match header {
+            StoredHeader::ContentEncoding => value.map(without_framing),
+            StoredHeader::StorageClass => {
+                text(headers, name_of(header))?.filter(|class| *class != STANDARD_CLASS).map(str::to_owned)
+            }
+            _ => value,
+        };
         stored.extend(value.filter(|value| !value.is_empty()).map(|value| (header, value)));
     }
     let (retention, legal_hold) = lock::from_headers(headers)?;

@@ -12,7 +12,7 @@ mod v4;
 use std::borrow::Cow;
 
 use hay_common::error::Failure;
-use hay_metadata::s3::S3Code;
+use hay_metadata::s3::{ErrorFields, S3Code};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -21,6 +21,8 @@ use ring::hmac;
 use crate::form::Form;
 use crate::headers::text_of;
 use crate::limits::CLOCK_SKEW_MS_MAX;
+use crate::params::Params;
+use crate::time::iso8601_seconds;
 
 pub use streaming::{BodySigning, ChunkSigner};
 pub use v4::SigningKey;
@@ -119,15 +121,21 @@ impl Claim {
     pub fn verify(self, key: &SigningKey) -> Result<Option<Box<ChunkSigner>>, Failure> {
         let matches = |text: &Vec<u8>| hmac::verify(&key.key, text, &self.signature).is_ok();
         if !matches(&self.string_to_sign) && !self.alternative.as_ref().is_some_and(matches) {
-            return S3Code::SignatureDoesNotMatch.fail(
+            let failure = S3Code::SignatureDoesNotMatch.failure(
                 "the signature does not match the request; check the secret access key, and that nothing \
                  changes the request after it is signed",
             );
+            return Err(failure.with("AWSAccessKeyId", &self.access_key_id));
         }
         let signed_chunks = self.timestamp.zip(self.scope);
         Ok(signed_chunks
             .map(|(time, scope)| Box::new(ChunkSigner::new(&key.key, &time, &scope, self.signature))))
     }
+}
+
+/// Returns the access key id that a presigned URL names. Nothing is verified.
+pub fn presigning_key(params: &Params) -> Option<&str> {
+    params.get("X-Amz-Credential").and_then(|text| text.split('/').next()).or(params.get("AWSAccessKeyId"))
 }
 
 /// The decoded parameters of a URL.
@@ -187,16 +195,23 @@ fn check_skew(signed_ms: Option<u64>, now_ms: u64) -> Result<(), Failure> {
         return S3Code::AccessDenied.fail("a signed request needs a valid x-amz-date or Date header");
     };
     if signed_ms.abs_diff(now_ms) > CLOCK_SKEW_MS_MAX {
-        return S3Code::RequestTimeTooSkewed.fail(format!(
+        let failure = S3Code::RequestTimeTooSkewed.failure(format!(
             "the request's time differs from the server's by more than {} minutes; correct the client's clock",
             CLOCK_SKEW_MS_MAX / 60_000
         ));
+        return Err(failure
+            .with("RequestTime", iso8601_seconds(signed_ms))
+            .with("ServerTime", iso8601_seconds(now_ms))
+            .with("MaxAllowedSkewMilliseconds", CLOCK_SKEW_MS_MAX));
     }
     Ok(())
 }
 
-fn expired() -> Failure {
-    S3Code::AccessDenied.failure("Request has expired")
+fn expired(expires_ms: u64, now_ms: u64) -> Failure {
+    S3Code::AccessDenied
+        .failure("Request has expired")
+        .with("Expires", iso8601_seconds(expires_ms))
+        .with("ServerTime", iso8601_seconds(now_ms))
 }
 
 fn valid_too_long() -> Failure {

@@ -51,8 +51,9 @@ pub(super) fn from_url(
     else {
         return S3Code::AccessDenied.fail("a presigned URL needs AWSAccessKeyId, Signature and Expires");
     };
-    match expires.parse::<u64>().unwrap_or_default().saturating_mul(1000).saturating_sub(now_ms) {
-        0 => Err(expired()),
+    let expires_ms = expires.parse::<u64>().unwrap_or_default().saturating_mul(1000);
+    match expires_ms.saturating_sub(now_ms) {
+        0 => Err(expired(expires_ms, now_ms)),
         left_ms if left_ms > PRESIGNED_MS_MAX + CLOCK_SKEW_MS_MAX => Err(valid_too_long()),
         // A plus sign that the client did not escape was decoded as a space.
         _ => request_claim(head, query, host_bucket, expires, (access_key_id, &signature.replace(' ', "+"))),

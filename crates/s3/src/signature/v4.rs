@@ -92,7 +92,7 @@ pub(super) fn from_url(head: &Parts, query: &Query, now_ms: u64) -> Result<Claim
         return Err(valid_too_long());
     }
     if valid_ms == 0 || now_ms >= signed_ms + valid_ms {
-        return Err(expired());
+        return Err(expired(signed_ms + valid_ms, now_ms));
     }
     if signed_ms > now_ms + CLOCK_SKEW_MS_MAX {
         return S3Code::AccessDenied.fail("the presigned URL is not valid yet; check the signer's clock");

@@ -1,9 +1,11 @@
 //! The S3 flags of `hay gateway` and `hay server`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
+use hay_common::units::parse_duration;
 use hay_gateway::S3Config;
 use tokio::net::TcpListener;
 
@@ -19,6 +21,9 @@ pub struct S3Flags {
     /// Let bucket policies and ACLs admit unsigned S3 requests
     #[arg(long, env = "HAY_S3_ANONYMOUS")]
     pub s3_anonymous: bool,
+    /// Answer a slower S3 copy or completion with 200 and whitespace until its result is known [default: 3s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, env = "HAY_S3_KEEP_ALIVE_AFTER")]
+    pub s3_keep_alive_after: Option<Duration>,
 }
 
 impl S3Flags {
@@ -40,7 +45,11 @@ impl S3Flags {
 
     /// The gateway's settings.
     pub fn config(&self) -> S3Config {
-        S3Config { domains: self.s3_domains.clone(), allow_anonymous: self.s3_anonymous }
+        S3Config {
+            domains: self.s3_domains.clone(),
+            allow_anonymous: self.s3_anonymous,
+            keep_alive_after: self.s3_keep_alive_after,
+        }
     }
 }
 

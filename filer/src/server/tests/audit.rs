@@ -120,7 +120,7 @@ async fn denied_lookup_in_another_tree_is_audited() {
     }
     let path = "secret".to_owned();
     let open = PermissionQuery::OpenTree { tenant: "nobody".to_owned(), path, intent: Intent::Read };
-    let in_missing_tree = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
+    let in_missing_tree = Caller::new(TOKEN, Some(TenantId::from_random(80)));
     for (caller, query) in
         [(Caller::from(&TOKEN), open), (in_missing_tree, PermissionQuery::FollowLink("a".to_owned()))]
     {

@@ -228,7 +228,7 @@ async fn removal_from_a_namespace_ends_watch() {
     let id = create_lab_namespace(&filer, 2).await;
     let remove_member =
         administer(&filer, 3, change_lab(NamespaceOp::RemoveMember { member: "default".to_owned() }));
-    let refused = error_after_access_ends(&filer, Caller { token, tree: Some(id) }, remove_member).await;
+    let refused = error_after_access_ends(&filer, Caller::new(token, Some(id)), remove_member).await;
     assert_eq!(refused, ErrorCode::NotFound);
 }
 
@@ -250,7 +250,7 @@ async fn revoked_user_grant_ends_namespace_watch() {
     let change = PermissionChange::Revoke { relation: None };
     let revoke = SetPermission { path: "shared/lab".to_owned(), to: ann(), change, idempotency: None };
     let revoke_access = act(&filer, 6, Action::SetPermission(revoke));
-    let refused = error_after_access_ends(&filer, Caller { token, tree }, revoke_access).await;
+    let refused = error_after_access_ends(&filer, Caller::new(token, tree), revoke_access).await;
     assert_eq!(refused, ErrorCode::NotFound);
 }
 

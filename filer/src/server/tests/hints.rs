@@ -46,7 +46,7 @@ impl Tenants {
         self.sequence += 1;
         let command =
             ClientCommand { token, session: SessionId::from_random(9), sequence: self.sequence, action };
-        AddressedCommand { command, tree: None }
+        AddressedCommand { command, tree: None, details: Default::default() }
     }
 
     async fn act(&mut self, token: TokenHash, action: Action) {
@@ -72,8 +72,7 @@ impl Tenants {
 /// Resolves a path as a gateway does for a GET.
 async fn locate(filer: &Filer, token: TokenHash, path: &str, hints: HintUse) -> Copy {
     let chunks = ChunkRange { count: 1, hints, ..ChunkRange::default() };
-    let item =
-        ResolveItem { caller: Caller { token, tree: None }, path: path.to_owned(), chunks, tenant: None };
+    let item = ResolveItem { caller: Caller::new(token, None), path: path.to_owned(), chunks, tenant: None };
     filer.core.resolve_all(vec![Ok(item)]).await.unwrap().remove(0).unwrap().1[0].copy
 }
 

@@ -70,7 +70,7 @@ async fn presigned_urls_are_unavailable_below_their_version() {
             hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
         let method = PresignedMethod::Upload;
         let event = PresignedEvent { id: 1, path: "a".into(), method, expires_ms: 1_000, is_use: false };
-        let caller = hay_metadata::caller::Caller { token: TOKEN, tree: None };
+        let caller = hay_metadata::caller::Caller::new(TOKEN, None);
         let result = client.commit(caller, hay_metadata::action::Action::Presigned(event)).await;
         assert_eq!(result.map(drop).map_err(|failure| failure.code.http_status()), expected);
         filer.shutdown().await.unwrap();

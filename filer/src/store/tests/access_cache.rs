@@ -106,7 +106,7 @@ fn cached_decisions_match_uncached_checks() {
             change(&mut driver, &random_below);
             let clock_ms = driver.wall_ms;
             for (reader, tree) in [(user_token(1), None), (token(2), Some(tenant_id(1))), (token(1), None)] {
-                let caller = Caller { token: reader, tree };
+                let caller = Caller::new(reader, tree);
                 for path in PATHS {
                     let query = |rows: &dyn Rows| {
                         code(query::resolve(

@@ -131,6 +131,25 @@ const GrantForm = ({ path, kinds }) => {
   `;
 };
 
+/** @type {Record<string, string>} */
+const S3_SOURCES = {
+  policy: 'Bucket policy',
+  bucket_acl: 'Bucket ACL',
+  object_acl: 'Object ACL',
+  object_acls: 'Object ACLs',
+};
+
+/** @type {(rule: Api.S3AccessRule) => View} */
+export const s3Row = ({ path, source, effect, to, actions, resources, conditional }) => html`
+  <${AccessRow}
+    icon=${to.startsWith('everyone') ? 'globe' : 'user'}
+    name=${capitalize(to)}
+    details=${[S3_SOURCES[source], actions, resources ?? `/${path}`, conditional && 'With conditions']}
+  >
+    <${Badge}>${effect === 'deny' ? 'Denied' : 'Allowed in S3'}<//>
+  <//>
+`;
+
 /** @type {(props: { path: string, namespace?: Api.Namespace | null }) => View} */
 export const PermissionTab = ({ path, namespace }) => {
   const grants = useQuery((signal) => call('GET permissions', { query: { path }, signal }), [path]);
@@ -170,10 +189,13 @@ export const PermissionTab = ({ path, namespace }) => {
       <h3>Who has access</h3>
       ${loaded(
         grants,
-        ({ permissions }) =>
-          html`<ul class="access-list">
-            ${owner}${permissions.map(row)}
-          </ul>`,
+        ({ permissions, s3 }) => html`
+          <ul class="access-list">
+            ${owner}${permissions.map(row)}${s3?.rules.map(s3Row)}
+          </ul>
+          ${s3?.complete === false &&
+          html`<${Notice}>Some bucket policies or ACLs are not listed. An owner of the bucket sees all.<//>`}
+        `,
       )}
     </section>
   `;

@@ -14,7 +14,7 @@ use crate::app::App;
 use crate::auth::Authenticated;
 use crate::ingest::links::follow_link;
 use crate::limits::{PRESIGNED_TTL_DEFAULT, PRESIGNED_TTL_MAX};
-use crate::operations::read::{ChunkPage, Lookup, look_up};
+use crate::operations::read::{ChunkPage, Lookup, look_up, refuse_ciphertext};
 use crate::presigned::{Grant, Purpose, Salt};
 use crate::reply::entry::ESCAPED;
 use crate::reply::{self, HttpError, Reply};
@@ -78,6 +78,7 @@ async fn resolve(
         found => found,
     };
     let Some(mut found) = found else { return Ok((path.into_string(), caller)) };
+    refuse_ciphertext(&found.entry)?;
     if found.entry.kind == EntryKind::Directory && !found.path.is_empty() && !found.path.ends_with('/') {
         found.path.push('/');
     }

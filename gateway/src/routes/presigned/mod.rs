@@ -35,7 +35,12 @@ pub(super) fn operations() -> Vec<Operation> {
                 "Creates a URL with which a client without a token can download or upload one path. An \
                  upload URL requires `editor` access.",
             )
-            .errors([ErrorCode::Forbidden, ErrorCode::IsDirectory, ErrorCode::NotDirectory]),
+            .errors([
+                ErrorCode::Forbidden,
+                ErrorCode::IsDirectory,
+                ErrorCode::NotDirectory,
+                ErrorCode::CustomerKeyRequired,
+            ]),
         Operation::get(ROUTE, "readPresigned", AccessLevel::Presigned)
             .handler(handler!(call => serve(call)))
             .query([SIGNATURE])
@@ -45,7 +50,12 @@ pub(super) fn operations() -> Vec<Operation> {
                 "Downloads the file of a presigned URL, or its directory as a zip archive. For an upload \
                  URL, returns a page with a file chooser.",
             )
-            .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed, ErrorCode::RangeNotSatisfiable])
+            .errors([
+                ErrorCode::NotFound,
+                ErrorCode::PreconditionFailed,
+                ErrorCode::RangeNotSatisfiable,
+                ErrorCode::CustomerKeyRequired,
+            ])
             .label(RouteLabel::Get),
         Operation::put(ROUTE, "writePresigned", AccessLevel::Presigned)
             .handler(handler!(call => serve(call)))
@@ -112,6 +122,9 @@ fn redact(failure: Failure, purpose: Purpose) -> Failure {
         | ErrorCode::RangeNotSatisfiable
         | ErrorCode::PreconditionFailed => return failure,
         ErrorCode::Unauthenticated => (failure.code, "this link is no longer valid; ask for a new one"),
+        ErrorCode::CustomerKeyRequired => {
+            (failure.code, "the file of this link is encrypted with its owner's key; ask the link's sender")
+        }
         ErrorCode::QuotaExceeded => (failure.code, "there is no space for this file; tell the link's sender"),
         code if code.http_status() >= 500 || code == ErrorCode::Overloaded => {
             tracing::debug!(%failure, "presigned request failed");

@@ -63,8 +63,12 @@ pub(super) async fn delete_bucket(request: &S3Request) -> Result<Reply, Failure>
 pub(super) async fn head_bucket(request: &S3Request) -> Result<Reply, Failure> {
     request.query::<()>(S3Read::HeadBucket).await?;
     let mut reply = empty(StatusCode::OK);
-    set_header(&mut reply, "x-amz-bucket-region", REGION);
+    set_region(&mut reply);
     Ok(reply)
+}
+
+pub(super) fn set_region(reply: &mut Reply) {
+    set_header(reply, "x-amz-bucket-region", REGION);
 }
 
 pub(super) async fn get_location(request: &S3Request) -> Result<Reply, Failure> {

@@ -2,6 +2,7 @@
 
 use hay_client::filer::s3::{BucketSetting, S3Read, S3Write, SettingKind, WriteTarget};
 use hay_common::error::Failure;
+use hay_s3::documents::lifecycle::{MINIMUM_SIZE_HEADER, minimum_size};
 use hay_s3::documents::{parse_setting, unset, write_setting};
 use hay_s3::xml::XmlWriter;
 use http::StatusCode;
@@ -9,16 +10,24 @@ use http::StatusCode;
 use crate::reply::{Reply, empty, text};
 use crate::s3::objects::ensure_secret;
 use crate::s3::request::S3Request;
-use crate::s3::response::xml;
+use crate::s3::response::{set_header, xml};
 
 pub(crate) async fn get_setting(request: &S3Request, kind: SettingKind) -> Result<Reply, Failure> {
     let BucketSetting { owner, setting } = request.query(S3Read::Setting(kind)).await?;
     let document = write_setting(&setting, &owner)?;
-    Ok(if kind == SettingKind::Policy {
+    let reply = if kind == SettingKind::Policy {
         text(StatusCode::OK, "application/json", document)
     } else {
         xml(document)
-    })
+    };
+    Ok(with_minimum_size(reply, minimum_size(&setting)))
+}
+
+fn with_minimum_size(mut reply: Reply, value: Option<&str>) -> Reply {
+    if let Some(value) = value {
+        set_header(&mut reply, MINIMUM_SIZE_HEADER, value);
+    }
+    reply
 }
 
 pub(crate) async fn put_setting(
@@ -32,11 +41,13 @@ pub(crate) async fn put_setting(
         ensure_secret(request, WriteTarget { key: String::new(), upload: None, wants_encryption: true })
             .await?;
     }
+    let minimum_size = minimum_size(&setting);
     request.commit(S3Write::SetBucket(setting)).await?;
-    Ok(empty(match kind {
+    let status = match kind {
         SettingKind::Policy | SettingKind::Tags => StatusCode::NO_CONTENT,
         _ => StatusCode::OK,
-    }))
+    };
+    Ok(with_minimum_size(empty(status), minimum_size))
 }
 
 pub(crate) async fn delete_setting(request: &S3Request, kind: SettingKind) -> Result<Reply, Failure> {

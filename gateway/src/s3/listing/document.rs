@@ -75,17 +75,18 @@ impl Document<'_> {
 
     fn item(&self, xml: &mut XmlWriter, key: &str, item: &Listed) {
         let key = self.encoding.apply(key);
+        let (item, class) = item.split_class();
         match item {
-            Listed::CommonPrefix => {}
+            Listed::CommonPrefix | Listed::InClass(..) => {}
             Listed::Object(object) => xml.element("Contents", |xml| {
                 xml.field("Key", key);
-                self.object(xml, object);
+                self.object(xml, object, class);
             }),
             Listed::Version { id, is_latest, object } => xml.element("Version", |xml| {
                 xml.field("Key", key);
                 xml.field("VersionId", id);
                 xml.field("IsLatest", is_latest);
-                self.object(xml, object);
+                self.object(xml, object, class);
             }),
             Listed::DeleteMarker { id, is_latest, modified_ms } => xml.element("DeleteMarker", |xml| {
                 xml.field("Key", key);
@@ -99,13 +100,13 @@ impl Document<'_> {
                 xml.field("UploadId", id);
                 account(xml, "Initiator", initiator);
                 account(xml, "Owner", initiator);
-                xml.field("StorageClass", "STANDARD");
+                xml.field("StorageClass", class);
                 xml.field("Initiated", iso8601(*initiated_ms));
             }),
         }
     }
 
-    fn object(&self, xml: &mut XmlWriter, object: &ListedObject) {
+    fn object(&self, xml: &mut XmlWriter, object: &ListedObject, class: &str) {
         xml.field("LastModified", iso8601(object.modified_ms));
         match object.etag {
             Some(etag) => xml.field("ETag", format_args!("\"{etag}\"")),
@@ -116,7 +117,7 @@ impl Document<'_> {
         if self.has_owner {
             account(xml, "Owner", &self.page.owner);
         }
-        xml.field("StorageClass", "STANDARD");
+        xml.field("StorageClass", class);
     }
 }
 

@@ -1,14 +1,16 @@
-//! CompleteMultipartUpload. No data is read: the gateway hashes the parts' chunk lists, and the filer joins
-//! them.
+//! CompleteMultipartUpload. The gateway hashes the parts' chunk lists, and the filer joins them. Data is read
+//! only if it must be [rechunked](super::rechunk).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_client::filer::s3::{
-    BATCH_CHUNKS_MAX, ChunkBatch, CompleteMultipart, CompletedUpload, Digests, MultipartRead, MultipartReply,
-    MultipartWrite, OpenUpload, S3Code, S3Write, UnexpectedReply, UploadRef, WriteCondition, WriteTarget,
-    Written,
+    BATCH_CHUNKS_MAX, ChunkBatch, CompleteMultipart, CompletedUpload, CompletionPlan, Digests, MultipartRead,
+    MultipartReply, MultipartWrite, ObjectEncryption, OpenUpload, S3Code, S3Write, UnexpectedReply,
+    UploadRef, WriteCondition, WriteTarget, Written,
 };
 use hay_client::filer::{Discard, NewIds};
+use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::manifest::RootBuilder;
@@ -16,13 +18,14 @@ use hay_s3::xml::XmlWriter;
 use hay_s3::{checksum, headers};
 
 use super::part_list::{ClaimedParts, write_digests};
+use super::rechunk::{self, Parts};
 use super::{query, upload_ref};
 use crate::fair_share::try_acquire;
 use crate::reply::Reply;
-use crate::s3::objects;
+use crate::resumable::rechunk::is_out_of_space;
 use crate::s3::request::S3Request;
 use crate::s3::response::xml;
-use crate::tasks::run_detached;
+use crate::s3::{keep_alive, objects};
 
 /// How often a completion starts while other requests replace parts of the upload.
 const ATTEMPTS_MAX: usize = 4;
@@ -37,16 +40,22 @@ pub(in crate::s3) async fn complete_upload(
         upload: upload_ref(request)?,
         list: ClaimedParts::parse(&request.headers, document)?,
         condition: headers::write_condition(&request.headers)?,
+        may_have_version: Arc::new(AtomicBool::new(true)),
     };
+    let may_have_version = Arc::clone(&completion.may_have_version);
     // The task outlives a client that disconnects, so it needs permits of its own.
     let app = &request.app;
     let permits =
         (try_acquire(&app.bodies)?, app.acquire_share(&app.fair_limits.bodies, &request.caller).await?);
     let task = async move {
         let _permits = permits;
-        completion.run().await
+        Ok(result_reply(&completion.request, completion.run().await?))
     };
-    let CompletedUpload { digests, written, .. } = run_detached(app, task).await??;
+    keep_alive::respond(request, task, || may_have_version.load(Ordering::Relaxed)).await
+}
+
+fn result_reply(request: &S3Request, result: CompletedUpload) -> Reply {
+    let CompletedUpload { digests, written, .. } = result;
     let mut reply = xml(XmlWriter::document("CompleteMultipartUploadResult", |xml| {
         xml.field("Location", request.object_url());
         xml.field("Bucket", &request.bucket);
@@ -55,7 +64,7 @@ pub(in crate::s3) async fn complete_upload(
         xml.optional("ChecksumType", digests.checksum.as_ref().map(checksum::type_name));
     }));
     objects::written_headers(request, &written, reply.headers_mut());
-    Ok(reply)
+    reply
 }
 
 struct Completion {
@@ -63,6 +72,8 @@ struct Completion {
     upload: UploadRef,
     list: ClaimedParts,
     condition: WriteCondition,
+    /// Cleared once the bucket is known to have no versions.
+    may_have_version: Arc<AtomicBool>,
 }
 
 impl Completion {
@@ -72,20 +83,20 @@ impl Completion {
             let open = match query(&self.request, prepare).await? {
                 MultipartReply::Open(open) => open,
                 MultipartReply::Completed(result) if self.list.makes(&result.digests.etag) => {
-                    objects::check_customer_key(&self.request, &result.encryption)?;
+                    self.check_key(&result.encryption, result.digests.checksum.is_some())?;
                     return Ok(result);
                 }
                 MultipartReply::Completed(_) => {
                     return S3Code::NoSuchUpload.fail("the upload was already completed with other parts");
                 }
-                MultipartReply::Page(_) | MultipartReply::Chunks(_) => return Err(UnexpectedReply.into()),
+                _ => return Err(UnexpectedReply.into()),
             };
-            objects::check_customer_key(&self.request, &open.encryption)?;
+            self.check_key(&open.encryption, open.checksum.is_some())?;
             let digests = self.list.verify(&open)?;
-            match self.attempt(&open, digests.clone()).await {
+            match self.attempt(&open, &digests).await {
                 Ok(written) => return Ok(CompletedUpload { digests, encryption: open.encryption, written }),
                 // Another request replaced a part or closed the upload. The next query finds out which.
-                Err(failure) if failure.code == ErrorCode::SourceChanged => {}
+                Err(failure) if matches!(failure.code, ErrorCode::SourceChanged | ErrorCode::CopyGone) => {}
                 Err(failure) if S3Code::of(&failure).0 == S3Code::NoSuchUpload => {}
                 Err(failure) => return Err(failure),
             }
@@ -93,21 +104,77 @@ impl Completion {
         S3Code::OperationAborted.fail("the upload's parts keep changing; wait for them and complete it again")
     }
 
-    /// Publishes the object, or discards the manifest that was begun for it.
-    async fn attempt(&self, open: &OpenUpload, digests: Digests) -> Result<Written, Failure> {
-        let random = self.request.app.deps.random.as_ref();
-        let (manifest, ids) = (ManifestId::from_random(random.u128()), NewIds::generate(random));
-        let mut assembled = 0;
-        let result = async {
-            let complete = CompleteMultipart {
-                root: self.assemble(open, manifest, &mut assembled).await?,
-                last_batch: self.batch(open, self.list.numbers(), assembled),
-                manifest,
-                digests,
-                condition: self.condition.clone(),
-                entry_id: ids.entry,
-                directory_seed: ids.directories,
+    /// As in S3, the customer's key is needed only for a checksum, which is derived from the plaintext.
+    fn check_key(&self, encryption: &ObjectEncryption, has_checksum: bool) -> Result<(), Failure> {
+        let has_key = headers::CustomerKey::parse(&self.request.headers)?.is_some();
+        match has_key || has_checksum || self.list.has_checksum() {
+            true => objects::check_customer_key(&self.request, encryption),
+            false => Ok(()),
+        }
+    }
+
+    /// Publishes the object. It keeps the parts' chunks if they are right, or if there is no space for others.
+    async fn attempt(&self, open: &OpenUpload, digests: &Digests) -> Result<Written, Failure> {
+        if rechunk::may_help(open) {
+            // A client that retries waits for its first request, and then finds the upload completed.
+            let rechunked = Box::pin(self.rechunk(open, digests));
+            match self.request.app.rereads.exclusive(self.upload.id, rechunked).await {
+                Ok(Some(written)) => return Ok(written),
+                Ok(None) => {}
+                Err(failure) if is_out_of_space(&failure) => {
+                    tracing::info!(upload = %self.upload.id, reason = %failure.message, "upload not rechunked");
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        self.join_parts(open, digests).await
+    }
+
+    /// Returns `None` if the object should keep the parts' chunks.
+    async fn rechunk(&self, open: &OpenUpload, digests: &Digests) -> Result<Option<Written>, Failure> {
+        let read = MultipartRead::Plan { upload: self.upload.clone(), condition: self.condition.clone() };
+        let CompletionPlan { chunking, required_encryption, is_versioned } =
+            match query(&self.request, read).await {
+                Ok(MultipartReply::Plan(plan)) => plan,
+                Ok(_) => return Err(UnexpectedReply.into()),
+                // An older filer has no code for an unknown query.
+                Err(failure) if failure.message.contains("is from a newer release") => return Ok(None),
+                Err(failure) => return Err(failure),
             };
+        self.may_have_version.store(is_versioned, Ordering::Relaxed);
+        let finder = match chunking {
+            Some(Chunking::Content) => {
+                Some(self.request.app.boundary_finder(required_encryption.as_ref()).await?)
+            }
+            Some(Chunking::Fixed) if !rechunk::has_fixed_chunks(open) => None,
+            _ => return Ok(None),
+        };
+        let parts = Parts::new(Arc::clone(&self.request), self.upload.clone(), open.clone());
+        parts.publish(finder, self.command(open, digests)).await.map(Some)
+    }
+
+    /// The final command, with new random ids and without a root hash.
+    fn command(&self, open: &OpenUpload, digests: &Digests) -> CompleteMultipart {
+        let random = self.request.app.deps.random.as_ref();
+        let ids = NewIds::generate(random);
+        CompleteMultipart {
+            last_batch: self.batch(open, self.list.numbers(), 0),
+            manifest: ManifestId::from_random(random.u128()),
+            root: ContentHash([0; 32]),
+            digests: digests.clone(),
+            condition: self.condition.clone(),
+            entry_id: ids.entry,
+            directory_seed: ids.directories,
+        }
+    }
+
+    /// Publishes the parts' chunks, or discards the manifest that was begun for them.
+    async fn join_parts(&self, open: &OpenUpload, digests: &Digests) -> Result<Written, Failure> {
+        let mut complete = self.command(open, digests);
+        let (manifest, mut assembled) = (complete.manifest, 0);
+        let result = async {
+            complete.root = self.assemble(open, manifest, &mut assembled).await?;
+            complete.last_batch.skip = assembled;
             self.request.commit(S3Write::Multipart(MultipartWrite::Complete(complete))).await
         }
         .await;
@@ -154,7 +221,7 @@ impl Completion {
 
 /// Returns the numbers of the parts that hold the batch starting at chunk `start`, and the number of chunks
 /// of the first that precede it.
-fn window(open: &OpenUpload, start: u32) -> (Vec<u16>, u32) {
+pub(super) fn window(open: &OpenUpload, start: u32) -> (Vec<u16>, u32) {
     let (mut numbers, mut skip, mut position) = (Vec::new(), start, 0_u32);
     let end = start.saturating_add(BATCH_CHUNKS_MAX as u32);
     for part in &open.parts {
@@ -173,7 +240,7 @@ fn window(open: &OpenUpload, start: u32) -> (Vec<u16>, u32) {
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::s3::{ETag, ObjectEncryption, PartInfo, UploadedPart};
+    use hay_client::filer::s3::{ETag, PartInfo, UploadedPart};
 
     use super::*;
 

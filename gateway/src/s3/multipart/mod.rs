@@ -2,12 +2,13 @@
 
 mod complete;
 mod part_list;
+mod rechunk;
 
 use std::sync::Arc;
 
 use hay_client::filer::s3::{
     CreateUpload, MultipartRead, MultipartReply, MultipartWrite, PART_NUMBER_MAX, S3Code, S3Read, S3Write,
-    UnexpectedReply, UploadChecksum, UploadRef,
+    STANDARD_CLASS, UnexpectedReply, UploadChecksum, UploadRef, UploadedPart,
 };
 use hay_common::error::Failure;
 use hay_common::ids::UploadId;
@@ -15,6 +16,7 @@ use hay_s3::xml::XmlWriter;
 use hay_s3::{checksum, headers, time};
 use http::StatusCode;
 
+use super::keep_alive;
 use super::objects::{self, Stored};
 use super::payload::Payload;
 use super::request::S3Request;
@@ -56,8 +58,13 @@ pub(super) async fn upload_part(request: &Arc<S3Request>, payload: Payload) -> R
 
 /// Handles UploadPartCopy. The data is read, because the part needs its own MD5.
 pub(super) async fn upload_part_copy(request: &Arc<S3Request>) -> Result<Reply, Failure> {
+    let owned = Arc::clone(request);
+    keep_alive::respond(request, async move { copy_part(&owned).await }, || false).await
+}
+
+async fn copy_part(request: &Arc<S3Request>) -> Result<Reply, Failure> {
     let (number, upload) = (part_number(request)?, upload_ref(request)?);
-    let source = objects::open_copy_source(request).await?;
+    let source = objects::open_copy_source(request, &upload).await?;
     let Stored { written, digests, .. } =
         objects::store_part(request, upload, number, source.payload).await?;
     let mut reply = xml(XmlWriter::document("CopyPartResult", |xml| {
@@ -85,11 +92,13 @@ pub(super) async fn list_parts(request: &S3Request) -> Result<Reply, Failure> {
     let marker: u32 = request.params.number("part-number-marker")?.unwrap_or(0);
     let limit = request.params.number("max-parts")?.unwrap_or(PARTS_LISTED_MAX).min(PARTS_LISTED_MAX);
     let (id, after) = (upload.id, u16::try_from(marker).unwrap_or(u16::MAX));
-    let MultipartReply::Page(page) =
-        query(request, MultipartRead::ListParts { upload, after, limit }).await?
-    else {
-        return Err(UnexpectedReply.into());
+    let read = MultipartRead::ListParts { upload: upload.clone(), after, limit };
+    let (mut page, class) = match query(request, read).await? {
+        MultipartReply::Page(page) => (page, STANDARD_CLASS.to_owned()),
+        MultipartReply::PageInClass(page, class) => (page, class),
+        _ => return Err(UnexpectedReply.into()),
     };
+    protect_checksums(request, upload, &mut page.parts).await?;
     Ok(xml(XmlWriter::document("ListPartsResult", |xml| {
         xml.field("Bucket", &request.bucket);
         xml.field("Key", &request.key);
@@ -100,7 +109,7 @@ pub(super) async fn list_parts(request: &S3Request) -> Result<Reply, Failure> {
                 xml.field("DisplayName", name);
             });
         }
-        xml.field("StorageClass", "STANDARD");
+        xml.field("StorageClass", class);
         xml.optional("ChecksumAlgorithm", page.checksum.map(|checksum| checksum::name(checksum.algorithm)));
         xml.optional("ChecksumType", page.checksum.map(type_name));
         xml.field("PartNumberMarker", marker);
@@ -116,6 +125,23 @@ pub(super) async fn list_parts(request: &S3Request) -> Result<Reply, Failure> {
             });
         }
     })))
+}
+
+/// Removes the checksums of SSE-C parts, which are derived from the plaintext, unless the request has the key.
+async fn protect_checksums(
+    request: &S3Request,
+    upload: UploadRef,
+    parts: &mut [UploadedPart],
+) -> Result<(), Failure> {
+    let Some(first) = parts.first().filter(|part| part.info.digests.nonce.is_some()) else { return Ok(()) };
+    if headers::CustomerKey::parse(&request.headers)?.is_none() {
+        parts.iter_mut().for_each(|part| part.info.digests.checksum = None);
+        return Ok(());
+    }
+    match query(request, MultipartRead::Prepare { upload, parts: vec![first.info.number] }).await? {
+        MultipartReply::Open(open) => objects::check_customer_key(request, &open.encryption),
+        _ => S3Code::NoSuchUpload.fail("the upload was completed while its parts were listed"),
+    }
 }
 
 async fn query(request: &S3Request, read: MultipartRead) -> Result<MultipartReply, Failure> {

@@ -50,6 +50,11 @@ impl ClaimedParts {
         self.parts.iter().map(|part| part.number).collect()
     }
 
+    /// Whether the request states the object's checksum.
+    pub(super) fn has_checksum(&self) -> bool {
+        self.checksum.is_some()
+    }
+
     /// Whether the listed parts make an object with this ETag.
     pub(super) fn makes(&self, etag: &ETag) -> bool {
         usize::from(etag.parts) == self.parts.len()
@@ -66,9 +71,20 @@ impl ClaimedParts {
                     .as_ref()
                     .is_some_and(|c| c.algorithm == *algorithm && checksum::encode(c) == *text)
             };
-            if listed.etag != Some(digests.etag) || !listed.checksums.iter().all(is_stored) {
+            // Such a request needs no customer's key, so a comparison would confirm guesses of the plaintext.
+            let is_secret = digests.nonce.is_some() && upload.checksum.is_none();
+            if listed.etag != Some(digests.etag) || !(is_secret || listed.checksums.iter().all(is_stored)) {
                 return S3Code::InvalidPart.fail(format_args!(
                     "the ETag or checksum of part {number} differs from the stored part's"
+                ));
+            }
+            if let Some(UploadChecksum { algorithm, is_full_object: false }) = upload.checksum
+                && listed.checksums.is_empty()
+            {
+                return S3Code::InvalidRequest.fail(format_args!(
+                    "the upload was created with a {} checksum, which is missing for part {number}; list each \
+                     part's checksum",
+                    checksum::name(algorithm)
                 ));
             }
         }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use hay_client::filer::ChunkRange;
-use hay_client::filer::s3::{Checksum, ObjectAspect, ObjectLookup, PartInfo, S3Code};
+use hay_client::filer::s3::{
+    Checksum, ObjectAspect, ObjectLookup, PartInfo, S3Code, STANDARD_CLASS, storage_class,
+};
 use hay_common::error::Failure;
 use hay_s3::limits::ATTRIBUTE_PARTS_MAX;
 use hay_s3::xml::XmlWriter;
@@ -33,7 +35,7 @@ pub(crate) async fn get_attributes(request: &Arc<S3Request>) -> Result<Reply, Fa
     let wants_parts = wanted.contains(&"ObjectParts");
     let found = match source.look_up(ObjectAspect::Attributes, ChunkRange::default(), wants_parts).await {
         Ok(ObjectLookup::Found(found)) => found,
-        lookup => return absence(&source.object, lookup),
+        lookup => return absence(request, &source.object, lookup),
     };
     let info = &found.info;
     check_customer_key(request, &info.settings.encryption)?;
@@ -48,7 +50,8 @@ pub(crate) async fn get_attributes(request: &Arc<S3Request>) -> Result<Reply, Fa
         if wants_parts && !found.parts.is_empty() {
             xml.element("ObjectParts", |xml| write_parts(xml, &found.parts, marker, limit));
         }
-        xml.optional("StorageClass", wanted.contains(&"StorageClass").then_some("STANDARD"));
+        let class = storage_class(&info.settings.headers).unwrap_or(STANDARD_CLASS);
+        xml.optional("StorageClass", wanted.contains(&"StorageClass").then_some(class));
         xml.optional("ObjectSize", wanted.contains(&"ObjectSize").then_some(info.size));
     }));
     headers::put_last_modified(reply.headers_mut(), info.modified_ms);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::{TryStreamExt, stream};
 use hay_client::filer::HintUse;
 use hay_client::filer::s3::{
-    ConditionKey, CopyObject, FoundObject, ObjectAspect, ObjectEncryption, ObjectLookup, ObjectSettings,
-    RequestContext, S3Code, S3Write, VersionId,
+    ConditionKey, CopyObject, FoundObject, MultipartWrite, ObjectAspect, ObjectEncryption, ObjectLookup,
+    ObjectSettings, PartSource, RequestContext, S3Code, S3Write, StoredHeader, UploadRef, VersionId,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::checksum;
@@ -25,7 +25,7 @@ use crate::operations::read::{ChunkPage, FileData};
 use crate::reply::Reply;
 use crate::s3::payload::Payload;
 use crate::s3::request::S3Request;
-use crate::s3::response;
+use crate::s3::{keep_alive, response};
 
 /// Headers with which a copy of an object onto itself changes something.
 const CHANGING_HEADERS: [&str; 4] = [
@@ -41,8 +41,11 @@ pub(crate) struct CopySource {
     pub(crate) version: Option<VersionId>,
 }
 
-/// Opens the object or range that the `x-amz-copy-source` headers name.
-pub(crate) async fn open_copy_source(request: &Arc<S3Request>) -> Result<CopySource, Failure> {
+/// Opens the object or range that the `x-amz-copy-source` headers name, for a part of `upload`.
+pub(crate) async fn open_copy_source(
+    request: &Arc<S3Request>,
+    upload: &UploadRef,
+) -> Result<CopySource, Failure> {
     let range = headers::copy_range(&request.headers)?;
     let page = ChunkPage::at(range.as_ref().map_or(0, |range| range.start));
     let original = Original::find(request, page).await?;
@@ -52,10 +55,31 @@ pub(crate) async fn open_copy_source(request: &Arc<S3Request>) -> Result<CopySou
         return S3Code::InvalidRange
             .fail(format_args!("the range extends beyond the source of {size} bytes"));
     }
+    let (Source { request: reader, object }, info) = (&original.source, &original.found.info);
+    if info.is_revocable {
+        let source = PartSource {
+            bucket: reader.bucket.clone(),
+            object: object.clone(),
+            owner: reader.context.expected_owner.clone(),
+            hash: info.content_hash,
+            modified_ms: info.modified_ms,
+        };
+        match request.commit(S3Write::Multipart(MultipartWrite::InheritShare(upload.clone(), source))).await {
+            Err(failure) if failure.code == ErrorCode::SourceChanged => {
+                return S3Code::SlowDown.fail(failure.message);
+            }
+            result => result?,
+        };
+    }
     Ok(CopySource { payload: original.read(range).await?, version })
 }
 
 pub(crate) async fn copy_object(request: &Arc<S3Request>) -> Result<Reply, Failure> {
+    let owned = Arc::clone(request);
+    keep_alive::respond(request, async move { copy(&owned).await }, || true).await
+}
+
+async fn copy(request: &Arc<S3Request>) -> Result<Reply, Failure> {
     if request.headers.contains_key("x-amz-copy-source-range") {
         return S3Code::InvalidArgument.fail("x-amz-copy-source-range applies only to UploadPartCopy");
     }
@@ -116,6 +140,13 @@ async fn copy_once(request: &Arc<S3Request>) -> Result<(Stored, Option<VersionId
             written => return Ok((Stored { written: written?, digests: info.digests.clone() }, version)),
         }
     }
+    if info.is_revocable {
+        // The new chunks would stay readable after the share is revoked.
+        return S3Code::AccessDenied.fail(
+            "the source was imported from a revocable share, so CopyObject can only copy it unchanged within its \
+             tenant; to change its encryption or checksum, use UploadPartCopy",
+        );
+    }
     let mut payload = Box::pin(original.read(0..size)).await?;
     if let Some(algorithm) = wanted_algorithm.or(algorithm) {
         payload.require_checksum(algorithm)?;
@@ -123,7 +154,7 @@ async fn copy_once(request: &Arc<S3Request>) -> Result<(Stored, Option<VersionId
     Ok((Box::pin(store_object(request, object, payload)).await?, version))
 }
 
-/// Applies the directives. The ACL, the lock and the encryption always come from the request.
+/// Applies the directives. The ACL, the lock, the storage class and the encryption always come from the request.
 fn merge_settings(
     request: &S3Request,
     mut settings: ObjectSettings,
@@ -145,9 +176,17 @@ fn merge_settings(
         }
         settings.content_type.clone_from(&old.content_type);
         settings.user_metadata.clone_from(&old.user_metadata);
-        settings.headers.clone_from(&old.headers);
+        let is_class = |header: &(StoredHeader, String)| header.0 == StoredHeader::StorageClass;
+        settings.headers.retain(is_class);
+        settings.headers.extend(old.headers.iter().filter(|header| !is_class(header)).cloned());
     }
     if !replaces_tags {
+        if old.tags.len() < original.found.tag_count as usize {
+            return S3Code::AccessDenied.fail(
+                "copying the source's tags needs s3:GetObjectTagging; send x-amz-tagging-directive: REPLACE to \
+                 copy it without them",
+            );
+        }
         settings.tags.clone_from(&old.tags);
     }
     // Under the same customer key, the stored bytes can be shared.
@@ -189,13 +228,6 @@ impl Original {
 
     async fn read(self, range: Range<u64>) -> Result<Payload, Failure> {
         let Self { source, mut found, key } = self;
-        if found.info.is_revocable {
-            // The new chunks would stay readable after the share is revoked.
-            return S3Code::AccessDenied.fail(
-                "the source was imported from a revocable share, so it can only be copied whole and unchanged \
-                 within its tenant",
-            );
-        }
         let (app, length) = (Arc::clone(&source.request.app), Some(range.end - range.start));
         if range.is_empty() {
             return Ok(Payload::from_stream(&app, stream::empty(), length));

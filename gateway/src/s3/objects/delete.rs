@@ -12,8 +12,7 @@ use hay_common::error::{Failure, Remedy};
 use hay_s3::documents::lock::bypasses_governance;
 use hay_s3::headers;
 use hay_s3::limits::{
-    DELETE_CONDITION_BYTES_MAX, DELETE_KEY_BYTES_MAX, DELETE_KEYS_IN_FLIGHT, DELETE_KEYS_MAX,
-    DELETE_VERSION_BYTES_MAX,
+    DELETE_KEY_BYTES_MAX, DELETE_KEYS_IN_FLIGHT, DELETE_KEYS_MAX, DELETE_VERSION_BYTES_MAX,
 };
 use hay_s3::time::{parse_http_date, parse_iso8601};
 use hay_s3::xml::{Element, XmlWriter, malformed};
@@ -106,7 +105,6 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     let (items, is_quiet) = parse_batch(document)?;
     let expected_owner = request.context.expected_owner.clone();
     let context = &RequestContext { values: request.caller_values(), expected_owner };
-    request.check_context_size(context, DELETE_CONDITION_BYTES_MAX)?;
     let checked = &OnceCell::new();
     let deletes = items.into_iter().map(|item| async move {
         match item.delete(request, context.clone()).await {

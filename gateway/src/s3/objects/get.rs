@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hay_client::filer::HintUse;
-use hay_client::filer::s3::{Checksum, ETag, FoundObject, ObjectAspect, ObjectLookup, ObjectRef, S3Code};
+use hay_client::filer::s3::{
+    Checksum, ETag, ErrorFields, FoundObject, ObjectAspect, ObjectLookup, ObjectRef, S3Code, is_markup,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::checksum;
 use hay_s3::headers::{self, CustomerKey, ReadConditions, ReadOutcome};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 
 use super::encryption::verify_key;
 use super::source::Source;
@@ -48,7 +50,7 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
     let lookup = source.look_up(ObjectAspect::Data, page.into(), matches!(wanted, Wanted::Part(_))).await;
     let mut found = match lookup {
         Ok(ObjectLookup::Found(found)) => found,
-        lookup => return absence(&source.object, lookup),
+        lookup => return absence(request, &source.object, lookup),
     };
     let info = &found.info;
     let selected = wanted.select(request, &found)?;
@@ -66,7 +68,7 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
         ReadOutcome::Proceed => {}
     }
     let Some(Selected { range, is_partial, checksum }) = selected else {
-        return Ok(unsatisfiable(info.size));
+        return Ok(unsatisfiable(request, info.size));
     };
     let response = reply.headers_mut();
     response.reserve(OBJECT_HEADERS);
@@ -76,7 +78,9 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
         response.insert(name, value);
     }
     // The native API promises that its files never run scripts. A page that an S3 client stored may, as on S3.
-    if info.digests.etag == ETag::of_native(&info.content_hash) && is_markup(response) {
+    // An older filer marks a native file only by its ETag.
+    let is_native = found.is_native || info.digests.etag == ETag::of_native(&info.content_hash);
+    if is_native && response.get(CONTENT_TYPE).is_some_and(|value| is_markup(value.as_bytes())) {
         reply::entry::sandbox(response);
     }
     if let Some(checksum) = checksum.filter(|_| headers::wants_checksum(&request.headers)) {
@@ -101,16 +105,12 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
     Ok(reply)
 }
 
-/// Whether a response is HTML or XML, which includes SVG. Browsers run the scripts of both.
-fn is_markup(response: &HeaderMap) -> bool {
-    let content_type = response.get(CONTENT_TYPE).map(|value| value.as_bytes().to_ascii_lowercase());
-    content_type.is_some_and(|text| {
-        text.windows(4).any(|word| word == b"html") || text.windows(3).any(|word| word == b"xml")
-    })
-}
-
 /// Responds to a lookup that found no object.
-pub(super) fn absence(object: &ObjectRef, lookup: Result<ObjectLookup, Failure>) -> Result<Reply, Failure> {
+pub(super) fn absence(
+    request: &S3Request,
+    object: &ObjectRef,
+    lookup: Result<ObjectLookup, Failure>,
+) -> Result<Reply, Failure> {
     let (version, modified_ms) = match lookup {
         Ok(ObjectLookup::DeleteMarker { version, modified_ms }) => (version, modified_ms),
         Ok(ObjectLookup::Found(_)) => return S3Code::InternalError.fail("an object was reported as absent"),
@@ -121,12 +121,12 @@ pub(super) fn absence(object: &ObjectRef, lookup: Result<ObjectLookup, Failure>)
         }
         Err(failure) => return Err(failure),
     };
-    let mut reply = response::error(&match object.version {
+    let mut reply = response::error(&request.describe(match object.version {
         None => S3Code::NoSuchKey.failure("the latest version of the object is a delete marker"),
         Some(_) => {
             S3Code::MethodNotAllowed.failure("the version is a delete marker, which can only be deleted")
         }
-    });
+    }));
     let response = reply.headers_mut();
     headers::put_delete_marker(response, true);
     headers::put_version(response, Some(version));
@@ -137,9 +137,11 @@ pub(super) fn absence(object: &ObjectRef, lookup: Result<ObjectLookup, Failure>)
     Ok(reply)
 }
 
-fn unsatisfiable(size: u64) -> Reply {
-    let failure =
-        S3Code::InvalidRange.failure(format_args!("the range is outside the object of {size} bytes"));
+fn unsatisfiable(request: &S3Request, size: u64) -> Reply {
+    let failure = S3Code::InvalidRange
+        .failure(format_args!("the range is outside the object of {size} bytes"))
+        .with("RangeRequested", request.header("range").ok().flatten().unwrap_or_default())
+        .with("ActualObjectSize", size);
     let mut reply = response::error(&failure);
     response::set_header(&mut reply, "content-range", format_args!("bytes */{size}"));
     reply
@@ -169,7 +171,7 @@ impl Wanted {
             // S3 answers a request for several ranges with the whole object.
             None if range.has_several() => Ok(Self::Range(RangeRequest::default())),
             None => Ok(Self::Range(range)),
-            Some(0) => S3Code::InvalidArgument.fail("partNumber starts at 1"),
+            Some(0) => Err(S3Code::invalid_argument("partNumber", "0", "partNumber starts at 1")),
             Some(number) if range.is_whole() => Ok(Self::Part(usize::from(number) - 1)),
             Some(_) => S3Code::InvalidRequest.fail("send either Range or partNumber"),
         }
@@ -215,7 +217,10 @@ impl Wanted {
             }
             Self::Part(index) => {
                 let Some(part) = found.parts.get(*index) else {
-                    return S3Code::InvalidPart.fail(format_args!("the object has no part {}", index + 1));
+                    return Err(S3Code::InvalidPartNumber
+                        .failure(format_args!("the object has no part {}", index + 1))
+                        .with("PartNumberRequested", index + 1)
+                        .with("ActualPartCount", found.parts.len().max(1)));
                 };
                 let start: u64 = found.parts.iter().take(*index).map(|part| part.size).sum();
                 let checksum = part.digests.checksum.as_ref();

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use hay_client::filer::s3::{
-    Digests, NewObject, ObjectData, S3Code, StagedChunk, UploadRef, WriteCheck, Written,
+    ChecksumAlgorithm, Digests, ErrorFields, NewObject, ObjectData, S3Code, StagedChunk, UploadRef,
+    WriteCheck, Written,
 };
 use hay_client::filer::{NewContent, Ticket};
 use hay_common::chunking::Chunking;
@@ -39,10 +40,14 @@ pub(crate) struct Stored {
 pub(crate) async fn store_object(
     request: &Arc<S3Request>,
     object: NewObject,
-    payload: Payload,
+    mut payload: Payload,
 ) -> Result<Stored, Failure> {
     check_size(&payload)?;
     let customer = CustomerWrite::new(request, &object.settings.encryption, 0)?;
+    // Checksums are stored unencrypted, so SSE-C data gets one only on request.
+    if customer.is_none() {
+        payload.default_checksum(ChecksumAlgorithm::Crc64Nvme);
+    }
     store(Write { request: Arc::clone(request), goal: Goal::Object(object) }, payload, customer, None).await
 }
 
@@ -68,9 +73,12 @@ pub(crate) async fn store_part(
 
 fn check_size(payload: &Payload) -> Result<(), Failure> {
     match payload.declared_length() {
-        Some(length) if length > PUT_BYTES_MAX => S3Code::EntityTooLarge.fail(format_args!(
-            "one request stores at most {PUT_BYTES_MAX} bytes; upload the object in smaller parts"
-        )),
+        Some(length) if length > PUT_BYTES_MAX => Err(S3Code::EntityTooLarge
+            .failure(format_args!(
+                "one request stores at most {PUT_BYTES_MAX} bytes; upload the object in smaller parts"
+            ))
+            .with("ProposedSize", length)
+            .with("MaxSizeAllowed", PUT_BYTES_MAX)),
         _ => Ok(()),
     }
 }

@@ -31,10 +31,11 @@ const CHUNK: ChunkRef = ChunkRef { chunk: Chunk { hash: HASH, size: 3 }, new_cop
 
 fn command(action: Action) -> Command {
     Command {
-        caller: Caller { token: TokenHash([1; 32]), tree: Some(id(2)) },
+        caller: Caller::new(TokenHash([1; 32]), Some(id(2))),
         session: id(3),
         sequence: 4,
         action,
+        md5: Some([5; 16]),
     }
 }
 

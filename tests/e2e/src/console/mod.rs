@@ -47,7 +47,8 @@ async fn submit(browser: &Browser, label: &str) {
 async fn assert_no_browser_errors(browser: &Browser) {
     let mut errors = browser.errors().await;
     // Chromium logs every refused or failed request. That is expected of API calls only.
-    errors.retain(|line| !(line.contains("/api/") && line.contains("Failed to load resource")));
+    let is_call = |line: &str| line.contains("/api/") || line.contains("/metrics ");
+    errors.retain(|line| !(is_call(line) && line.contains("Failed to load resource")));
     assert!(errors.is_empty(), "{errors:#?}");
     let foreign = "return performance.getEntriesByType('resource').map(({ name }) => name)
                        .filter((url) => new URL(url).origin !== location.origin).join()";

@@ -1,9 +1,9 @@
-//! Sharing between two tenants.
+//! Sharing between two tenants, and through S3.
 
 use reqwest::Method;
 
 use super::{assert_no_browser_errors, choose_action, open_view, run, sign_in, submit, switch_to};
-use crate::harness::{Browser, cluster_permit, shared_server};
+use crate::harness::{Browser, Server, StartOptions, cluster_permit, free_address, s3_send, shared_server};
 use crate::uploads::tenant;
 
 const SHARED_FILE: &str = "tenant:console-owner/reports/q3.txt";
@@ -65,5 +65,29 @@ async fn console_shares_with_a_second_tenant_and_revokes() {
     browser.lacks_in("tr", "reports").await;
     browser.open(shared_folder.as_str().unwrap()).await;
     browser.shows("You cannot open this folder").await;
+    assert_no_browser_errors(&browser).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn console_shows_who_has_access_through_a_bucket_policy() {
+    let (_permit, s3) = (cluster_permit().await, free_address());
+    let server =
+        Server::start_with(StartOptions { args: vec![format!("--s3={s3}")], ..StartOptions::default() });
+    let (url, api, browser) = (server.url(), server.api(), Browser::start().await);
+    api.put("photos/cat.txt", "A cat").await.ok();
+    let key = serde_json::from_str(&run(&url, &api, &["key", "create", "default", "s3", "--json"])).unwrap();
+    let policy = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject",
+        "Resource":"arn:aws:s3:::photos/*"}]}"#;
+    s3_send(&key, "PUT", &format!("http://{s3}/photos?policy="), policy.as_bytes());
+
+    let rule = ["Everyone", "s3:GetObject", "photos/*", "Allowed in S3"];
+    browser.open(&url).await;
+    sign_in(&browser, &api).await;
+    browser.press_near("Storage", "Files").await;
+    choose_action(&browser, "photos", "Share").await;
+    browser.shows_in("dialog li", &rule).await;
+    submit(&browser, "Close").await;
+    open_view(&browser, "Shared by me").await;
+    browser.shows_in("li", &rule).await;
     assert_no_browser_errors(&browser).await;
 }

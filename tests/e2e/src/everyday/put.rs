@@ -3,7 +3,6 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -11,7 +10,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, CommandOutput, Pattern, Server, StartOptions, etag_of, free_address, hay, seed, sha256_hex,
+    Api, CommandOutput, Pattern, Server, StartOptions, etag_of, free_address, hay, s3_send, seed,
     shared_server,
 };
 
@@ -112,25 +111,9 @@ async fn repeated_put_skips_unchanged_files() {
     assert_eq!(f.counts("put -r @part /tree"), (0, 1));
 }
 
-/// Sends an S3 request that curl signs with `key`, and returns the response with its headers.
-fn s3_send(f: &Fixture, key: &Value, method: &str, url: &str, body: &[u8]) -> String {
-    let user = format!("{}:{}", key["access_key_id"].as_str().unwrap(), key["token"].as_str().unwrap());
-    f.write("body", body);
-    let output = Command::new("curl")
-        .args(["-sSi", "--fail-with-body", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3"])
-        .args(["-u", &user, "-X", method, "-H", "content-type: application/octet-stream"])
-        .args(["-H", &format!("x-amz-content-sha256: {}", sha256_hex(body))])
-        .args(["--data-binary", &format!("@{}", f.path("body").display()), url])
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
 /// Uploads `parts` as one S3 object.
-fn s3_multipart(f: &Fixture, key: &Value, url: &str, parts: &[&[u8]]) {
-    let send =
-        |method: &str, query: &str, body: &[u8]| s3_send(f, key, method, &format!("{url}?{query}"), body);
+fn s3_multipart(key: &Value, url: &str, parts: &[&[u8]]) {
+    let send = |method: &str, query: &str, body: &[u8]| s3_send(key, method, &format!("{url}?{query}"), body);
     let between = |text: &str, start: &str, end: &str| {
         text.split_once(start).unwrap().1.split_once(end).unwrap().0.to_owned()
     };
@@ -163,10 +146,8 @@ async fn put_recognises_files_however_they_are_chunked_and_lists_once() {
         assert_eq!(f.counts(&format!("put -r @large /{directory}")), (1, 0));
     }
     let key = f.json("key create default s3");
-    s3_multipart(&f, &key, &format!("http://{s3}/parts/file"), &[&bytes[..5 * MIB], &bytes[5 * MIB..]]);
-    for directory in ["content", "parts"] {
-        assert_ne!(f.api.head(&format!("{directory}/file")).await.etag(), etag_of(&bytes));
-    }
+    s3_multipart(&key, &format!("http://{s3}/parts/file"), &[&bytes[..5 * MIB], &bytes[5 * MIB..]]);
+    assert_ne!(f.api.head("content/file").await.etag(), etag_of(&bytes));
     for directory in ["fixed", "content", "secret", "parts"] {
         assert_eq!(f.counts(&format!("put -r @large /{directory}")), (0, 1), "{directory}");
     }
@@ -195,7 +176,7 @@ async fn put_recognises_files_however_they_are_chunked_and_lists_once() {
     // The S3 port also keeps a page that `hay put` stored from running.
     f.write("page.svg", "<svg/>");
     f.run("put @page.svg /parts/").ok();
-    let page = s3_send(&f, &key, "GET", &format!("http://{s3}/parts/page.svg"), b"");
+    let page = s3_send(&key, "GET", &format!("http://{s3}/parts/page.svg"), b"");
     assert!(page.contains("image/svg+xml") && page.contains("content-security-policy: sandbox"), "{page}");
 
     (0..40).for_each(|n| f.write(&format!("many/{}/{n}", n % 4), n.to_string()));

@@ -44,9 +44,8 @@ fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         "/tenant:x",
         "tenant:x/..",
         text(255),
-        text(256),
         format!("tenant:{}/a", text(255)),
-        vec![text(255); 6].join("/"),
+        vec![text(255); 9].join("/"),
     ]);
     let file = json!({ "path": "file" });
     vec![

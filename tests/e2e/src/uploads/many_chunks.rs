@@ -115,7 +115,7 @@ async fn uploads_of_many_chunks_complete_quickly() {
     send(&api, &upload_id, 0, &bytes).await.ok();
     let upload = UploadId::from_slice(&hex::decode(&upload_id).unwrap()).unwrap();
     let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
-    let caller = Caller { token: TokenHash(Sha256::digest(api.token().unwrap()).into()), tree: None };
+    let caller = Caller::new(TokenHash(Sha256::digest(api.token().unwrap()).into()), None);
     let watch = Stopwatch::start();
     add_chunk_records(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
     let creation_time = watch.elapsed();

@@ -1,5 +1,7 @@
 //! Decides whether a row has expired. The scan and the command make the same decision, each on its own rows.
 
+use std::borrow::Cow;
+
 use hay_common::ids::{EntryId, TenantId, UploadId};
 use hay_metadata::s3::{LifecycleRule, UploadRef};
 use serde::{Deserialize, Serialize};
@@ -7,17 +9,18 @@ use serde::{Deserialize, Serialize};
 use super::rules::Schedule;
 use crate::apply::next_log_time;
 use crate::directory::entry_at;
-use crate::log_state::log_time;
+use crate::log_state::{active_version, log_time};
+use crate::path::escape::unescape;
 use crate::pending_renames::TreeView;
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
-use crate::s3::Bucket;
 use crate::s3::objects::is_locked;
+use crate::s3::{AGREEMENT_SINCE, Bucket};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::s3::multipart::{MultipartRow, upload, upload_in, upload_prefix};
 use crate::schema::s3::objects::{history, history_in, history_of, history_under};
 use crate::schema::values::{EntryRow, Row, TenantRow};
 
-/// Something that a rule can expire, with its object key.
+/// Something that a rule can expire, with its escaped object key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expired {
     Current(String),
@@ -43,6 +46,7 @@ pub(super) struct Expirer {
     log_ms: u64,
     /// The time that the next tick would set, so a wrong clock cannot expire much.
     now_ms: u64,
+    has_escapes: bool,
 }
 
 impl Expirer {
@@ -59,7 +63,13 @@ impl Expirer {
         let Some(bucket) = Bucket::for_job(rows, tenant, id)? else { return Ok(None) };
         let (rules, log_ms) = (bucket.lifecycle(&TreeView::new(rows, tenant)?)?, log_time(rows)?);
         let now_ms = next_log_time(log_ms, wall_ms);
-        Ok(Some(Self { tenant, id, directory: bucket.directory, rules, day_ms, log_ms, now_ms }))
+        let has_escapes = active_version(rows, u8::MAX)? >= AGREEMENT_SINCE;
+        Ok(Some(Self { tenant, id, directory: bucket.directory, rules, day_ms, log_ms, now_ms, has_escapes }))
+    }
+
+    /// The key that the rules' prefixes are compared with.
+    fn key_of<'i>(&self, item: &'i Expired) -> Cow<'i, str> {
+        if self.has_escapes { unescape(item.key()) } else { Cow::Borrowed(item.key()) }
     }
 
     fn schedule(&self) -> Schedule<'_> {
@@ -106,11 +116,12 @@ impl Expirer {
         match item {
             // The bucket's own directory is not an object.
             Expired::Current(key) => {
-                Ok(!key.is_empty() && self.is_latest_due(key, &EntryRow::decode(value)?))
+                Ok(!key.is_empty() && self.is_latest_due(&self.key_of(item), &EntryRow::decode(value)?))
             }
             Expired::History(..) => self.is_history_due(rows, item, &EntryRow::decode(value)?),
-            Expired::Upload(key, _) => {
-                let due_ms = self.schedule().upload(key, MultipartRow::decode(value)?.created_ms);
+            Expired::Upload(..) => {
+                let due_ms =
+                    self.schedule().upload(&self.key_of(item), MultipartRow::decode(value)?.created_ms);
                 Ok(due_ms.is_some_and(|ms| ms <= self.now_ms))
             }
         }
@@ -122,11 +133,11 @@ impl Expirer {
     }
 
     fn is_history_due(&self, rows: &dyn Rows, item: &Expired, version: &EntryRow) -> Result<bool, RowsError> {
-        let needed = |replaced_ms| {
-            self.schedule().newer_versions_needed(item.key(), version, replaced_ms, self.now_ms)
-        };
+        let key = self.key_of(item);
+        let needed =
+            |replaced_ms| self.schedule().newer_versions_needed(&key, version, replaced_ms, self.now_ms);
         // A version was not replaced before it was written, so a young one needs no further reads.
-        let is_due_marker = version.delete_marker && self.is_latest_due(item.key(), version);
+        let is_due_marker = version.delete_marker && self.is_latest_due(&key, version);
         if (needed(version.modified_ms).is_none() && !is_due_marker) || is_locked(version, self.log_ms) {
             return Ok(false);
         }

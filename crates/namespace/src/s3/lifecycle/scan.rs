@@ -5,6 +5,7 @@ use hay_metadata::s3::{Expiration, LifecycleRule};
 use super::Expiry;
 use super::due::{Expired, Expirer};
 use crate::limits::{LIFECYCLE_BATCH_MAX, LIFECYCLE_SCAN_ROWS_MAX};
+use crate::path::escape::rows_under;
 use crate::pending_renames::TreeView;
 use crate::rows::{Order, Rows, RowsError, Walk, first};
 use crate::schema::keys::{self, Family, Key};
@@ -64,7 +65,7 @@ fn scan_bucket(
     for family in FAMILIES {
         let base = expirer.base(family);
         for prefix in prefixes(&expirer.rules, family) {
-            let all = keys::under([&base, prefix.as_bytes()].concat());
+            let all = rows_under(&base, prefix);
             let range = all.start.max(start.to_vec())..all.end;
             if range.is_empty() {
                 continue;

@@ -6,7 +6,9 @@ use hay_common::ids::{ShareId, TenantId};
 use hay_metadata::s3::{KeyRange, Listed, ListedObject, ListingReply};
 
 use super::page::PageBuilder;
+use crate::path::escape::unescape;
 use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::s3::objects::has_marker;
 use crate::schema::keys::{self, Key};
 use crate::schema::s3::objects::etag_of;
 use crate::schema::values::{EntryRow, Row};
@@ -42,32 +44,38 @@ impl<'r> Lister<'r> {
         let rows = self.rows;
         let mut page = PageBuilder::new(keys::entry(self.tenant, self.directory.as_bytes()), range);
         let Some(row_range) = page.range(resume) else { return Ok(page.finish()) };
-        // An implicit directory is listed only if it is empty, which the next row shows.
-        let (mut implicit_key, mut implicit_item) = (String::new(), None);
+        // A directory without a marker is listed only if it is empty, which the next row shows.
+        let (mut folder_key, mut folder_item) = (String::new(), None);
         rows.walk(&row_range, Order::Forward, &mut |row_key, value| {
-            let key = page.key_of(row_key, 0)?;
-            let has_room = match implicit_item.take() {
-                Some(_) if key.starts_with(&implicit_key) => page.skip(&implicit_key),
-                Some(item) => page.push(&implicit_key, item),
+            let escaped = page.escaped_key_of(row_key, 0)?;
+            let key: &str = &unescape(escaped);
+            let has_room = match folder_item.take() {
+                Some(_) if key.starts_with(&folder_key) => page.skip(&folder_key),
+                Some(item) => page.push(&folder_key, item),
                 None => true,
             };
             if !has_room {
                 return Ok(Walk::Stop);
             }
+            if let Some(seek) = page.skip_reserved(escaped) {
+                return Ok(seek);
+            }
             let entry = EntryRow::decode(value)?;
             if entry.is_link() {
                 return Ok(if page.skip(key) { Walk::Continue } else { Walk::Stop });
             }
-            let mut item = || Ok::<_, RowsError>(to_item(&entry, self.describe(&entry)?));
-            if key.ends_with('/') && entry.is_implicit() && page.common_prefix(key).is_none() {
-                key.clone_into(&mut implicit_key);
-                implicit_item = Some(item()?);
+            let mut item = || {
+                Ok::<_, RowsError>(to_item(&entry, self.describe(&entry)?).with_class(entry.stored_headers()))
+            };
+            if key.ends_with('/') && !has_marker(&entry) && page.common_prefix(key).is_none() {
+                key.clone_into(&mut folder_key);
+                folder_item = Some(item()?);
                 return Ok(Walk::Continue);
             }
-            page.add(key, item)
+            page.add(escaped, item)
         })?;
-        if let Some(item) = implicit_item {
-            page.push(&implicit_key, item);
+        if let Some(item) = folder_item {
+            page.push(&folder_key, item);
         }
         Ok(page.finish())
     }

@@ -15,6 +15,7 @@ use hay_metadata::s3::{KeyRange, Listed, ListingRead, ListingReply, S3Action};
 use self::entries::Lister;
 use self::page::PageBuilder;
 use super::Bucket;
+use crate::path::escape::escape;
 use crate::refusal::OpResult;
 use crate::rows::{Order, Rows, RowsError};
 use crate::schema::keys::Family;
@@ -46,20 +47,21 @@ fn uploads(
     range: &KeyRange,
     after: Option<UploadId>,
 ) -> Result<ListingReply, RowsError> {
-    let linked = bucket.settings_key("");
+    let linked = escape(&bucket.settings_key("")).into_owned();
     let base = upload_prefix(bucket.tenant, bucket.uploads_id(), linked.as_bytes());
-    let resume = after.map(|id| [&base, range.after.as_bytes(), &[0], id.as_bytes(), &[0]].concat());
+    let resume = after.map(|id| [&base, escape(&range.after).as_bytes(), &[0], id.as_bytes(), &[0]].concat());
     let mut page = PageBuilder::new(base, range);
     let Some(row_range) = page.range(resume) else { return Ok(page.finish()) };
     rows.walk(&row_range, Order::Forward, &mut |row_key, value| {
         let (key, id) = upload_in(row_key).ok_or_else(|| RowsError::truncated_key(Family::Multipart))?;
         page.add(key.get(linked.len()..).unwrap_or_default(), || {
-            let MultipartRow { initiator, created_ms, .. } = MultipartRow::decode(value)?;
+            let MultipartRow { initiator, created_ms, settings, .. } = MultipartRow::decode(value)?;
             Ok(Listed::Upload {
                 id,
                 initiator: bucket.visible_initiator(initiator),
                 initiated_ms: created_ms,
-            })
+            }
+            .with_class(&settings.headers))
         })
     })?;
     Ok(page.finish())

@@ -5,11 +5,12 @@ use std::ops::Range;
 use hay_metadata::s3::{KeyRange, Listed, ListingReply};
 
 use crate::limits::S3_LIST_SKIPPED_MAX;
+use crate::path::escape::{escape, next_with_key, rows_under, unescape};
 use crate::rows::{RowsError, Walk};
-use crate::schema::keys::{self, Key};
+use crate::schema::keys::Key;
 
-/// A page in the making, from the rows of one family. A row's key is `base`, an object key, and optionally a
-/// NUL followed by an id.
+/// A page in the making, from the rows of one family. A row's key is `base`, an escaped object key, and
+/// optionally a NUL followed by an id.
 pub(super) struct PageBuilder<'q> {
     base: Key,
     prefix: &'q str,
@@ -41,19 +42,25 @@ impl<'q> PageBuilder<'q> {
         let start = match (self.common_prefix(self.after), resume) {
             (Some(common), _) => self.past(common),
             (None, Some(resume)) => resume,
-            (None, None) => [&self.base, self.after.as_bytes(), &[1]].concat(),
+            (None, None) => [&self.base, escape(self.after).as_bytes(), &[1]].concat(),
         };
-        let all = keys::under([&self.base, self.prefix.as_bytes()].concat());
+        let all = rows_under(&self.base, self.prefix);
         let range = start.max(all.start)..all.end;
         (self.limit > 0 && !range.is_empty() && !self.prefix.contains('\0')).then_some(range)
     }
 
-    /// The object key of a row whose key ends in `id_bytes` further bytes.
-    pub fn key_of<'k>(&self, row_key: &'k [u8], id_bytes: usize) -> Result<&'k str, RowsError> {
+    /// The escaped object key of a row whose key ends in `id_bytes` further bytes.
+    pub fn escaped_key_of<'k>(&self, row_key: &'k [u8], id_bytes: usize) -> Result<&'k str, RowsError> {
         let key = row_key.get(self.base.len()..row_key.len().saturating_sub(id_bytes));
         key.and_then(|key| str::from_utf8(key).ok()).ok_or_else(|| {
             RowsError::Contradiction(format!("invalid path in row {}", row_key.escape_ascii()))
         })
+    }
+
+    /// Skips a native name that is reserved for escapes, and so belongs to no key.
+    pub fn skip_reserved(&self, escaped: &str) -> Option<Walk> {
+        let next = [self.base.as_slice(), &next_with_key(escaped)?].concat();
+        Some(Walk::Seek(next.min(self.past(self.prefix))))
     }
 
     /// The common prefix that stands for `key`, if any.
@@ -70,7 +77,7 @@ impl<'q> PageBuilder<'q> {
 
     /// The first row past all keys that start with `common`.
     fn past(&self, common: &str) -> Key {
-        keys::under([&self.base, common.as_bytes()].concat()).end
+        rows_under(&self.base, common).end
     }
 
     /// Adds the item, or ends the page before it. Returns whether the item was added.
@@ -84,12 +91,16 @@ impl<'q> PageBuilder<'q> {
         !is_full
     }
 
-    /// Adds the common prefix of `key` if it has one, and otherwise its item.
+    /// Adds the common prefix of an escaped key if it has one, and otherwise its item.
     pub fn add(
         &mut self,
-        key: &str,
+        escaped: &str,
         item: impl FnOnce() -> Result<Listed, RowsError>,
     ) -> Result<Walk, RowsError> {
+        if let Some(seek) = self.skip_reserved(escaped) {
+            return Ok(seek);
+        }
+        let key: &str = &unescape(escaped);
         Ok(match self.common_prefix(key) {
             Some(common) if self.push(common, Listed::CommonPrefix) => Walk::Seek(self.past(common)),
             None if self.push(key, item()?) => Walk::Continue,

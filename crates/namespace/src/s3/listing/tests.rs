@@ -10,9 +10,10 @@ use proptest::prelude::*;
 
 use super::entries::Lister;
 use crate::limits::S3_LIST_SKIPPED_MAX;
+use crate::path::escape::escape;
 use crate::rows::{MemoryRows, Order, Rows, RowsError, Visit};
 use crate::schema::keys::{self, Key};
-use crate::schema::s3::objects::{NullVersionRow, history, null_version, version_id};
+use crate::schema::s3::objects::{NullVersionRow, ObjectAttributes, history, null_version, version_id};
 use crate::schema::values::{Attribute, Content, EntryRow, Row};
 
 /// A key or common prefix. A version has its id, whether it is the latest, and whether it is a delete marker.
@@ -43,6 +44,7 @@ impl Fixture {
 
     /// Adds an entry and its missing parents, which are implicit.
     fn insert(&mut self, key: &str, row: &EntryRow) {
+        let key: &str = &escape(key);
         let implicit = EntryRow { attributes: vec![Attribute::Implicit], ..entry(Content::Directory) };
         let row_key = |key: &str| keys::entry(tenant(), format!("b/{key}").as_bytes());
         for (slash, _) in key.match_indices('/') {
@@ -52,13 +54,15 @@ impl Fixture {
     }
 
     fn add_folder(&mut self, key: &str) {
-        self.insert(key, &entry(Content::Directory));
+        let mut marker = entry(Content::Directory);
+        marker.set_object(ObjectAttributes::default());
+        self.insert(key, &marker);
         self.versions.insert(key.to_owned(), vec![(VersionId::Null, true, false)]);
     }
 
     /// `markers` tells for each version, from the newest, whether it is a delete marker.
     fn add_object(&mut self, key: &str, markers: &[bool], null_index: usize) {
-        let path = format!("b/{key}");
+        let path = format!("b/{}", escape(key));
         for (index, delete_marker) in markers.iter().copied().enumerate() {
             let number = (markers.len() - index) as u64;
             let version = (index != null_index).then(|| version_id(number, 7));
@@ -131,13 +135,13 @@ proptest! {
     #[test]
     fn pages_match_the_reference(
         objects in prop::collection::btree_map(
-            "[a0é\\-\\x01]{1,2}(/[a0\\-]{1,2}){0,2}/?",
+            "[a0é./\\-\\x01]{1,2}(/[a0.\\-]{0,2}){0,2}/?",
             (prop::collection::vec(any::<bool>(), 1..4), 0..5usize),
             0..16,
         ),
-        prefix in "[a\\-/]{0,2}|a\\x00",
-        delimiter in "/|[aé\\-/]{0,2}",
-        after in "|[a0\\-/\\x00]{0,3}",
+        prefix in "[a.\\-/]{0,2}|a\\x00",
+        delimiter in "/|[aé.\\-/]{0,2}",
+        after in "|[a0.\\-/\\x00]{0,3}",
         limit in 1..6u32,
         has_versions in any::<bool>(),
     ) {

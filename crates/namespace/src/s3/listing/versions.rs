@@ -5,6 +5,7 @@ use hay_metadata::s3::{KeyRange, Listed, ListingReply, VersionId};
 use super::entries::Lister;
 use super::page::PageBuilder;
 use crate::directory::entry_at;
+use crate::path::escape::escape;
 use crate::rows::{Order, RowsError, first, read};
 use crate::schema::keys::{self, Key};
 use crate::schema::s3::objects::{
@@ -51,7 +52,7 @@ impl Lister<'_> {
     /// Clients often delete a page's versions before they ask for the next. The marker's version may
     /// therefore be gone, and an older one may have become current. If in doubt, a version is listed again.
     fn resume(&self, key: &str, after: VersionId) -> Result<Resume, RowsError> {
-        let (rows, tenant, path) = (self.rows, self.tenant, format!("{}{key}", self.directory));
+        let (rows, tenant, path) = (self.rows, self.tenant, format!("{}{}", self.directory, escape(key)));
         let entry = entry_at(rows, tenant, &path)?.filter(|entry| !entry.is_link());
         let path = path.as_bytes();
         let number = match after {
@@ -84,12 +85,13 @@ impl Lister<'_> {
         let mut page = PageBuilder::new(history_under(self.tenant, self.directory.as_bytes()).start, range);
         let Some(row_range) = page.range(resume) else { return Ok(page.finish()) };
         rows.walk(&row_range, Order::Forward, &mut |row_key, value| {
-            page.add(page.key_of(row_key, NUMBER_BYTES)?, || {
+            page.add(page.escaped_key_of(row_key, NUMBER_BYTES)?, || {
                 let version = EntryRow::decode(value)?;
                 let (id, is_latest) = (version.version_id(), false);
                 Ok(match version.delete_marker {
                     true => Listed::DeleteMarker { id, is_latest, modified_ms: version.modified_ms },
-                    false => Listed::Version { id, is_latest, object: self.describe(&version)? },
+                    false => Listed::Version { id, is_latest, object: self.describe(&version)? }
+                        .with_class(version.stored_headers()),
                 })
             })
         })?;

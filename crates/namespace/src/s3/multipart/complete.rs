@@ -9,8 +9,8 @@ use hay_common::ids::{ManifestId, TenantId};
 use hay_common::limits::{FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::Chunk;
 use hay_metadata::s3::{
-    ChunkBatch, CompleteMultipart, CompletedUpload, NewObject, ObjectEncryption, PART_BYTES_MIN, PartInfo,
-    S3Action, S3Code, Written,
+    BATCH_CHUNKS_MAX, ChunkBatch, CompleteMultipart, CompletedUpload, NewObject, ObjectEncryption,
+    PART_BYTES_MIN, PartInfo, S3Action, S3Code, UploadRef, Written,
 };
 
 use super::parts::{self, Part};
@@ -25,6 +25,7 @@ use crate::s3::{Bucket, objects, transfer};
 use crate::schema::keys;
 use crate::schema::s3::multipart::{self as schema, MultipartResultRow, MultipartRow, PartList, PartListRow};
 use crate::schema::values::{EmptyValue, ManifestRow, ManifestState, RefsRow};
+use crate::shares::check_import_readable;
 use crate::{content, quota};
 
 /// Adds a batch, other than the last, to a manifest.
@@ -35,47 +36,72 @@ pub(super) fn assemble(
     batch: &ChunkBatch,
 ) -> OpResult<Written> {
     let upload = upload_for(context.batch, bucket, &batch.upload)?;
-    let required = required_mode(context, bucket, batch, &upload)?;
+    let required = required_mode(context, bucket, &batch.upload, &upload)?;
     let parts = parts::select(context.batch, (bucket.tenant, batch.upload.id), &batch.parts, batch.revision)?;
-    let chunks = parts::chunks(context.batch, bucket.tenant, &parts, batch.skip)?;
-    append(context, (bucket.tenant, manifest), &chunks, required, false)?;
+    let chunks = reusable_chunks(context, bucket.tenant, &parts, batch.skip)?;
+    append(context, bucket.tenant, manifest, &chunks, required, false).map_err(explain_unusable_copy)?;
     Ok(Written::default())
 }
 
-/// Publishes the object, closes the upload and stores the result for retries.
+/// Publishes the object, closes the upload and stores the result for retries. The object consists of the
+/// parts' chunks, unless a `rechunked` content replaces them.
 pub(super) fn complete(
     context: &mut Context<'_, '_>,
     bucket: &Bucket,
     request: &CompleteMultipart,
+    rechunked: Option<NewContent>,
 ) -> OpResult<Written> {
     let (tenant, batch) = (bucket.tenant, &request.last_batch);
     let Upload { key, row } = Upload::open(context.batch, bucket, &batch.upload, S3Action::PutObject)?;
     let parts = parts::select(context.batch, (tenant, batch.upload.id), &batch.parts, batch.revision)?;
     let (chunk_count, size) = totals(&parts)?;
     let usage_before = quota::usage(context.batch, tenant)?;
-    let chunks = parts::chunks(context.batch, tenant, &parts, batch.skip)?;
-    let content = match (chunk_count, chunks.first()) {
-        (0, _) => NewContent::Empty,
-        (1, Some(chunk)) => NewContent::Chunk(ChunkRef { chunk: *chunk, new_copy: None }),
-        _ => {
-            let required = required_mode(context, bucket, batch, &row)?;
-            if append(context, (tenant, request.manifest), &chunks, required, true)? != (chunk_count, size) {
-                return manifest_lost();
-            }
-            NewContent::Manifest { id: request.manifest, root: request.root, chunk_count, size }
+    check_import_readable(context.batch, row.source_share, bucket.is_foreign())?;
+    let (content, last_chunks) = match rechunked {
+        Some(content) => (content, Vec::new()),
+        None => {
+            let chunks = reusable_chunks(context, tenant, &parts, batch.skip)?;
+            let content = match (chunk_count, chunks.first()) {
+                (0, _) => NewContent::Empty,
+                (1, Some(only)) => NewContent::Chunk(*only),
+                _ => NewContent::Manifest { id: request.manifest, root: request.root, chunk_count, size },
+            };
+            (content, chunks)
         }
     };
+    let explain = |refusal| if rechunked.is_some() { refusal } else { explain_unusable_copy(refusal) };
+    let (manifest, content_size) = match content {
+        NewContent::Empty => (None, 0),
+        NewContent::Chunk(only) => (None, only.chunk.size.into()),
+        NewContent::Manifest { id, chunk_count, size, .. } => {
+            let required = required_mode(context, bucket, &batch.upload, &row)?;
+            if append(context, tenant, id, &last_chunks, required, true).map_err(explain)?
+                != (chunk_count, size)
+            {
+                return manifest_lost();
+            }
+            let key = keys::manifest(tenant, id);
+            if let (Some(_), Some(manifest)) = (row.source_share, context.read::<ManifestRow>(&key)?) {
+                context.batch.put(key, &ManifestRow { source_share: row.source_share, ..manifest });
+            }
+            (Some(id), size)
+        }
+    };
+    if content_size != size {
+        return manifest_lost();
+    }
     let infos: Vec<PartInfo> = parts.into_iter().map(|part| parts::describe(part).info).collect();
-    let part_list = if infos.len() > MULTIPART_INLINE_PARTS_MAX && chunk_count > 1 {
-        let count = infos.len() as u16;
-        context.batch.put(schema::part_list(tenant, request.manifest), &PartListRow(infos));
-        PartList::Stored(count)
-    } else {
-        PartList::Inline(infos)
+    let part_list = match manifest {
+        Some(manifest) if infos.len() > MULTIPART_INLINE_PARTS_MAX => {
+            let count = infos.len() as u16;
+            context.batch.put(schema::part_list(tenant, manifest), &PartListRow(infos));
+            PartList::Stored(count)
+        }
+        _ => PartList::Inline(infos),
     };
     cleanup::close(context, &key, &row)?;
 
-    let MultipartRow { settings, conditions, .. } = row;
+    let MultipartRow { settings, conditions, source_share, .. } = row;
     let (encryption, digests) = (settings.encryption, request.digests.clone());
     let object = NewObject {
         key: batch.upload.key.clone(),
@@ -85,12 +111,14 @@ pub(super) fn complete(
         directory_seed: request.directory_seed,
     };
     let bucket = with_conditions(bucket, &conditions);
-    if let NewContent::Chunk(reference) = &content {
-        check_online(context.batch, bucket.tenant, &reference.chunk)?;
-    }
-    let written =
-        objects::publish(context, &bucket, &object, &content, digests.clone(), part_list, &usage_before)
-            .map_err(explain_unusable_copy)?;
+    let data = objects::NewData {
+        content: &content,
+        digests: Some(digests.clone()),
+        parts: part_list,
+        source_share,
+        native_md5: None,
+    };
+    let written = objects::publish(context, &bucket, &object, data, &usage_before).map_err(explain)?;
 
     let (key, expires_ms) = (schema::result_of(&key), context.expiry_after(UPLOAD_RESULT_RETENTION));
     context.batch.put(schema::expiry(expires_ms, &key), &EmptyValue);
@@ -99,14 +127,14 @@ pub(super) fn complete(
     Ok(written)
 }
 
-fn required_mode(
+pub(super) fn required_mode(
     context: &Context<'_, '_>,
     bucket: &Bucket,
-    batch: &ChunkBatch,
+    name: &UploadRef,
     upload: &MultipartRow,
 ) -> OpResult<Encryption> {
     let wants_encryption = upload.settings.encryption == ObjectEncryption::Server;
-    transfer::required_mode(context.batch, bucket, &bucket.path(&batch.upload.key)?, wants_encryption)
+    transfer::required_mode(context.batch, bucket, &bucket.path(&name.key)?, wants_encryption)
 }
 
 /// Checks the sizes of an object's parts. Returns the number of their chunks and bytes.
@@ -121,12 +149,26 @@ fn totals(parts: &[Part]) -> OpResult<(u32, u64)> {
     Ok((chunks, parts.iter().map(|(_, row)| row.content.size()).sum()))
 }
 
+/// Returns one batch of the parts' chunks, none of which may be offline.
+fn reusable_chunks(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    parts: &[Part],
+    skip: u32,
+) -> OpResult<Vec<ChunkRef>> {
+    let chunks = parts::chunks(context.batch, tenant, parts, skip, BATCH_CHUNKS_MAX)?;
+    context.batch.prefetch(chunks.iter().map(|chunk| keys::content_ref(tenant, &chunk.hash)).collect())?;
+    chunks.iter().try_for_each(|chunk| check_online(context.batch, tenant, chunk))?;
+    Ok(chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: None }).collect())
+}
+
 /// Appends chunks to an unpublished manifest, which is created if necessary. Returns the number of its chunks
 /// and bytes. With `is_last`, the bytes are recorded, so that the manifest can be published.
-fn append(
+pub(super) fn append(
     context: &mut Context<'_, '_>,
-    (tenant, id): (TenantId, ManifestId),
-    chunks: &[Chunk],
+    tenant: TenantId,
+    id: ManifestId,
+    chunks: &[ChunkRef],
     required: Encryption,
     is_last: bool,
 ) -> OpResult<(u32, u64)> {
@@ -151,16 +193,13 @@ fn append(
         return S3Code::EntityTooLarge
             .fail(format_args!("an object can have at most {FILE_CHUNKS_MAX} chunks"));
     }
-    context.batch.prefetch(chunks.iter().map(|chunk| keys::content_ref(tenant, &chunk.hash)).collect())?;
-    for chunk in chunks {
-        check_online(context.batch, tenant, chunk)?;
-        let reference = ChunkRef { chunk: *chunk, new_copy: None };
-        let copy = content::add_reference_with_mode(context, tenant, &reference, required)
-            .map_err(explain_unusable_copy)?;
+    for reference in chunks {
+        let copy = content::add_reference_with_mode(context, tenant, reference, required)?;
         min_encryption = min_encryption.min(copy.codec.encryption());
     }
     for row_chunks in chunks.chunks(REFS_PER_ROW_MAX) {
-        let row = RefsRow { offset: size, chunks: row_chunks.to_vec() };
+        let row =
+            RefsRow { offset: size, chunks: row_chunks.iter().map(|reference| reference.chunk).collect() };
         context.batch.put(keys::refs(tenant, id, count), &row);
         (count, size) = (count + row_chunks.len() as u32, row.end_offset());
     }
@@ -173,12 +212,12 @@ fn append(
     Ok((count, size))
 }
 
-fn manifest_lost<T>() -> OpResult<T> {
+pub(super) fn manifest_lost<T>() -> OpResult<T> {
     refuse(ErrorCode::SourceChanged, "the object's manifest does not match its parts; try again")
 }
 
 /// An outage gets an error that clients retry, so that it does not end a long upload.
-fn check_online(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk) -> OpResult<()> {
+pub(super) fn check_online(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk) -> OpResult<()> {
     match content::is_offline(rows, tenant, &chunk.hash)? {
         true => S3Code::SlowDown
             .fail("a part is in a volume that is offline; try again later, or upload it again"),

@@ -7,20 +7,23 @@
 mod cleanup;
 mod complete;
 mod parts;
+mod rechunk;
 
+use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{
-    ConditionKey, CreateUpload, MultipartRead, MultipartReply, MultipartWrite, NewObject, ObjectEncryption,
-    OpenUpload, PartPage, S3Action, S3Code, UploadRef, WriteCondition, Written,
+    BATCH_CHUNKS_MAX, ConditionKey, CreateUpload, MultipartRead, MultipartReply, MultipartWrite, NewObject,
+    ObjectEncryption, OpenUpload, PartPage, PartSource, S3Action, S3Code, UploadRef, WriteCondition, Written,
+    storage_class,
 };
 
 use super::scope::Route;
-use super::{Bucket, objects};
+use super::{AGREEMENT_SINCE, Bucket, is_agreement_active, objects};
 use crate::context::Context;
 use crate::limits::{
     MULTIPART_CONDITION_BYTES_MAX, MULTIPART_IDLE_MAX, MULTIPART_PAGE_MAX, MULTIPART_UPLOADS_MAX,
 };
-use crate::refusal::OpResult;
+use crate::refusal::{OpResult, refuse};
 use crate::rows::{Rows, RowsError, read};
 use crate::schema::keys::Key;
 use crate::schema::s3::multipart::{self as schema, MultipartCountRow, MultipartResultRow, MultipartRow};
@@ -36,10 +39,21 @@ pub(crate) fn apply(
     bucket: &Bucket,
     write: &MultipartWrite,
 ) -> OpResult<Written> {
+    if context.version < AGREEMENT_SINCE && !write.is_known_to_all_versions() {
+        return refuse(
+            ErrorCode::Overloaded,
+            "this operation is unavailable until all filers have been upgraded",
+        );
+    }
     match write {
         MultipartWrite::Create(request) => create(context, bucket, request),
         MultipartWrite::Assemble(manifest, batch) => complete::assemble(context, bucket, *manifest, batch),
-        MultipartWrite::Complete(request) => complete::complete(context, bucket, request),
+        MultipartWrite::Complete(request) => complete::complete(context, bucket, request, None),
+        MultipartWrite::AddRechunked(upload, add) => rechunk::add(context, bucket, upload, add),
+        MultipartWrite::CompleteRechunked(request, content) => {
+            complete::complete(context, bucket, request, Some(*content))
+        }
+        MultipartWrite::InheritShare(upload, source) => inherit_share(context, bucket, upload, source),
         MultipartWrite::Abort(upload) => {
             let open = Upload::open(context.batch, bucket, upload, S3Action::AbortMultipartUpload)?;
             cleanup::close(context, &open.key, &open.row)?;
@@ -57,7 +71,11 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
             let (parts, is_truncated) = parts::page(rows, (bucket.tenant, upload.id), *after, limit)?;
             let (checksum, owner) = (row.checksum, bucket.owner_name(rows)?);
             let initiator = bucket.visible_initiator(row.initiator);
-            Ok(MultipartReply::Page(PartPage { parts, is_truncated, checksum, owner, initiator }))
+            let page = PartPage { parts, is_truncated, checksum, owner, initiator };
+            Ok(match storage_class(&row.settings.headers) {
+                Some(class) => MultipartReply::PageInClass(page, class.to_owned()),
+                None => MultipartReply::Page(page),
+            })
         }
         MultipartRead::Prepare { upload, parts } => {
             let result_key = schema::result_of(&bucket.upload_key(upload));
@@ -80,8 +98,18 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
         MultipartRead::Chunks(batch) => {
             upload_for(rows, bucket, &batch.upload)?;
             let parts = parts::select(rows, (bucket.tenant, batch.upload.id), &batch.parts, batch.revision)?;
-            Ok(MultipartReply::Chunks(parts::chunks(rows, bucket.tenant, &parts, batch.skip)?))
+            Ok(MultipartReply::Chunks(parts::chunks(
+                rows,
+                bucket.tenant,
+                &parts,
+                batch.skip,
+                BATCH_CHUNKS_MAX,
+            )?))
         }
+        MultipartRead::Plan { upload, condition } => {
+            rechunk::plan(rows, bucket, upload, condition).map(MultipartReply::Plan)
+        }
+        MultipartRead::Locate(batch) => rechunk::locate(rows, bucket, batch).map(MultipartReply::Located),
     }
 }
 
@@ -98,8 +126,19 @@ impl Bucket {
     }
 
     fn upload_key(&self, upload: &UploadRef) -> Key {
-        let upload = UploadRef { key: self.settings_key(&upload.key).into_owned(), id: upload.id };
+        let upload =
+            UploadRef { key: self.stored_key(&self.settings_key(&upload.key)).into_owned(), id: upload.id };
         schema::upload(self.tenant, self.uploads_id(), &upload)
+    }
+
+    /// Whether the caller may add to, complete or abort an upload. A link gives no right to delete, so it reaches
+    /// only the caller's own uploads. A tenant's own key also reaches those of its users.
+    fn may_change_upload(&self, rows: &dyn Rows, upload: &MultipartRow) -> Result<bool, RowsError> {
+        if !matches!(self.route, Route::Link { .. }) || !is_agreement_active(rows)? {
+            return Ok(true);
+        }
+        let rest = upload.initiator.strip_prefix(&self.caller_id(rows)?);
+        Ok(rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
     }
 
     /// An upload's initiator as the caller may see it. Callers from outside do not learn the names of users.
@@ -126,6 +165,15 @@ impl Upload {
         let conditions = row.as_ref().map(|row| row.conditions.as_slice()).unwrap_or_default();
         with_conditions(bucket, conditions).authorize(rows, action, Some(&upload.key), None)?;
         match row {
+            Some(row)
+                if action != S3Action::ListMultipartUploadParts
+                    && !bucket.may_change_upload(rows, &row)? =>
+            {
+                S3Code::AccessDenied.fail(format_args!(
+                    "upload {} was started by another caller; through a link, use only your own uploads",
+                    upload.id
+                ))
+            }
             Some(row) => Ok(Self { key, row }),
             None => S3Code::NoSuchUpload.fail(format_args!(
                 "upload {} of key {:?} was completed or aborted, has expired, or never existed",
@@ -208,10 +256,38 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
         expires_ms: 0,
         bytes: 0,
         revision: 0,
+        source_share: None,
     };
     let written = written(context, &row);
     Upload { key, row }.renew(context);
     Ok(written)
+}
+
+/// Precedes the copy of a part, so no completion can include the part without the share.
+fn inherit_share(
+    context: &mut Context<'_, '_>,
+    bucket: &Bucket,
+    upload: &UploadRef,
+    source: &PartSource,
+) -> OpResult<Written> {
+    let Upload { key, row } = Upload::open(context.batch, bucket, upload, S3Action::PutObject)?;
+    let from = bucket.open_source(context, &source.bucket, source.owner.as_deref(), source.object.version)?;
+    if from.tenant != bucket.tenant {
+        return S3Code::AccessDenied
+            .fail("the source was imported from a revocable share; copy it only within its tenant");
+    }
+    let entry =
+        objects::unchanged_source(context.batch, &from, &source.object, source.hash, source.modified_ms)?;
+    match (row.source_share, entry.source_share()) {
+        (Some(earlier), Some(share)) if earlier != share => {
+            return S3Code::AccessDenied.fail(
+                "the parts' sources were imported from different revocable shares; use files from only one share",
+            );
+        }
+        (None, source_share @ Some(_)) => context.batch.put(key, &MultipartRow { source_share, ..row }),
+        _ => {}
+    }
+    Ok(Written::default())
 }
 
 /// The result of a command that leaves the upload open.

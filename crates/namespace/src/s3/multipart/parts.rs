@@ -4,8 +4,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{TenantId, UploadId};
 use hay_common::model::Chunk;
 use hay_metadata::s3::{
-    BATCH_CHUNKS_MAX, ObjectData, ObjectEncryption, PART_BYTES_MAX, PART_NUMBER_MAX, PartInfo, PutPart,
-    S3Action, S3Code, UploadedPart, Written,
+    ObjectData, ObjectEncryption, PART_BYTES_MAX, PART_NUMBER_MAX, PartInfo, PutPart, S3Action, S3Code,
+    UploadedPart, Written,
 };
 
 use super::{Upload, written};
@@ -138,16 +138,17 @@ pub(super) fn select(
     Ok(parts)
 }
 
-/// Returns one batch of the parts' chunks, without the first `skip`.
+/// Returns up to `max` of the parts' chunks, without the first `skip`.
 pub(super) fn chunks(
     rows: &dyn Rows,
     tenant: TenantId,
     parts: &[Part],
     mut skip: u32,
+    max: usize,
 ) -> Result<Vec<Chunk>, RowsError> {
     let mut found = Vec::new();
     for (_, PartRow { content, .. }) in parts {
-        let wanted = BATCH_CHUNKS_MAX.saturating_sub(found.len());
+        let wanted = max.saturating_sub(found.len());
         match content {
             _ if wanted == 0 => break,
             _ if skip >= content.chunk_count() => {}

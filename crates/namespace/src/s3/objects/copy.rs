@@ -2,7 +2,8 @@
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
-use hay_metadata::s3::{CopyObject, ObjectAspect, ObjectEncryption, Written};
+use hay_common::ids::ContentHash;
+use hay_metadata::s3::{CopyObject, ObjectAspect, ObjectEncryption, ObjectRef, Written};
 
 use super::put::{NewData, check_new_object, required_mode, store};
 use super::read::{find_readable, hash_of};
@@ -10,8 +11,9 @@ use crate::command::{ChunkRef, NewContent};
 use crate::context::Context;
 use crate::quota;
 use crate::refusal::{OpResult, refuse};
+use crate::rows::Rows;
 use crate::s3::Bucket;
-use crate::schema::values::Content;
+use crate::schema::values::{Content, EntryRow};
 
 /// Applies CopyObject from the bucket `source`. A copy of an imported file inherits its revocable share.
 pub(crate) fn copy(
@@ -25,15 +27,13 @@ pub(crate) fn copy(
     if source.tenant != bucket.tenant {
         return cannot_share("the source is in another tree");
     }
-    let (_, version) = find_readable(context.batch, source, &request.source, ObjectAspect::Data)?;
-    let entry = version.entry;
-    if entry.delete_marker
-        || hash_of(&entry) != request.source_hash
-        || entry.modified_ms != request.source_modified_ms
-    {
-        let text = format!("source object {:?} changed during the copy; try again", request.source.key);
-        return refuse(ErrorCode::SourceChanged, text);
-    }
+    let entry = unchanged_source(
+        context.batch,
+        source,
+        &request.source,
+        request.source_hash,
+        request.source_modified_ms,
+    )?;
     let attributes = entry.object().cloned().unwrap_or_default();
     let is_customer = |encryption| matches!(encryption, ObjectEncryption::Customer(_));
     // The gateway repeats the source's key check if the copy has the same key.
@@ -61,8 +61,25 @@ pub(crate) fn copy(
         digests: attributes.digests,
         parts: attributes.parts,
         source_share: entry.source_share(),
+        native_md5: entry.native_md5(),
     };
     store(context, bucket, (object, checked), (data, required), &usage_before)
+}
+
+/// Returns the source of a copy, if the caller may read it and it is still what the gateway found.
+pub(crate) fn unchanged_source(
+    rows: &dyn Rows,
+    bucket: &Bucket,
+    object: &ObjectRef,
+    hash: ContentHash,
+    modified_ms: u64,
+) -> OpResult<EntryRow> {
+    let entry = find_readable(rows, bucket, object, ObjectAspect::Data)?.1.entry;
+    if entry.delete_marker || hash_of(&entry) != hash || entry.modified_ms != modified_ms {
+        let text = format!("source object {:?} changed during the copy; try again", object.key);
+        return refuse(ErrorCode::SourceChanged, text);
+    }
+    Ok(entry)
 }
 
 fn cannot_share(reason: &str) -> OpResult<Written> {

@@ -44,6 +44,11 @@ pub(crate) fn delete(
         Some(key),
         found.as_ref().and_then(|found| found.entry.object()),
     )?;
+    let reveals_etag = matches!(request.condition.if_match, Some(hay_metadata::s3::ETagMatch::OneOf(_)));
+    if reveals_etag && context.version >= crate::s3::AGREEMENT_SINCE {
+        let object = found.as_ref().and_then(|found| found.entry.object());
+        bucket.authorize(context.batch, S3Action::GetObject, Some(key), object)?;
+    }
     let versioning = if path.ends_with('/') { Versioning::Off } else { bucket.settings.versioning };
     let target = Target { tenant, path, top: &bucket.directory, versioning, seed: request.seed };
     if let Some(found) = &found {

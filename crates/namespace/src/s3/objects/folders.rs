@@ -1,21 +1,30 @@
-//! Directories as S3 sees them: folder markers, and the implicit parents that come and go with their objects.
+//! Directories as S3 sees them: folder markers, and the parents that come and go with their objects.
+//!
+//! A directory that the native API created has no marker. Like an implicit one, it is an object only while it
+//! is empty.
 
-use hay_common::ids::TenantId;
+use std::collections::BTreeSet;
+
+use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{NewObject, S3Code};
 
 use crate::context::Context;
-use crate::delete::remove_all;
+use crate::delete::{last_entries, remove_all};
 use crate::directory::{entry_at, make_parents, make_parents_with};
 use crate::feed::append_changes;
+use crate::limits::DELETE_BATCH_MAX;
+use crate::log_state::active_version;
 use crate::path::EntryPath;
 use crate::pending_renames::check_name_available;
 use crate::refusal::OpResult;
 use crate::rename::track_path_size;
-use crate::rows::{Order, Rows, RowsError, first, read};
+use crate::rows::{Order, Rows, RowsError, Walk, first, read};
+use crate::s3::{AGREEMENT_SINCE, Bucket};
 use crate::schema::chunking::{ChunkingRow, chunking};
 use crate::schema::encryption::{EncryptionRow, encryption};
 use crate::schema::keys::{self, Key};
-use crate::schema::values::{Attribute, EntryRow, TreeChange};
+use crate::schema::shares::{ShareRow, shares};
+use crate::schema::values::{Attribute, Content, EntryRow, Row, TreeChange};
 
 /// Returns the directories that a new object at `path` lacks, from the innermost outwards. Refuses a
 /// directory that would hide a link of the same name.
@@ -26,7 +35,7 @@ pub(super) fn missing_parents<'p>(
 ) -> OpResult<Vec<&'p str>> {
     check_name_available(rows, tenant, path)?;
     let mut missing = Vec::new();
-    for parent in EntryPath::parse(path)?.parents() {
+    for parent in EntryPath::stored(path)?.parents() {
         if rows.get(&keys::entry(tenant, parent.as_bytes()))?.is_some() {
             break;
         }
@@ -57,7 +66,7 @@ pub(super) fn make_implicit_parents(
     make_parents_with(context, tenant, missing, id_base, &[Attribute::Implicit])
 }
 
-/// Keeps a directory from being removed with its last object. Does nothing to other entries.
+/// Makes an implicit directory a native one. Does nothing to other entries.
 pub(crate) fn make_explicit(context: &mut Context<'_, '_>, tenant: TenantId, path: &str, entry: &EntryRow) {
     if entry.is_implicit() {
         let mut entry = entry.clone();
@@ -66,14 +75,49 @@ pub(crate) fn make_explicit(context: &mut Context<'_, '_>, tenant: TenantId, pat
     }
 }
 
-/// Whether an entry is an object. An implicit directory is one only if the native API has emptied it.
+/// Whether an S3 client has put the directory as an object, or has given it tags or an ACL.
+pub(crate) fn has_marker(directory: &EntryRow) -> bool {
+    !directory.is_implicit() && directory.object().is_some()
+}
+
+/// Whether an entry is an object. A directory without a marker is one only if it is empty.
 pub(super) fn is_object(
     rows: &dyn Rows,
     tenant: TenantId,
     path: &str,
     entry: &EntryRow,
 ) -> Result<bool, RowsError> {
-    Ok(!entry.is_implicit() || is_empty(rows, tenant, path, path)?)
+    Ok(entry.content != Content::Directory
+        || has_marker(entry)
+        || (!entry.is_implicit() && active_version(rows, u8::MAX)? < AGREEMENT_SINCE)
+        || is_empty(rows, tenant, path, path)?)
+}
+
+/// Whether a bucket holds nothing but directories without markers, grants, shares or policies, and one
+/// command can delete them. A client
+/// that has deleted all objects did not see those that had entries when it listed them.
+pub(crate) fn has_only_folders(context: &Context<'_, '_>, bucket: &Bucket) -> Result<bool, RowsError> {
+    if context.version < AGREEMENT_SINCE {
+        return Ok(false);
+    }
+    let all = keys::under(keys::entry(bucket.tenant, bucket.directory.as_bytes()));
+    let entries = last_entries(context.batch, &all, DELETE_BATCH_MAX + 1)?;
+    if entries.len() > DELETE_BATCH_MAX
+        || entries.iter().any(|(_, entry)| entry.content != Content::Directory || has_marker(entry))
+    {
+        return Ok(false);
+    }
+    let shared = shared_entries(context.batch, bucket.tenant)?;
+    for (key, entry) in entries.iter().filter(|(_, entry)| entry.id != bucket.id) {
+        let path = String::from_utf8_lossy(keys::entry_path(key));
+        if entry.has_grants()
+            || shared.contains(&entry.id)
+            || has_policy(context.batch, bucket.tenant, &path)?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Whether a directory is empty. The search starts after the path `removed`: clients delete keys in order,
@@ -145,23 +189,58 @@ pub(super) fn remove_entry(
     remove_all(context, tenant, vec![(keys::entry(tenant, path.as_bytes()), entry)])
 }
 
-/// Removes the implicit parents that are empty after the removal of `path`, up to but excluding `top`. A
-/// directory with grants or a policy stays, because those would be lost.
+/// Removes the parents without markers that are empty after the removal of `path`, up to but excluding `top`.
+/// A directory with grants, a share or a policy stays, because those would be lost.
 pub(super) fn remove_empty_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     path: &str,
     top: &str,
 ) -> OpResult<()> {
-    for parent in EntryPath::parse(path)?.parents().take_while(|parent| parent.len() > top.len()) {
+    let includes_native = context.version >= AGREEMENT_SINCE;
+    let is_removable = |entry: &EntryRow| entry.is_implicit() || (includes_native && !has_marker(entry));
+    let mut shared = None;
+    for parent in EntryPath::stored(path)?.parents().take_while(|parent| parent.len() > top.len()) {
         let entry = entry_at(context.batch, tenant, parent)?;
-        let Some(entry) = entry.filter(|entry| entry.is_implicit() && !entry.has_grants()) else { break };
+        let Some(entry) = entry.filter(|entry| is_removable(entry) && !entry.has_grants()) else { break };
         if !is_empty(context.batch, tenant, parent, path)? || has_policy(context.batch, tenant, parent)? {
             break;
+        }
+        // Sharing a directory makes it a native one.
+        if !entry.is_implicit() {
+            if shared.is_none() {
+                // A grantee may have a link to it.
+                if has_grants_above(context.batch, tenant, parent)? {
+                    break;
+                }
+                shared = Some(shared_entries(context.batch, tenant)?);
+            }
+            if shared.as_ref().is_some_and(|shared| shared.contains(&entry.id)) {
+                break;
+            }
         }
         remove_entry(context, tenant, parent, entry)?;
     }
     Ok(())
+}
+
+fn has_grants_above(rows: &dyn Rows, tenant: TenantId, path: &str) -> OpResult<bool> {
+    for parent in EntryPath::stored(path)?.parents() {
+        if entry_at(rows, tenant, parent)?.is_some_and(|entry| entry.has_grants()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The entries of all shares, whose number is limited for each tenant.
+fn shared_entries(rows: &dyn Rows, tenant: TenantId) -> Result<BTreeSet<EntryId>, RowsError> {
+    let mut entries = BTreeSet::new();
+    rows.walk(&shares(tenant), Order::Forward, &mut |_, value| {
+        entries.insert(ShareRow::decode(value)?.entry);
+        Ok(Walk::Continue)
+    })?;
+    Ok(entries)
 }
 
 fn has_policy(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Result<bool, RowsError> {

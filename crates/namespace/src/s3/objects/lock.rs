@@ -3,15 +3,20 @@
 //! A period ends in log time, which follows a jump of the wall clock only in bounded steps. A lock keeps a
 //! version from being deleted, but not from being superseded.
 
+use hay_common::error::ErrorCode;
 use hay_metadata::s3::{Retention, RetentionMode, RetentionPeriod, S3Code};
 
 use crate::apply::next_log_time;
 use crate::context::Context;
-use crate::refusal::OpResult;
+use crate::refusal::{OpResult, refuse};
+use crate::rows::{Rows, RowsError};
+use crate::s3::{AGREEMENT_SINCE, store};
 use crate::schema::s3::buckets::BucketSettings;
 use crate::schema::values::EntryRow;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// The clock difference that a signature may have.
+const CLOCK_TOLERANCE_MS: u64 = 15 * 60 * 1000;
 
 /// The log time to which a tick would advance now. Ticks are seconds apart, and a client may delete a version
 /// as soon as its period has ended.
@@ -61,10 +66,49 @@ pub(super) fn check_retention_change(
     }
 }
 
-/// Checks that a requested retention period has not ended yet.
-pub(super) fn check_in_future(retention: Option<Retention>, now_ms: u64) -> OpResult<()> {
-    if retention.is_some_and(|retention| retention.until_ms <= now_ms) {
-        return S3Code::InvalidArgument.fail("the retain-until date must be in the future");
+/// Checks that a requested retention period has not ended yet, and is within the operator's limit.
+pub(super) fn check_requested(rows: &dyn Rows, retention: Option<Retention>, now_ms: u64) -> OpResult<()> {
+    match retention.map(|retention| retention.until_ms.saturating_sub(now_ms)) {
+        None => Ok(()),
+        Some(0) => S3Code::InvalidArgument.fail("the retain-until date must be in the future"),
+        // A client computes the date with its own clock.
+        Some(length_ms) => check_days(rows, length_ms.saturating_sub(CLOCK_TOLERANCE_MS).div_ceil(DAY_MS)),
+    }
+}
+
+/// Checks a bucket's default retention period against the operator's limit.
+pub(crate) fn check_default_period(rows: &dyn Rows, period: RetentionPeriod) -> OpResult<()> {
+    check_days(rows, days_of(period))
+}
+
+fn check_days(rows: &dyn Rows, days: u64) -> OpResult<()> {
+    match store::settings(rows)?.retention_days_max.filter(|max| days > u64::from(*max)) {
+        Some(max) => S3Code::InvalidArgument.fail(format_args!(
+            "the operator limits retention periods to {max} days; choose a shorter one, and extend it later"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn days_of(period: RetentionPeriod) -> u64 {
+    match period {
+        RetentionPeriod::Days(days) => u64::from(days),
+        // Leap days are rounded up, so that a period is never shorter than as many calendar years.
+        RetentionPeriod::Years(years) => u64::from(years) * 365 + u64::from(years).div_ceil(4),
+    }
+}
+
+/// Refuses to lock a file from a revocable share. After a revocation it could be neither read nor deleted.
+pub(crate) fn check_not_imported(context: &Context<'_, '_>, path: &str, entry: &EntryRow) -> OpResult<()> {
+    if context.version >= AGREEMENT_SINCE
+        && entry.source_share().is_some()
+        && is_locked(entry, context.log_ms)
+    {
+        let text = format!(
+            "{path:?} comes from a revocable share and cannot have a retention period or legal hold; use a \
+             bucket without default retention, or a share that lets importers keep their files"
+        );
+        return refuse(ErrorCode::Forbidden, text);
     }
     Ok(())
 }
@@ -80,20 +124,19 @@ pub(super) fn check_lockable(settings: &BucketSettings, path: &str) -> OpResult<
     Ok(())
 }
 
-/// Gives a new version the bucket's default retention, unless it has its own.
+/// Gives a new version the bucket's default retention, unless it has its own. A default that predates the
+/// operator's limit is cut to it.
 pub(crate) fn apply_default_retention(
     context: &Context<'_, '_>,
     settings: &BucketSettings,
     entry: &mut EntryRow,
-) {
-    let Some((mode, period)) = settings.lock.and_then(|lock| lock.default) else { return };
-    let days = match period {
-        RetentionPeriod::Days(days) => u64::from(days),
-        // Leap days are rounded up, so that a period is never shorter than as many calendar years.
-        RetentionPeriod::Years(years) => u64::from(years) * 365 + u64::from(years).div_ceil(4),
-    };
-    let until_ms = context.timestamp_ms().saturating_add(days.saturating_mul(DAY_MS));
+) -> Result<(), RowsError> {
+    let Some((mode, period)) = settings.lock.and_then(|lock| lock.default) else { return Ok(()) };
+    let days_max = store::settings(context.batch)?.retention_days_max.map_or(u64::MAX, u64::from);
+    let until_ms =
+        context.timestamp_ms().saturating_add(days_of(period).min(days_max).saturating_mul(DAY_MS));
     let mut object = entry.object().cloned().unwrap_or_default();
     object.retention.get_or_insert(Retention { mode, until_ms });
     entry.set_object(object);
+    Ok(())
 }

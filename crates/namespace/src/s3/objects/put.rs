@@ -4,6 +4,7 @@ use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ShareId, TenantId};
+use hay_common::model::Md5;
 use hay_metadata::s3::{
     Acl, Digests, ETagMatch, NewObject, ObjectData, ObjectEncryption, ObjectSettings, PutObject, S3Action,
     S3Code, Tags, VersionId, Versioning, WriteCondition, Written,
@@ -58,7 +59,7 @@ pub(crate) fn check_new_object(
 ) -> OpResult<CheckedObject> {
     let checked = check_target(rows, bucket, object)?;
     if object.settings.retention.is_some() {
-        lock::check_in_future(object.settings.retention, bucket.now_ms(rows)?)?;
+        lock::check_requested(rows, object.settings.retention, bucket.now_ms(rows)?)?;
     }
     Ok(checked)
 }
@@ -151,12 +152,14 @@ pub(super) fn check_tags(tags: &Tags) -> OpResult<()> {
 }
 
 /// The data of a new version.
-pub(super) struct NewData<'d> {
+pub(crate) struct NewData<'d> {
     pub content: &'d NewContent,
     pub digests: Option<Digests>,
     pub parts: PartList,
     /// The revocable share that the data came from.
     pub source_share: Option<ShareId>,
+    /// The MD5 of copied data that was written through the native API.
+    pub native_md5: Option<Md5>,
 }
 
 /// Applies PutObject.
@@ -169,7 +172,13 @@ pub(crate) fn put(context: &mut Context<'_, '_>, bucket: &Bucket, request: &PutO
         ObjectData::Stored(content) => content,
         ObjectData::Staged(chunk) => &transfer::stage(context, bucket, &checked.path, chunk, required)?,
     };
-    let data = NewData { content, digests: Some(digests.clone()), parts: PartList::None, source_share: None };
+    let data = NewData {
+        content,
+        digests: Some(digests.clone()),
+        parts: PartList::None,
+        source_share: None,
+        native_md5: None,
+    };
     store(context, bucket, (object, checked), (data, required), &usage_before)
 }
 
@@ -179,14 +188,18 @@ pub(crate) fn publish(
     context: &mut Context<'_, '_>,
     bucket: &Bucket,
     object: &NewObject,
-    content: &NewContent,
-    digests: Digests,
-    parts: PartList,
+    data: NewData<'_>,
     usage_before: &UsageRow,
 ) -> OpResult<Written> {
     let checked = check_target(context.batch, bucket, object)?;
+    // The operator's limit may be newer than the upload.
+    let now_ms = context.timestamp_ms();
+    lock::check_requested(
+        context.batch,
+        object.settings.retention.filter(|lock| lock.until_ms > now_ms),
+        now_ms,
+    )?;
     let required = required_mode(context.batch, bucket, object, &checked)?;
-    let data = NewData { content, digests: Some(digests), parts, source_share: None };
     store(context, bucket, (object, checked), (data, required), usage_before)
 }
 
@@ -240,7 +253,7 @@ pub(super) fn store(
         encryption,
     })));
     if missing_parents > 0 {
-        let missing: Vec<_> = EntryPath::parse(&path)?.parents().take(missing_parents).collect();
+        let missing: Vec<_> = EntryPath::stored(&path)?.parents().take(missing_parents).collect();
         folders::make_implicit_parents(context, tenant, &missing, object.directory_seed)?;
     }
     let version = if is_marker {
@@ -252,6 +265,7 @@ pub(super) fn store(
             attributes.push(Attribute::HasGrants);
         }
         attributes.extend(data.source_share.map(Attribute::Imported));
+        attributes.extend(data.native_md5.map(Attribute::md5));
         attributes.extend(hint.map(Attribute::LocationHint));
         let write = EntryWrite { path: &path, existing, entry_id: object.entry_id, content, attributes };
         store_entry(context, tenant, write, Some(&bucket.settings), usage_before)?.version

@@ -84,6 +84,9 @@ pub(super) fn find_readable(
     object: &ObjectRef,
     aspect: ObjectAspect,
 ) -> OpResult<(String, Version)> {
+    if aspect == ObjectAspect::Attributes {
+        find_for(rows, bucket, object, actions_of(ObjectAspect::Data))?;
+    }
     find_for(rows, bucket, object, actions_of(aspect))
 }
 
@@ -150,6 +153,7 @@ pub(crate) fn look_up(
         true => lifecycle::expiry_of(&bucket.lifecycle(rows)?, &bucket.settings_key(&object.key), &entry),
         false => None,
     };
+    let is_native = stored.is_none_or(|stored| stored.digests.is_none());
     let mut info = info_of(entry);
     info.version = info.version.filter(|_| bucket.settings.versioning != Versioning::Off);
     info.expiry = expiry;
@@ -157,12 +161,12 @@ pub(crate) fn look_up(
     settings.retention.take_if(|_| !shows_retention);
     settings.legal_hold.take_if(|_| !shows_hold);
     settings.acl.0.take_if(|_| *aspect != ObjectAspect::Acl);
+    let tag_count = settings.tags.len() as u32;
     if !shows_tags {
         settings.tags.clear();
     }
-    let tag_count = settings.tags.len() as u32;
     let owner = if *aspect == ObjectAspect::Acl { bucket.owner_name(rows)? } else { String::new() };
-    Ok(ObjectLookup::Found(Box::new(FoundObject { info, chunks, parts, tag_count, owner })))
+    Ok(ObjectLookup::Found(Box::new(FoundObject { info, chunks, parts, tag_count, owner, is_native })))
 }
 
 /// Converts a version, with all its settings.

@@ -45,7 +45,7 @@ pub(crate) fn update(
         }
         ObjectUpdate::Retention { retention, bypass_governance } => {
             lock::check_lockable(&bucket.settings, &path)?;
-            lock::check_in_future(*retention, context.timestamp_ms())?;
+            lock::check_requested(context.batch, *retention, context.timestamp_ms())?;
             let bypasses = *bypass_governance
                 && bucket.allows_version(
                     context.batch,
@@ -62,6 +62,9 @@ pub(crate) fn update(
         }
     }
     entry.set_object(attributes);
+    if matches!(update, ObjectUpdate::Retention { retention: Some(_), .. } | ObjectUpdate::LegalHold(true)) {
+        lock::check_not_imported(context, &path, &entry)?;
+    }
     let row_key = match number {
         Some(number) => history(bucket.tenant, path.as_bytes(), number),
         None => keys::entry(bucket.tenant, path.as_bytes()),

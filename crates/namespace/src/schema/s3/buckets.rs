@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{
-    Acl, CorsRule, LifecycleRule, LockSettings, Ownership, Policy, PublicAccessBlock, Tags, Versioning,
+    Acl, CorsRule, LifecycleRule, LifecycleSpelling, LockSettings, Ownership, Policy, PublicAccessBlock,
+    StoreSettings, Tags, Versioning,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,15 @@ pub fn buckets(tenant: TenantId) -> Range<Key> {
 pub fn bucket_in(key: &[u8]) -> Option<(TenantId, EntryId)> {
     let (tenant, id) = key.get(1..)?.split_at_checked(ID_BYTES)?;
     Some((TenantId::from_slice(tenant)?, EntryId::from_slice(id)?))
+}
+
+/// The key of the [`StoreSettings`].
+pub fn store_settings() -> Key {
+    key(Family::StoreSettings, &[])
+}
+
+impl Row for StoreSettings {
+    const NAME: &'static str = "store-settings";
 }
 
 /// The key of a [`PublicNameRow`].
@@ -58,12 +68,14 @@ pub struct BucketSettings {
 }
 
 impl BucketSettings {
-    /// Whether unsigned requests must be able to find the bucket, so that it has a [`PublicNameRow`].
+    /// Whether unsigned requests, or their preflight requests, should find the bucket by a [`PublicNameRow`].
     pub fn has_public_name(&self) -> bool {
-        self.has_cors
-            || self.has_anonymous_policy
-            || self.has_anonymous_objects
-            || self.acl.admits_anonymous()
+        self.has_cors || self.admits_anonymous()
+    }
+
+    /// Whether a policy or an ACL may allow an unsigned request.
+    pub fn admits_anonymous(&self) -> bool {
+        self.has_anonymous_policy || self.has_anonymous_objects || self.acl.admits_anonymous()
     }
 
     /// Whether ACLs are disabled.
@@ -127,6 +139,8 @@ documents! {
     TagsRow { tags: Tags } = "bucket-tags", BucketDocument, [2];
     /// A bucket's rules for cross-origin requests.
     CorsRow { rules: Vec<CorsRule> } = "bucket-cors", BucketDocument, [3];
+    /// How the client wrote the lifecycle rules. Absent for the default spelling.
+    SpellingRow { spelling: LifecycleSpelling } = "bucket-lifecycle-spelling", BucketDocument, [4];
     /// A bucket's lifecycle rules. They have their own family, which the lifecycle job scans.
     LifecycleRow { rules: Vec<LifecycleRule> } = "bucket-lifecycle", BucketLifecycle, [];
 }

@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use hay_common::ids::{EntryId, ManifestId, TenantId, UploadId};
+use hay_common::ids::{EntryId, ManifestId, ShareId, TenantId, UploadId};
 use hay_metadata::s3::{
     CompletedUpload, ConditionKey, Digests, ObjectSettings, PartInfo, UploadChecksum, UploadRef,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::schema::keys::{Family, ID_BYTES, Key, key, under};
-use crate::schema::values::{Content, Row};
+use crate::schema::values::{Content, DecodeRowError, Row, decode_current};
 
 /// The common prefix of the keys of a bucket's open uploads whose object key starts with `prefix`.
 pub fn upload_prefix(tenant: TenantId, bucket: EntryId, prefix: &[u8]) -> Key {
@@ -96,6 +96,9 @@ pub struct MultipartRow {
     pub bytes: u64,
     /// The number of parts stored so far, including replaced ones.
     pub revision: u64,
+    /// The revocable share from which the source of any part was imported. Version 2 of the row appends it.
+    #[serde(skip)]
+    pub source_share: Option<ShareId>,
 }
 
 /// A part. It holds references to its content like an entry, until the row is removed.
@@ -151,6 +154,29 @@ impl PartList {
 
 impl Row for MultipartRow {
     const NAME: &'static str = "multipart";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        let encoded = match self.source_share {
+            None => postcard::to_extend(self, vec![1]),
+            Some(share) => postcard::to_extend(&(self, share), vec![2]),
+        };
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
+        encoded.unwrap_or_default()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let decoded = match bytes.split_first() {
+            Some((1, rest)) => postcard::take_from_bytes(rest),
+            Some((2, rest)) => postcard::take_from_bytes::<(Self, ShareId)>(rest)
+                .map(|((row, share), rest)| (Self { source_share: Some(share), ..row }, rest)),
+            _ => return decode_current(bytes),
+        };
+        match decoded {
+            Ok((row, [])) => Ok(row),
+            Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+        }
+    }
 }
 
 impl Row for PartRow {

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use hay_common::ids::TenantId;
+use hay_common::model::Md5;
 use hay_metadata::s3::{Acl, Digests, ETag, ObjectEncryption, Retention, StoredHeader, Tags, VersionId};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,9 @@ use crate::schema::values::{Attribute, EMPTY_HASH, EntryRow, Row};
 
 /// The MD5 of no data.
 const EMPTY_MD5: u128 = 0xd41d_8cd9_8f00_b204_e980_0998_ecf8_427e;
+
+/// The name of MD5 in [`Attribute::Checksum`].
+const MD5_ALGORITHM: &str = "md5";
 
 /// What S3 stores for a version besides its content type and user metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -32,13 +36,48 @@ pub struct ObjectAttributes {
     pub encryption: ObjectEncryption,
 }
 
+impl Attribute {
+    /// The MD5 of a file that is written through the native API.
+    pub fn md5(md5: Md5) -> Self {
+        Self::Checksum { algorithm: MD5_ALGORITHM.to_owned(), digest: md5.to_vec() }
+    }
+}
+
 impl EntryRow {
+    /// The standard headers that S3 has stored with the entry.
+    pub fn stored_headers(&self) -> &[(StoredHeader, String)] {
+        self.object().map(|object| object.headers.as_slice()).unwrap_or_default()
+    }
+
     /// The entry's S3 state, if it has any.
     pub fn object(&self) -> Option<&ObjectAttributes> {
         self.attributes.iter().find_map(|attribute| match attribute {
             Attribute::Object(object) => Some(&**object),
             _ => None,
         })
+    }
+
+    /// The MD5 that a native write stored.
+    pub fn native_md5(&self) -> Option<Md5> {
+        self.attributes.iter().find_map(|attribute| match attribute {
+            Attribute::Checksum { algorithm, digest } if algorithm == MD5_ALGORITHM => {
+                digest.as_slice().try_into().ok()
+            }
+            _ => None,
+        })
+    }
+
+    /// The MD5 of the file's bytes, if either API stored it.
+    pub fn md5(&self) -> Option<Md5> {
+        match self.object().and_then(|object| object.digests.as_ref()) {
+            Some(Digests { etag, .. }) => (etag.parts == 0 && !self.is_ciphertext()).then_some(etag.digest),
+            None => self.native_md5(),
+        }
+    }
+
+    /// Whether the stored bytes are encrypted with a customer's key.
+    pub fn is_ciphertext(&self) -> bool {
+        self.object().is_some_and(|object| matches!(object.encryption, ObjectEncryption::Customer(_)))
     }
 
     /// Replaces the entry's S3 state.
@@ -61,7 +100,9 @@ impl EntryRow {
 pub fn etag_of(entry: &EntryRow) -> ETag {
     match (entry.object().and_then(|object| object.digests.as_ref()), entry.content.hash()) {
         (Some(digests), _) => digests.etag,
-        (None, Some(hash)) if hash != EMPTY_HASH => ETag::of_native(&hash),
+        (None, Some(hash)) if hash != EMPTY_HASH => {
+            entry.native_md5().map_or_else(|| ETag::of_native(&hash), |digest| ETag { digest, parts: 0 })
+        }
         (None, _) => ETag { digest: EMPTY_MD5.to_be_bytes(), parts: 0 },
     }
 }

@@ -425,3 +425,10 @@ fn golden_losses() {
     let expected = format!("010521050007000001{h}10{M}0301{h}10{M}0402{h}10{M}0307");
     check(Proposal { wall_ms: 5, op: Op::RecordLosses(changes) }, &expected);
 }
+
+#[test]
+fn golden_command_with_details() {
+    let connection = Some(crate::command::Connection { peer: [10, 0, 0, 7].into(), is_tls: true });
+    let op = Op::Detailed(crate::command::Details { md5: Some([0xcd; 16]), connection }, Box::new(Op::Tick));
+    check(Proposal { wall_ms: 5, op }, &format!("01052201{}01000a0000070102", "cd".repeat(16)));
+}

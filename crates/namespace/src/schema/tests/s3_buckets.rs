@@ -144,3 +144,37 @@ fn golden_bucket_commands() {
     };
     check_spaced(Answer::S3(written), "01 0f 010107 01 05 00");
 }
+
+#[test]
+fn golden_rows_and_commands_of_version_11() {
+    let id = sample_id(EntryId::from_random);
+    assert_eq!(hex(&store_settings()), "9f");
+    assert_eq!(hex(&SpellingRow::key(tenant(), id)), format!("91{T}{M}04"));
+    let settings = StoreSettings { native_denials: NativeDenials::Undecided, retention_days_max: Some(9) };
+    check_spaced(settings, "01 02 0109");
+    let filters = vec![FilterSpelling { has_needless_and: true, has_empty_prefix: false }];
+    let spelling = LifecycleSpelling { varies_by_class: true, filters };
+    check_spaced(SpellingRow { spelling: spelling.clone() }, "01 01 01 0100");
+
+    let upload = UploadRef { key: "k".into(), id: sample_id(hay_common::ids::UploadId::from_random) };
+    let manifest = sample_id(ManifestId::from_random);
+    let add = AddReferences { manifest, first_number: 1, first_offset: 2, chunks: Vec::new() };
+    let (object, hash) = (ObjectRef { key: "o".into(), version: None }, ContentHash([0xcd; 32]));
+    let source = PartSource { bucket: "b".into(), object, owner: None, hash, modified_ms: 5 };
+    let change = ChangeStoreSettings { native_denials: Some(true), retention_days_max: Some(9) };
+    for (op, expected) in [
+        (S3Write::SetStore(change), "0d 0101 0109".to_owned()),
+        (S3Write::SetBucket(Setting::SpelledLifecycle(Vec::new(), spelling)), "02 0a 00 01010100".to_owned()),
+        (
+            S3Write::Multipart(MultipartWrite::AddRechunked(upload.clone(), add)),
+            format!("08 04 016b10{M} 10{M} 01 02 00"),
+        ),
+        (
+            S3Write::Multipart(MultipartWrite::InheritShare(upload, source)),
+            format!("08 06 016b10{M} 0162 016f00 00 {} 05", "cd".repeat(32)),
+        ),
+    ] {
+        assert_eq!(hex(&postcard::to_allocvec(&op).unwrap()), expected.replace(' ', ""));
+    }
+    assert_eq!(postcard::to_allocvec(&StoredHeader::StorageClass).unwrap(), [5]);
+}

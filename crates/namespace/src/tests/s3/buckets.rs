@@ -210,3 +210,34 @@ fn requests_read_only_the_settings_that_they_need() {
     assert!(rows.1.take().is_empty(), "a tenant without settings pays nothing");
     assert!(settings_at(&rows, tenant_id(1), "bucket/a/b").unwrap().unwrap().has_policy);
 }
+
+#[test]
+fn denials_bind_the_native_api_of_an_upgraded_store_once_the_operator_decides() {
+    fn only<T>(item: T) -> Selection<T> {
+        Selection { items: vec![item], is_negated: false }
+    }
+    let mut s3 = S3World { world: World::new() };
+    s3.world.op(Op::ActivateVersion { version: crate::s3::AGREEMENT_SINCE - 1 });
+    s3.create_bucket(TOKEN, BUCKET).unwrap();
+    s3.world.op(Op::ActivateVersion { version: STATE_VERSION });
+    let needs_decision =
+        |s3: &S3World| s3.read::<StoreSettingsReport>(S3Read::StoreSettings).unwrap().needs_decision;
+    assert!(!needs_decision(&s3), "no policy has a denial");
+
+    let deny = Statement {
+        effect: Effect::Deny,
+        principals: only(Principal::Everyone),
+        actions: only(Pattern("*".into())),
+        resources: only(Pattern(format!("{BUCKET}/*"))),
+        conditions: Vec::new(),
+    };
+    let policy = Policy { bucket: BUCKET.into(), statements: vec![deny] };
+    s3.set(Setting::Policy(Some(PolicyDocument { text: "{}".into(), policy }))).unwrap();
+    let may_write = |s3: &mut S3World| s3.world.put(&format!("{BUCKET}/f"), NewContent::Empty).is_ok();
+    assert_eq!((needs_decision(&s3), may_write(&mut s3)), (true, true));
+    for binds in [true, false] {
+        let change = ChangeStoreSettings { native_denials: Some(binds), retention_days_max: None };
+        s3.write(S3Write::SetStore(change)).unwrap();
+        assert_eq!((needs_decision(&s3), may_write(&mut s3)), (false, !binds));
+    }
+}

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use hay_common::ids::UploadId;
+use hay_common::ids::{ShareId, UploadId};
 use hay_common::manifest::content_hash;
 use hay_common::random::SeededRandom;
 
 use super::*;
 use crate::schema::keys::Family;
+use crate::schema::s3::multipart::MultipartRow;
 use crate::tests::quotas::{byte_quota, set_quota};
 
 const DIGESTS: Digests = Digests { etag: ETag { digest: [1; 16], parts: 0 }, checksum: None, nonce: None };
@@ -134,6 +135,48 @@ fn object_of_several_batches_fits_a_quota_that_its_parts_fill() {
 
     s3.put("key", NewContent::Empty).unwrap();
     assert_eq!((s3.release_parts().references, s3.row_count(Family::PartList)), (0, 0));
+}
+
+#[test]
+fn rechunked_object_replaces_the_chunks_of_parts_that_fill_the_quota() {
+    let mut s3 = S3World::new();
+    s3.world.act(set_quota(byte_quota(2 * PART_BYTES_MIN))).unwrap();
+    let upload = s3.start_upload("key");
+    s3.upload_part(&upload, 1, &[large(1)]).unwrap();
+    s3.upload_part(&upload, 2, &[large(2)]).unwrap();
+    let complete = s3.prepare(&upload, &[1, 2]).unwrap();
+    let chunks = [Chunk { size: 8 << 20, ..chunk(3) }, Chunk { size: 2 << 20, ..chunk(4) }, large(5)];
+    let id = complete.manifest;
+    let add = |number: usize| {
+        let new = ChunkRef { chunk: chunks[number], new_copy: Some(copy(0x7000_0000 + number as u128)) };
+        let first_offset = chunks[..number].iter().map(|chunk| u64::from(chunk.size)).sum();
+        let add =
+            AddReferences { manifest: id, first_number: number as u32, first_offset, chunks: vec![new] };
+        MultipartWrite::AddRechunked(upload.clone(), add)
+    };
+    let (root, size) = (content_hash(&chunks[..2]), 2 * PART_BYTES_MIN);
+    let publish =
+        MultipartWrite::CompleteRechunked(complete, NewContent::Manifest { id, root, chunk_count: 2, size });
+
+    s3.multipart(add(0)).unwrap();
+    assert!(s3.multipart(publish.clone()).is_err(), "a chunk is missing");
+    s3.multipart(add(1)).unwrap();
+    assert!(s3.multipart(add(2)).is_err(), "the manifest would exceed the parts");
+    s3.multipart(publish).unwrap();
+    assert_eq!((s3.release_parts().references, s3.assembled("key")), (2, (chunks[..2].to_vec(), 2)));
+}
+
+#[test]
+fn upload_row_changes_its_encoding_only_for_a_share() {
+    let mut s3 = S3World::new();
+    s3.start_upload("key");
+    let (_, plain) = s3.world.rows.range(keys::all(Family::Multipart)).next().unwrap();
+    let source_share = Some(ShareId::from_random(7));
+    let bound = MultipartRow { source_share, ..MultipartRow::decode(plain).unwrap() };
+    let bytes = bound.encode();
+    assert_eq!((plain[0], bytes[0], &bytes[1..plain.len()]), (1, 2, &plain[1..]));
+    assert_eq!(MultipartRow::decode(&bytes).unwrap(), bound);
+    assert!((0..bytes.len()).all(|length| MultipartRow::decode(&bytes[..length]).is_err()));
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl History<'_> {
         for tree in (1..=TENANTS).chain([NAMESPACE]) {
             for (path, entry) in entries(rows, tree) {
                 let can_read = |token| {
-                    let caller = Caller { token, tree: Some(tenant_id(tree)) };
+                    let caller = Caller::new(token, Some(tenant_id(tree)));
                     code(resolve(
                         &ClockedRows { rows, clock_ms: wall_ms },
                         caller,

@@ -1,0 +1,49 @@
+//! The S3 settings of the store, and the access that bucket policies and ACLs give.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The S3 settings for all tenants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct S3Settings {
+    /// Whether the denials of bucket policies also bind the native API.
+    pub native_denials: bool,
+    /// The longest retention period that can be set, or null if there is no limit.
+    pub retention_days_max: Option<u32>,
+}
+
+/// Changes the S3 settings. Omitted ones stay as they are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetS3SettingsRequest {
+    pub native_denials: Option<bool>,
+    /// 0 removes the limit.
+    pub retention_days_max: Option<u32>,
+}
+
+/// The policy statements and ACL grants that may concern a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct S3Access {
+    pub rules: Vec<S3AccessRule>,
+    /// False if the caller may not see all rules, there are too many, or a filer could not list them.
+    pub complete: bool,
+}
+
+/// A statement of a bucket policy, or a grant of an ACL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct S3AccessRule {
+    /// The bucket or object that has the rule.
+    pub path: String,
+    /// `policy`, `bucket_acl`, `object_acl`, or `object_acls` if objects of the bucket have had public ACLs.
+    pub source: String,
+    /// `allow` or `deny`.
+    pub effect: String,
+    /// For people to read, such as `everyone` or `user:ann`.
+    pub to: String,
+    /// For people to read, such as `s3:GetObject` or `read`.
+    pub actions: String,
+    /// The statement's resources, for people to read. Null for an ACL.
+    pub resources: Option<String>,
+    /// Whether the statement has conditions.
+    pub conditional: bool,
+}

@@ -1,0 +1,24 @@
+//! Single S3 requests. The tests of the S3 API itself are in `tests/s3`.
+
+use std::io::Write;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::sha256_hex;
+
+/// Sends an S3 request that curl signs with `key`, and returns the response with its headers.
+pub fn s3_send(key: &Value, method: &str, url: &str, body: &[u8]) -> String {
+    let user = format!("{}:{}", key["access_key_id"].as_str().unwrap(), key["token"].as_str().unwrap());
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(body).unwrap();
+    let output = Command::new("curl")
+        .args(["-sSi", "--fail-with-body", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3"])
+        .args(["-u", &user, "-X", method, "-H", "content-type: application/octet-stream"])
+        .args(["-H", &format!("x-amz-content-sha256: {}", sha256_hex(body))])
+        .args(["--data-binary", &format!("@{}", file.path().display()), url])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
