@@ -59,6 +59,8 @@ test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root
 # Link-time optimisation would compile all dependencies again for every test binary.
 soak: export CARGO_PROFILE_RELEASE_LTO = false
 soak: setup-tests setup-interop build ## Run the tests at full size, and print their timing statistics
+	@sh scripts/setup.sh soak
+	@sh scripts/setup-interop.sh soak
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs the programs that `make test-interop` runs into the build cache. `setup-interop.sh bench` installs
-# those of `make bench` instead, and `console` only the console's linters. This does nothing if they are present.
+# those of `make bench` instead, `soak` the large clients that only `make soak` runs, and `console` only the
+# console's linters. This does nothing if they are present.
 set -eu
 cd "$(dirname "$0")/.."
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
@@ -27,6 +28,40 @@ provide() {
     ln -sfn "$prefix" ".cache/$name"
 }
 
+# provide_with NAME PINS COMMAND...: runs COMMAND to fill $prefix, once for each value of PINS, and links that
+# directory as .cache/NAME.
+provide_with() {
+    name=$1
+    prefix=$cache/$name-$(echo "$2" | sha256sum | cut -c1-12)
+    shift 2
+    exec 9>"$prefix.lock"
+    flock 9
+    if [ ! -f "$prefix/complete" ]; then
+        echo "Installing $name into $prefix"
+        rm -rf "$prefix"
+        "$@"
+        touch "$prefix/complete"
+    fi
+    ln -sfn "$prefix" ".cache/$name"
+}
+
+install_python_packages() {
+    python3 -m venv "$prefix"
+    "$prefix/bin/pip" install --quiet --disable-pip-version-check "$@"
+}
+
+install_jars() {
+    mvn --batch-mode --quiet --strict-checksums --file "$1" -Dmaven.repo.local="$prefix/repository" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory="$prefix/lib"
+    rm -rf "$prefix/repository"
+}
+
+if [ "${1:-}" = soak ]; then
+    provide opentofu opentofu 1.11.5 terraform-provider-aws=6.46.0
+    pom=tests/s3/tools/pom.xml
+    provide_with hadoop "$(cat $pom)" install_jars $pom
+    exit
+fi
 if [ "${1:-}" != bench ]; then
     # Debian's ESLint and TypeScript are too old for the console's JavaScript.
     provide javascript eslint 10.1.0 typescript=5.9.3 prettier=3.8.1
@@ -42,6 +77,11 @@ provide helm kubernetes-helm 4.2.0
 provide awscli awscli 2.36.47
 provide rclone rclone 1.73.3
 provide restic restic 0.18.1
+provide s5cmd s5cmd 2.3.0
+provide duckdb duckdb-cli 1.5.1 duckdb-extension-httpfs=1.5.1
+# s3fs needs an older botocore than the one in .cache/python.
+set -- s3fs==2026.9.0 fsspec==2026.9.0 aiobotocore==3.10.0 botocore==1.43.117 pyarrow==27.0.0 s3cmd==2.4.0
+provide_with python-clients "$*" install_python_packages "$@"
 
 # conda-forge's Prometheus has no promtool. Debian's package is only unpacked: installing it would start a server.
 prefix=$cache/promtool

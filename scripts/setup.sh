@@ -2,6 +2,7 @@
 # Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
 # outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
 # `setup.sh bench` installs only the system packages that `make bench` runs.
+# `setup.sh soak` adds Java and Maven, for the S3 clients that only `make soak` runs.
 # It does nothing if everything is present.
 set -eu
 cd "$(dirname "$0")/.."
@@ -47,6 +48,10 @@ if [ "$mode" = tests ]; then
     need chromium-driver command -v chromedriver
     # Tests of old data run servers with a shifted clock.
     need libfaketime ls /usr/lib/*/faketime/libfaketimeMT.so.1
+fi
+if [ "$mode" = soak ]; then
+    need default-jdk-headless command -v javac
+    need maven command -v mvn
 fi
 if [ -n "$packages" ]; then
     install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends$packages"
