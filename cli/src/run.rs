@@ -134,7 +134,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         }
         Command::Inspect(args) => offline::inspect(&args, out),
         Command::Fsck(args) if args.cluster => block_on(admin::fsck_cluster(args, context(&global, out)?)),
-        Command::Fsck(args) => block_on(offline::fsck(args, out, (random()?, SystemClock::shared()))),
+        Command::Fsck(args) => block_on(offline::fsck(args, out, random()?, SystemClock::shared())),
         Command::BenchBaseline(args) => hay_bench::run_baseline(args, SystemClock::shared()),
         Command::Wait(args) => {
             let sources = profiles::sources_for_wait(sources(&global), out);
@@ -226,7 +226,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
             block_on(admin::adopt_volumes((dry_run, merge), yes, context(&global, out)?))
         }
         Command::Cluster(ClusterCommand::ForceRecover(args)) => {
-            block_on(offline::force_recover(args, out, (random()?, SystemClock::shared())))
+            block_on(offline::force_recover(args, out, random()?, SystemClock::shared()))
         }
         Command::Cluster(ClusterCommand::NewKey { file }) => admin::new_cluster_key(&file, out),
         Command::Cluster(ClusterCommand::FirstToken { file }) => admin::first_token(&file, out),
@@ -265,8 +265,8 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Volume(VolumeCommand::Repair { id, after, dry_run, yes, cancel, lost_server, .. }) => {
             let (context, lost) = (context(&global, out)?, lost_server.as_deref());
             match id {
-                Some(id) => block_on(admin::volume_repair(id, (dry_run, cancel, yes), lost, context)),
-                None => block_on(admin::repair_all(after, (dry_run, yes), lost, context)),
+                Some(id) => block_on(admin::volume_repair(id, dry_run, cancel, yes, lost, context)),
+                None => block_on(admin::repair_all(after, dry_run, yes, lost, context)),
             }
         }
     }
@@ -281,7 +281,7 @@ fn tenant(command: TenantCommand, context: Context) -> Result<Exit, CommandError
         TenantCommand::Resume { name } => block_on(admin::tenant_resume(&name, context)),
         TenantCommand::Rename { name, to } => block_on(admin::tenant_rename(&name, &to, context)),
         TenantCommand::Delete { name, dry_run, yes, no_wait } => {
-            block_on(admin::tenant_delete(&name, (dry_run, yes, no_wait), context))
+            block_on(admin::tenant_delete(&name, dry_run, yes, no_wait, context))
         }
     }
 }
@@ -295,11 +295,11 @@ fn key(command: KeyCommand, context: Context) -> Result<Exit, CommandError> {
             block_on(admin::key_create(&request, save.as_deref(), context))
         }
         KeyCommand::Rotate { tenant, name, overlap, save } => {
-            block_on(admin::key_rotate((&tenant, &name), overlap, save.as_deref(), context))
+            block_on(admin::key_rotate(&tenant, &name, overlap, save.as_deref(), context))
         }
         KeyCommand::Token { ttl } => block_on(admin::key_token(ttl, context)),
         KeyCommand::Revoke { tenant, name, dry_run, yes } => {
-            block_on(admin::key_revoke((&tenant, &name), (dry_run, yes), context))
+            block_on(admin::key_revoke(&tenant, &name, (dry_run, yes), context))
         }
     }
 }
@@ -330,7 +330,7 @@ fn share(command: ShareCommand, context: Context) -> Result<Exit, CommandError> 
         ShareCommand::Contents(args) => block_on(admin::share_contents(args, context)),
         ShareCommand::Revoke { id, tenant, dry_run, yes } => {
             let tenant = tenant.as_deref().unwrap_or_default();
-            block_on(admin::share_revoke((id, tenant), (dry_run, yes), context))
+            block_on(admin::share_revoke(id, tenant, (dry_run, yes), context))
         }
     }
 }

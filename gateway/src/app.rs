@@ -199,7 +199,7 @@ impl App {
     /// Parses the bearer token and verifies what the gateway can. The filer does the rest on each call.
     pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Authenticated, Failure> {
         let clock = self.deps.clock.as_ref();
-        Authenticated::from_headers(headers, (&self.tokens, &self.issuers), clock).await
+        Authenticated::from_headers(headers, &self.tokens, &self.issuers, clock).await
     }
 
     /// Verifies the caller's token with the filer. For requests that would otherwise make no filer call.

@@ -42,7 +42,8 @@ impl Authenticated {
     /// [`Issuers::verify`].
     pub(crate) async fn from_headers(
         headers: &HeaderMap,
-        (tokens, issuers): (&Tokens, &Issuers),
+        tokens: &Tokens,
+        issuers: &Issuers,
         clock: &dyn Clock,
     ) -> Result<Self, Failure> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
@@ -208,7 +209,7 @@ mod tests {
         let clock: SharedClock = ManualClock::at(1_000);
         let issuers = Issuers::new(&OidcConfig::default(), &clock);
         let tokens = tokens(1);
-        let read = Authenticated::from_headers(&map, (&tokens, &issuers), clock.as_ref());
+        let read = Authenticated::from_headers(&map, &tokens, &issuers, clock.as_ref());
         read.now_or_never().expect("parsing an API key needs no I/O")
     }
 

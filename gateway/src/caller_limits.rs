@@ -74,7 +74,7 @@ impl App {
                 Err(_) => {}
             }
         }
-        limit.take((caller.token_hash(), tenant), permits)
+        limit.take(caller.token_hash(), tenant, permits)
     }
 
     /// Takes a request permit, to be held until the file is written even if the client disconnects. Otherwise
@@ -98,7 +98,8 @@ impl App {
     pub(crate) async fn reserve_response_memory(
         &self,
         caller: &Authenticated,
-        (method, bytes): (&Method, usize),
+        method: &Method,
+        bytes: usize,
     ) -> Result<Option<ResponseReservation>, Failure> {
         if bytes <= DOWNLOAD_PIECE_BYTES || !method.is_safe() {
             return Ok(None);
@@ -131,7 +132,7 @@ impl App {
         reply: &mut Reply,
     ) -> Result<(), Failure> {
         let Some(bytes) = reply.body_mut().buffered_mut() else { return Ok(()) };
-        if let Some(reservation) = self.reserve_response_memory(caller, (method, bytes.len())).await? {
+        if let Some(reservation) = self.reserve_response_memory(caller, method, bytes.len()).await? {
             *bytes = attach_guard(std::mem::take(bytes), reservation);
         }
         Ok(())

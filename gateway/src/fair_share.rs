@@ -104,7 +104,8 @@ impl FairLimit {
     /// Returns `overloaded` if either would exceed its share.
     pub(crate) fn take(
         &self,
-        (token, tenant): ([u8; 32], Option<TenantId>),
+        token: [u8; 32],
+        tenant: Option<TenantId>,
         permits: usize,
     ) -> Result<SharePermit, Failure> {
         let tenant_permit = tenant.map(|tenant| self.tenants.take(tenant, permits)).transpose()?;
@@ -121,12 +122,12 @@ mod tests {
         let all = Arc::new(Semaphore::new(64));
         let limit = FairLimit::new(&all, 64);
         let tenant = |n| Some(TenantId::from_random(n));
-        let take = |token: u8, tenant| limit.take(([token; 32], tenant), 1).ok();
+        let take = |token: u8, tenant| limit.take([token; 32], tenant, 1).ok();
         let first: Vec<_> = std::iter::from_fn(|| take(1, tenant(1))).collect();
         assert_eq!(first.len(), 36, "a token leaves permits for the tenant's other tokens");
         let others: Vec<_> = (2..100).filter_map(|token| take(token, tenant(1))).collect();
         assert_eq!(first.len() + others.len(), 48);
-        let error = limit.take(([100; 32], tenant(1)), 1).err().map(|failure| failure.code);
+        let error = limit.take([100; 32], tenant(1), 1).err().map(|failure| failure.code);
         assert_eq!(error, Some(ErrorCode::Overloaded));
         assert!(take(101, tenant(2)).is_some(), "another tenant is admitted");
         drop(first);

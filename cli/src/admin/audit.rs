@@ -170,7 +170,7 @@ mod tests {
 
     /// Builds a page of the log. Released JSON names: `deeds` is the stream of administrative actions,
     /// `before` the previous hash, and `dropped` the last expired record.
-    fn page(records: &[ChainedRecord], (last_expired, head): (Head, Head), next: Option<&str>) -> Step {
+    fn page(records: &[ChainedRecord], last_expired: Head, head: Head, next: Option<&str>) -> Step {
         let proof = |chained: &ChainedRecord| {
             let hex = |bytes: &[u8]| hex::encode(bytes);
             json!({ "stream": "deeds", "before": hex(&chained.before), "hash": hex(&chained.hash), "record": hex(&chained.record) })
@@ -201,12 +201,12 @@ mod tests {
             heads.push(head);
         }
         let pages = |records: &[ChainedRecord], head| {
-            vec![page(&records[..2], (empty, head), Some("00")), page(&records[2..], (empty, head), None)]
+            vec![page(&records[..2], empty, head, Some("00")), page(&records[2..], empty, head, None)]
         };
         assert_eq!(verify(pages(&records, head), &[heads[1], heads[4]]).await, Exit::Ok);
         // Some records expired between the two pages.
         let after_expiry =
-            vec![page(&records[..2], (empty, head), Some("00")), page(&records[4..], (heads[4], head), None)];
+            vec![page(&records[..2], empty, head, Some("00")), page(&records[4..], heads[4], head, None)];
         assert_eq!(verify(after_expiry, &[]).await, Exit::Ok);
         let mut with_gap = records.clone();
         with_gap.remove(2);

@@ -27,7 +27,7 @@ pub async fn backup(args: BackupArgs, context: Context) -> Result<Exit, CommandE
     match (args.to, args.release) {
         _ if args.into_volumes => back_up_to_volumes(args.keep, &context).await,
         (Some(to), _) => back_up_to_directory(&to, args.keep, &context).await,
-        (None, Some(id)) => release(id, (args.dry_run, args.yes), &context).await,
+        (None, Some(id)) => release(id, args.dry_run, args.yes, &context).await,
         (None, None) => list(&context).await,
     }
 }
@@ -37,11 +37,7 @@ async fn find(id: BackupId, context: &Context) -> Result<Option<api::Backup>, Co
 }
 
 /// Releases a backup. An unknown id counts as already released and needs no confirmation.
-async fn release(
-    id: BackupId,
-    (dry_run, yes): (bool, bool),
-    context: &Context,
-) -> Result<Exit, CommandError> {
+async fn release(id: BackupId, dry_run: bool, yes: bool, context: &Context) -> Result<Exit, CommandError> {
     let existing = find(id, context).await?;
     if let Some(backup) = existing.as_ref().filter(|_| !dry_run) {
         let question =

@@ -56,12 +56,13 @@ pub async fn key_create(
     let recovery_hint = format!(
         "the key was created but its token was not saved; revoke it with `hay key revoke {tenant} {name}`"
     );
-    deliver_token(&created, &created.token, (tenant, name), (save, &recovery_hint), &context)
+    deliver_token(&created, &created.token, tenant, name, save, &recovery_hint, &context)
 }
 
 /// Rotates a key and prints the new token or saves it to a file.
 pub async fn key_rotate(
-    (tenant, name): (&str, &str),
+    tenant: &str,
+    name: &str,
     overlap: Option<Duration>,
     save: Option<&Path>,
     context: Context,
@@ -72,7 +73,7 @@ pub async fn key_rotate(
     let old_token_state = if overlap_s == Some(0) { "is no longer valid" } else { "is still valid" };
     let recovery_hint =
         format!("the new token was not saved, and the old one {old_token_state}; rotate the key again");
-    deliver_token(&rotated, &rotated.token, (tenant, name), (save, &recovery_hint), &context)
+    deliver_token(&rotated, &rotated.token, tenant, name, save, &recovery_hint, &context)
 }
 
 /// Prints a temporary token for the caller's key.
@@ -106,8 +107,10 @@ fn check_writable(save: Option<&Path>) -> Result<(), CommandError> {
 fn deliver_token(
     response: &impl Serialize,
     token: &str,
-    (tenant, name): (&str, &str),
-    (save, recovery_hint): (Option<&Path>, &str),
+    tenant: &str,
+    name: &str,
+    save: Option<&Path>,
+    recovery_hint: &str,
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let mut result = json!(response);
@@ -144,7 +147,8 @@ fn deliver_token(
 
 /// Revokes a key. Looks it up before asking for confirmation, so a wrong name changes nothing.
 pub async fn key_revoke(
-    (tenant, name): (&str, &str),
+    tenant: &str,
+    name: &str,
     (dry_run, yes): (bool, bool),
     context: Context,
 ) -> Result<Exit, CommandError> {
@@ -206,7 +210,7 @@ mod tests {
         let key = json!({ "id": uuid(2), "name": "ci", "access": "read", "administrator": false, "created": TIME, "replaced": [] });
         let page = json!({ "tenant": uuid(1), "keys": [key] });
         let gateway = MockGateway::start([page.clone(), page.clone(), page, NO_CONTENT]).await;
-        let revoke = async |name: &str, flags| key_revoke(("acme", name), flags, gateway.context()).await;
+        let revoke = async |name: &str, flags| key_revoke("acme", name, flags, gateway.context()).await;
         assert_eq!(revoke("c", (false, true)).await.unwrap_err().exit, Exit::NotFound);
         assert_eq!(revoke("ci", (true, true)).await, Ok(Exit::Ok));
         assert_eq!(revoke("ci", (false, true)).await, Ok(Exit::Ok));
@@ -223,7 +227,7 @@ mod tests {
         let target = Target { servers, ..gateway.client.target().clone() };
         gateway.client = Client::new(target, gateway.client.random().clone()).unwrap();
         let rotate = async |file: &Path, overlap| {
-            key_rotate(("acme", "ci"), overlap, Some(file), gateway.context()).await
+            key_rotate("acme", "ci", overlap, Some(file), gateway.context()).await
         };
         assert!(rotate(&dir.path().join("missing/acme.toml"), None).await.is_err());
         assert_eq!(gateway.requests().len(), 0, "the key is unchanged");

@@ -39,7 +39,7 @@ pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Ex
             }
             show(&namespace, &context)
         }
-        NamespaceCommand::Delete { name, dry_run, yes } => delete(&name, (dry_run, yes), &context).await,
+        NamespaceCommand::Delete { name, dry_run, yes } => delete(&name, dry_run, yes, &context).await,
         NamespaceCommand::AddMember { name, tenant, permission } => {
             let namespace =
                 client.add_namespace_member(&name, &tenant, permission.map(|level| level.name())).await?;
@@ -127,7 +127,7 @@ fn show(namespace: &api::Namespace, context: &Context) -> Result<Exit, CommandEr
     })
 }
 
-async fn delete(name: &str, (dry_run, yes): (bool, bool), context: &Context) -> Result<Exit, CommandError> {
+async fn delete(name: &str, dry_run: bool, yes: bool, context: &Context) -> Result<Exit, CommandError> {
     let namespace = context.client.namespace(name).await?;
     let description = format!(
         "{} ({}, {}, {})",

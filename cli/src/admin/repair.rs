@@ -25,7 +25,9 @@ const ALL_INCOMPLETE_WARNING: &str = "No available replica is known to be comple
 /// Starts or cancels the repair of a sealed volume. `lost_server` names a permanently lost volume server.
 pub async fn volume_repair(
     id: u32,
-    (dry_run, cancel, yes): (bool, bool, bool),
+    dry_run: bool,
+    cancel: bool,
+    yes: bool,
     lost_server: Option<&str>,
     context: Context,
 ) -> Result<Exit, CommandError> {
@@ -53,7 +55,8 @@ fn is_stuck(plan: &api::RepairPlan) -> bool {
 /// would only queue. One volume's failure does not stop the others.
 pub async fn repair_all(
     after: u32,
-    (dry_run, yes): (bool, bool),
+    dry_run: bool,
+    yes: bool,
     lost_server: Option<&str>,
     context: Context,
 ) -> Result<Exit, CommandError> {
@@ -192,8 +195,8 @@ mod tests {
     #[tokio::test]
     async fn impossible_repair_fails() {
         let gateway = MockGateway::start([empty_plan(true), page(&[5], None), empty_plan(true)]).await;
-        assert_eq!(volume_repair(5, (false, false, true), None, gateway.context()).await, Ok(Exit::Failed));
-        assert_eq!(repair_all(0, (false, true), None, gateway.context()).await, Ok(Exit::Failed));
+        assert_eq!(volume_repair(5, false, false, true, None, gateway.context()).await, Ok(Exit::Failed));
+        assert_eq!(repair_all(0, false, true, None, gateway.context()).await, Ok(Exit::Failed));
     }
 
     #[tokio::test]
@@ -202,7 +205,7 @@ mod tests {
         let responses =
             [page(&[3, 5], Some(5)), page(&[9], None), rejected, empty_plan(false), empty_plan(false)];
         let gateway = MockGateway::start(responses).await;
-        assert_eq!(repair_all(0, (false, true), Some("a:1"), gateway.context()).await, Ok(Exit::Partial));
+        assert_eq!(repair_all(0, false, true, Some("a:1"), gateway.context()).await, Ok(Exit::Partial));
         // Released parameter names: `lacking` selects volumes that need repair, `give_up` cancels, and
         // `without` names a lost server.
         let list = |after| format!("GET /api/nfs/volumes?after={after}&limit=1000&lacking=true");

@@ -112,7 +112,8 @@ fn row(share: &api::Share) -> [String; 6] {
 /// Revokes a share. An empty tenant name means the caller's tenant. Looks the share up before asking for
 /// confirmation, so a wrong id changes nothing.
 pub async fn share_revoke(
-    (id, tenant): (ShareId, &str),
+    id: ShareId,
+    tenant: &str,
     (dry_run, yes): (bool, bool),
     context: Context,
 ) -> Result<Exit, CommandError> {
@@ -215,7 +216,7 @@ mod tests {
         let page = json!({ "shares": [sample_share(json!({}))] });
         let gateway = MockGateway::start([page.clone(), page.clone(), page, NO_CONTENT]).await;
         let revoke = async |id: u8, flags| {
-            share_revoke((uuid(id).parse().unwrap(), "acme"), flags, gateway.context()).await
+            share_revoke(uuid(id).parse().unwrap(), "acme", flags, gateway.context()).await
         };
         assert_eq!(revoke(2, (false, true)).await.unwrap_err().exit, Exit::NotFound);
         assert_eq!(revoke(1, (true, true)).await, Ok(Exit::Ok));

@@ -68,7 +68,9 @@ pub async fn tenant_rename(name: &str, new_name: &str, context: Context) -> Resu
 /// Deletes a tenant and waits for its files to be removed, unless `no_wait` is set.
 pub async fn tenant_delete(
     name: &str,
-    (dry_run, yes, no_wait): (bool, bool, bool),
+    dry_run: bool,
+    yes: bool,
+    no_wait: bool,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let tenant = context.client.delete_tenant_dry_run(name).await?;
@@ -130,7 +132,7 @@ mod tests {
         let deleted = |id| json!({ "tenants": [tenant(id, 4)] });
         let gateway =
             MockGateway::start([tenant(1, 9), json!({ "id": uuid(1) }), deleted(1), deleted(2)]).await;
-        assert_eq!(tenant_delete("a", (false, true, false), gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(tenant_delete("a", false, true, false, gateway.context()).await, Ok(Exit::Ok));
         let (delete, poll) =
             (format!("DELETE /api/nfs/tenants/{}", uuid(1)), "GET /api/nfs/tenants?deleted=true");
         assert_eq!(gateway.requests(), ["DELETE /api/nfs/tenants/a?dry_run=true", &delete, poll, poll]);

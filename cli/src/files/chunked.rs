@@ -56,7 +56,7 @@ pub async fn upload(
         None => resume_or_start(client, &open_file, to).await?,
     };
     let is_new = received.is_empty();
-    let sent = send_all(client, &open_file, (&id, received), progress).await;
+    let sent = send_all(client, &open_file, &id, received, progress).await;
     let should_abort = match &sent {
         Err(error) if !is_resumable(error) => true,
         // An upload that received nothing is not worth resuming, and it counts towards the limit on open
@@ -134,7 +134,8 @@ async fn resume_or_start(
 async fn send_all(
     client: &Client,
     open_file: &Arc<OpenFile>,
-    (id, received): (&str, BTreeMap<usize, String>),
+    id: &str,
+    received: BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let size = open_file.len();
@@ -156,7 +157,7 @@ async fn send_all(
                 (client.clone(), open_file.clone(), received.clone(), id.to_owned());
             let progress = progress.clone();
             in_flight.spawn(async move {
-                let chunk = send(&client, &id, (&open_file, number), &received, &progress).await?;
+                let chunk = send(&client, &id, &open_file, number, &received, &progress).await?;
                 Ok::<_, UploadError>((number, chunk))
             });
         }
@@ -200,7 +201,8 @@ fn chunk_extent(size: u64, number: usize) -> (u64, usize) {
 async fn send(
     client: &Client,
     id: &str,
-    (open_file, number): (&Arc<OpenFile>, usize),
+    open_file: &Arc<OpenFile>,
+    number: usize,
     received: &BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<Chunk, UploadError> {

@@ -24,11 +24,11 @@ pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, CommandError> 
         if !args.recursive {
             return Err(CommandError::usage(format!("{} is a directory; use -r", from.display())));
         }
-        return copy_directory(&args, (&from.as_directory(), &to.as_directory()), &context).await;
+        return copy_directory(&args, &from.as_directory(), &to.as_directory(), &context).await;
     }
     let to = resolve_destination(&from, &to, &context).await?;
     let bytes = stat.size.unwrap_or_default();
-    let copied = copy_file(&context.client, (&from, &to), bytes, args.no_clobber).await;
+    let copied = copy_file(&context.client, &from, &to, bytes, args.no_clobber).await;
     let copied = copied.map_err(|error| CommandError::from(error).about(&from.display()))?;
     if context.out.json() {
         let etag = copied.as_ref().and_then(|copied| copied.etag).map(|etag| etag.to_string());
@@ -47,7 +47,8 @@ pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, CommandError> 
 /// Copies one file. Returns `None` if it was skipped because of `no_clobber`.
 async fn copy_file(
     client: &Client,
-    (from, to): (&RemotePath, &RemotePath),
+    from: &RemotePath,
+    to: &RemotePath,
     bytes: u64,
     no_clobber: bool,
 ) -> Result<Option<Stored>, ApiError> {
@@ -104,7 +105,8 @@ struct DirectoryCopy<'a> {
 
 async fn copy_directory(
     args: &CpArgs,
-    (from, to): (&RemotePath, &RemotePath),
+    from: &RemotePath,
+    to: &RemotePath,
     context: &Context,
 ) -> Result<Exit, CommandError> {
     if to.as_str().starts_with(from.as_str()) {
@@ -173,7 +175,7 @@ impl DirectoryCopy<'_> {
                 (from.display(), created.map(|()| Copied::Directory).map_err(CommandError::from))
             })),
             EntryKind::File => drop(self.running.spawn(async move {
-                let copied = copy_file(&client, (&from, &to), bytes, no_clobber).await;
+                let copied = copy_file(&client, &from, &to, bytes, no_clobber).await;
                 let copied = copied.map(|copied| copied.map_or(Copied::Skipped, |_| Copied::File { bytes }));
                 (from.display(), copied.map_err(CommandError::from))
             })),

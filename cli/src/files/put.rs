@@ -125,7 +125,7 @@ async fn put_one(
         }
         None => {
             let existing = if args.force { Existing::Nothing } else { Existing::Unknown };
-            upload_if_changed(client, clock, source, (&path, existing), &options, &progress).await
+            upload_if_changed(client, clock, source, &path, existing, &options, &progress).await
         }
     };
     progress.finish();
@@ -253,7 +253,7 @@ impl DirectoryPut<'_> {
                 continue;
             }
             let existing = if self.args.force { Existing::Nothing } else { Existing::Unknown };
-            self.send(local, (path, existing), named_file_options(self.args));
+            self.send(local, path, existing, named_file_options(self.args));
             self.wait_for_slot().await;
         }
         while !self.running.is_empty() {
@@ -302,7 +302,7 @@ impl DirectoryPut<'_> {
                         existing = Existing::Nothing;
                     }
                     let options = UploadOptions { follow: self.args.follow, ..named_file_options(self.args) };
-                    self.send(local, (path, existing), options);
+                    self.send(local, path, existing, options);
                 }
                 Err(error) => self.fail(&local.display().to_string(), &error.into()),
             },
@@ -320,12 +320,11 @@ impl DirectoryPut<'_> {
         }
     }
 
-    fn send(&mut self, local: PathBuf, (path, existing): (RemotePath, Existing), options: UploadOptions) {
+    fn send(&mut self, local: PathBuf, path: RemotePath, existing: Existing, options: UploadOptions) {
         let (client, clock, progress) =
             (self.context.client.clone(), self.context.clock.clone(), self.progress.clone());
         self.running.spawn(async move {
-            let sent =
-                upload_if_changed(&client, &clock, &local, (&path, existing), &options, &progress).await;
+            let sent = upload_if_changed(&client, &clock, &local, &path, existing, &options, &progress).await;
             let created = sent.map(|sent| sent.map_or(Created::Nothing, |bytes| Created::File { bytes }));
             (local.display().to_string(), created)
         });

@@ -61,7 +61,7 @@ pub async fn upload_stream(
         _ = terminate.recv() => Err(UploadError::Interrupted),
         sent = async {
             let md5 = client.wants_md5(&id).await?.then(Md5::new);
-            send_all(client, &id, (&input, first), md5, STREAM_RENEW_INTERVAL, progress).await
+            send_all(client, &id, &input, first, md5, STREAM_RENEW_INTERVAL, progress).await
         } => sent,
     };
     if sent.is_err() {
@@ -75,7 +75,8 @@ pub async fn upload_stream(
 async fn send_all(
     client: &Client,
     id: &str,
-    (input, mut chunk): (&Arc<File>, HashedChunk),
+    input: &Arc<File>,
+    mut chunk: HashedChunk,
     mut md5: Option<Md5>,
     renew_interval: Duration,
     progress: &Progress,
@@ -186,8 +187,7 @@ mod tests {
         let bytes = Bytes::from(vec![7; CHUNK_BYTES_MAX]);
         let first = (bytes.clone(), content_hash(&bytes));
         let sent =
-            send_all(&client, "ab", (&input, first), None, Duration::from_millis(1), &Progress::hidden())
-                .await;
+            send_all(&client, "ab", &input, first, None, Duration::from_millis(1), &Progress::hidden()).await;
         assert!(matches!(sent, Err(UploadError::Api(_))), "{sent:?}");
         let log = log.lock();
         assert_eq!(log.len(), 3);

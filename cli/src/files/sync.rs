@@ -251,7 +251,7 @@ impl<'a> Run<'a> {
             (Some(refused), Err(error)) if error.code == ErrorCode::QuotaExceeded.as_str() => {
                 refused.insert(path);
             }
-            _ => self.report.record((path, result), options.direction, context.out, progress),
+            _ => self.report.record(path, result, options.direction, context.out, progress),
         }
     }
 

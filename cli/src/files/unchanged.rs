@@ -38,8 +38,10 @@ pub enum Existing {
 /// write but not to read, and otherwise the upload reports the cause.
 pub async fn is_unchanged(
     client: &Client,
-    (path, existing): (&RemotePath, Existing),
-    (local, size): (&Path, u64),
+    path: &RemotePath,
+    existing: Existing,
+    local: &Path,
+    size: u64,
     follow: bool,
     attributes: &Attributes,
 ) -> Result<bool, CommandError> {

@@ -58,7 +58,7 @@ pub async fn upload_one(
     options: &UploadOptions,
     progress: &Progress,
 ) -> Result<u64, CommandError> {
-    let sent = upload_if_changed(client, clock, local, (path, Existing::Nothing), options, progress).await?;
+    let sent = upload_if_changed(client, clock, local, path, Existing::Nothing, options, progress).await?;
     Ok(sent.unwrap_or_default())
 }
 
@@ -67,7 +67,8 @@ pub async fn upload_if_changed(
     client: &Client,
     clock: &SharedClock,
     local: &Path,
-    (path, existing): (&RemotePath, Existing),
+    path: &RemotePath,
+    existing: Existing,
     options: &UploadOptions,
     progress: &Progress,
 ) -> Result<Option<u64>, CommandError> {
@@ -76,7 +77,7 @@ pub async fn upload_if_changed(
     let metadata = blocking(move || std::fs::metadata(owned)).await?;
     let metadata = metadata.map_err(|error| UploadError::Source(error.into()))?;
     let attributes = options.attributes(local, Some(&metadata), path);
-    if is_unchanged(client, (path, existing), (local, metadata.len()), options.follow, &attributes).await? {
+    if is_unchanged(client, path, existing, local, metadata.len(), options.follow, &attributes).await? {
         progress.skip(metadata.len());
         return Ok(None);
     }

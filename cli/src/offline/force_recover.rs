@@ -58,7 +58,8 @@ impl Role {
 pub async fn force_recover(
     args: ForceRecoverArgs,
     out: Output,
-    (random, clock): (SharedRandom, SharedClock),
+    random: SharedRandom,
+    clock: SharedClock,
 ) -> Result<Exit, CommandError> {
     let role = Role::detect(&args.dir)?;
     // Hold the lock throughout, so that the server cannot be started meanwhile.

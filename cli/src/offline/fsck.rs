@@ -45,7 +45,8 @@ enum AnyFinding<'a> {
 pub async fn fsck(
     args: FsckArgs,
     out: Output,
-    (random, clock): (SharedRandom, SharedClock),
+    random: SharedRandom,
+    clock: SharedClock,
 ) -> Result<Exit, CommandError> {
     let dir = args.dir.as_deref().ok_or_else(|| CommandError::usage("give a directory or --cluster"))?;
     let store_error = |error: StoreError| unreadable(dir, format!("{:#}", anyhow::Error::new(error)));

@@ -18,7 +18,7 @@ pub fn restored(
 ) -> Result<Exit, CommandError> {
     let (database, cluster) = database(&args.database)?;
     let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
-    let marked = runtime.block_on(hay_filer::mark_restored(&database, cluster, (random, clock)));
+    let marked = runtime.block_on(hay_filer::mark_restored(&database, cluster, random, clock));
     let backup = marked.map_err(local_error)?;
     if out.json() {
         out.value(&json!({ "backup": backup.to_string() }))?;

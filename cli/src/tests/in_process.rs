@@ -42,7 +42,7 @@ impl InProcess {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
         let credentials =
-            Credentials::for_directory(disk.as_ref(), &directory, (&server, None), false, random.as_ref());
+            Credentials::for_directory(disk.as_ref(), &directory, &server, None, false, random.as_ref());
         let (credentials, is_new) = credentials.unwrap();
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let env =

@@ -64,14 +64,15 @@ impl HttpLoad {
         operation: Operation,
     ) -> Self {
         let directory = format!("/api/nfs/files/{prefix}");
-        Self::with_base_path(address, authorization, (directory, String::new()), contents, operation)
+        Self::with_base_path(address, authorization, directory, String::new(), contents, operation)
     }
 
     /// Targets any server, below the URL path `directory`, appending `query` to each request.
     pub fn with_base_path(
         address: impl Into<Address>,
         authorization: Option<HeaderValue>,
-        (directory, query): (String, String),
+        directory: String,
+        query: String,
         contents: Contents,
         operation: Operation,
     ) -> Self {

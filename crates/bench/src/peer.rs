@@ -51,7 +51,8 @@ impl Peer {
         HttpLoad::with_base_path(
             self.address,
             None,
-            (self.directory.clone(), self.query.clone()),
+            self.directory.clone(),
+            self.query.clone(),
             contents,
             operation,
         )

@@ -136,7 +136,7 @@ impl<'a> Bench<'a> {
             seed,
             directory,
             peer,
-            baseline_dir: baseline_dir((args.baseline_dir.as_deref(), "--baseline-dir"), target, context.out),
+            baseline_dir: baseline_dir(args.baseline_dir.as_deref(), "--baseline-dir", target, context.out),
             cpus,
             client_threads: args.client_threads.map_or((cpus / 2).max(1), NonZeroUsize::get),
         })

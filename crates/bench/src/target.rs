@@ -70,7 +70,7 @@ fn resolve(url: &Url) -> Result<SocketAddr, CommandError> {
 
 /// Returns `configured`, or else the directory of the credentials file, which holds the server's data. `flag`
 /// is the option that sets `configured`.
-pub fn baseline_dir((configured, flag): (Option<&Path>, &str), target: &Target, out: Output) -> PathBuf {
+pub fn baseline_dir(configured: Option<&Path>, flag: &str, target: &Target, out: Output) -> PathBuf {
     if let Some(dir) = configured {
         return dir.to_owned();
     }

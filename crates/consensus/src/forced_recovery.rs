@@ -116,7 +116,7 @@ async fn recover(
     group_id_store.persist(&mut record, bootstrap).await.map_err(|error| raft_failed(group, &error))?;
     drop(record);
     let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
-    append_recovery(&mut store, last, (*member, node), commands).await.map_err(failed)?;
+    append_recovery(&mut store, last, *member, node, commands).await.map_err(failed)?;
     Ok(survivor)
 }
 
@@ -124,7 +124,8 @@ async fn recover(
 pub(crate) async fn append_recovery(
     store: &mut LogStore,
     last: LogId,
-    (member, node): (MemberId, BasicNode),
+    member: MemberId,
+    node: BasicNode,
     commands: Vec<Bytes>,
 ) -> Result<(), StorageError> {
     let voted_term = store.log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);

@@ -234,7 +234,7 @@ impl Receiver {
         let _ = acks.try_send(Ok(SnapshotAck::Progress(0)));
         tokio::spawn(async move {
             let done = tokio::select! {
-                done = self.receive_and_install(&envelope, header, (parts, permit), &acks) => done,
+                done = self.receive_and_install(&envelope, header, parts, permit, &acks) => done,
                 () = acks.closed() => return,
             };
             // The sender may have disconnected.
@@ -252,7 +252,8 @@ impl Receiver {
         &self,
         envelope: &Envelope,
         header: SnapshotHeader,
-        (parts, permit): (IncomingParts, OwnedSemaphorePermit),
+        parts: IncomingParts,
+        permit: OwnedSemaphorePermit,
         acks: &mpsc::Sender<Result<SnapshotAck, TransportError>>,
     ) -> Result<SnapshotAck, TransportError> {
         let failed = |e: &dyn std::error::Error| TransportError::Unreachable(e.to_string());
@@ -268,14 +269,15 @@ impl Receiver {
             failed(&error)
         })?;
         transfer::verify_incoming(&self.health, &received, || report_progress(0)).await?;
-        self.install(envelope, header, (received, permit), acks).await
+        self.install(envelope, header, received, permit, acks).await
     }
 
     async fn install(
         &self,
         envelope: &Envelope,
         header: SnapshotHeader,
-        (received, permit): (ReceivedSnapshot, OwnedSemaphorePermit),
+        received: ReceivedSnapshot,
+        permit: OwnedSemaphorePermit,
         acks: &mpsc::Sender<Result<SnapshotAck, TransportError>>,
     ) -> Result<SnapshotAck, TransportError> {
         let refused =

@@ -256,7 +256,7 @@ fn apply_client_command(
     }
     let answer = requester.redact(apply_action(context, command, &auth))?;
     if let Some(tree) = tree {
-        audit::record_write(context, tree, (command, &answer))?;
+        audit::record_write(context, tree, command, &answer)?;
     }
     session::record(context, command, &auth, &mut admitted, answer)?;
     Ok(answer)
@@ -276,11 +276,11 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
         Action::ReportDamaged { hash, copy } => content::report_damaged(context, auth, hash, *copy),
         Action::Rename(request) => rename::rename(context, auth, request),
         Action::SetPermission(request) => permissions::apply_set_permission(context, auth, request),
-        Action::Sharing(request) => shares::change(context, (command.token, auth), request),
+        Action::Sharing(request) => shares::change(context, command.token, auth, request),
         Action::Upload(request) => uploads::change(context, auth, request),
-        Action::Compose(request) => compose::compose(context, (command.token, auth), request),
-        Action::Discard(request) => refused::discard(context, (&command.token, auth), request),
-        Action::Administer(request) => tenants::administer(context, (&command.token, auth), request),
+        Action::Compose(request) => compose::compose(context, command.token, auth, request),
+        Action::Discard(request) => refused::discard(context, &command.token, auth, request),
+        Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
         Action::Presigned(event) => presigned::record(context, auth, event),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }
@@ -343,7 +343,8 @@ fn bootstrap(context: &mut Context<'_, '_>, request: &Bootstrap) -> OpResult<Boo
     };
     tenants::ensure_bootstrap_key(context, request.token, &row)?;
     if is_new {
-        audit::record(context, audit::administrator_event(&row))?;
+        let (chain, event) = audit::administrator_event(&row);
+        audit::record(context, chain, event)?;
     }
     Ok(Bootstrapped { tenant, principal: row.principal, created: name_row.is_none() })
 }

@@ -66,8 +66,8 @@ pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -
         expires_ms: Some(expires_ms),
     };
     context.batch.put(keys::backup(id), &row);
-    let event = audit::backup_event(context, Action::BeginBackup, id)?;
-    audit::record(context, event)?;
+    let (chain, event) = audit::backup_event(context, Action::BeginBackup, id)?;
+    audit::record(context, chain, event)?;
     Ok(Reply::Progress { done: 1, more: false })
 }
 
@@ -76,8 +76,8 @@ pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Rep
     let exists = context.exists(&keys::backup(id))?;
     if exists {
         context.batch.remove(keys::backup(id));
-        let event = audit::backup_event(context, Action::ReleaseBackup, id)?;
-        audit::record(context, event)?;
+        let (chain, event) = audit::backup_event(context, Action::ReleaseBackup, id)?;
+        audit::record(context, chain, event)?;
     }
     Ok(Reply::Progress { done: exists.into(), more: false })
 }

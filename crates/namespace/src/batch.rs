@@ -291,7 +291,8 @@ struct StoredView<'s, 'b>(&'s Batch<'b>);
 impl StoredView<'_, '_> {
     fn visit_change(
         &self,
-        (key, change): (&[u8], &Option<Vec<u8>>),
+        key: &[u8],
+        change: &Option<Vec<u8>>,
         visit: &mut Visit<'_>,
     ) -> Result<Walk, RowsError> {
         match change {
@@ -320,7 +321,7 @@ impl Rows for StoredView<'_, '_> {
             loop {
                 match position.next_in(&self.0.changes) {
                     Some((changed, change)) if is_before(changed, key, order) => {
-                        let step = self.visit_change((changed, change), visit)?;
+                        let step = self.visit_change(changed, change, visit)?;
                         if !position.step(changed, step.clone()) {
                             stopped = true;
                             return Ok(Walk::Stop);
@@ -334,7 +335,7 @@ impl Rows for StoredView<'_, '_> {
                     existing => {
                         let step = match existing {
                             Some((changed, change)) if changed == key => {
-                                self.visit_change((key, change), visit)?
+                                self.visit_change(key, change, visit)?
                             }
                             _ => visit(key, value)?,
                         };
@@ -346,7 +347,7 @@ impl Rows for StoredView<'_, '_> {
         })?;
         while !stopped {
             let Some((changed, change)) = position.next_in(&self.0.changes) else { break };
-            let step = self.visit_change((changed, change), visit)?;
+            let step = self.visit_change(changed, change, visit)?;
             stopped = !position.step(changed, step);
         }
         Ok(())

@@ -61,10 +61,10 @@ pub(super) fn set(context: &mut Context<'_, '_>, auth: &TokenRow, request: &SetC
     if !context.exists(&keys::tenant(tenant))? {
         return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     }
-    let path = policy::check_directory(context, auth, (tenant, &request.path))?;
+    let path = policy::check_directory(context, auth, tenant, &request.path)?;
     let mut row: ChunkingRow = context.read(&chunking(tenant))?.unwrap_or_default();
     let now_ms = context.timestamp_ms();
-    policy::set(&mut row.directories, (path, request.chunking), now_ms, CHUNKING_POLICIES_MAX)?;
+    policy::set(&mut row.directories, path, request.chunking, now_ms, CHUNKING_POLICIES_MAX)?;
     store_row(context, tenant, &row);
     Ok(Answer::Done)
 }
@@ -84,7 +84,7 @@ pub(super) fn on_rename(
 ) -> Result<(), RowsError> {
     if from.ends_with('/')
         && let Some(mut row) = context.read::<ChunkingRow>(&chunking(tenant))?
-        && policy::on_rename(&mut row.directories, (from, to))
+        && policy::on_rename(&mut row.directories, from, to)
     {
         store_row(context, tenant, &row);
     }

@@ -36,7 +36,8 @@ pub const SINCE: u8 = 4;
 /// Verifies the sources and commits the new file.
 pub(super) fn compose(
     context: &mut Context<'_, '_>,
-    (token, auth): (TokenHash, &TokenRow),
+    token: TokenHash,
+    auth: &TokenRow,
     request: &Compose,
 ) -> OpResult<Answer> {
     if request.sources.len() > COMPOSED_PARTS_MAX {
@@ -46,7 +47,7 @@ pub(super) fn compose(
     }
     let mut source_share = None;
     for source in &request.sources {
-        match (source_share, check_source(context, (token, auth.tenant), source)?) {
+        match (source_share, check_source(context, token, auth.tenant, source)?) {
             (Some(one), Some(other)) if one != other => {
                 let text = "the source files were imported from different revocable shares; use \
                      files from only one share";
@@ -57,16 +58,17 @@ pub(super) fn compose(
     }
     let usage_before = quota::usage(context.batch, auth.tenant)?;
     if let NewContent::Manifest { id, .. } = request.file.content {
-        prepare_manifest(context, auth.tenant, (id, &request.file.path), source_share)?;
+        prepare_manifest(context, auth.tenant, id, &request.file.path, source_share)?;
     }
-    put::put_with_share(context, auth, (&request.file, &request.file.content), (&usage_before, source_share))
+    put::put_with_share(context, auth, (&request.file, &request.file.content), &usage_before, source_share)
 }
 
 /// Checks that a source is unchanged and that the caller may read it. Returns the revocable share that it
 /// came from, if any. `target` is the tree of the new file.
 fn check_source(
     context: &Context<'_, '_>,
-    (token, target): (TokenHash, TenantId),
+    token: TokenHash,
+    target: TenantId,
     source: &SourceFile,
 ) -> OpResult<Option<ShareId>> {
     let requester = identify(context.batch, context.caller(token, source.tree))?;
@@ -113,7 +115,8 @@ fn check_source(
 fn prepare_manifest(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (id, path): (ManifestId, &str),
+    id: ManifestId,
+    path: &str,
     source_share: Option<ShareId>,
 ) -> OpResult<()> {
     let key = keys::manifest(tenant, id);

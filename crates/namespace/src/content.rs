@@ -147,8 +147,10 @@ pub(super) fn add_reference_with_mode(
 /// bytes move, or keeps its own if it already has one.
 pub(super) fn add_imported_reference(
     context: &mut Context<'_, '_>,
-    (owner, tenant): (TenantId, TenantId),
-    (chunk, source): (&Chunk, Source),
+    owner: TenantId,
+    tenant: TenantId,
+    chunk: &Chunk,
+    source: Source,
 ) -> OpResult<()> {
     let (hash, key) = (&chunk.hash, keys::content_ref(tenant, &chunk.hash));
     let Some(owner_ref) = context.read::<ContentRefRow>(&keys::content_ref(owner, hash))? else {
@@ -161,7 +163,7 @@ pub(super) fn add_imported_reference(
     let mut reference_row = match context.read::<ContentRefRow>(&key)? {
         None => {
             context.batch.put(keys::copy_tenant(owner_ref.copy, tenant), &EmptyValue);
-            encryption::add_dependency(context, (owner, tenant), (hash, owner_ref.copy))?;
+            encryption::add_dependency(context, owner, tenant, hash, owner_ref.copy)?;
             context.update_counters(|c| c.contents_owned += 1)?;
             ContentRefRow::new(owner_ref.size, owner_ref.copy, acquired_ms(context))
         }
@@ -174,12 +176,12 @@ pub(super) fn add_imported_reference(
         {
             context.batch.put(keys::copy_tenant(owner_ref.copy, tenant), &EmptyValue);
             release_copy(context, tenant, hash, reference_row.copy)?;
-            encryption::add_dependency(context, (owner, tenant), (hash, owner_ref.copy))?;
+            encryption::add_dependency(context, owner, tenant, hash, owner_ref.copy)?;
             ContentRefRow { references: reference_row.references + 1, copy: owner_ref.copy, ..reference_row }
         }
         Some(reference_row) => ContentRefRow { references: reference_row.references + 1, ..reference_row },
     };
-    shared::record_import(context, (owner, tenant), (chunk, source), &mut reference_row)?;
+    shared::record_import(context, owner, tenant, chunk, source, &mut reference_row)?;
     context.batch.put(key, &reference_row);
     Ok(context.update_counters(|c| c.references += 1)?)
 }
@@ -325,7 +327,7 @@ pub(super) fn release(
     }
     context.batch.remove(key);
     if let Some(from) = reference_row.from {
-        shared::remove_import(context, (from, tenant), hash);
+        shared::remove_import(context, from, tenant, hash);
     }
     context.update_counters(|c| c.contents_owned = c.contents_owned.saturating_sub(1))?;
     release_copy(context, tenant, hash, reference_row.copy)

@@ -130,7 +130,8 @@ pub(super) fn refresh(
 pub(super) fn add_packed(
     context: &mut Context<'_, '_>,
     file: &FilePath,
-    (hash, copy): (&ContentHash, &Copy),
+    hash: &ContentHash,
+    copy: &Copy,
 ) -> Result<(), RowsError> {
     if !are_used_by(context.batch, file.tenant)? {
         return Ok(());

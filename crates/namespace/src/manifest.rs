@@ -99,7 +99,7 @@ pub(super) fn add(
                 Some(origin) => {
                     let source =
                         Source { revocable_share: origin.source_share, share_type: origin.share_type };
-                    content::add_imported_reference(context, (origin.owner, tenant), (&chunk.chunk, source))?;
+                    content::add_imported_reference(context, origin.owner, tenant, &chunk.chunk, source)?;
                     Encryption::None
                 }
             };

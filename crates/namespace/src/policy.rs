@@ -20,7 +20,8 @@ use crate::schema::values::TokenRow;
 pub(super) fn check_directory<'p>(
     context: &Context<'_, '_>,
     auth: &TokenRow,
-    (tenant, path): (TenantId, &'p str),
+    tenant: TenantId,
+    path: &'p str,
 ) -> OpResult<&'p str> {
     let path = EntryPath::directory(path)?.as_str();
     // The batch already applies the pending-rename overlay of the caller's own tree.
@@ -37,7 +38,8 @@ pub(super) fn check_directory<'p>(
 /// Sets a directory's policy, or removes it for `None`. `max` is the limit on policies per tree.
 pub(super) fn set<T>(
     policies: &mut Vec<DirectoryPolicy<T>>,
-    (path, value): (&str, Option<T>),
+    path: &str,
+    value: Option<T>,
     set_ms: u64,
     max: usize,
 ) -> OpResult<()> {
@@ -55,7 +57,7 @@ pub(super) fn set<T>(
 }
 
 /// Moves the policies of a renamed directory and its descendants. Returns whether there were any.
-pub(super) fn on_rename<T>(policies: &mut [DirectoryPolicy<T>], (from, to): (&str, &str)) -> bool {
+pub(super) fn on_rename<T>(policies: &mut [DirectoryPolicy<T>], from: &str, to: &str) -> bool {
     let mut is_changed = false;
     for policy in policies.iter_mut() {
         if let Some(relative_path) = policy.path.strip_prefix(from) {
@@ -83,7 +85,7 @@ mod tests {
     fn policy_count_is_limited() {
         let mut policies = Vec::new();
         // The policies are set at time 5, with a limit of 2. The closure returns the number of policies.
-        let mut set = |path: &str, value| set(&mut policies, (path, value), 5, 2).map(|()| policies.len());
+        let mut set = |path: &str, value| set(&mut policies, path, value, 5, 2).map(|()| policies.len());
         assert!(matches!(set("b/", Some(1)), Ok(1)) && matches!(set("a/", Some(2)), Ok(2)));
         assert!(matches!(set("b/", Some(3)), Ok(2)), "replacing a policy needs no free slot");
         let refused = set("c/", Some(4));

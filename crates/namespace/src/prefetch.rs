@@ -113,7 +113,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         }
         // Most buckets are in the caller's own tree.
         Action::S3(command) => {
-            s3::prefetch::add_command_keys(&command.op, (tenant, &[&command.bucket, "/"].concat()), out);
+            s3::prefetch::add_command_keys(&command.op, tenant, &[&command.bucket, "/"].concat(), out);
         }
         Action::Administer(_) | Action::Sharing(_) | Action::Upload(_) => {}
     }

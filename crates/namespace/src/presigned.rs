@@ -59,7 +59,7 @@ pub(super) fn record(
     let action = if *is_use { used } else { Action::CreateShare };
     let detail = format!("presigned {verb} URL {id:016x} until {}", rfc3339(*expires_ms));
     let event = Event { entry, detail, ..new_event(action, path.clone()) };
-    let (_, event) = attribute_to(context, Some(auth), (tenant, event));
+    let (_, event) = attribute_to(context, Some(auth), tenant, event);
     let event = Event { other: foreign_caller_tenant(context, tenant)?, ..event };
     record_bounded(context, (Chain { tenant, stream }, event), AUDIT_CROSS_TENANT_KEPT_MAX)?;
     Ok(Answer::Done)

@@ -116,7 +116,7 @@ pub(super) fn put_with_usage_before(
     request: (&PutFile, &NewContent),
     usage_before: &UsageRow,
 ) -> OpResult<Answer> {
-    put_with_share(context, auth, request, (usage_before, None))
+    put_with_share(context, auth, request, usage_before, None)
 }
 
 /// Like `put_with_usage_before`, for a content that may come from the revocable share `source_share`.
@@ -124,12 +124,13 @@ pub(super) fn put_with_share(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     (request, content): (&PutFile, &NewContent),
-    (usage_before, source_share): (&UsageRow, Option<ShareId>),
+    usage_before: &UsageRow,
+    source_share: Option<ShareId>,
 ) -> OpResult<Answer> {
     let tenant = auth.tenant;
     let target = check_target(context.batch, tenant, request)?;
     let min_encryption = encryption::required_mode(context.batch, tenant, Some(&request.path))?;
-    let (content, hint) = reference_content(context, tenant, (content, min_encryption))?;
+    let (content, hint) = reference_content(context, tenant, content, min_encryption)?;
     let mut attributes = file_attributes(request.content_type.as_deref(), &request.user_metadata);
     attributes.extend(objects::mark_encrypted(context.batch, tenant, &request.path, min_encryption)?);
     if let Some(old) = target.existing.as_ref().filter(|_| context.version >= crate::s3::AGREEMENT_SINCE) {
@@ -141,7 +142,7 @@ pub(super) fn put_with_share(
     attributes.extend(source_share.map(Attribute::Imported));
     attributes.extend(hint.map(Attribute::LocationHint));
     attributes.extend(context.details.md5.map(Attribute::md5));
-    write_entry(context, tenant, (request, target), (content, attributes), usage_before)
+    write_entry(context, tenant, request, target, content, attributes, usage_before)
 }
 
 /// The attributes that hold a content type and user metadata.
@@ -162,8 +163,10 @@ pub(super) fn file_attributes(
 pub(super) fn write_entry(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (request, TargetState { existing, missing }): (&PutFile, TargetState<'_>),
-    (content, attributes): (Content, Vec<Attribute>),
+    request: &PutFile,
+    TargetState { existing, missing }: TargetState<'_>,
+    content: Content,
+    attributes: Vec<Attribute>,
     usage_before: &UsageRow,
 ) -> OpResult<Answer> {
     make_parents(context, tenant, &missing, request.directory_seed)?;
@@ -201,9 +204,9 @@ pub(super) fn store_entry(
     let (id, created) = existing.as_ref().map_or((entry_id, true), |row| (row.id, false));
     let versioning = settings.map(|settings| settings.versioning).unwrap_or_default();
     let (version, replaced) =
-        objects::supersede(context, tenant, (path, existing), (versioning, entry_id.0.as_u128() as u64))?;
+        objects::supersede(context, tenant, path, existing, versioning, entry_id.0.as_u128() as u64)?;
     let old_size = replaced.as_ref().map_or(0, |row| row.content.size());
-    let logical_bytes = quota::total_bytes_after(context, tenant, (old_size, content.size()))?;
+    let logical_bytes = quota::total_bytes_after(context, tenant, old_size, content.size())?;
     let mut row =
         EntryRow { id, version, delete_marker: false, content, modified_ms: context.wall_ms, attributes };
     if let Some(settings) = settings {
@@ -236,7 +239,8 @@ pub(super) fn store_entry(
 pub(super) fn reference_content(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (request, min_encryption): (&NewContent, Encryption),
+    request: &NewContent,
+    min_encryption: Encryption,
 ) -> OpResult<(Content, Option<LocationHint>)> {
     match *request {
         NewContent::Empty => Ok((Content::Empty, None)),

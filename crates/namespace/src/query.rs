@@ -179,7 +179,8 @@ pub fn check_put<'k>(
     let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
     if !is_key_used {
-        let usage_after = requester.redact(quota::admit(rows, tenant, target_state, (size, chunking)))?;
+        let usage_after =
+            requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
         if size != Some(0) {
             check_refused_limit(rows, &requester, usage_after)?;
         }
@@ -208,7 +209,7 @@ pub fn resolve(
     path: &str,
     request: ChunkRange,
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
-    resolve_reporting_hints(rows, caller.into(), (path, request), &|_| ())
+    resolve_reporting_hints(rows, caller.into(), path, request, &|_| ())
 }
 
 /// Like [`resolve`], and calls `report` for a file whose location hint it finds to be missing or stale.
@@ -218,7 +219,8 @@ pub fn resolve(
 pub fn resolve_reporting_hints(
     rows: &dyn Rows,
     caller: Caller,
-    (path, request): (&str, ChunkRange),
+    path: &str,
+    request: ChunkRange,
     report: &dyn Fn(FilePath),
 ) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     let requester = identify(rows, caller)?;
@@ -256,7 +258,7 @@ fn with_chunks(
         Denials::new(rows, requester).check(S3Action::GetObject, path, Some(&entry))?;
     }
     let tenant = requester.auth.tenant;
-    let chunks = chunks_of(rows, tenant, (path, &entry), request, report)?;
+    let chunks = chunks_of(rows, tenant, path, &entry, request, report)?;
     Ok((entry.into_info(path.to_owned()), chunks))
 }
 

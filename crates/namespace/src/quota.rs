@@ -39,7 +39,8 @@ fn objects(usage: &UsageRow) -> u64 {
 pub(super) fn total_bytes_after(
     context: &Context<'_, '_>,
     tenant: TenantId,
-    (replaced, size): (u64, u64),
+    replaced: u64,
+    size: u64,
 ) -> OpResult<u64> {
     let bytes_before = usage(context.batch, tenant)?.logical_bytes;
     let max = if context.version < BYTES_BOUNDED_SINCE { u64::MAX } else { TENANT_BYTES_MAX };
@@ -125,8 +126,10 @@ pub(super) fn fits(
 pub(super) fn admit(
     rows: &dyn Rows,
     tenant: TenantId,
-    (existing, missing_parents): (Option<&EntryRow>, usize),
-    (size, chunking): (Option<u64>, Chunking),
+    existing: Option<&EntryRow>,
+    missing_parents: usize,
+    size: Option<u64>,
+    chunking: Chunking,
 ) -> OpResult<UsageRow> {
     let usage_before = usage(rows, tenant)?;
     let size = size.unwrap_or_default();

@@ -36,7 +36,8 @@ pub const SINCE: u8 = 4;
 /// Discards an upload that the gateway abandoned: queues its chunks and manifest for garbage collection.
 pub(super) fn discard(
     context: &mut Context<'_, '_>,
-    (token, auth): (&TokenHash, &TokenRow),
+    token: &TokenHash,
+    auth: &TokenRow,
     request: &Discard,
 ) -> OpResult<Answer> {
     let bytes = queue_discarded(context, auth, request)?;

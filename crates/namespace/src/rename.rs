@@ -49,7 +49,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     };
     check_names(from, to)?;
     buckets::check_renamable(from.as_str(), &existing)?;
-    objects::check_rename(context.batch, tenant, (from.as_str(), to.as_str()), &existing)?;
+    objects::check_rename(context.batch, tenant, from.as_str(), to.as_str(), &existing)?;
     shared_namespaces::check_removable(context.batch, tenant, from, &existing)?;
     match to.is_directory() {
         true => check_subtree_available(context.batch, tenant, to.as_str())?,
@@ -67,7 +67,7 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
     append_changes(context, tenant, [renamed])?;
     encryption::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
     chunking::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
-    buckets::on_rename(context, tenant, (from, to), existing.id)?;
+    buckets::on_rename(context, tenant, from, to, existing.id)?;
     let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
     let old_key = keys::entry(tenant, from.as_str().as_bytes());
     let range = match from.is_directory() {

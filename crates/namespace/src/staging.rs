@@ -161,7 +161,7 @@ pub(super) fn pack<'p>(
                 context.batch.put(key, &row);
                 context.batch.remove(keys::staged(*number));
                 if let Some(file) = file {
-                    hints::add_packed(context, file, (hash, &row.copy))?;
+                    hints::add_packed(context, file, hash, &row.copy)?;
                 }
                 bytes += u64::from(copy.stored_bytes);
                 done += 1;

@@ -170,10 +170,10 @@ impl<'m> Search<'m> {
                 }
             }
             Rewrite::Intersection(left, right) => {
-                self.gate(checker, (left, Right::And(right)), userset, target)?;
+                self.gate(checker, left, Right::And(right), userset, target)?;
             }
             Rewrite::Exclusion(left, right) => {
-                self.gate(checker, (left, Right::AndNot(right)), userset, target)?;
+                self.gate(checker, left, Right::AndNot(right), userset, target)?;
             }
         }
         Ok(())
@@ -223,7 +223,8 @@ impl<'m> Search<'m> {
     fn gate<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
-        (first, right): (&'m Rewrite, Right<'m>),
+        first: &'m Rewrite,
+        right: Right<'m>,
         userset: &Userset,
         target: u32,
     ) -> Result<(), T::Error> {
@@ -240,7 +241,9 @@ impl<'m> Search<'m> {
         &mut self,
         checker: &mut Checker<'m, T>,
         gate: u32,
-        (userset, left, right): (Userset, u32, Right<'m>),
+        userset: Userset,
+        left: u32,
+        right: Right<'m>,
     ) -> Result<(), T::Error> {
         let depth = self.depth(gate);
         let second = match right {
@@ -272,7 +275,7 @@ impl<'m> Search<'m> {
                 match self.nodes.get(to as usize).map(|node| node.kind) {
                     Some(Kind::Goal(_) | Kind::Union) => self.raise(to, value),
                     Some(Kind::Gate { userset, left, right }) if self.value(left) > Truth::No => {
-                        self.update_gate(checker, to, (userset, left, right))?;
+                        self.update_gate(checker, to, userset, left, right)?;
                     }
                     Some(Kind::Gate { .. }) | None => {}
                 }

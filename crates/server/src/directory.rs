@@ -286,7 +286,8 @@ impl Credentials {
     pub fn for_directory(
         disk: &dyn Disk,
         directory: &DataDirectory,
-        (server, ca_file): (&str, Option<PathBuf>),
+        server: &str,
+        ca_file: Option<PathBuf>,
         renew: bool,
         random: &dyn Random,
     ) -> Result<(Self, bool), DirectoryError> {

@@ -35,7 +35,7 @@ impl v1::filer_server::Filer for Filer {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Result<Response<v1::WhoamiReply>, Status> {
         let v1::WhoamiRequest { caller, wants: action, managers: allow_managers } = request.into_inner();
         let token = decode_caller(caller).map_err(to_status)?.token;
-        self.reply(self.core.whoami(token, (action.as_deref(), allow_managers)).await.map(replies::whoami))
+        self.reply(self.core.whoami(token, action.as_deref(), allow_managers).await.map(replies::whoami))
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {

@@ -90,7 +90,7 @@ impl Bulk {
     /// Writes rows, blocking the thread. An error aborts the transaction.
     pub fn write(&self, rows: BTreeMap<Key, Option<Vec<u8>>>) -> Result<(), RowsError> {
         // Replies that are stored for deduplicating retries get the log time 0, because theirs is unknown.
-        let writes = writes(&rows, &ReadCache::new(), (LockMode::Exclusive, 0), 0)?;
+        let writes = writes(&rows, &ReadCache::new(), LockMode::Exclusive, 0, 0)?;
         let written = self.runtime.block_on(write(&self.connection, &writes));
         written.map_err(|failed: TransactionError| RowsError::Engine(failed.into_failure().message.into()))
     }

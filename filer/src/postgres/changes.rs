@@ -71,7 +71,8 @@ pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Statement> {
 pub(super) fn writes(
     changes: &Changes,
     cache: &ReadCache,
-    (lock_mode, stripe): (LockMode, i64),
+    lock_mode: LockMode,
+    stripe: i64,
     log_ms: u64,
 ) -> Result<Vec<Statement>, RowsError> {
     let mut upserts: BTreeMap<(&str, bool), (&Table, ColumnArrays)> = BTreeMap::new();

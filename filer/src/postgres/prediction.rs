@@ -77,7 +77,8 @@ impl<'t> Prediction<'t> {
     pub fn check_put(
         &mut self,
         caller: Caller,
-        (path, content): (&str, Option<NewContent>),
+        path: &str,
+        content: Option<NewContent>,
         command_id: Option<(SessionId, u64)>,
     ) {
         if let Some((session, sequence)) = command_id {

@@ -237,7 +237,8 @@ impl<'m> TransactionRows<'m> {
     /// Returns false if the visitor stopped the scan.
     fn walk_table(
         &self,
-        (table, table_range): (&Table, &Range<Key>),
+        table: &Table,
+        table_range: &Range<Key>,
         remaining: &mut Range<Key>,
         order: Order,
         visit: &mut Visit<'_>,
@@ -326,7 +327,7 @@ impl Rows for TransactionRows<'_> {
         }
         let mut remaining = range.clone();
         for (table, table_range) in &parts {
-            if !self.walk_table((table, table_range), &mut remaining, order, visit)? {
+            if !self.walk_table(table, table_range, &mut remaining, order, visit)? {
                 break;
             }
         }

@@ -304,7 +304,7 @@ impl Transaction {
     ) -> Result<Applied, TransactionError> {
         let expired_replies = if self.is_exclusive() { None } else { take_expired_replies(&mut changes) };
         let log_ms = log_ms(&changes, &cache)?;
-        let writes = writes(&changes, &cache, (self.lock_mode, begun.stripe), log_ms)?;
+        let writes = writes(&changes, &cache, self.lock_mode, begun.stripe, log_ms)?;
         if writes.is_empty() || !(self.is_exclusive() || begun.has_index) {
             let write = Statement::combine(writes).unwrap_or_else(|| Statement::plain(FORCE_DURABLE_COMMIT));
             return Ok(Applied { replies, last_write: Some(write), expired_replies });

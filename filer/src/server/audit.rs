@@ -94,7 +94,7 @@ impl Core {
     pub async fn audit(&self, token: TokenHash, request: AuditQuery) -> Result<AuditPage, Failure> {
         self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| audit(rows, &token, &request)).await;
-        self.audit_state.count_denial(token, (Action::Administer, ""), &found);
+        self.audit_state.count_denial(token, Action::Administer, "", &found);
         found
     }
 

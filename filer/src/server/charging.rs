@@ -129,7 +129,7 @@ impl Core {
             let now = self.clock.monotonic();
             if next.is_none() || now.saturating_sub(saved_at) >= CHARGING_CHECKPOINT_INTERVAL {
                 let end = next.map_or(Next::End, Next::From);
-                cursor = self.save_charges((mode, cursor), std::mem::take(&mut charges), end).await?;
+                cursor = self.save_charges(mode, cursor, std::mem::take(&mut charges), end).await?;
                 saved_at = now;
                 if cursor.is_none() {
                     return Ok(());
@@ -144,7 +144,8 @@ impl Core {
     /// complete or has been superseded.
     async fn save_charges(
         &self,
-        (mode, mut cursor): (Charging, Option<RoundCursor>),
+        mode: Charging,
+        mut cursor: Option<RoundCursor>,
         charges: BTreeMap<TenantId, u64>,
         end: Next,
     ) -> Result<Option<RoundCursor>, Failure> {
@@ -172,7 +173,7 @@ impl Core {
     pub async fn usage_report(&self, token: TokenHash, request: Period) -> Result<UsageReport, Failure> {
         self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| report(rows, &token, request)).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 
@@ -180,7 +181,7 @@ impl Core {
     pub async fn charging(&self, token: TokenHash) -> Result<ChargingRow, Failure> {
         self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Small, move |rows| charging(rows, &token)).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 
@@ -188,7 +189,7 @@ impl Core {
     pub async fn content(&self, token: TokenHash, hash: ContentHash) -> Result<ContentReport, Failure> {
         self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| content(rows, &token, &hash)).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 
@@ -201,7 +202,7 @@ impl Core {
     ) -> Result<(Vec<SharedContent>, Option<Vec<u8>>), Failure> {
         self.backend.read_barrier().await?;
         let found = self.reader.query(Effort::Large, move |rows| contents(rows, caller, &request)).await;
-        self.audit_state.count_denial(caller.token, (AuditAction::Read, ""), &found);
+        self.audit_state.count_denial(caller.token, AuditAction::Read, "", &found);
         found
     }
 }

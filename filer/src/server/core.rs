@@ -122,7 +122,7 @@ fn resolve_item(item: &ResolveItem, rows: &dyn Rows, hint_queue: &HintQueue) -> 
     };
     let caller = Caller { tree, ..item.caller };
     let report = |file| hint_queue.push(file);
-    let (entry, chunks) = query::resolve_reporting_hints(rows, caller, (&item.path, item.chunks), &report)?;
+    let (entry, chunks) = query::resolve_reporting_hints(rows, caller, &item.path, item.chunks, &report)?;
     Ok((entry, chunks, tree.filter(|_| item.tenant.is_some())))
 }
 
@@ -301,7 +301,7 @@ impl Core {
             let (path, put) = (put.path.as_str(), put.clone());
             self.reader
                 .lookup(
-                    |rows| rows.check_put(caller, (path, content), command_id),
+                    |rows| rows.check_put(caller, path, content, command_id),
                     move |rows| {
                         query::check_put(
                             rows,
@@ -378,7 +378,8 @@ impl Core {
     pub async fn whoami(
         &self,
         token: TokenHash,
-        (operation, allow_managers): (Option<&str>, bool),
+        operation: Option<&str>,
+        allow_managers: bool,
     ) -> Result<TokenInfo, Failure> {
         self.backend.read_barrier().await?;
         let info = self.reader.query(Effort::Small, move |rows| query::whoami(rows, &token)).await;
@@ -395,7 +396,7 @@ impl Core {
             _ => Ok(info),
         });
         let action = if operation.is_some() { AuditAction::Administer } else { AuditAction::Read };
-        self.audit_state.count_denial(token, (action, operation.unwrap_or_default()), &info);
+        self.audit_state.count_denial(token, action, operation.unwrap_or_default(), &info);
         info
     }
 
@@ -408,7 +409,7 @@ impl Core {
         self.backend.read_barrier().await?;
         let effort = if selector == TenantSelector::Own { Effort::Small } else { Effort::Large };
         let found = self.reader.query(effort, move |rows| tenants(rows, &token, &selector)).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 
@@ -421,7 +422,7 @@ impl Core {
         self.backend.read_barrier().await?;
         let keys = move |rows: &dyn Rows| tenant_keys(rows, &token, tenant, &after, limit);
         let found = self.reader.query(Effort::Large, keys).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 

@@ -105,7 +105,7 @@ impl Core {
         self.backend.read_barrier().await?;
         let found =
             self.reader.query(Effort::Large, move |rows| query::cluster_encryption(rows, &token)).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 

@@ -19,9 +19,9 @@ impl Core {
     ) -> Result<PrincipalPage, Failure> {
         self.backend.read_barrier().await?;
         let PrincipalsQuery { tenant, selector, after, limit } = request;
-        let query = move |rows: &dyn Rows| list_principals(rows, &token, tenant, &selector, (&after, limit));
+        let query = move |rows: &dyn Rows| list_principals(rows, &token, tenant, &selector, &after, limit);
         let found = self.reader.query(Effort::Large, query).await;
-        self.audit_state.count_denial(token, (AuditAction::Administer, ""), &found);
+        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
         found
     }
 }

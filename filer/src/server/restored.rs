@@ -36,7 +36,8 @@ fn database_error(error: RowsError) -> OpenError {
 pub async fn mark_restored(
     database: &Address,
     cluster: ClusterId,
-    (random, clock): (SharedRandom, SharedClock),
+    random: SharedRandom,
+    clock: SharedClock,
 ) -> Result<BackupId, OpenError> {
     let bulk = Bulk::begin(database, cluster).await?;
     match bulk.state() {

@@ -34,7 +34,7 @@ impl Core {
                     UploadQuery::All { after, limit } => list_all(rows, caller, after, limit)
                         .map(|(uploads, more)| UploadReply::List(uploads, more)),
                     UploadQuery::Chunks { upload, from, with_chunks } => {
-                        chunks(rows, caller, (upload, from), with_chunks).map(UploadReply::Chunks)
+                        chunks(rows, caller, upload, from, with_chunks).map(UploadReply::Chunks)
                     }
                 })
                 .await;

@@ -40,7 +40,7 @@ pub(crate) struct Target {
 
 /// Whether a source chunk is reused unchanged. A small chunk at a seam, where two segments meet, is merged
 /// with its neighbour, so that repeated small appends do not fragment the file.
-fn is_reusable(size: u32, (is_whole, is_at_seam): (bool, bool)) -> bool {
+fn is_reusable(size: u32, is_whole: bool, is_at_seam: bool) -> bool {
     is_whole && (!is_at_seam || size as usize >= COMPOSED_CHUNK_BYTES_MIN)
 }
 
@@ -81,7 +81,8 @@ pub(super) struct ManifestBuilder {
 impl ManifestBuilder {
     pub(super) fn new(
         app: &Arc<App>,
-        (target, session): (&Target, Arc<Session>),
+        target: &Target,
+        session: Arc<Session>,
         (size, is_encrypted): (u64, bool),
         md5: Option<Md5>,
     ) -> Self {
@@ -154,7 +155,7 @@ impl ManifestBuilder {
             let chunk_slice = source_range.within(located);
             let size = chunk_slice.located.chunk.size;
             let is_at_seam = self.buffer.is_some() || (is_last_chunk && !is_last);
-            if may_reuse && is_reusable(size, (chunk_slice.end - chunk_slice.start == size, is_at_seam)) {
+            if may_reuse && is_reusable(size, chunk_slice.end - chunk_slice.start == size, is_at_seam) {
                 self.reuse(&source_range.source, chunk_slice.located).await?;
             } else {
                 self.flush_references(&source_range.source).await?;
@@ -410,7 +411,7 @@ mod tests {
             (large, false, false, false),
             (large, false, true, false),
         ] {
-            assert_eq!(is_reusable(size, (is_whole, is_at_seam)), expected, "{size} {is_whole} {is_at_seam}");
+            assert_eq!(is_reusable(size, is_whole, is_at_seam), expected, "{size} {is_whole} {is_at_seam}");
         }
     }
 }

@@ -138,7 +138,8 @@ impl Secret {
     /// Wraps the key of a content that was encrypted under another tenant's secret, `original_secret`.
     pub(crate) fn wrap(
         &self,
-        (hash, original_secret): (&ContentHash, DomainKeyId),
+        hash: &ContentHash,
+        original_secret: DomainKeyId,
         key: &ContentKey,
     ) -> Option<Vec<u8>> {
         let mut wrapped = key.0.to_vec();
@@ -151,7 +152,8 @@ impl Secret {
     /// The inverse of [`Secret::wrap`].
     pub(crate) fn unwrap(
         &self,
-        (hash, original_secret): (&ContentHash, DomainKeyId),
+        hash: &ContentHash,
+        original_secret: DomainKeyId,
         wrapped: &[u8],
     ) -> Result<ContentKey, CipherError> {
         let mut key = wrapped.to_vec();

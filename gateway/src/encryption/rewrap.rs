@@ -101,7 +101,7 @@ async fn rewrap_content_key(
         .secrets
         .unwrap_cached(&importer_secret)
         .await?
-        .wrap(content, &key)
+        .wrap(&dependency.hash, dependency.original_secret, &key)
         .ok_or(CipherError)
         .map_err(failed)?;
     Ok(RewrappedContentKey {

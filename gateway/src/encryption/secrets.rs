@@ -105,7 +105,7 @@ impl Secrets {
         if key_material.content_key.is_empty() {
             return Ok(secret.content_key(hash));
         }
-        let unwrapped = secret.unwrap((hash, original_secret), &key_material.content_key);
+        let unwrapped = secret.unwrap(hash, original_secret, &key_material.content_key);
         unwrapped.map_err(|_| {
             Failure::new(ErrorCode::KeyUnavailable, format!("cannot unwrap the key of content {hash}"))
         })

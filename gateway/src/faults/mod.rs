@@ -97,7 +97,7 @@ fn caller() -> Authenticated {
     headers.insert("authorization", "Bearer t".parse().unwrap());
     let (tokens, clock) = (Tokens::new(&key()), SystemClock::shared());
     let issuers = Issuers::new(&OidcConfig::default(), &clock);
-    let caller = Authenticated::from_headers(&headers, (&tokens, &issuers), clock.as_ref());
+    let caller = Authenticated::from_headers(&headers, &tokens, &issuers, clock.as_ref());
     // Parsing an API key needs no I/O.
     caller.now_or_never().unwrap().unwrap()
 }

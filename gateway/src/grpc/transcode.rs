@@ -97,7 +97,7 @@ impl UnaryService<Bytes> for Transcoder {
             let result = async {
                 let message = run(&app, caller, &call, request).await?;
                 let reservation =
-                    app.reserve_response_memory(&caller, (&call.operation.method, message.len())).await?;
+                    app.reserve_response_memory(&caller, &call.operation.method, message.len()).await?;
                 let mut response = Response::new(message);
                 if let Some(reservation) = reservation {
                     // Pass on the memory reservation, which `handle` attaches to the encoded bytes.

@@ -128,11 +128,11 @@ async fn put_chunk(
         Some(put) => return put,
         None => {}
     }
-    match begin_with_hash(app, caller, params, (chunk, may_stage), buffered, ticket.clone()).await {
+    match begin_with_hash(app, caller, params, chunk, may_stage, buffered, ticket.clone()).await {
         // The session or sequence number expired before anything was done.
         Err(error) if is_retryable(&error) && error.code != ErrorCode::CopyGone => {
             let ticket = retry_ticket(app, ticket, &error).await?;
-            begin_with_hash(app, caller, params, (chunk, may_stage), buffered, ticket).await
+            begin_with_hash(app, caller, params, chunk, may_stage, buffered, ticket).await
         }
         put => put,
     }
@@ -173,7 +173,8 @@ async fn begin_with_hash(
     app: &App,
     caller: &Authenticated,
     params: &PutParams,
-    (chunk, may_stage): (Chunk, bool),
+    chunk: Chunk,
+    may_stage: bool,
     buffered: &mut BufferedChunk,
     mut ticket: Ticket,
 ) -> Result<Put, Failure> {

@@ -176,12 +176,7 @@ impl KeySet {
     }
 
     /// Verifies a signature with the key that has this ID and algorithm.
-    pub fn verify_signature(
-        &self,
-        (id, algorithm): (&str, Algorithm),
-        message: &[u8],
-        signature: &[u8],
-    ) -> bool {
+    pub fn verify_signature(&self, id: &str, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         self.0.iter().filter(|key| key.id == id && key.algorithm == algorithm).any(|key| {
             let verified = match &key.public {
                 PublicKey::Rsa(scheme, key) => key.verify(scheme, message, signature),

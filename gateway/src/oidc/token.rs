@@ -98,7 +98,7 @@ impl<'t> Jwt<'t> {
 
     /// Whether one of `keys` signed the token.
     pub fn is_signed_by(&self, keys: &KeySet) -> bool {
-        keys.verify_signature((&self.key, self.algorithm), self.message, &self.signature)
+        keys.verify_signature(&self.key, self.algorithm, self.message, &self.signature)
     }
 
     /// Checks that the token is currently valid for one of `audiences`, and returns its expiry in Unix

@@ -31,7 +31,7 @@ pub(crate) async fn store_part(
     let key = backup_key(app, id).await?;
     let master_key = key.as_ref().map(|key| key.master.clone());
     let data = match number.checked_sub(1) {
-        None => descriptor(app, &backup, (bytes, digest), master_key.as_deref()).await?,
+        None => descriptor(app, &backup, bytes, digest, master_key.as_deref()).await?,
         Some(index) if u64::from(index) < BackupPart::count(bytes) => {
             let from = u64::from(index) * BACKUP_PIECE_BYTES as u64;
             app.deps.filer.read_backup(id, from).await?
@@ -79,7 +79,8 @@ async fn backup_key(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failu
 async fn descriptor(
     app: &App,
     backup: &Backup,
-    (bytes, digest): (u64, [u8; 32]),
+    bytes: u64,
+    digest: [u8; 32],
     master_key: Option<&str>,
 ) -> Result<Bytes, Failure> {
     let cluster = app.deps.master.cluster_status().await?.cluster;

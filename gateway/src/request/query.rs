@@ -61,7 +61,7 @@ impl Query {
     /// # Errors
     /// Returns `invalid_argument` unless it is between 1 and `max`.
     pub(crate) fn count(&self, name: &str, default: usize, max: usize) -> Result<usize, Failure> {
-        self.between(name, default, (1, max))
+        self.between(name, default, 1, max)
     }
 
     /// Returns an integer parameter whose default is 0.
@@ -69,7 +69,7 @@ impl Query {
     /// # Errors
     /// Returns `invalid_argument` unless it is between 0 and `max`.
     pub(crate) fn number(&self, name: &str, max: usize) -> Result<usize, Failure> {
-        self.between(name, 0, (0, max))
+        self.between(name, 0, 0, max)
     }
 
     /// Returns a duration parameter such as `90` or `1h30m` in seconds, or `default` if it is absent.
@@ -80,7 +80,8 @@ impl Query {
         &self,
         name: &str,
         default: usize,
-        (min, max): (usize, usize),
+        min: usize,
+        max: usize,
     ) -> Result<usize, Failure> {
         let Some(text) = self.text(name) else { return Ok(default) };
         let seconds = hay_common::units::parse_seconds(text).ok().and_then(|seconds| seconds.try_into().ok());
@@ -92,7 +93,7 @@ impl Query {
         })
     }
 
-    fn between(&self, name: &str, default: usize, (min, max): (usize, usize)) -> Result<usize, Failure> {
+    fn between(&self, name: &str, default: usize, min: usize, max: usize) -> Result<usize, Failure> {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse() {
             Ok(n) if (min..=max).contains(&n) => Ok(n),

@@ -116,7 +116,7 @@ impl AppendState<'_> {
         let reference =
             reuse_or_append(self.app, &self.handle.caller, (chunk, destination), &mut buffered).await?;
         let target = Target { upload: self.handle.id, offset: self.offset, expected_size: Some(self.end) };
-        add_to_upload(self.app, (&self.handle.caller, &self.session), target, (reference, &mut buffered))
+        add_to_upload(self.app, &self.handle.caller, &self.session, target, (reference, &mut buffered))
             .await?;
         (self.offset, self.end) = (end, end);
         Ok(())

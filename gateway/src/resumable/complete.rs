@@ -110,7 +110,7 @@ pub(crate) async fn complete(
             }
         }
         if let Some(digest) = upload.digest {
-            let check = Box::pin(verify_upload_digest(app, handle, (&upload, first), digest));
+            let check = Box::pin(verify_upload_digest(app, handle, &upload, first, digest));
             app.rereads.verify_digest(handle.id, disconnected, check).await?;
         }
         let commit =
@@ -244,7 +244,7 @@ async fn merge_last_chunk(app: &App, handle: &UploadHandle, upload: &Upload) -> 
         offset: received_bytes - received_bytes % FULL_CHUNK_BYTES,
         expected_size: Some(received_bytes),
     };
-    add_to_upload(app, (&handle.caller, &session), target, (reference, &mut buffered)).await
+    add_to_upload(app, &handle.caller, &session, target, (reference, &mut buffered)).await
 }
 
 /// Concatenates fully received uploads into one file.

@@ -46,7 +46,8 @@ impl Target {
 /// Returns the error of the last attempt.
 pub(super) async fn add_to_upload(
     app: &App,
-    (caller, session): (&Authenticated, &Arc<Session>),
+    caller: &Authenticated,
+    session: &Arc<Session>,
     target: Target,
     stored: (ChunkRef, &mut BufferedChunk),
 ) -> Result<(), Failure> {
@@ -164,7 +165,8 @@ pub(super) async fn read_all(
 pub(super) async fn verify_upload_digest(
     app: &App,
     handle: &UploadHandle,
-    (upload, first): (&Upload, Option<Chunk>),
+    upload: &Upload,
+    first: Option<Chunk>,
     digest: [u8; 32],
 ) -> Result<(), Failure> {
     if let (1, Some(only)) = (upload.progress.chunks, first) {

@@ -44,7 +44,7 @@ pub(crate) fn piece_bounds(upload: &Upload, number: u64) -> Result<(u64, u64), F
 ///
 /// # Errors
 /// Returns `invalid_argument` on a mismatch.
-pub(crate) fn check_length(upload: &Upload, (length, size_max): (u64, u64)) -> Result<(), Failure> {
+pub(crate) fn check_length(upload: &Upload, length: u64, size_max: u64) -> Result<(), Failure> {
     if length == size_max || (upload.size.is_none() && (1..size_max).contains(&length)) {
         return Ok(());
     }
@@ -66,7 +66,7 @@ where
     let BodyIngest { app, caller, session, .. } = &ingest;
     if let Some(mut single_chunk) = outcome.single_chunk {
         let chunk = (single_chunk.reference, &mut single_chunk.received_chunk.chunk);
-        return add_to_upload(app, (caller, session), target, chunk).await;
+        return add_to_upload(app, caller, session, target, chunk).await;
     }
     if outcome.referenced_chunks == 0 {
         return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk must not be empty"));
@@ -85,8 +85,10 @@ where
 /// Returns any error from the body, the volume servers or the filer. The upload is then unchanged.
 pub(crate) async fn store<B>(
     app: &Arc<App>,
-    (handle, upload): (&UploadHandle, &Upload),
-    (offset, size_max): (u64, u64),
+    handle: &UploadHandle,
+    upload: &Upload,
+    offset: u64,
+    size_max: u64,
     digest: Option<[u8; 32]>,
     mut chunker: Chunker<B>,
 ) -> Result<(), Failure>

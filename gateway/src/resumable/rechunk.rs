@@ -106,7 +106,7 @@ impl Rechunking {
                 let put = app
                     .deps
                     .filer
-                    .complete_rechunked_upload(caller, session, upload, (content, note), outcome.md5)
+                    .complete_rechunked_upload(caller, session, upload, content, note, outcome.md5)
                     .await;
                 put.and_then(|put| check_content_hash(put, hash))
             }

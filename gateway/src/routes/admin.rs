@@ -70,13 +70,13 @@ pub(super) fn operations() -> Vec<Operation> {
                     is abandoned, even if it may have held unique data."),
             ])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
-        membership_operation("/api/nfs/masters/add", "addMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Add), call.query())))
+        membership_operation("/api/nfs/masters/add", "addMaster", master, handler!(call => change_members(call.app, &call.caller, Group::Masters, MembersChange::Add, call.query())))
             .summary("Promotes a non-voting master to a voter."),
-        membership_operation("/api/nfs/masters/remove", "removeMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Remove), call.query())))
+        membership_operation("/api/nfs/masters/remove", "removeMaster", master, handler!(call => change_members(call.app, &call.caller, Group::Masters, MembersChange::Remove, call.query())))
             .summary("Permanently removes a master from its Raft group."),
-        membership_operation("/api/nfs/filers/add", "addFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Add), call.query())))
+        membership_operation("/api/nfs/filers/add", "addFiler", filer, handler!(call => change_members(call.app, &call.caller, Group::Filers, MembersChange::Add, call.query())))
             .summary("Promotes a non-voting filer to a voter."),
-        membership_operation("/api/nfs/filers/remove", "removeFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Remove), call.query())))
+        membership_operation("/api/nfs/filers/remove", "removeFiler", filer, handler!(call => change_members(call.app, &call.caller, Group::Filers, MembersChange::Remove, call.query())))
             .summary("Permanently removes a filer from its Raft group."),
         Operation::post("/api/nfs/servers/forget", "forgetServer", AccessLevel::Administrator).handler(handler!(call => forget_server(call.app, &call.caller, call.query())))
             .json_response::<api::ForgottenServer>(200)
@@ -193,7 +193,8 @@ pub(super) async fn volume_repair(
 pub(super) async fn change_members(
     app: &Arc<App>,
     caller: &Authenticated,
-    (group, change): (Group, MembersChange),
+    group: Group,
+    change: MembersChange,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;

@@ -309,11 +309,11 @@ impl ArchiveWriter {
                     send(sender, entry_header).await?;
                 }
                 (EntryKind::File, Some(opened)) => {
-                    self.send_file((name, is_unreadable), opened, sender).await?
+                    self.send_file(name, is_unreadable, opened, sender).await?
                 }
                 (EntryKind::File, None) => {
                     let opened = source.open(entry.path.clone()).await;
-                    self.send_file((name, is_unreadable), opened, sender).await?;
+                    self.send_file(name, is_unreadable, opened, sender).await?;
                 }
                 // Like a recursive listing, an archive does not follow links or mounts.
                 (EntryKind::Symlink | EntryKind::Mount, _) => {}
@@ -324,7 +324,8 @@ impl ArchiveWriter {
 
     async fn send_file(
         &mut self,
-        (name, is_unreadable): (&str, bool),
+        name: &str,
+        is_unreadable: bool,
         opened: Result<(EntryInfo, ReplyBody), Failure>,
         sender: &mpsc::Sender<StreamItem>,
     ) -> Result<(), Failure> {
@@ -435,7 +436,7 @@ mod tests {
         // The token was valid when the archive started.
         let start_clock = ManualClock::at(1_000);
         let authenticated =
-            Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), start_clock.as_ref());
+            Authenticated::from_headers(&headers, &app.tokens, &app.issuers, start_clock.as_ref());
         let caller = authenticated.await.unwrap();
         let source = ArchiveSource { app, caller, directory: String::new() };
         let list_error = source.list(None, 1).await.err().map(|error| error.code);

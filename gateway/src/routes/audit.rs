@@ -22,7 +22,7 @@ use crate::reply::{self, HttpError, Reply};
 use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let time_parameter = |name, description| Parameter::number(name, (0, usize::MAX), description);
+    let time_parameter = |name, description| Parameter::number(name, 0, usize::MAX, description);
     vec![
         Operation::get("/api/nfs/audit", "listAudit", AccessLevel::Tenant)
             .handler(handler!(call => list(call.app, &call.caller, call.query())))

@@ -21,18 +21,18 @@ use crate::request::query::Query;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/backups", "listBackups", AccessLevel::Administrator)
-            .handler(handler!(call => backups(call.app, &call.caller, (&Method::GET, None))))
+            .handler(handler!(call => backups(call.app, &call.caller, &Method::GET, None)))
             .json_response::<api::BackupList>(200)
             .summary("Lists the retained metadata backups."),
         Operation::post("/api/nfs/backups", "beginBackup", AccessLevel::Administrator)
-            .handler(handler!(call => backups(call.app, &call.caller, (&Method::POST, call.query()))))
+            .handler(handler!(call => backups(call.app, &call.caller, &Method::POST, call.query())))
             .json_response::<api::BackupList>(200)
             .summary(
                 "Starts a metadata backup and retains the data it references. Returns the same list as \
                  `listBackups`.",
             )
             .query([
-                Parameter::number("keep", (1, RETENTION_S_MAX), "Retention in seconds. Default: one week."),
+                Parameter::number("keep", 1, RETENTION_S_MAX, "Retention in seconds. Default: one week."),
                 Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention."),
             ])
             .errors([ErrorCode::PreconditionFailed]),
@@ -41,18 +41,18 @@ pub(super) fn operations() -> Vec<Operation> {
             .empty_response(204)
             .summary("Releases the data retained for a backup."),
         Operation::get("/api/nfs/backups/{id}/rows", "readBackup", AccessLevel::Administrator)
-            .handler(handler!(call => export(call.app, &call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => export(call.app, &call.caller, call.params.0, call.query())))
             .binary_response("application/octet-stream", [200])
             .summary("Returns the next bytes of a backup, or an empty body past its end.")
-            .query([Parameter::number("from", (0, usize::MAX), "Byte offset to read from.")])
+            .query([Parameter::number("from", 0, usize::MAX, "Byte offset to read from.")])
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/backups/{id}/volumes", "storeBackup", AccessLevel::Administrator)
-            .handler(handler!(call => store(call.app, &call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => store(call.app, &call.caller, call.params.0, call.query())))
             .json_response::<api::StoredBackupPart>(200)
             .summary(
                 "Stores a part of a backup in a volume. A final call without `part` stores a descriptor.",
             )
-            .query([Parameter::number("part", (1, u32::MAX as usize), "Number of the 1 MiB part, from 1.")])
+            .query([Parameter::number("part", 1, u32::MAX as usize, "Number of the 1 MiB part, from 1.")])
             .errors([ErrorCode::NotFound, ErrorCode::KeyUnavailable]),
     ]
 }
@@ -82,14 +82,15 @@ fn parse_backup_id(text: &str) -> Result<BackupId, Failure> {
 pub(super) async fn backups(
     app: &Arc<App>,
     caller: &Authenticated,
-    (method, query): (&Method, Option<&str>),
+    method: &Method,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;
     let mut change = None;
     if *method == Method::POST {
         let query = Query::parse(query)?;
         let retention_s =
-            query.seconds("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, (1, RETENTION_S_MAX))?;
+            query.seconds("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, 1, RETENTION_S_MAX)?;
         let id = query.text("id").map(parse_backup_id).transpose()?;
         let id = id.unwrap_or_else(|| BackupId::from_random(app.deps.random.u128()));
         tracing::info!(by = %admin_id, %id, "metadata backup requested");
@@ -113,7 +114,8 @@ pub(super) async fn release(app: &Arc<App>, caller: &Authenticated, id: &str) ->
 pub(super) async fn export(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, query): (&str, Option<&str>),
+    id: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
     let query = Query::parse(query)?;
@@ -130,7 +132,8 @@ pub(super) async fn export(
 pub(super) async fn store(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, query): (&str, Option<&str>),
+    id: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
     let id = parse_backup_id(id)?;

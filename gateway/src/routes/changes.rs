@@ -36,7 +36,8 @@ pub(super) fn operations() -> Vec<Operation> {
                 Parameter::text("prefix", "Selects changes by path prefix."),
                 Parameter::number(
                     "wait",
-                    (0, CHANGES_WAIT_MAX.as_secs() as usize),
+                    0,
+                    CHANGES_WAIT_MAX.as_secs() as usize,
                     "Seconds to wait for \
                     a change if none is ready.",
                 ),
@@ -79,7 +80,7 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     let prefix = TreePath::parse_unencoded(query.text("prefix").unwrap_or(""))?;
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
-    let wait = query.seconds("wait", 0, (0, CHANGES_WAIT_MAX.as_secs() as usize))?;
+    let wait = query.seconds("wait", 0, 0, CHANGES_WAIT_MAX.as_secs() as usize)?;
     let feed_query = ChangesQuery {
         since: since(query.text("after").unwrap_or(""))?,
         prefix: prefix.as_str().to_owned(),

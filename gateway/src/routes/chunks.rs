@@ -23,7 +23,7 @@ use crate::request::query::Query;
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/chunks/{*path}", "listFileChunks", AccessLevel::Viewer)
-            .handler(handler!(call => chunks(call.app, call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
             .json_response::<api::FileChunkPage>(200)
             .summary("Lists a file's chunks in order. The ETag of a multi-chunk file is computed from them.")
             .query([AFTER, LIMIT, CIPHERTEXT])
@@ -46,7 +46,8 @@ fn file_chunk_json(located: &LocatedChunk) -> api::FileChunk {
 async fn chunks(
     app: &Arc<App>,
     caller: Authenticated,
-    (raw_path, query): (&str, Option<&str>),
+    raw_path: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let location = parse_lookup(app, caller, raw_path).await?;
     let query = Query::parse(query)?;

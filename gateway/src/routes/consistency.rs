@@ -23,13 +23,13 @@ pub(super) fn operations() -> Vec<Operation> {
     let from = Parameter::text("from", "The previous page's `next`.");
     vec![
         Operation::get("/api/nfs/volumes/{volume}/records", "compareVolume", AccessLevel::Administrator)
-            .handler(handler!(call => volume(call.app, &call.caller, (call.params.0, call.query()), false)))
+            .handler(handler!(call => volume(call.app, &call.caller, call.params.0, call.query(), false)))
             .json_response::<api::VolumeCheck>(200)
             .summary("Checks a page of a sealed volume's needles against the filer's metadata.")
             .query([from])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/volumes/{volume}/records", "removeStrays", AccessLevel::Administrator)
-            .handler(handler!(call => volume(call.app, &call.caller, (call.params.0, call.query()), true)))
+            .handler(handler!(call => volume(call.app, &call.caller, call.params.0, call.query(), true)))
             .json_response::<api::VolumeCheck>(200)
             .summary("Checks a page of a sealed volume's needles, and deletes orphans older than two days.")
             .query([from])
@@ -99,7 +99,8 @@ fn scrub_reply(members: Vec<MemberScrub>) -> Reply {
 pub(super) async fn volume(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, query): (&str, Option<&str>),
+    id: &str,
+    query: Option<&str>,
     remove: bool,
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;

@@ -28,7 +28,7 @@ pub(super) fn operations() -> Vec<Operation> {
     ];
     vec![
         Operation::get(PATH, "listIdentities", AccessLevel::Manager)
-            .handler(handler!(call => list(call.app, &call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => list(call.app, &call.caller, call.params.0, call.query())))
             .json_response::<api::IdentityList>(200)
             .summary("Lists a user's external identities.")
             .query([TENANT])
@@ -58,7 +58,8 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
-    (encoded_name, query): (&str, Option<&str>),
+    encoded_name: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let user = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(query)?).await?;
@@ -96,7 +97,7 @@ async fn add(
     let identity = Identity { issuer, subject };
     let fingerprint = fingerprint("add identity", &user, &identity);
     let update = PrincipalChange::AddIdentity { user, identity: identity.clone() };
-    change(app, caller, &request.head, (tenant, update), fingerprint).await?;
+    change(app, caller, &request.head, tenant, update, fingerprint).await?;
     let Identity { issuer, subject } = identity;
     Ok(reply::json(StatusCode::CREATED, &api::Identity { issuer, subject, created: None }))
 }
@@ -115,7 +116,7 @@ async fn remove(
         |name| query.required(name, "the parameters `issuer` and `subject` are required").map(str::to_owned);
     let identity = Identity { issuer: required("issuer")?, subject: required("subject")? };
     let fingerprint = fingerprint("remove identity", &user, &identity);
-    change(app, caller, head, (tenant, PrincipalChange::RemoveIdentity { user, identity }), fingerprint)
+    change(app, caller, head, tenant, PrincipalChange::RemoveIdentity { user, identity }, fingerprint)
         .await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

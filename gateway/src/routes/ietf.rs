@@ -181,7 +181,7 @@ async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -
     };
     check_offset(&upload, offset)?;
     let upload =
-        record_size(app, &handle, upload, (&head.headers, body.size_hint().exact().filter(|_| is_last)))
+        record_size(app, &handle, upload, &head.headers, body.size_hint().exact().filter(|_| is_last))
             .await?;
     let path = UploadNote::parse(&upload.client_metadata).path;
     let is_empty = body.is_end_stream();
@@ -191,7 +191,7 @@ async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -
     };
     let end = match is_empty {
         true => offset,
-        false => append_body(app, (handle, upload), (&head, body), digest).await?,
+        false => append_body(app, handle, upload, &head, body, digest).await?,
     };
     if !is_last {
         let mut reply = with_upload_complete(reply::empty(StatusCode::NO_CONTENT), false);
@@ -213,7 +213,8 @@ async fn record_size(
     app: &App,
     handle: &UploadHandle,
     upload: Upload,
-    (headers, final_body_bytes): (&HeaderMap, Option<u64>),
+    headers: &HeaderMap,
+    final_body_bytes: Option<u64>,
 ) -> Result<Upload, HttpError> {
     let implied_size = final_body_bytes.map(|length| upload.progress.bytes.saturating_add(length));
     let declared = header_byte_count(headers, &UPLOAD_LENGTH)?;

@@ -89,7 +89,7 @@ pub(super) async fn begin_partial(
     if !body.is_end_stream() {
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, (handle, upload), (&head, body), digest).await {
+        let end = match append_body(app, handle, upload, &head, body, digest).await {
             Ok(end) => end,
             Err(_) => handle.open(app).await?.progress.bytes,
         };

@@ -77,7 +77,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 "Issues a temporary token for the caller's key. A temporary token cannot issue further \
                  tokens.",
             )
-            .query([Parameter::number("ttl", (1, ttl_max), "Lifetime in seconds. Default: one hour.")]),
+            .query([Parameter::number("ttl", 1, ttl_max, "Lifetime in seconds. Default: one hour.")]),
     ]
 }
 
@@ -232,7 +232,7 @@ pub(super) async fn issue(
     caller.require_api_key()?;
     let seconds = |time: Duration| usize::try_from(time.as_secs()).unwrap_or(usize::MAX);
     let (default_ttl, max_ttl) = (seconds(ISSUED_TOKEN_TTL_DEFAULT), seconds(ISSUED_TOKEN_TTL_MAX));
-    let ttl_s = Query::parse(query)?.seconds("ttl", default_ttl, (1, max_ttl))? as u64;
+    let ttl_s = Query::parse(query)?.seconds("ttl", default_ttl, 1, max_ttl)? as u64;
     let expires_ms = app.deps.clock.wall_ms().saturating_add(ttl_s * 1_000);
     let issued = app.tokens.issue(caller.token_hash(), expires_ms, app.deps.random.as_ref());
     tracing::info!(to = %identity.principal.id, ttl_s, "temporary token issued");

@@ -19,8 +19,8 @@ const MAINTENANCE: &str = "/api/nfs/cluster/maintenance";
 pub(super) fn operations() -> Vec<Operation> {
     let server = Parameter::text("server", "The volume server's ID or address.");
     let cancel = Parameter::flag("cancel", "Stops the work instead of starting it.");
-    let seconds = Parameter::number("seconds", (1, window_seconds_max()), "Time until the window ends.");
-    let replicas = Parameter::number("replicas", (1, REPLICAS_MAX), "The new replica count.");
+    let seconds = Parameter::number("seconds", 1, window_seconds_max(), "Time until the window ends.");
+    let replicas = Parameter::number("replicas", 1, REPLICAS_MAX, "The new replica count.");
     let volumes = Parameter::text(
         "volumes",
         "Up to 1,000 volume IDs separated by commas, or `all` for all existing and future volumes.",
@@ -82,7 +82,7 @@ async fn set_window(call: Call<'_>, open: bool) -> Result<Reply, HttpError> {
     let query = Query::parse(call.query())?;
     let seconds = if open {
         query.required("seconds", "specify the length of the window, as in seconds=1800")?;
-        Some(query.seconds("seconds", 1, (1, window_seconds_max()))? as u64)
+        Some(query.seconds("seconds", 1, 1, window_seconds_max())? as u64)
     } else {
         None
     };

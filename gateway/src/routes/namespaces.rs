@@ -207,7 +207,7 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     // none could be generated.
     let key = app.secrets.generate(random).await.ok();
     let op = NamespaceOp::Create(NewNamespace { id, root, owner, members, default, seed, key });
-    change(app, caller, (name, op, fingerprint), &request.head).await?;
+    change(app, caller, name, op, fingerprint, &request.head).await?;
     Ok(reply::json(StatusCode::CREATED, &with_members(&find(app, caller, name).await?)))
 }
 
@@ -215,7 +215,9 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
 async fn change(
     app: &App,
     caller: &Authenticated,
-    (name, op, fingerprint): (&str, NamespaceOp, Fingerprint),
+    name: &str,
+    op: NamespaceOp,
+    fingerprint: Fingerprint,
     head: &Parts,
 ) -> Result<Option<TenantId>, HttpError> {
     let fingerprint = fingerprint.with(name.as_bytes()).finish();
@@ -233,7 +235,7 @@ async fn delete(
 ) -> Result<Reply, HttpError> {
     let name = path::decode(encoded_name)?;
     let fingerprint = Fingerprint::new("delete namespace");
-    let id = change(app, caller, (&name, NamespaceOp::Delete, fingerprint), head).await?;
+    let id = change(app, caller, &name, NamespaceOp::Delete, fingerprint, head).await?;
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedNamespace { id }))
 }
 
@@ -249,7 +251,7 @@ async fn add_member(
     let fingerprint = Fingerprint::new("add namespace member").with(member.tenant.as_bytes());
     let fingerprint = fingerprint.with(permission_name(&member).as_bytes());
     let op = NamespaceOp::AddMember { member, seed: app.deps.random.u128() };
-    change(app, caller, (&name, op, fingerprint), &request.head).await?;
+    change(app, caller, &name, op, fingerprint, &request.head).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
@@ -264,7 +266,7 @@ async fn remove_member(
         tenant_name(query.required("member", "the parameter `member` is required: the tenant to remove")?);
     let fingerprint = Fingerprint::new("remove namespace member").with(member.as_bytes());
     let op = NamespaceOp::RemoveMember { member };
-    change(app, caller, (&path::decode(encoded_name)?, op, fingerprint), head).await?;
+    change(app, caller, &path::decode(encoded_name)?, op, fingerprint, head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -276,7 +278,7 @@ async fn join(
 ) -> Result<Reply, HttpError> {
     let name = path::decode(encoded_name)?;
     let op = NamespaceOp::Join { seed: app.deps.random.u128() };
-    change(app, caller, (&name, op, Fingerprint::new("join namespace")), head).await?;
+    change(app, caller, &name, op, Fingerprint::new("join namespace"), head).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
@@ -287,7 +289,7 @@ async fn leave(
     head: &Parts,
 ) -> Result<Reply, HttpError> {
     let fingerprint = Fingerprint::new("leave namespace");
-    change(app, caller, (&path::decode(encoded_name)?, NamespaceOp::Leave, fingerprint), head).await?;
+    change(app, caller, &path::decode(encoded_name)?, NamespaceOp::Leave, fingerprint, head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 

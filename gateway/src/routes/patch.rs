@@ -105,7 +105,8 @@ impl PatchBody {
     async fn receive(
         app: &Arc<App>,
         caller: Authenticated,
-        (head, body): (&Parts, RequestBody),
+        head: &Parts,
+        body: RequestBody,
     ) -> Result<Self, HttpError> {
         let (length, digest) = (body.size_hint().exact(), digest::declared_for_part(&head.headers)?);
         if length.is_some_and(|length| length <= SMALL_BODY_BYTES_MAX as u64) {
@@ -138,7 +139,7 @@ impl PatchBody {
         let handle = begin(app, caller, command).await?;
         let appended = async {
             let upload = handle.open(app).await?;
-            append_body(app, (handle, upload), (head, body), digest.map(Digest::Sha256)).await?;
+            append_body(app, handle, upload, head, body, digest.map(Digest::Sha256)).await?;
             Ok::<_, HttpError>(handle.open(app).await?)
         };
         match appended.await {
@@ -202,7 +203,7 @@ async fn patch(
     let position = Position::parse(&head)?;
     let length = body.size_hint().exact();
     if let (Position::At(first, last), Some(length)) = (position, length) {
-        check_length(length, (first, last))?;
+        check_length(length, first, last)?;
     }
     let (requested_path, caller) = tree::open_for_write(app, caller, raw_path).await?;
     let mut destination = parse_destination(app, caller, &requested_path, headers).await?;
@@ -213,10 +214,10 @@ async fn patch(
         let app = &task_app;
         let (resolved_path, is_key_used) = check_access(app, &mut destination, length).await?;
         if is_key_used {
-            return Box::pin(replay(app, (&destination, &resolved_path), position, (&head, body))).await;
+            return Box::pin(replay(app, (&destination, &resolved_path), position, &head, body)).await;
         }
-        let data = Box::pin(PatchBody::receive(app, destination.caller, (&head, body))).await?;
-        let put = Box::pin(apply_patch(app, (&destination, &resolved_path), position, &data)).await;
+        let data = Box::pin(PatchBody::receive(app, destination.caller, &head, body)).await?;
+        let put = Box::pin(apply_patch(app, &destination, &resolved_path, position, &data)).await;
         if let PatchBody::Uploaded(handle, _) = &data {
             abort_upload(app, handle).await;
         }
@@ -225,7 +226,7 @@ async fn patch(
     Ok(written_entry(run_detached(app, work).await??, &requested_path))
 }
 
-fn check_length(length: u64, (first, last): (u64, u64)) -> Result<(), Failure> {
+fn check_length(length: u64, first: u64, last: u64) -> Result<(), Failure> {
     match length == last.saturating_sub(first).saturating_add(1) {
         true => Ok(()),
         false => Err(invalid_argument(format!(
@@ -284,14 +285,15 @@ async fn replay(
     app: &App,
     resolved: (&Destination, &String),
     position: Position,
-    (head, body): (&Parts, RequestBody),
+    head: &Parts,
+    body: RequestBody,
 ) -> Result<Put, HttpError> {
     let (length, digest) = (body.size_hint().exact(), digest::declared_for_part(&head.headers)?);
     let reader = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
     let hashed = hash_body(&mut chunker, digest.map(Digest::Sha256)).await;
     let hashed = hashed.map_err(|failure| receive_error(app, failure))?;
-    let target = target(app, resolved, (position, hashed.size), Some(hashed.hash))?;
+    let target = target(app, resolved, position, hashed.size, Some(hashed.hash))?;
     Ok(stored_response(app, &target.caller, &target.put).await?)
 }
 
@@ -299,11 +301,12 @@ async fn replay(
 fn target(
     app: &App,
     (destination, path): (&Destination, &String),
-    (position, size): (Position, u64),
+    position: Position,
+    size: u64,
     content: Option<ContentHash>,
 ) -> Result<Target, Failure> {
     if let Position::At(first, last) = position {
-        check_length(size, (first, last))?;
+        check_length(size, first, last)?;
     }
     let fingerprint = destination.fingerprint("PATCH").with(format!("{position:?}").as_bytes());
     let fingerprint = match content {
@@ -317,7 +320,8 @@ fn target(
 /// Writes a new version of the file that includes the received bytes.
 async fn apply_patch(
     app: &Arc<App>,
-    (destination, path): (&Destination, &String),
+    destination: &Destination,
+    path: &String,
     position: Position,
     data: &PatchBody,
 ) -> Result<Put, Failure> {
@@ -325,7 +329,7 @@ async fn apply_patch(
         Some(_) => Some(data.content_hash(app).await?),
         None => None,
     };
-    let target = target(app, (destination, path), (position, data.size()), content)?;
+    let target = target(app, (destination, path), position, data.size(), content)?;
     let _permit = app.acquire_request_permit(&target.caller).await?;
     let tree = app.tree_of(&target.caller).await?;
     let _file_lock = app.patch_locks.acquire((tree, path.clone())).await;
@@ -405,7 +409,7 @@ mod tests {
         ] {
             assert_eq!(position(uri, range), None, "{uri} {range:?}");
         }
-        assert!(check_length(4, (3, 6)).is_ok() && check_length(3, (3, 6)).is_err());
-        assert!(check_length(0, (0, u64::MAX)).is_err());
+        assert!(check_length(4, 3, 6).is_ok() && check_length(3, 3, 6).is_err());
+        assert!(check_length(0, 0, u64::MAX).is_err());
     }
 }

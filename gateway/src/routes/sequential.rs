@@ -78,8 +78,10 @@ pub(super) async fn create(
 /// Fails if receiving or storing the body fails. Without a digest, the bytes stored so far are kept.
 pub(super) async fn append_body(
     app: &Arc<App>,
-    (handle, upload): (UploadHandle, Upload),
-    (head, body): (&Parts, RequestBody),
+    handle: UploadHandle,
+    upload: Upload,
+    head: &Parts,
+    body: RequestBody,
     digest: Option<Digest>,
 ) -> Result<u64, HttpError> {
     let length = body.size_hint().exact();

@@ -89,7 +89,8 @@ impl Parameter {
 
     pub(crate) const fn number(
         name: &'static str,
-        (min, max): (usize, usize),
+        min: usize,
+        max: usize,
         description: &'static str,
     ) -> Self {
         Self { name, value_type: ParameterType::Number(min, max), description, is_required: false }
@@ -104,7 +105,7 @@ impl Parameter {
 pub(crate) const AFTER: Parameter =
     Parameter::text("after", "The previous page's `next`. Omit it for the first page.");
 pub(crate) const LIMIT: Parameter =
-    Parameter::number("limit", (1, LIST_PAGE_MAX), "Maximum number of items per page. Default: 1,000.");
+    Parameter::number("limit", 1, LIST_PAGE_MAX, "Maximum number of items per page. Default: 1,000.");
 pub(crate) const TENANT: Parameter = Parameter::text(
     "tenant",
     "A tenant's name or ID. Only administrators may select another tenant. Default: the caller's tenant.",

@@ -68,19 +68,19 @@ pub(super) fn operations() -> Vec<Operation> {
         change_operation(
             "/api/nfs/tenants/{tenant}/suspend",
             "suspendTenant",
-            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Suspend), call.request)),
+            handler!(call => change(call.app, &call.caller, call.params.0, TenantChange::Suspend, call.request)),
         )
         .summary("Suspends a tenant. Its keys are rejected, and the files it shares are hidden."),
         change_operation(
             "/api/nfs/tenants/{tenant}/resume",
             "resumeTenant",
-            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Resume), call.request)),
+            handler!(call => change(call.app, &call.caller, call.params.0, TenantChange::Resume, call.request)),
         )
         .summary("Resumes a suspended tenant."),
         change_operation(
             "/api/nfs/tenants/{tenant}/rename",
             "renameTenant",
-            handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Rename), call.request)),
+            handler!(call => change(call.app, &call.caller, call.params.0, TenantChange::Rename, call.request)),
         )
         .json_body::<api::RenameTenantRequest>()
         .summary("Renames a tenant.")
@@ -167,7 +167,7 @@ pub(super) async fn delete(
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
     let tenant =
-        change_by_name(app, caller, (&name, fingerprint), head, |tenant| Change::DeleteTenant { tenant })
+        change_by_name(app, caller, &name, fingerprint, head, |tenant| Change::DeleteTenant { tenant })
             .await?;
     tracing::info!(by = %admin_id, name = %name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
@@ -185,7 +185,8 @@ pub(crate) enum TenantChange {
 pub(super) async fn change(
     app: &Arc<App>,
     caller: &Authenticated,
-    (encoded_name, change): (&str, TenantChange),
+    encoded_name: &str,
+    change: TenantChange,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;
@@ -203,7 +204,7 @@ pub(super) async fn change(
         TenantChange::Resume => Change::ResumeTenant { tenant },
         TenantChange::Rename => Change::RenameTenant { tenant, name: new_name },
     };
-    let tenant = change_by_name(app, caller, (&name, fingerprint), &request.head, build_change).await?;
+    let tenant = change_by_name(app, caller, &name, fingerprint, &request.head, build_change).await?;
     tracing::info!(by = %admin_id, name = %name, %tenant, action, "tenant changed");
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
     Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
@@ -214,7 +215,8 @@ pub(super) async fn change(
 async fn change_by_name(
     app: &App,
     caller: &Authenticated,
-    (name, fingerprint): (&str, Fingerprint),
+    name: &str,
+    fingerprint: Fingerprint,
     head: &Parts,
     change: impl FnOnce(TenantId) -> Change,
 ) -> Result<TenantId, HttpError> {

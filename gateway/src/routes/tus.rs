@@ -264,7 +264,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     let prefix = forwarded_prefix(&head.headers)?;
     let (params, target_caller) = parse_new_upload(app, caller, &head.headers).await?;
     if let Some(parts) = params.note.concat.strip_prefix("final;") {
-        return join(app, (caller, target_caller), parts, &params, prefix).await;
+        return join(app, caller, target_caller, parts, &params, prefix).await;
     }
     if !matches!(params.note.concat.as_str(), "" | "partial") {
         return Err(invalid_argument(
@@ -281,7 +281,7 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
         let digest = checksum(&head.headers)?;
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, (handle, upload.clone()), (&head, body), digest).await {
+        let end = match append_body(app, handle, upload.clone(), &head, body, digest).await {
             Ok(end) => end,
             Err(http_error) if http_error.code() == ErrorCode::DigestMismatch => {
                 handle.abort(app).await?;
@@ -303,7 +303,8 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
 /// Concatenates partial uploads into a file.
 async fn join(
     app: &Arc<App>,
-    (caller, target_caller): (Authenticated, Authenticated),
+    caller: Authenticated,
+    target_caller: Authenticated,
     urls: &str,
     params: &UploadParams,
     prefix: &str,
@@ -438,7 +439,7 @@ async fn patch(
         upload = Upload { size: Some(size), ..upload };
     }
     let (path, size, expires_ms) = (upload.path.clone(), upload.size, upload.expires_ms);
-    let end = append_body(app, (handle, upload), (&head, body), digest).await?;
+    let end = append_body(app, handle, upload, &head, body, digest).await?;
     if size == Some(end) && !path.is_empty() {
         finish(app, handle, None).await?;
         return Ok(offset_reply(end, None));

@@ -95,13 +95,13 @@ pub(super) fn operations() -> Vec<Operation> {
             ])
             .label(RouteLabel::Put),
         Operation::get("/api/nfs/upload/{id}", "getUpload", AccessLevel::Editor)
-            .handler(handler!(call => show(call.app, call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => show(call.app, call.caller, call.params.0, call.query())))
             .json_response::<api::Upload>(200)
             .summary("Returns an upload's progress and the chunks received.")
             .query([Parameter::text("after", "The previous response's `next`, to list further ranges.")])
             .errors([ErrorCode::NotFound]),
         Operation::get("/api/nfs/upload/{id}/chunks", "listChunks", AccessLevel::Editor)
-            .handler(handler!(call => chunks(call.app, call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => chunks(call.app, call.caller, call.params.0, call.query())))
             .json_response::<api::UploadChunkPage>(200)
             .summary("Lists the received chunks in order, with their SHA-256.")
             .query([AFTER, LIMIT])
@@ -244,13 +244,13 @@ async fn chunk(
     let (offset, max_bytes) = piece::piece_bounds(&upload, number)?;
     let length = body.size_hint().exact();
     if let Some(length) = length {
-        piece::check_length(&upload, (length, max_bytes))?;
+        piece::check_length(&upload, length, max_bytes)?;
     }
     let reader = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
     let chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
     let work = {
         let app = Arc::clone(app);
-        async move { piece::store(&app, (&handle, &upload), (offset, max_bytes), digest, chunker).await }
+        async move { piece::store(&app, &handle, &upload, offset, max_bytes, digest, chunker).await }
     };
     run_detached(app, work).await?.map_err(|failure| receive_error(app, failure))?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
@@ -278,7 +278,8 @@ fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
 async fn show(
     app: &Arc<App>,
     caller: Authenticated,
-    (name, query): (&str, Option<&str>),
+    name: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
@@ -325,7 +326,8 @@ async fn show(
 async fn chunks(
     app: &Arc<App>,
     caller: Authenticated,
-    (name, query): (&str, Option<&str>),
+    name: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let (handle, query) =
         (UploadHandle::authenticate_and_parse(app, caller, name).await?, Query::parse(query)?);

@@ -122,7 +122,7 @@ fn total(days: &[(u64, DailyUsage)]) -> DailyUsage {
     }
 }
 
-fn usage_report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> api::UsageReport {
+fn usage_report_json(report: &UsageReport, from_ms: u64, to_ms: u64) -> api::UsageReport {
     let day = |(start_ms, day): &(u64, DailyUsage)| api::DailyUsage {
         day: date(*start_ms),
         usage: period_usage_json(day),
@@ -181,7 +181,7 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
     let report = app.deps.filer.usage_report(token(caller), period).await?;
     Ok(match as_csv {
         true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
-        false => reply::json(StatusCode::OK, &usage_report_json(&report, (from_ms, to_ms))),
+        false => reply::json(StatusCode::OK, &usage_report_json(&report, from_ms, to_ms)),
     })
 }
 
@@ -423,7 +423,7 @@ mod tests {
         assert!(total > without_remainder);
         assert_eq!(report_csv(&report), expected);
         let text =
-            serde_json::to_string(&usage_report_json(&report, (20_000 * DAY_MS, 20_001 * DAY_MS))).unwrap();
+            serde_json::to_string(&usage_report_json(&report, 20_000 * DAY_MS, 20_001 * DAY_MS)).unwrap();
         assert!(text.contains(&format!("\"total\":{{\"stored_byte_hours\":{total},")), "{text}");
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&value["from"], &value["days"][1]["day"]), (&json!("2024-10-04"), &json!("2024-10-05")));

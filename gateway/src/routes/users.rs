@@ -48,7 +48,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound]),
         Operation::delete("/api/nfs/users/{name}", "deleteUser", AccessLevel::Manager)
             .handler(
-                handler!(call => delete(call.app, &call.caller, (call.params.0, false), &call.request.head)),
+                handler!(call => delete(call.app, &call.caller, call.params.0, false, &call.request.head)),
             )
             .empty_response(204)
             .summary("Deletes a user and invalidates the user's keys.")
@@ -70,7 +70,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::delete("/api/nfs/groups/{name}", "deleteGroup", AccessLevel::Manager)
             .handler(
-                handler!(call => delete(call.app, &call.caller, (call.params.0, true), &call.request.head)),
+                handler!(call => delete(call.app, &call.caller, call.params.0, true, &call.request.head)),
             )
             .empty_response(204)
             .summary("Deletes a group.")
@@ -78,7 +78,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .idempotent()
             .errors([ErrorCode::NotFound]),
         Operation::get("/api/nfs/groups/{name}/members", "listMembers", AccessLevel::Manager)
-            .handler(handler!(call => members(call.app, &call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => members(call.app, &call.caller, call.params.0, call.query())))
             .json_response::<api::GroupMemberPage>(200)
             .summary("Lists a group's direct members.")
             .query([TENANT, AFTER, LIMIT])
@@ -188,7 +188,8 @@ pub(super) async fn groups(
 pub(super) async fn members(
     app: &Arc<App>,
     caller: &Authenticated,
-    (encoded_name, query): (&str, Option<&str>),
+    encoded_name: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let group = path::decode(encoded_name)?.into_owned();
     let (members, next) = page(app, caller, query, PrincipalSelector::MembersOf(group)).await?;
@@ -210,7 +211,8 @@ pub(super) async fn change(
     app: &App,
     caller: &Authenticated,
     head: &Parts,
-    (tenant, change): (TenantId, PrincipalChange),
+    tenant: TenantId,
+    change: PrincipalChange,
     fingerprint: Fingerprint,
 ) -> Result<Option<PrincipalId>, HttpError> {
     let fingerprint = fingerprint.with(tenant.as_bytes()).finish();
@@ -239,7 +241,7 @@ pub(super) async fn create_user(
         name: name.clone(),
         kind: PrincipalKind::User(filer_role(role == api::Role::Manager)),
     };
-    let assigned_id = change(app, caller, &request.head, (tenant, update), fingerprint).await?;
+    let assigned_id = change(app, caller, &request.head, tenant, update, fingerprint).await?;
     Ok(reply::json(
         StatusCode::CREATED,
         &api::User { id: assigned_id.unwrap_or(id), name, role, created: None },
@@ -257,7 +259,7 @@ pub(super) async fn create_group(
     let fingerprint = Fingerprint::new("create group").with(name.as_bytes());
     let id = PrincipalId::from_random(app.deps.random.u128());
     let update = PrincipalChange::Create { id, name: name.clone(), kind: PrincipalKind::Group };
-    let assigned_id = change(app, caller, &request.head, (tenant, update), fingerprint).await?;
+    let assigned_id = change(app, caller, &request.head, tenant, update, fingerprint).await?;
     Ok(reply::json(StatusCode::CREATED, &api::Group { id: assigned_id.unwrap_or(id), name, created: None }))
 }
 
@@ -275,14 +277,15 @@ pub(super) async fn tenant_from_query(
 pub(super) async fn delete(
     app: &Arc<App>,
     caller: &Authenticated,
-    (encoded_name, is_group): (&str, bool),
+    encoded_name: &str,
+    is_group: bool,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
     let name = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(head.uri.query())?).await?;
     let fingerprint = Fingerprint::new("delete principal").with(&[is_group.into()]).with(name.as_bytes());
     let removed = if is_group { PrincipalRef::Group(name) } else { PrincipalRef::User(name) };
-    change(app, caller, head, (tenant, PrincipalChange::Delete(removed)), fingerprint).await?;
+    change(app, caller, head, tenant, PrincipalChange::Delete(removed), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -298,7 +301,7 @@ pub(super) async fn set_role(
     let is_manager = role == api::Role::Manager;
     let fingerprint = Fingerprint::new("set role").with(user.as_bytes()).with(&[is_manager.into()]);
     let update = PrincipalChange::SetRole { user, role: filer_role(is_manager) };
-    change(app, caller, &request.head, (tenant, update), fingerprint).await?;
+    change(app, caller, &request.head, tenant, update, fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -313,7 +316,7 @@ pub(super) async fn add_member(
     let params: api::AddGroupMemberRequest = json::read(request.body).await?;
     let fingerprint = Fingerprint::new("add member").with(group.as_bytes()).with(params.member.as_bytes());
     let update = PrincipalChange::AddMember { group, member: member(&params.member)? };
-    change(app, caller, &request.head, (tenant, update), fingerprint).await?;
+    change(app, caller, &request.head, tenant, update, fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -330,6 +333,6 @@ pub(super) async fn remove_member(
     let removed = query.required("member", "the parameter `member` is required: user:NAME or group:NAME")?;
     let fingerprint = Fingerprint::new("remove member").with(group.as_bytes()).with(removed.as_bytes());
     let update = PrincipalChange::RemoveMember { group, member: member(removed)? };
-    change(app, caller, head, (tenant, update), fingerprint).await?;
+    change(app, caller, head, tenant, update, fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

@@ -31,7 +31,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Creates volumes.")
             .query([
                 Parameter::text("class", class).required(),
-                Parameter::number("count", (1, VOLUMES_PER_CREATE_MAX), "Number of volumes. Default: 1."),
+                Parameter::number("count", 1, VOLUMES_PER_CREATE_MAX, "Number of volumes. Default: 1."),
             ])
             .errors([ErrorCode::PreconditionFailed]),
         Operation::post("/api/nfs/volumes/adopt", "adoptVolumes", AccessLevel::Administrator)
@@ -53,28 +53,28 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/verify", "getVerification", AccessLevel::Administrator)
             .handler(
-                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Verify), true)),
+                handler!(call => maintenance(call.app, &call.caller, call.params.0, VolumeJob::Verify, true)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's scrub on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/verify", "verifyVolume", AccessLevel::Administrator)
             .handler(
-                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Verify), false)),
+                handler!(call => maintenance(call.app, &call.caller, call.params.0, VolumeJob::Verify, false)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Starts scrubbing every replica of a volume in the background.")
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/compact", "getCompaction", AccessLevel::Administrator)
             .handler(
-                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Compact), true)),
+                handler!(call => maintenance(call.app, &call.caller, call.params.0, VolumeJob::Compact, true)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's compaction on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/compact", "compactVolume", AccessLevel::Administrator)
             .handler(
-                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Compact), false)),
+                handler!(call => maintenance(call.app, &call.caller, call.params.0, VolumeJob::Compact, false)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary(
@@ -162,7 +162,8 @@ pub(super) async fn adopt(
 pub(super) async fn maintenance(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, job): (&str, VolumeJob),
+    id: &str,
+    job: VolumeJob,
     status_only: bool,
 ) -> Result<Reply, HttpError> {
     let admin_id = app.administrator(caller).await?.principal.id;

@@ -93,7 +93,7 @@ pub(crate) async fn run(
                 let shutdown = shutdown.child_token();
                 app.tasks.spawn(async move {
                     task_app.meters.connections.increment(1.0);
-                    connection(&task_app, &builder, (stream, port, tls), activity, shutdown).await;
+                    connection(&task_app, &builder, stream, port, tls, activity, shutdown).await;
                     task_app.meters.connections.decrement(1.0);
                     drop(connection_permit);
                 });
@@ -161,7 +161,9 @@ fn check_delay(app: &App, activity: &Activity) -> Duration {
 async fn connection(
     app: &Arc<App>,
     builder: &auto::Builder<TokioExecutor>,
-    (stream, port, tls): (TcpStream, Port, Option<Acceptor>),
+    stream: TcpStream,
+    port: Port,
+    tls: Option<Acceptor>,
     activity: Arc<Activity>,
     shutdown: CancellationToken,
 ) {

@@ -57,7 +57,8 @@ impl<'a> Capacity<'a> {
     /// Reserves `bytes` on each of the `copies` emptiest non-members, for a volume that is to have `replicas`.
     pub fn reserve(
         &mut self,
-        (id, volume): (VolumeId, &'a Volume),
+        id: VolumeId,
+        volume: &'a Volume,
         replicas: u8,
         copies: usize,
         bytes: u64,

@@ -72,7 +72,7 @@ pub fn check_drain(view: &View<'_>, nodes: &[NodeId]) -> Result<(), Shortfall> {
         let staying = volume.replicas().filter(|node| !leaving.contains(node)).count();
         let copies = volume.replicas().count().min(volume.class.replicas.into()).saturating_sub(staying);
         let bytes = bytes_in_tier(view, id, volume, &volume.class.tier);
-        capacity.reserve((id, volume), volume.class.replicas, copies, bytes)?;
+        capacity.reserve(id, volume, volume.class.replicas, copies, bytes)?;
     }
     capacity.check_new_volumes(view.state.configuration.replicas)
 }
@@ -126,7 +126,7 @@ pub fn continue_drain(view: &View<'_>, limit: usize, cursors: &mut DrainCursors)
             }
             work += view.state.nodes.len();
             let targets =
-                transfers(view, (id, volume), source).unwrap_or_default().into_iter().map(|t| t.target);
+                transfers(view, id, volume, source).unwrap_or_default().into_iter().map(|t| t.target);
             let Some(target) = targets.min_by_key(|target| incoming.get(&Some(*target)).copied()) else {
                 continue;
             };
@@ -162,10 +162,11 @@ fn volume_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<Stri
 /// expected back.
 fn transfers(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     source: NodeId,
 ) -> Result<Vec<Transfer>, String> {
-    let found = best_transfers(view, (id, volume), &goal(volume, source), &[source])?;
+    let found = best_transfers(view, id, volume, &goal(volume, source), &[source])?;
     let spread_with = |target: NodeId| {
         let members: Vec<NodeId> = volume.replicas().filter(|node| *node != source).chain([target]).collect();
         domains(view, &members)
@@ -236,7 +237,7 @@ pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
             Some(job) if job.paused => Some(format!("its move is paused; run `hay job resume {}`", job.job)),
             Some(job) => describe_job(view, id, volume, job).problem,
             None if leaves_without_copy(view, id, volume) => None,
-            None => volume_blocker(view, id, volume).or_else(|| transfers(view, (id, volume), node).err()),
+            None => volume_blocker(view, id, volume).or_else(|| transfers(view, id, volume, node).err()),
         }
     };
     let named = |id: VolumeId, problem: &str| format!("volume {id}: {problem}");

@@ -79,9 +79,9 @@ fn grow_tier(view: &View<'_>, tier: &str, servers: &[NodeId]) -> Vec<NewVolume> 
     let mut new_volumes = Vec::new();
     for size in SIZE_CLASSES {
         if has_enough_healthy {
-            grow(view, &mut census, size, (&healthy, servers), &mut new_volumes);
+            grow(view, &mut census, size, &healthy, servers, &mut new_volumes);
         }
-        grow_fallback(view, &mut census, (tier, size), servers, &mut new_volumes);
+        grow_fallback(view, &mut census, tier, size, servers, &mut new_volumes);
     }
     interleave_classes(new_volumes)
 }
@@ -107,7 +107,8 @@ fn grow(
     view: &View<'_>,
     census: &mut Census,
     size: SizeClass,
-    (healthy, servers): (&[NodeId], &[NodeId]),
+    healthy: &[NodeId],
+    servers: &[NodeId],
     new_volumes: &mut Vec<NewVolume>,
 ) {
     let domains = domains(view, servers);
@@ -161,7 +162,8 @@ fn placement_avoiding(
 fn grow_fallback(
     view: &View<'_>,
     census: &mut Census,
-    (tier, size): (&str, SizeClass),
+    tier: &str,
+    size: SizeClass,
     servers: &[NodeId],
     new_volumes: &mut Vec<NewVolume>,
 ) {

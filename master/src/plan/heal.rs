@@ -75,7 +75,7 @@ impl HealPass {
             let Some(volume) = view.state.volumes.get(&id) else { continue };
             self.examined += 1;
             replicas_examined += volume.members.len();
-            let verdict = match verdict::of(view, (id, volume), &absences, &load.targets) {
+            let verdict = match verdict::of(view, id, volume, &absences, &load.targets) {
                 Verdict::Change(healing) => match load.admit(view, volume, healing) {
                     Some(healing) => Verdict::Change(healing),
                     None => {

@@ -77,7 +77,7 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
         leaving_members.sort_by_key(|node| available_bytes(view, *node));
     }
     let has_pending_release = view.state.moves.releases.keys().any(|(other, _)| *other == id);
-    match best_transfers(view, (id, volume), &goal, &leaving_members) {
+    match best_transfers(view, id, volume, &goal, &leaving_members) {
         Ok(found) => goal.source = found.first().filter(|_| is_within_tier).map(|transfer| transfer.source),
         // The target may be about to delete its old replica. The job then waits for that.
         Err(_) if has_pending_release && !is_within_tier => {}
@@ -134,7 +134,7 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
         description.state =
             if volume.state == VolumeState::Sealed { JobState::Waiting } else { JobState::Sealing };
         let busy = Slots::of_repairs(view).with_moves(view);
-        description.problem = match next_step(view, (id, volume), &job.goal, &busy, None) {
+        description.problem = match next_step(view, id, volume, &job.goal, &busy, None) {
             Next::Blocked(reason) => Some(reason),
             Next::Wait(reason) if description.state == JobState::Waiting => Some(reason.to_owned()),
             Next::Wait(_) | Next::Finish | Next::Copy(_) => None,

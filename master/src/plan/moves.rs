@@ -89,9 +89,9 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             }
             Some(transfer) => {
                 claimed.occupy(transfer);
-                advance_copy(view, (*id, volume), &job.goal, transfer, plan)
+                advance_copy(view, *id, volume, &job.goal, transfer, plan)
             }
-            None => match next_step(view, (*id, volume), &job.goal, &busy, is_drain.then_some(&claimed)) {
+            None => match next_step(view, *id, volume, &job.goal, &busy, is_drain.then_some(&claimed)) {
                 Next::Finish => Some(MoveStep::End { job: job.job }),
                 Next::Copy(transfer) => {
                     claimed.occupy(transfer);
@@ -156,7 +156,8 @@ pub(super) fn misplaced_members(view: &View<'_>, volume: &Volume, goal: &Goal) -
 /// If `busy` leaves no servers free, a move that may interrupt others takes any that are not in `claimed`.
 pub(super) fn next_step(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     goal: &Goal,
     busy: &Slots,
     claimed: Option<&Slots>,
@@ -199,7 +200,7 @@ pub(super) fn next_step(
     if has_pending_release {
         return Next::Wait("the data of an earlier move is being deleted");
     }
-    match best_transfers(view, (id, volume), goal, &leaving_members) {
+    match best_transfers(view, id, volume, goal, &leaving_members) {
         Err(reason) => Next::Blocked(reason),
         Ok(found) => {
             let first_free = |slots: &Slots| found.iter().copied().find(|transfer| slots.is_free(*transfer));
@@ -295,7 +296,8 @@ fn can_receive(view: &View<'_>, node: NodeId, tier: &str) -> bool {
 /// space.
 pub(super) fn best_transfers(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     goal: &Goal,
     leaving_members: &[NodeId],
 ) -> Result<Vec<Transfer>, String> {
@@ -343,14 +345,15 @@ pub(super) fn best_transfers(
 /// Commits or aborts a running copy, or else sends its command.
 fn advance_copy(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     goal: &Goal,
     transfer: Transfer,
     plan: &mut Plan,
 ) -> Option<MoveStep> {
     let (epoch, Transfer { source, target }) = (volume.epoch, transfer);
     let report = |node: NodeId| view.live.report(node, id, view.now);
-    if let Some(reason) = copy_failure(view, (id, volume), goal, transfer) {
+    if let Some(reason) = copy_failure(view, id, volume, goal, transfer) {
         plan.aborted.push((id, reason));
         return Some(MoveStep::Abort { epoch });
     }
@@ -397,7 +400,8 @@ fn advance_copy(
 /// Why a running copy must be abandoned.
 fn copy_failure(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     goal: &Goal,
     Transfer { source, target }: Transfer,
 ) -> Option<String> {

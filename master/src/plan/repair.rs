@@ -423,6 +423,6 @@ impl<'a> Planner<'a> {
                 && !self.has_conflicting_data(*node)
                 && !remaining.iter().any(|other| view.live.share_process(*other, *node))
         };
-        targets.choose((&volume.class.tier, view.size(self.id, volume)), &infos, |node| is_new(&node))
+        targets.choose(&volume.class.tier, view.size(self.id, volume), &infos, |node| is_new(&node))
     }
 }

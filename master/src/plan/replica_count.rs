@@ -50,7 +50,7 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
             if view.is_empty(id, volume) { 0 } else { bytes_in_tier(view, id, volume, &volume.class.tier) };
         let copies = wanted.saturating_sub(present);
         if replicas > volume.class.replicas {
-            capacity.reserve((id, volume), replicas, copies, bytes)?;
+            capacity.reserve(id, volume, replicas, copies, bytes)?;
         }
         change.pending += 1;
         change.copy_bytes = change.copy_bytes.saturating_add(bytes.saturating_mul(copies as u64));
@@ -93,7 +93,7 @@ pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> SurplusPlan {
             }));
             continue;
         };
-        let unverified = unverified_members(view, (id, volume), node);
+        let unverified = unverified_members(view, id, volume, node);
         if unverified.is_empty() {
             commands.push(Command::RemoveSurplus { volume: id, epoch: volume.epoch, node });
         }
@@ -112,7 +112,7 @@ pub fn plan_surplus(view: &View<'_>, after: VolumeId) -> SurplusPlan {
 /// The members that would stay and have not been scrubbed recently. Digests cover only names, so the replica on
 /// `leaving` may have the only readable instance of a needle. Bucket servers share their objects, which a scrub
 /// would download.
-fn unverified_members(view: &View<'_>, (id, volume): (VolumeId, &Volume), leaving: NodeId) -> Vec<NodeId> {
+fn unverified_members(view: &View<'_>, id: VolumeId, volume: &Volume, leaving: NodeId) -> Vec<NodeId> {
     if view.live.report(leaving, id, view.now).is_none() {
         return Vec::new();
     }

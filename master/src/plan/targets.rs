@@ -60,7 +60,8 @@ impl<'a> Targets<'a> {
     /// `others`, then an idle server, then the most free space.
     pub fn choose(
         &self,
-        (tier, bytes): (&str, u64),
+        tier: &str,
+        bytes: u64,
         others: &[&Node],
         is_eligible: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {

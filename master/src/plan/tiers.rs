@@ -119,9 +119,8 @@ pub(super) fn compaction_goal(view: &View<'_>, id: VolumeId, volume: &Volume) ->
         target: None,
         reason: MoveReason::Garbage,
     };
-    let fits = |goal: &Goal| {
-        best_transfers(view, (id, volume), goal, &misplaced_members(view, volume, goal)).is_ok()
-    };
+    let fits =
+        |goal: &Goal| best_transfers(view, id, volume, goal, &misplaced_members(view, volume, goal)).is_ok();
     // A server may be about to delete its old replica. The job then waits for that.
     let is_freeing = |goal: &Goal| {
         view.state
@@ -337,7 +336,7 @@ impl<'a> Planner<'a> {
             let goal = Goal { tier, source: None, target: None, reason };
             let leaving_members = misplaced_members(self.view, volume, &goal);
             if let Some(targets) = self.targets(id, volume, &goal)
-                && best_transfers(self.view, (id, volume), &goal, &leaving_members).is_ok()
+                && best_transfers(self.view, id, volume, &goal, &leaving_members).is_ok()
             {
                 self.reserve(id, volume, &goal, &targets);
                 self.chosen.insert(id);

@@ -81,7 +81,7 @@ impl State {
             return Err(Rejection::UnknownNode);
         }
         if self.volumes.contains_key(&id) {
-            return self.add_members(id, (epoch, is_sealed), &nodes);
+            return self.add_members(id, epoch, is_sealed, &nodes);
         }
         // The id could still be assigned to another volume.
         if id.0 == 0 || id.0 > self.last_volume {
@@ -118,7 +118,8 @@ impl State {
     fn add_members(
         &mut self,
         id: VolumeId,
-        (epoch, is_sealed): (Epoch, bool),
+        epoch: Epoch,
+        is_sealed: bool,
         nodes: &[NodeId],
     ) -> Result<Outcome, Rejection> {
         let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
@@ -163,7 +164,7 @@ impl State {
         // The data under this id shows that other masters assigned it too.
         let before = self.skipped_ids.clone();
         self.record_skipped_range(id, id);
-        let result = self.add_members(id, (epoch, true), nodes);
+        let result = self.add_members(id, epoch, true, nodes);
         if result.is_err() {
             self.skipped_ids = before;
         }

@@ -49,10 +49,10 @@ impl State {
             Command::Seal { volume, epoch, fence } => self.seal(volume, epoch, fence),
             Command::Sealed { volume, epoch } => self.sealed(volume, epoch),
             Command::Repair { volume, epoch, target, replaces } => {
-                self.backfill(volume, epoch, (target, replaces), |role| role == MemberRole::Replica)
+                self.backfill(volume, epoch, target, replaces, |role| role == MemberRole::Replica)
             }
             Command::Backfill { volume, epoch, target, replaces } => {
-                self.backfill(volume, epoch, (target, replaces), MemberRole::serves_reads)
+                self.backfill(volume, epoch, target, replaces, MemberRole::serves_reads)
             }
             Command::Backfilled { volume, epoch, target } => self.backfilled(volume, epoch, target, true),
             Command::PartlyBackfilled { volume, epoch, target } => {
@@ -216,7 +216,8 @@ impl State {
         &mut self,
         id: VolumeId,
         epoch: Epoch,
-        (target, replaces): (NodeId, Option<NodeId>),
+        target: NodeId,
+        replaces: Option<NodeId>,
         is_source_role: impl Fn(MemberRole) -> bool,
     ) -> Result<Outcome, Rejection> {
         if !self.nodes.contains_key(&target) {

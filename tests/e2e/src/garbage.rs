@@ -247,7 +247,7 @@ async fn garbage_collection_of_merged_copies_keeps_both_files() {
     // One tenant uses a single PUT, the other a chunked upload.
     tenants[0].put("same", reqwest::Body::wrap_stream(pattern_stream(file))).await.ok();
     let chunks = bytes.div_ceil(CHUNK);
-    let id = uploads::begin(&tenants[1], "same", (bytes as usize, CHUNK as usize)).await;
+    let id = uploads::begin(&tenants[1], "same", bytes as usize, CHUNK as usize).await;
     for number in 0..chunks {
         let offset = number * CHUNK;
         let chunk = pattern_bytes(file.seed, offset, CHUNK.min(bytes - offset) as usize);

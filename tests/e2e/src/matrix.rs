@@ -149,12 +149,12 @@ impl Document {
     }
 
     /// Builds a minimal value that satisfies a schema.
-    fn minimal_value(&self, schema: &Value, name: &str, (operation, caller): (&str, &str)) -> Value {
+    fn minimal_value(&self, schema: &Value, name: &str, operation: &str, caller: &str) -> Value {
         let schema = self.resolved(schema);
         // Use the last alternative, which is the most detailed.
         let is_not_null = |alternative: &&Value| alternative["type"] != "null";
         if let Some(alternative) = schema["anyOf"].as_array().and_then(|all| all.iter().rfind(is_not_null)) {
-            return self.minimal_value(alternative, name, (operation, caller));
+            return self.minimal_value(alternative, name, operation, caller);
         }
         if let Some(first) = schema["enum"].get(0) {
             return first.clone();
@@ -167,7 +167,7 @@ impl Document {
             Some("array") => {
                 let min_items = schema["minItems"].as_u64().unwrap_or_default();
                 (0..min_items)
-                    .map(|_| self.minimal_value(&schema["items"], name, (operation, caller)))
+                    .map(|_| self.minimal_value(&schema["items"], name, operation, caller))
                     .collect()
             }
             _ => {
@@ -180,7 +180,7 @@ impl Document {
                 };
                 let required_fields = properties.map(String::as_str).filter(is_needed);
                 let field = |name: &str| {
-                    let value = self.minimal_value(&schema["properties"][name], name, (operation, caller));
+                    let value = self.minimal_value(&schema["properties"][name], name, operation, caller);
                     (name.to_owned(), value)
                 };
                 Value::Object(required_fields.map(field).collect())
@@ -254,7 +254,7 @@ fn calls(document: &Value) -> Vec<Call<'_>> {
     calls
 }
 
-async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api)) -> Response {
+async fn send(document: &Document, call: &Call<'_>, caller: &str, api: &Api) -> Response {
     let (mut path, mut query, mut headers) = (call.path.to_owned(), Vec::new(), Vec::new());
     for parameter in call.operation["parameters"].as_array().into_iter().flatten() {
         let name = parameter["name"].as_str().expect("a name");
@@ -273,7 +273,7 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
     }
     let content = &call.operation["requestBody"]["content"];
     let body = match content.get("application/json") {
-        Some(json) => document.minimal_value(&json["schema"], "", (call.id, caller)).to_string(),
+        Some(json) => document.minimal_value(&json["schema"], "", call.id, caller).to_string(),
         None if content.is_object() => "bytes".to_owned(),
         None => String::new(),
     };
@@ -376,7 +376,7 @@ async fn matrix_every_operation_follows_its_access_rule() {
     for (caller_index, caller) in CALLERS.iter().enumerate() {
         for call in &calls {
             let expected_outcome = expected_outcome(call, caller_index);
-            let response = send(&document, call, (caller, &clients[caller])).await;
+            let response = send(&document, call, caller, &clients[caller]).await;
             checked += 1;
             let violations = violations.entry(call.id).or_default();
             if !matches_outcome(&response, expected_outcome, call) {

@@ -41,7 +41,7 @@ async fn savings_count_duplicates_and_compression_but_no_garbage() {
     // A shared namespace and an upload in progress count too.
     run(&["namespace", "create", "lab"]);
     api.put("shared/lab/log", vec![b'a'; 2 * MIB as usize]).await.ok();
-    let upload = begin(&api, "unfinished", (2 * MIB as usize, MIB as usize)).await;
+    let upload = begin(&api, "unfinished", 2 * MIB as usize, MIB as usize).await;
     send(&api, &upload, 0, &vec![b'b'; MIB as usize]).await.ok();
     let [logical, unique, stored] = sizes(&api).await;
     assert_eq!((logical, unique), (6 * MIB, 4 * MIB));

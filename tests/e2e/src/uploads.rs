@@ -39,7 +39,7 @@ async fn init(api: &Api, request: &Value) -> Response {
 }
 
 /// Starts an upload with chunks of `chunk` bytes and returns its id.
-pub(crate) async fn begin(api: &Api, path: &str, (size, chunk): (usize, usize)) -> String {
+pub(crate) async fn begin(api: &Api, path: &str, size: usize, chunk: usize) -> String {
     let started =
         init(api, &json!({ "path": path, "total_size": size, "chunk_size": chunk })).await.ok().json();
     assert_eq!(started["chunk_count"], size.div_ceil(chunk), "{started}");

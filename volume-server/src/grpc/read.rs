@@ -164,7 +164,7 @@ impl VolumeServer {
     pub(super) fn count_read(&self, request: &ReadRequest, needle: &Needle) {
         if let Some(weight) = request.tiering_weight {
             let full_needle = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);
-            self.tiers.count_read(request.id, weight, (needle.data.len(), needle.length), full_needle);
+            self.tiers.count_read(request.id, weight, needle.data.len(), needle.length, full_needle);
         }
     }
 
@@ -204,7 +204,7 @@ impl VolumeServer {
             None => {
                 let parts = located.parts(span).await.map_err(|error| self.read_failure(error))?;
                 if let Some(weight) = request.tiering_weight {
-                    self.tiers.count_read(request.id, weight, (parts.range_len(), parts.length()), None);
+                    self.tiers.count_read(request.id, weight, parts.range_len(), parts.length(), None);
                 }
                 let budget = self.read_budget.clone();
                 Source::Parts {

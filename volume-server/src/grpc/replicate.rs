@@ -142,7 +142,7 @@ impl VolumeServer {
         let store = self.store.clone();
         let names = self
             .store
-            .blocking(move || store.names_with_times(volume, (request.from, request.from_ms), limit))
+            .blocking(move || store.names_with_times(volume, request.from, request.from_ms, limit))
             .await;
         let names = names.map_err(|_| {
             Failure::new(ErrorCode::Internal, "internal error: the thread that lists needles panicked")

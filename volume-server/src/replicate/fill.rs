@@ -457,7 +457,7 @@ impl Replication {
     ) -> Result<(), FillError> {
         let mut needles = match &self.tiers.cold {
             Some(cold) => {
-                cold.pack((progress.volume, progress.epoch), &mut progress.packer, needles, flush).await?
+                cold.pack(progress.volume, progress.epoch, &mut progress.packer, needles, flush).await?
             }
             None => needles,
         };

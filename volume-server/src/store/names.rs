@@ -41,14 +41,15 @@ impl Store {
     /// Lists the names of at most `limit` live needles at offset `from` or later, by reading their headers.
     /// Blocks.
     pub fn names(&self, id: VolumeId, from: u64, limit: usize) -> Result<Names, ReadError> {
-        self.names_with_times(id, (from, 0), limit)
+        self.names_with_times(id, from, 0, limit)
     }
 
     /// Like `names`, but takes the previous page's `next_ms` along with the offset.
     pub fn names_with_times(
         &self,
         id: VolumeId,
-        (from, from_ms): (u64, u64),
+        from: u64,
+        from_ms: u64,
         limit: usize,
     ) -> Result<Names, ReadError> {
         let volume = self.readable(id)?;

@@ -126,7 +126,7 @@ impl Volume {
             Ok((slots, shared_volume.content.read().end))
         };
         let slots = self.blocking(lookup).await?;
-        Located::new(self, (key, cookie), slots)
+        Located::new(self, key, cookie, slots)
     }
 
     fn absent(&self) -> ReadError {
@@ -346,7 +346,8 @@ impl Located {
     /// Returns `Absent` or `Lost` if there are no candidates.
     pub(super) fn new(
         volume: Arc<Volume>,
-        (key, cookie): (NeedleKey, Cookie),
+        key: NeedleKey,
+        cookie: Cookie,
         (slots, end): (Candidates, u64),
     ) -> Result<Self, ReadError> {
         let length_max = slots.length_max().ok_or_else(|| volume.absent())?;

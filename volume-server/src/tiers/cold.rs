@@ -136,7 +136,8 @@ impl Cold {
     /// Returns the stubs to store now: those among `needles`, and one for each needle that was uploaded.
     pub async fn pack(
         &self,
-        (volume, epoch): (VolumeId, Epoch),
+        volume: VolumeId,
+        epoch: Epoch,
         packer: &mut Packer,
         needles: Vec<NewNeedle>,
         flush: bool,

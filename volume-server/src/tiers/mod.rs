@@ -154,7 +154,8 @@ impl Tiers {
         self: &Arc<Self>,
         id: NeedleId,
         weight: u32,
-        (bytes, length): (usize, u32),
+        bytes: usize,
+        length: u32,
         full_needle: Option<&Needle>,
     ) {
         self.reads.fetch_add(1, Ordering::Relaxed);

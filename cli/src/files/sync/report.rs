@@ -45,7 +45,8 @@ impl<'a> Report<'a> {
     /// Records the result of one step.
     pub fn record(
         &mut self,
-        (path, result): (&'a str, Result<Outcome, CommandError>),
+        path: &'a str,
+        result: Result<Outcome, CommandError>,
         direction: Direction,
         out: Output,
         progress: &Progress,

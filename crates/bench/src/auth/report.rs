@@ -40,7 +40,8 @@ impl Checks {
         grant_kind: &'static str,
         count: u64,
         (hot, uniform): (Latency, Latency),
-        (lookups, baseline): (usize, Latency),
+        lookups: usize,
+        baseline: Latency,
     ) -> Self {
         let per_s = count as f64 / uniform.total_s.max(1e-9);
         let ratio = divide(baseline.total_s, uniform.total_s);

@@ -123,7 +123,7 @@ impl<'a> LargeBench<'a> {
             )));
         }
         let (target, random) = (context.client.target(), context.client.random());
-        let dir = baseline_dir((args.dir.as_deref(), "--dir"), target, context.out);
+        let dir = baseline_dir(args.dir.as_deref(), "--dir", target, context.out);
         check_space(args, &dir, context)?;
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let seed = random.u64();
@@ -180,7 +180,7 @@ impl<'a> LargeBench<'a> {
     /// Measures uploads against one baseline per step (hash, copy, send) and the end-to-end baseline.
     fn measure_uploads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
         let mut cost = ["sha256", "copy", "http", END_TO_END].map(|name| (name, CpuCost::default()));
-        let report = self.run_rounds((Direction::Up, streams, layout), &mut cost, |time| {
+        let report = self.run_rounds(Direction::Up, streams, layout, &mut cost, |time| {
             let clock = &self.context.clock;
             let client_only = |bytes, rate: f64, before| {
                 (rate, CpuCost { bytes, server_s: None, client_s: cpu_used(own_cpu(), before) })
@@ -205,7 +205,7 @@ impl<'a> LargeBench<'a> {
     /// Measures downloads of the last upload against a bare server that serves from memory.
     fn measure_downloads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
         let mut cost = [("http", CpuCost::default())];
-        self.run_rounds((Direction::Down, streams, layout), &mut cost, |_| {
+        self.run_rounds(Direction::Down, streams, layout, &mut cost, |_| {
             let part = |(file, bytes)| Part::whole(download_path(file, bytes), file, bytes);
             Ok(vec![self.transfer_baseline(Direction::Down, self.file_sizes(streams).map(part).collect())?])
         })
@@ -215,7 +215,9 @@ impl<'a> LargeBench<'a> {
     /// order of `baselines`.
     fn run_rounds(
         &self,
-        (direction, streams, layout): (Direction, usize, Layout),
+        direction: Direction,
+        streams: usize,
+        layout: Layout,
         baselines: &mut [(&'static str, CpuCost)],
         mut run: impl FnMut(Duration) -> Result<Vec<(f64, CpuCost)>, CommandError>,
     ) -> Result<TransferReport, CommandError> {
@@ -247,7 +249,7 @@ impl<'a> LargeBench<'a> {
                 Ok(results.into_iter().map(|(rate, _)| rate).collect())
             },
         )?;
-        Ok(TransferReport::new((direction, streams, layout), &round_results, baselines))
+        Ok(TransferReport::new(direction, streams, layout, &round_results, baselines))
     }
 
     /// Divides the total size into one file per connection. Yields each file's number and size.

@@ -101,7 +101,9 @@ pub struct TransferReport {
 impl TransferReport {
     /// Summarises the rounds that were not discarded. `baselines` has each baseline's name and CPU time.
     pub fn new(
-        (direction, streams, layout): (Direction, usize, Layout),
+        direction: Direction,
+        streams: usize,
+        layout: Layout,
         round_results: &RoundResults<CpuCost>,
         baselines: &[(&'static str, CpuCost)],
     ) -> Self {
@@ -233,7 +235,7 @@ mod tests {
             resource_usage: vec![cost; 2],
         };
         let baselines: Vec<_> = names.iter().map(|name| (*name, cost)).collect();
-        TransferReport::new((Direction::Up, 8, Layout::Files), &round_results, &baselines)
+        TransferReport::new(Direction::Up, 8, Layout::Files, &round_results, &baselines)
     }
 
     #[test]

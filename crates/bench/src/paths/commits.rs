@@ -149,7 +149,7 @@ impl PathsBench<'_> {
                 let client = FilerClient::new(filers, self.clock.clone(), self.random.clone());
                 let mut from = 0;
                 let rounds = CONCURRENCIES
-                    .map(|clients| self.run_rounds(&filer, &client, &bare, (clients, &mut from), out));
+                    .map(|clients| self.run_rounds(&filer, &client, &bare, clients, &mut from, out));
                 rounds.into_iter().collect()
             });
         self.runtime.block_on(filer.shutdown()).map_err(local_error)?;
@@ -161,7 +161,8 @@ impl PathsBench<'_> {
         filer: &Filer,
         client: &FilerClient,
         bare: &BareRocksDb,
-        (concurrency, from): (usize, &mut u64),
+        concurrency: usize,
+        from: &mut u64,
         out: Output,
     ) -> Result<Commits, CommandError> {
         let counters = || filer.group().map(|group| group.status().counters).unwrap_or_default();

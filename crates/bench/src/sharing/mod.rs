@@ -105,7 +105,7 @@ impl SharingBench<'_> {
             client.create_user(&self.owner, READER_NAME, api::Role::Member).await?;
             self.new_key(&self.owner, None).await
         })?;
-        self.store(&owner_token, READ_DIRECTORY, (self.args.count.get(), READ_BYTES))?;
+        self.store(&owner_token, READ_DIRECTORY, self.args.count.get(), READ_BYTES)?;
         let path = RemotePath::parse(&format!("/tenant:{}/{READ_DIRECTORY}", self.owner))?;
         self.runtime.block_on(async {
             for to in [format!("user:{READER_NAME}"), format!("tenant:{}", self.foreign)] {
@@ -139,7 +139,8 @@ impl SharingBench<'_> {
         &self,
         token: &Token,
         path: &str,
-        (size, operation): (u64, Operation),
+        size: u64,
+        operation: Operation,
     ) -> Result<HttpLoad, CommandError> {
         let prefix = RemotePath::parse(path)?.as_directory().encoded();
         let header = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
@@ -167,14 +168,9 @@ impl SharingBench<'_> {
         Ok(measurement)
     }
 
-    fn store(
-        &self,
-        owner_token: &Token,
-        directory: &str,
-        (count, size): (u64, u64),
-    ) -> Result<(), CommandError> {
+    fn store(&self, owner_token: &Token, directory: &str, count: u64, size: u64) -> Result<(), CommandError> {
         self.context.out.note(format_args!("storing {count} files of {size} bytes"));
-        let load = self.load(owner_token, directory, (size, Operation::Write))?;
+        let load = self.load(owner_token, directory, size, Operation::Write)?;
         self.run_load(&load, count, Duration::MAX).map(drop)
     }
 
@@ -194,13 +190,13 @@ impl SharingBench<'_> {
             Reader::Foreign | Reader::Audited => (&self.foreign, None, foreign_path.as_str()),
         };
         let new_token = || self.runtime.block_on(self.new_key(tenant, user));
-        let reads_as = |token: &Token, reads| self.load(token, path, (READ_BYTES, Operation::Read(reads)));
+        let reads_as = |token: &Token, reads| self.load(token, path, READ_BYTES, Operation::Read(reads));
         let token = new_token()?;
         if reader == Reader::Foreign {
             // Read every file once now, so that none is audited again for an hour.
             self.run_load(&reads_as(&token, Reads::Sequential)?, count, Duration::MAX)?;
         }
-        let baseline = self.load(owner_token, READ_DIRECTORY, (READ_BYTES, Operation::Read(reads)))?;
+        let baseline = self.load(owner_token, READ_DIRECTORY, READ_BYTES, Operation::Read(reads))?;
         let time_slice = self.args.schedule_args.time_slice;
         let alternation = Alternation {
             label,
@@ -225,7 +221,7 @@ impl SharingBench<'_> {
 
     /// Measures the other tenant's import of a directory.
     fn import(&self, owner_token: &Token) -> Result<ImportReport, CommandError> {
-        self.store(owner_token, SHARED_DIRECTORY, (self.args.entries.get(), IMPORTED_BYTES))?;
+        self.store(owner_token, SHARED_DIRECTORY, self.args.entries.get(), IMPORTED_BYTES)?;
         let foreign_token = self.runtime.block_on(self.new_key(&self.foreign, None))?;
         let [owner_client, foreign_client] = [owner_token, &foreign_token].map(|token| {
             let target =

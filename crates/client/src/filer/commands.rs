@@ -335,7 +335,8 @@ impl FilerClient {
         caller: Caller,
         session: &Arc<Session>,
         upload: &Upload,
-        (content, client_metadata): (NewContent, String),
+        content: NewContent,
+        client_metadata: String,
         md5: Option<Md5>,
     ) -> Result<Put, Failure> {
         let op = UploadOp::CompleteRechunked(CompleteRechunked {

@@ -24,7 +24,7 @@ pub fn filers(
     random: SharedRandom,
 ) -> DynFiler {
     let make_client = |channels, credentials| -> Arc<dyn Filer> { remote_filer(channels, credentials) };
-    Arc::new(Filers(members.into_group((credentials.clone(), Role::Filer), make_client, clock, random)))
+    Arc::new(Filers(members.into_group(credentials.clone(), Role::Filer, make_client, clock, random)))
 }
 
 struct Filers(Group<dyn Filer>);

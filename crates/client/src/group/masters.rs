@@ -31,7 +31,7 @@ pub fn masters(
     random: SharedRandom,
 ) -> DynMaster {
     let make_client = |channels, credentials| -> Arc<AnyMaster> { remote_master(channels, credentials) };
-    Arc::new(Masters(members.into_group((credentials.clone(), Role::Master), make_client, clock, random)))
+    Arc::new(Masters(members.into_group(credentials.clone(), Role::Master, make_client, clock, random)))
 }
 
 pub(super) struct Masters(pub(super) Group<AnyMaster>);

@@ -89,7 +89,8 @@ impl Members {
     /// Builds a group of servers with `role`, using `make_client` to create each member's client from its connections.
     fn into_group<S: ?Sized + Send + Sync>(
         self,
-        (credentials, role): (Credentials, Role),
+        credentials: Credentials,
+        role: Role,
         make_client: impl Fn(Channels, Credentials) -> Arc<S> + Send + Sync + 'static,
         clock: SharedClock,
         random: SharedRandom,

@@ -96,7 +96,8 @@ pub(crate) async fn cluster_status(master: &DynMaster) -> Result<ClusterStatus, 
 pub(crate) async fn repair_volume(
     master: &DynMaster,
     volume: VolumeId,
-    (dry_run, cancel): (bool, bool),
+    dry_run: bool,
+    cancel: bool,
     lost_server: String,
 ) -> Result<RepairPlan, Failure> {
     let request =

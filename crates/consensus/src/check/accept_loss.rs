@@ -52,7 +52,7 @@ impl MemberDirectory {
                 store.purge(applied).await?;
             }
             match ahead.or(last) {
-                Some(last) => append_recovery(&mut store, last, (member, node), recovery.commands).await,
+                Some(last) => append_recovery(&mut store, last, member, node, recovery.commands).await,
                 None => Ok(()),
             }
         };

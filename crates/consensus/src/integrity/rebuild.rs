@@ -65,7 +65,8 @@ fn damage_in<T>(result: Result<T, StateError>) -> Result<Result<T, String>, Stat
 /// The first and last index that neither a state at `base` nor the log has, although they were applied.
 fn lost_entries(
     base: Option<u64>,
-    (purged, last): (Option<u64>, Option<u64>),
+    purged: Option<u64>,
+    last: Option<u64>,
     applied: Option<u64>,
 ) -> Option<(u64, u64)> {
     let (have, need) = if purged > base { (base, purged) } else { (base.max(last), applied) };
@@ -165,7 +166,7 @@ impl<'a> Rebuild<'a> {
         };
         let base = index(self.base());
         let lost =
-            lost_entries(base, (purged, last), self.applied_before).filter(|_| !self.findings.is_empty());
+            lost_entries(base, purged, last, self.applied_before).filter(|_| !self.findings.is_empty());
         if let Some((from, to)) = lost {
             let loss = format!("log entries {from} to {to} exist only in the damaged files");
             // `async` permits losing the end of the log, but never a gap in it.
@@ -265,11 +266,11 @@ mod tests {
 
     #[test]
     fn lost_entries_are_those_in_neither_state_nor_log() {
-        assert_eq!(lost_entries(None, (None, Some(9)), Some(9)), None, "complete log");
-        assert_eq!(lost_entries(Some(5), (Some(5), Some(9)), Some(9)), None, "the log continues the state");
-        assert_eq!(lost_entries(Some(9), (None, Some(3)), Some(9)), None, "the state is ahead of the log");
-        assert_eq!(lost_entries(None, (Some(0), Some(9)), None), Some((0, 0)), "restored from a backup");
-        assert_eq!(lost_entries(Some(2), (Some(5), Some(9)), Some(9)), Some((3, 5)), "gap");
-        assert_eq!(lost_entries(Some(5), (Some(5), Some(7)), Some(9)), Some((8, 9)), "short log");
+        assert_eq!(lost_entries(None, None, Some(9), Some(9)), None, "complete log");
+        assert_eq!(lost_entries(Some(5), Some(5), Some(9), Some(9)), None, "the log continues the state");
+        assert_eq!(lost_entries(Some(9), None, Some(3), Some(9)), None, "the state is ahead of the log");
+        assert_eq!(lost_entries(None, Some(0), Some(9), None), Some((0, 0)), "restored from a backup");
+        assert_eq!(lost_entries(Some(2), Some(5), Some(9), Some(9)), Some((3, 5)), "gap");
+        assert_eq!(lost_entries(Some(5), Some(5), Some(7), Some(9)), Some((8, 9)), "short log");
     }
 }

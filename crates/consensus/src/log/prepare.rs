@@ -39,7 +39,7 @@ pub(crate) fn prepare(
     match spare {
         Some(spare) => {
             let file = disk.open(&spare, OpenMode::ReadWrite)?;
-            initialize(disk, dir, cluster, spec, (&spare, file))
+            initialize(disk, dir, cluster, spec, &spare, file)
         }
         None => {
             let new = path.with_extension("new");
@@ -47,7 +47,7 @@ pub(crate) fn prepare(
                 disk.remove_file(&new)?;
             }
             let file = disk.open(&new, OpenMode::CreateNew)?;
-            initialize(disk, dir, cluster, spec, (&new, file)).inspect_err(|_| {
+            initialize(disk, dir, cluster, spec, &new, file).inspect_err(|_| {
                 // Remove the partial file, which only wastes space on a full disk. If it was already renamed,
                 // it is complete.
                 let _ = disk.remove_file(&new);
@@ -61,7 +61,8 @@ fn initialize(
     dir: &Path,
     cluster: ClusterId,
     spec: &SegmentSpec,
-    (from, file): (&Path, Arc<dyn DiskFile>),
+    from: &Path,
+    file: Arc<dyn DiskFile>,
 ) -> io::Result<Segment> {
     let path = dir.join(segment::live_name(spec.generation));
     segment::write_header(file.as_ref(), cluster, spec.generation, spec.salt)?;

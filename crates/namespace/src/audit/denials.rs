@@ -171,7 +171,8 @@ impl PendingDenials {
 pub fn denied_owner(
     rows: &dyn Rows,
     caller: Caller,
-    (tenant, path): (Option<&str>, &str),
+    tenant: Option<&str>,
+    path: &str,
     through_link: bool,
 ) -> OpResult<Option<(TenantId, String)>> {
     let home = authenticate(rows, &caller.token)?.tenant;

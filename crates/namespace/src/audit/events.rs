@@ -41,7 +41,8 @@ pub fn new_event(action: Action, object: String) -> Event {
 pub fn attribute_to(
     context: &Context<'_, '_>,
     auth: Option<&TokenRow>,
-    (tenant, event): (TenantId, Event),
+    tenant: TenantId,
+    event: Event,
 ) -> (Chain, Event) {
     let request = context.audited_caller.and_then(|(_, request)| request);
     let principal = auth.map(|auth| auth.principal);
@@ -77,13 +78,14 @@ pub fn backup_event(
     action: Action,
     id: BackupId,
 ) -> Result<(Chain, Event), RowsError> {
-    Ok(attribute_to(context, caller_row(context)?.as_ref(), (CLUSTER, new_event(action, id.to_string()))))
+    Ok(attribute_to(context, caller_row(context)?.as_ref(), CLUSTER, new_event(action, id.to_string())))
 }
 
 /// Returns the event for granting or revoking a permission in the tree of `tenant`.
 pub fn permission_event(
     context: &Context<'_, '_>,
-    (tenant, entry): (TenantId, EntryId),
+    tenant: TenantId,
+    entry: EntryId,
     request: &SetPermission,
 ) -> Result<(Chain, Event), RowsError> {
     let (action, detail) = match request.change {
@@ -99,7 +101,7 @@ pub fn permission_event(
         }
     };
     let event = Event { entry: Some(entry), detail, ..new_event(action, request.path.clone()) };
-    Ok(in_permissions_stream(attribute_to(context, caller_row(context)?.as_ref(), (tenant, event))))
+    Ok(in_permissions_stream(attribute_to(context, caller_row(context)?.as_ref(), tenant, event)))
 }
 
 /// Returns the event for a share operation, in the chain of `tenant`. `object` names the target, `entry` is
@@ -107,11 +109,13 @@ pub fn permission_event(
 pub fn share_event(
     context: &Context<'_, '_>,
     auth: &TokenRow,
-    (tenant, other): (TenantId, Option<TenantId>),
-    (action, (object, entry, detail)): (Action, (String, Option<EntryId>, String)),
+    tenant: TenantId,
+    other: Option<TenantId>,
+    action: Action,
+    (object, entry, detail): (String, Option<EntryId>, String),
 ) -> (Chain, Event) {
     let event = Event { entry, detail, ..new_event(action, object) };
-    let (chain, event) = attribute_to(context, Some(auth), (tenant, event));
+    let (chain, event) = attribute_to(context, Some(auth), tenant, event);
     (Chain { stream: Stream::Shares, ..chain }, Event { other: other.or(event.other), ..event })
 }
 
@@ -127,7 +131,8 @@ pub fn administrator_event(row: &TokenRow) -> (Chain, Event) {
 /// Records an action by another tenant in the audit log of `tree`. Returns whether a record was written.
 fn record_cross_tenant(
     context: &mut Context<'_, '_>,
-    (token, tree): (TokenHash, TenantId),
+    token: TokenHash,
+    tree: TenantId,
     event: Event,
 ) -> Result<bool, RowsError> {
     if context.version < CROSS_TENANT_SINCE || !context.exists(&keys::tenant(tree))? {
@@ -135,7 +140,7 @@ fn record_cross_tenant(
     }
     let auth = context.read::<TokenRow>(&keys::token(&token))?.filter(|auth| auth.tenant != tree);
     if auth.is_some() {
-        let (chain, event) = attribute_to(context, auth.as_ref(), (tree, event));
+        let (chain, event) = attribute_to(context, auth.as_ref(), tree, event);
         // Writes have their own stream, or a caller could evict the records of its reads by writing.
         let is_separate = event.action == Action::Write && context.version >= CROSS_TENANT_WRITES_SINCE;
         let stream = if is_separate { Stream::CrossTenantChanges } else { Stream::CrossTenantReads };
@@ -149,7 +154,7 @@ fn record_cross_tenant(
 pub fn record_read(context: &mut Context<'_, '_>, read: &CrossTenantRead) -> Result<Reply, RowsError> {
     let event = Event { entry: Some(read.entry), ..new_event(Action::Read, read.path.clone()) };
     let is_recorded = match context.audited_caller {
-        Some((token, _)) => record_cross_tenant(context, (token, read.tree), event)?,
+        Some((token, _)) => record_cross_tenant(context, token, read.tree, event)?,
         None => false,
     };
     Ok(Reply::Progress { done: is_recorded.into(), more: false })
@@ -165,7 +170,7 @@ pub fn record_reads(
     for AuditedRead { token, request, path, entry } in reads {
         context.audited_caller = Some((*token, *request));
         let event = Event { entry: Some(*entry), ..new_event(Action::Read, path.clone()) };
-        done += u64::from(record_cross_tenant(context, (*token, tree), event)?);
+        done += u64::from(record_cross_tenant(context, *token, tree, event)?);
     }
     Ok(Reply::Progress { done, more: false })
 }
@@ -174,7 +179,8 @@ pub fn record_reads(
 pub fn record_write(
     context: &mut Context<'_, '_>,
     tree: TenantId,
-    (command, answer): (&ClientCommand, &Answer),
+    command: &ClientCommand,
+    answer: &Answer,
 ) -> Result<(), RowsError> {
     if matches!(answer, Answer::Directory { created: false, .. })
         && context.version >= CROSS_TENANT_WRITES_SINCE
@@ -213,7 +219,7 @@ pub fn record_write(
         | ClientAction::Sharing(_) => return Ok(()),
     };
     let event = Event { detail, ..new_event(Action::Write, path.clone()) };
-    record_cross_tenant(context, (command.token, tree), event).map(drop)
+    record_cross_tenant(context, command.token, tree, event).map(drop)
 }
 
 /// Records denials, each in the log of the token's tenant, or in the cluster's log if the token is unknown. A

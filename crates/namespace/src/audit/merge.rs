@@ -76,7 +76,8 @@ fn take_next(numbers: &mut Range<u64>, order: TimeOrder) -> Option<u64> {
 fn seek(
     rows: &dyn Rows,
     sources: &mut [Source],
-    (query, order): (&AuditQuery, TimeOrder),
+    query: &AuditQuery,
+    order: TimeOrder,
     cursor: Option<Position>,
 ) -> Result<(), RowsError> {
     let is_older = |position: Position| match order {
@@ -130,7 +131,7 @@ pub(super) fn merged_page(
     let cursor = query.after.map(|(chain, number)| (query.after_ms, chain, number));
     let mut sources: Vec<Source> =
         chains.into_iter().map(|(chain, row)| Source { chain, row, numbers: 0..0, read: 0 }).collect();
-    seek(rows, &mut sources, (query, order), cursor)?;
+    seek(rows, &mut sources, query, order, cursor)?;
     let first_key = |source: &Source| Some(keys::audit_record(source.chain, source.unread(order).next()?));
     rows.prefetch(sources.iter().filter_map(first_key).collect())?;
 

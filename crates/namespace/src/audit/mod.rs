@@ -67,7 +67,7 @@ pub struct AuditedRead {
 }
 
 /// Appends an event to a chain, atomically with the command's other writes.
-pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Event)) -> Result<(), RowsError> {
+pub(super) fn record(context: &mut Context<'_, '_>, chain: Chain, event: Event) -> Result<(), RowsError> {
     if context.version < SINCE {
         return Ok(());
     }
@@ -93,7 +93,7 @@ pub(super) fn record_bounded(
     (chain, event): (Chain, Event),
     kept_max: u32,
 ) -> Result<(), RowsError> {
-    record(context, (chain, event))?;
+    record(context, chain, event)?;
     let row = context.read::<AuditChainRow>(&keys::audit_chain(chain))?;
     let excess = row.map_or(0, |row| row.retained()).saturating_sub(u64::from(kept_max));
     if excess > 0 {

@@ -268,7 +268,8 @@ pub(super) fn close_meter(context: &mut Context<'_, '_>, tenant: TenantId) -> Re
 /// Records, in the meters of both tenants, that `importer` has imported `bytes` from `owner`.
 pub(super) fn record_import(
     context: &mut Context<'_, '_>,
-    (owner, importer): (TenantId, TenantId),
+    owner: TenantId,
+    importer: TenantId,
     bytes: u64,
 ) -> Result<(), RowsError> {
     if context.version < SINCE || bytes == 0 {

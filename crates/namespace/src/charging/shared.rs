@@ -44,8 +44,10 @@ pub const SOURCES_SINCE: u8 = 6;
 /// already recorded.
 pub(crate) fn record_import(
     context: &mut Context<'_, '_>,
-    (owner, importer): (TenantId, TenantId),
-    (chunk, source): (&Chunk, Source),
+    owner: TenantId,
+    importer: TenantId,
+    chunk: &Chunk,
+    source: Source,
     reference_row: &mut ContentRefRow,
 ) -> Result<(), RowsError> {
     let has_sources = context.version >= SOURCES_SINCE;
@@ -71,7 +73,7 @@ pub(crate) fn record_import(
         }
         match (sources.len(), earlier_owner == owner) {
             // All earlier shares are revoked, so this import replaces the earlier one.
-            (0, _) => remove_import(context, (earlier_owner, importer), &chunk.hash),
+            (0, _) => remove_import(context, earlier_owner, importer, &chunk.hash),
             // An unrevoked import from another owner stays recorded.
             (_, false) => return Ok(()),
             // The same owner has too many shares to list. An empty list means that they are unknown.
@@ -91,7 +93,8 @@ pub(crate) fn record_import(
 /// Removes both index rows when the importer drops the content.
 pub(crate) fn remove_import(
     context: &mut Context<'_, '_>,
-    (owner, importer): (TenantId, TenantId),
+    owner: TenantId,
+    importer: TenantId,
     hash: &ContentHash,
 ) {
     // The importer had the content *from* the owner, and the owner gave it *to* the importer.

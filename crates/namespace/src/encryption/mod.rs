@@ -193,14 +193,14 @@ pub(super) fn set(
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
         return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     };
-    let path = policy::check_directory(context, auth, (tenant, &request.path))?;
+    let path = policy::check_directory(context, auth, tenant, &request.path)?;
     if let Some(owner) = secret_owner(tenant, request.encryption.unwrap_or_default()) {
         secrets::ensure_secret(context, owner, request.key.as_ref())?;
     }
     let key = encryption(Some(tenant));
     let mut policies: EncryptionRow = context.read(&key)?.unwrap_or_default();
     let now_ms = context.timestamp_ms();
-    policy::set(&mut policies.directories, (path, request.encryption), now_ms, ENCRYPTION_POLICIES_MAX)?;
+    policy::set(&mut policies.directories, path, request.encryption, now_ms, ENCRYPTION_POLICIES_MAX)?;
     context.batch.put(key, &policies);
     if !row.is_encrypted {
         row.is_encrypted = true;
@@ -218,7 +218,7 @@ pub(super) fn on_rename(
     let Some(mut row) = tree_row(context.batch, tenant)?.filter(|_| from.ends_with('/')) else {
         return Ok(());
     };
-    if policy::on_rename(&mut row.directories, (from, to)) {
+    if policy::on_rename(&mut row.directories, from, to) {
         context.batch.put(encryption(Some(tenant)), &row);
     }
     Ok(())

@@ -79,8 +79,10 @@ fn store_secret(
 /// secret, `importer` gets the same keys as `exporter`.
 pub(crate) fn add_dependency(
     context: &mut Context<'_, '_>,
-    (exporter, importer): (TenantId, TenantId),
-    (hash, copy): (&ContentHash, CopyId),
+    exporter: TenantId,
+    importer: TenantId,
+    hash: &ContentHash,
+    copy: CopyId,
 ) -> Result<(), RowsError> {
     if context.read::<TenantRow>(&keys::tenant(exporter))?.is_none_or(|row| !row.is_encrypted) {
         return Ok(());
@@ -131,13 +133,14 @@ pub(crate) fn remove_dependency(
     let key = imported_key(tenant, hash);
     let Some(ImportedKeyRow { secret, .. }) = context.read(&key)? else { return Ok(()) };
     context.batch.remove(key);
-    release_secret(context, secret, (tenant, hash))
+    release_secret(context, secret, tenant, hash)
 }
 
 fn release_secret(
     context: &mut Context<'_, '_>,
     id: DomainKeyId,
-    (tenant, hash): (TenantId, &ContentHash),
+    tenant: TenantId,
+    hash: &ContentHash,
 ) -> Result<(), RowsError> {
     context.batch.remove(secret_dependency(id, tenant, hash));
     let row = context.read::<DomainKeyRow>(&domain_key(id))?;
@@ -217,6 +220,6 @@ fn store_content_key(context: &mut Context<'_, '_>, item: &RewrappedContentKey) 
         imported_key(*tenant, hash),
         &ImportedKeyRow { secret: *new_secret, content_key: to_stored(content_key) },
     );
-    release_secret(context, *old_secret, (*tenant, hash))?;
+    release_secret(context, *old_secret, *tenant, hash)?;
     Ok(true)
 }

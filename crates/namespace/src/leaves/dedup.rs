@@ -48,7 +48,7 @@ pub(crate) fn dedup_leaf(
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let count = chunk_count.saturating_sub(next).min(MANIFEST_FANOUT as u32);
-    let Some(run) = read_run(context.batch, (tenant, id), next, count as usize)? else {
+    let Some(run) = read_run(context.batch, tenant, id, next, count as usize)? else {
         // Only log this: halting the filer would make every other file unavailable too.
         tracing::error!(%tenant, manifest = %id, next, "leaf deduplication skipped: bad layout");
         context.batch.remove(key);
@@ -57,8 +57,8 @@ pub(crate) fn dedup_leaf(
     let end = next + count;
     if run.chunks.len() < MANIFEST_FANOUT {
         run.rows.into_iter().for_each(|row| context.batch.remove(row));
-        write_rows(context, (tenant, id), (next, run.offset), &run.chunks);
-    } else if !share_leaf(context, (tenant, id), next, run)? {
+        write_rows(context, tenant, id, next, run.offset, &run.chunks);
+    } else if !share_leaf(context, tenant, id, next, run)? {
         return Ok(Reply::Progress { done: 0, more: true });
     }
     if end < chunk_count {
@@ -73,7 +73,8 @@ pub(crate) fn dedup_leaf(
 /// are not laid out that way.
 fn read_run(
     rows: &dyn Rows,
-    (tenant, id): (TenantId, ManifestId),
+    tenant: TenantId,
+    id: ManifestId,
     first_chunk: u32,
     count: usize,
 ) -> Result<Option<ChunkRun>, RowsError> {
@@ -107,7 +108,8 @@ fn read_run(
 /// and its chunk references are still being released; the caller retries once it is gone.
 fn share_leaf(
     context: &mut Context<'_, '_>,
-    (tenant, id): (TenantId, ManifestId),
+    tenant: TenantId,
+    id: ManifestId,
     first_chunk: u32,
     run: ChunkRun,
 ) -> Result<bool, RowsError> {
@@ -128,7 +130,7 @@ fn share_leaf(
     };
     rows.into_iter().for_each(|row| context.batch.remove(row));
     if referencing_files == 0 {
-        write_rows(context, (tenant, leaf), (0, 0), &chunks);
+        write_rows(context, tenant, leaf, 0, 0, &chunks);
         context.update_counters(|c| c.manifests_published += 1)?;
     } else {
         // The leaf references each of these chunks, so none loses its last reference.
@@ -144,7 +146,7 @@ fn share_leaf(
     context
         .batch
         .put(keys::refs(tenant, id, first_chunk), &LeafRow { offset, leaf, chunks: chunk_count, bytes });
-    write_rows(context, (tenant, id), (first_chunk + chunk_count, offset + bytes), &overflow);
+    write_rows(context, tenant, id, first_chunk + chunk_count, offset + bytes, &overflow);
     Ok(true)
 }
 
@@ -156,8 +158,10 @@ fn leaf_hash(chunks: &[Chunk]) -> ContentHash {
 /// Writes chunks in full rows, starting at a chunk number and byte offset.
 fn write_rows(
     context: &mut Context<'_, '_>,
-    (tenant, id): (TenantId, ManifestId),
-    (mut number, mut offset): (u32, u64),
+    tenant: TenantId,
+    id: ManifestId,
+    mut number: u32,
+    mut offset: u64,
     chunks: &[Chunk],
 ) {
     for row_chunks in chunks.chunks(REFS_PER_ROW_MAX) {

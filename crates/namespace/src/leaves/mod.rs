@@ -129,13 +129,13 @@ pub(super) fn chunks_from(
         next = match part_before(rows, tenant, id, number)? {
             None => None,
             Some((start, Part::Chunks(_))) => {
-                collect_chunks(rows, (tenant, id), (start, number), (max, &mut found))?
+                collect_chunks(rows, tenant, id, start, number, max, &mut found)?
             }
             Some((start, Part::Leaf(leaf))) => {
                 let number_in_leaf = number.saturating_sub(start);
                 let count_before = found.len();
                 if let Some((first, _)) = part_before(rows, tenant, leaf.leaf, number_in_leaf)? {
-                    collect_chunks(rows, (tenant, leaf.leaf), (first, number_in_leaf), (max, &mut found))?;
+                    collect_chunks(rows, tenant, leaf.leaf, first, number_in_leaf, max, &mut found)?;
                 }
                 for (number, offset, _) in found.iter_mut().skip(count_before) {
                     (*number, *offset) = (*number + start, *offset + leaf.offset);
@@ -152,9 +152,12 @@ pub(super) fn chunks_from(
 /// chunk `start`. If the scan reaches a shared leaf, returns the leaf's first chunk number.
 fn collect_chunks(
     rows: &dyn Rows,
-    (tenant, id): (TenantId, ManifestId),
-    (start, number): (u32, u32),
-    (max, found): (usize, &mut Vec<PositionedChunk>),
+    tenant: TenantId,
+    id: ManifestId,
+    start: u32,
+    number: u32,
+    max: usize,
+    found: &mut Vec<PositionedChunk>,
 ) -> Result<Option<u32>, RowsError> {
     let mut leaf = None;
     let range = keys::refs(tenant, id, start)..keys::all_refs(tenant, id).end;

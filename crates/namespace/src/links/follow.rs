@@ -120,7 +120,7 @@ pub(crate) fn follow(
     let target_requester = match authorized {
         Ok(target_requester) => target_requester,
         Err(Refusal::Failure(refused)) => {
-            return inaccessible_target(rows, requester, (&link_path, &link_target), refused);
+            return inaccessible_target(rows, requester, &link_path, &link_target, refused);
         }
         Err(error) => return Err(error),
     };
@@ -140,7 +140,8 @@ pub(crate) fn follow(
 fn inaccessible_target<T>(
     rows: &dyn Rows,
     requester: &Requester,
-    (link_path, link_target): (&str, &StoredTarget),
+    link_path: &str,
+    link_target: &StoredTarget,
     refused: Failure,
 ) -> OpResult<T> {
     let is_denied = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);

@@ -49,7 +49,8 @@ const READ_ONLY_SINCE: u8 = 4;
 /// having granted the caller write access: see [`super::permissions::Requester::authorize_action`].
 pub(super) fn create(
     context: &mut Context<'_, '_>,
-    (token, auth): (TokenHash, &TokenRow),
+    token: TokenHash,
+    auth: &TokenRow,
     request: &CreateLink,
 ) -> OpResult<SharingAnswer> {
     // The request names its paths as a copy would: `source` is what the link points to, and `target` is the
@@ -69,7 +70,7 @@ pub(super) fn create(
     let (receiver_overlay, target_overlay) =
         (RenameOverlay::load(context.batch, tenant)?, RenameOverlay::load(context.batch, target_tree)?);
     context.batch.set_overlay(target_overlay);
-    let link_target = resolve_target(context, (token, tenant), request)?;
+    let link_target = resolve_target(context, token, tenant, request)?;
     context.batch.set_overlay(receiver_overlay);
 
     let path = check_unused_name(context.batch, tenant, link_path)?.to_owned();
@@ -90,10 +91,10 @@ pub(super) fn create(
     if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
         attributes.push(Attribute::ReadOnly);
     }
-    put::write_entry(context, tenant, (&file, link_path_state), (Content::Link, attributes), &usage_before)?;
+    put::write_entry(context, tenant, &file, link_path_state, Content::Link, attributes, &usage_before)?;
     let subject = (file.path.clone(), Some(request.entry_id), detail);
     let event =
-        audit::share_event(context, auth, (tenant, Some(target_tree)), (AuditAction::CreateLink, subject));
+        audit::share_event(context, auth, tenant, Some(target_tree), AuditAction::CreateLink, subject);
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?;
     Ok(SharingAnswer::Linked)
 }
@@ -103,7 +104,8 @@ pub(super) fn create(
 /// access.
 fn resolve_target(
     context: &mut Context<'_, '_>,
-    (token, receiving_tenant): (TokenHash, TenantId),
+    token: TokenHash,
+    receiving_tenant: TenantId,
     request: &CreateLink,
 ) -> OpResult<StoredTarget> {
     let (tree, target_path, relation) = (request.source_tree, request.source.as_str(), request.relation);
@@ -123,7 +125,7 @@ fn resolve_target(
         );
         return refuse(ErrorCode::Forbidden, text);
     }
-    if !tenant_has_access(context.batch, (tree, &path), receiving_tenant, relation)? {
+    if !tenant_has_access(context.batch, tree, &path, receiving_tenant, relation)? {
         let permission = SetPermission {
             path: path.clone(),
             to: Grantee::Tenant { name: receiving_tenant.to_string() },

@@ -57,7 +57,9 @@ fn encrypted_copy(copy_number: u128, encryption: Encryption, secret_number: u8) 
 /// Content number `content_number` with a new encrypted copy.
 pub fn sealed(
     content_number: u64,
-    (copy_number, encryption, secret_number): (u128, Encryption, u8),
+    copy_number: u128,
+    encryption: Encryption,
+    secret_number: u8,
 ) -> NewContent {
     let new_copy = Some(encrypted_copy(copy_number, encryption, secret_number));
     NewContent::Chunk(ChunkRef { chunk: chunk(content_number), new_copy })
@@ -182,7 +184,7 @@ pub fn check_encryption(engine: &mut dyn Engine) {
 /// Nothing else is encrypted yet, so no secret at all remains once the tenant is deleted.
 fn check_needles_collected_without_secret(driver: &mut MultiTenant<'_>) {
     driver.set_encryption(5, "", Some(Encryption::Tenant), Some(key(5))).unwrap();
-    driver.try_put(5, "gone", sealed(51, (5100, Encryption::Tenant, 5))).unwrap();
+    driver.try_put(5, "gone", sealed(51, 5100, Encryption::Tenant, 5)).unwrap();
     driver.administer(Change::DeleteTenant { tenant: tenant_id(5) }).unwrap();
     driver.sweep();
     let (marked, _) = view(driver.engine, |rows| marked_copies(rows, &Cursor::start(), 9).unwrap()).unwrap();
@@ -209,9 +211,9 @@ fn check_tenant_contents_encrypted(driver: &mut MultiTenant<'_>) {
     // Plaintext writes are now refused, and existing plaintext copies cannot be used for deduplication.
     assert_eq!(driver.copy_and_keys(1, "before"), (copy(100).id, None));
     assert_eq!(driver.try_put(1, "plain", with_copy(2, 200)), Err(ErrorCode::Overloaded));
-    let weaker_mode = sealed(2, (201, Encryption::Content, 1));
+    let weaker_mode = sealed(2, 201, Encryption::Content, 1);
     assert_eq!(driver.try_put(1, "weaker", weaker_mode), Err(ErrorCode::Overloaded));
-    let unknown_secret = sealed(2, (202, Encryption::Tenant, 9));
+    let unknown_secret = sealed(2, 202, Encryption::Tenant, 9);
     assert_eq!(
         driver.try_put(1, "foreign", unknown_secret),
         Err(ErrorCode::Overloaded),
@@ -235,7 +237,7 @@ fn check_tenant_contents_encrypted(driver: &mut MultiTenant<'_>) {
     assert_eq!(reusable_contents(driver, Some("again")), (vec![false, false], required));
 
     // The tenant's reference row switches to the encrypted copy, for existing files too.
-    driver.try_put(1, "again", sealed(1, (101, Encryption::Tenant, 1))).unwrap();
+    driver.try_put(1, "again", sealed(1, 101, Encryption::Tenant, 1)).unwrap();
     for path in ["before", "again"] {
         assert_eq!(driver.copy_and_keys(1, path), (copy(101).id, derived_from(key(1))), "{path}");
     }
@@ -353,12 +355,12 @@ fn check_equal_contents_share_copy(driver: &mut MultiTenant<'_>) {
     driver.set_encryption(2, "", content_mode, Some(key(5))).unwrap();
     driver.set_encryption(3, "", content_mode, Some(key(6))).unwrap();
     // Both tenants use the cluster's secret, so their ciphertexts are equal.
-    driver.try_put(2, "same", sealed(21, (2100, Encryption::Content, 5))).unwrap();
+    driver.try_put(2, "same", sealed(21, 2100, Encryption::Content, 5)).unwrap();
     assert_eq!(
-        driver.try_put(3, "same", sealed(21, (2109, Encryption::Content, 6))),
+        driver.try_put(3, "same", sealed(21, 2109, Encryption::Content, 6)),
         Err(ErrorCode::Overloaded)
     );
-    driver.try_put(3, "same", sealed(21, (2101, Encryption::Content, 5))).unwrap();
+    driver.try_put(3, "same", sealed(21, 2101, Encryption::Content, 5)).unwrap();
     driver.put(4, "plain", with_copy(21, 2102));
     let [t2_copy, t3_copy, plaintext_copy] = [2100, 2101, 2102].map(|id| copy(id).id);
     let merge_copies = |driver: &mut MultiTenant<'_>, winner, loser| {
@@ -383,8 +385,8 @@ fn check_equal_contents_share_copy(driver: &mut MultiTenant<'_>) {
 }
 
 fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
-    driver.try_put(1, "give/it", sealed(31, (3100, Encryption::Tenant, 1))).unwrap();
-    driver.try_put(1, "keep/it", sealed(32, (3200, Encryption::Tenant, 1))).unwrap();
+    driver.try_put(1, "give/it", sealed(31, 3100, Encryption::Tenant, 1)).unwrap();
+    driver.try_put(1, "keep/it", sealed(32, 3200, Encryption::Tenant, 1)).unwrap();
     // With `keep`, importers keep their files even if the share is revoked.
     driver.share(1, CreateShare { keep: true, ..share_of("give/", 1) }).unwrap();
     for tenant in [2, 3] {

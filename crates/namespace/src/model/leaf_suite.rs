@@ -249,7 +249,7 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     // The owner's manifest is deduplicated during the import.
     let (password, batch_size) = (None, 300);
     let (import, _, mut more) =
-        leaf_history.driver.import_by(2, 1, "imported", (password, batch_size)).unwrap();
+        leaf_history.driver.import_by(2, 1, "imported", password, batch_size).unwrap();
     while more {
         leaf_history.dedup_step();
         more = leaf_history.driver.resume(2, import, batch_size).unwrap().1;

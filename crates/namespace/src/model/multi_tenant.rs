@@ -195,7 +195,7 @@ impl<'e> MultiTenant<'e> {
     }
 
     pub fn import(&mut self, tenant: u8, share_number: u8, target: &str) -> ImportResult {
-        self.import_by(tenant, share_number, target, (None, IMPORT_BATCH_MAX))
+        self.import_by(tenant, share_number, target, None, IMPORT_BATCH_MAX)
             .map(|(_, totals, more)| (totals, more))
     }
 
@@ -205,7 +205,8 @@ impl<'e> MultiTenant<'e> {
         tenant: u8,
         share_number: u8,
         target: &str,
-        (password, batch_size): (Option<u8>, u32),
+        password: Option<u8>,
+        batch_size: u32,
     ) -> Result<(ImportId, ImportTotals, bool), ErrorCode> {
         let import = ImportId::from_random(u128::from(self.sequence + 1) << 90);
         let (reference, password) = (secret_hash(share_number), password.map(secret_hash));

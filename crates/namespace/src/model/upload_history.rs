@@ -442,7 +442,7 @@ impl<'e> UploadHistory<'e> {
                     (stored_upload.chunks, stored_upload.bytes),
                     (upload_model.chunks().len() as u32, upload_model.bytes())
                 );
-                let page = received_chunks(rows, (&TOKEN).into(), (id, 0), true).unwrap();
+                let page = received_chunks(rows, (&TOKEN).into(), id, 0, true).unwrap();
                 assert_eq!((page.chunks, page.next), (upload_model.chunks(), None));
             }
         });

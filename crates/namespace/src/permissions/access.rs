@@ -325,7 +325,7 @@ impl Requester {
             return self.require_management(rows);
         }
         let tenant = self.auth.tenant;
-        let subject_set = self.subject_set(rows, home, (need.relation(), now_ms))?;
+        let subject_set = self.subject_set(rows, home, need.relation(), now_ms)?;
         let tuples = PathTuples::new(rows, tenant, &subject_set);
         // Most callers have no grant in the tree at all. Refuse them before reading it, so that timing
         // reveals nothing.
@@ -367,7 +367,8 @@ impl Requester {
         &self,
         rows: &dyn Rows,
         home: TenantId,
-        (relation, now_ms): (Relation, u64),
+        relation: Relation,
+        now_ms: u64,
     ) -> OpResult<SubjectSet> {
         let tree = if self.auth.is_ordinary_user() && !self.is_in_own_tree() {
             read::<TenantRow>(rows, &keys::tenant(self.auth.tenant))?.filter(TenantRow::is_shared_namespace)

@@ -56,7 +56,7 @@ pub fn members(tenant: TenantId, id: PrincipalId) -> std::ops::Range<Key> {
     grants::grants_on(tenant, &group(id_of(id)))
 }
 
-fn membership((id, subject): (PrincipalId, Subject)) -> Tuple {
+fn membership(id: PrincipalId, subject: Subject) -> Tuple {
     Tuple { userset: members_of_group(id_of(id)), subject }
 }
 
@@ -65,9 +65,10 @@ pub(crate) fn join(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     granter: &TokenRow,
-    (group_id, member): (PrincipalId, Subject),
+    group_id: PrincipalId,
+    member: Subject,
 ) {
-    let tuple = membership((group_id, member));
+    let tuple = membership(group_id, member);
     let row = GrantRow {
         expires_ms: None,
         created_ms: context.timestamp_ms(),
@@ -83,9 +84,10 @@ pub(crate) fn join(
 pub(crate) fn leave(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (group_id, member): (PrincipalId, Subject),
+    group_id: PrincipalId,
+    member: Subject,
 ) -> Result<bool, RowsError> {
-    remove(context, grants::grant(tenant, &membership((group_id, member))))
+    remove(context, grants::grant(tenant, &membership(group_id, member)))
 }
 
 /// Removes a deleted user's or group's memberships and its grants in its own tenant's tree, up to one

@@ -143,7 +143,7 @@ pub(super) fn apply_set_permission(
     match request.change {
         PermissionChange::Grant { relation, expires_ms } => {
             let (holder, subject) = resolve_grantee(&request.to, context.batch, tenant)?;
-            check_grant_allowed(context.batch, (tenant, &path), &request.to, Some(holder))?;
+            check_grant_allowed(context.batch, tenant, &path, &request.to, Some(holder))?;
             if row.is_mount() && holder != tenant {
                 let text = "grants on a mount apply only to the tenant's own users and groups; \
                      add other tenants with `hay namespace add-member`";
@@ -170,7 +170,7 @@ pub(super) fn apply_set_permission(
             }
         }
         PermissionChange::Revoke { relation } => {
-            check_grant_allowed(context.batch, (tenant, &path), &request.to, None)?;
+            check_grant_allowed(context.batch, tenant, &path, &request.to, None)?;
             // A revoked key's grants remain until they are revoked too, so the grantee need not exist.
             let (_, subjects) = grantee_subjects(&request.to, context.batch, tenant)?;
             let mut revoked = false;
@@ -192,7 +192,7 @@ pub(super) fn apply_set_permission(
             }
         }
     }
-    let event = audit::permission_event(context, (tenant, id), request)?;
+    let event = audit::permission_event(context, tenant, id, request)?;
     audit::record_bounded(context, event, AUDIT_PERMISSIONS_KEPT_MAX)?;
     Ok(Answer::Done)
 }
@@ -245,7 +245,8 @@ pub(super) fn set_member_relation(
     context: &mut Context<'_, '_>,
     granted_by: PrincipalId,
     namespace: TenantId,
-    (member, relation): (TenantId, Relation),
+    member: TenantId,
+    relation: Relation,
 ) -> OpResult<()> {
     let (path, mut root) = lookup_entry(context.batch, namespace, "")?;
     let (object, subject) = (object_of(&root), Subject::Set(subjects::members_of(member)));

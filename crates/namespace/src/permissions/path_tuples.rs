@@ -129,7 +129,8 @@ impl<'r> PathTuples<'r> {
 /// tree.
 pub(crate) fn tenant_has_access(
     rows: &dyn Rows,
-    (tenant, path): (TenantId, &str),
+    tenant: TenantId,
+    path: &str,
     home: TenantId,
     relation: Relation,
 ) -> OpResult<bool> {

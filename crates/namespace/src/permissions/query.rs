@@ -87,7 +87,7 @@ pub fn check(
     }
     let (subject_set, access) = match (grantee, requester.restricted_home) {
         (None, None) => return Ok(key_allows(auth.access)),
-        (None, Some(home)) => match requester.subject_set(rows, home, (relation, now_ms)) {
+        (None, Some(home)) => match requester.subject_set(rows, home, relation, now_ms) {
             Err(Refusal::Failure(_)) => return Ok(false),
             subject_set => (subject_set?, auth.access),
         },
@@ -180,7 +180,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
                     }
                     let range = grants::grants_on(tenant, &object_of(&row));
                     let remaining = GRANTS_LISTED_MAX - found.len();
-                    if page(rows, range, (Some(&path), names_visible_in), remaining, &mut found)?.is_some() {
+                    if page(rows, range, Some(&path), names_visible_in, remaining, &mut found)?.is_some() {
                         let text = format!(
                             "more than {GRANTS_LISTED_MAX} grants apply to this path; list all \
                              grants of the tree instead"
@@ -197,7 +197,7 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
                 range.start = [prefix.as_slice(), after.as_slice(), &[0]].concat().max(range.start);
             }
             let prefix = prefix.len();
-            let last = page(rows, range, (None, names_visible_in), GRANTS_LISTED_MAX, &mut found)?;
+            let last = page(rows, range, None, names_visible_in, GRANTS_LISTED_MAX, &mut found)?;
             Ok((found, last.and_then(|key| key.get(prefix..).map(<[u8]>::to_vec))))
         }
     }
@@ -208,7 +208,8 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
 fn page(
     rows: &dyn Rows,
     range: std::ops::Range<Key>,
-    (path, names_visible_in): (Option<&str>, Option<TenantId>),
+    path: Option<&str>,
+    names_visible_in: Option<TenantId>,
     max: usize,
     found: &mut Vec<GrantInfo>,
 ) -> Result<Option<Key>, RowsError> {

@@ -70,7 +70,8 @@ fn as_key(row: &IdentityRow) -> KeyRow {
 pub(super) fn add(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (tenant, user): (TenantId, &str),
+    tenant: TenantId,
+    user: &str,
     new_identity: &Identity,
 ) -> OpResult<Answer> {
     if !new_identity.is_usable() {
@@ -133,7 +134,8 @@ fn conflict_message(rows: &dyn Rows, auth: &TokenRow, existing: &TokenRow) -> Re
 /// Removes an identity from a user. It is invalid from this command on.
 pub(super) fn remove(
     context: &mut Context<'_, '_>,
-    (tenant, name): (TenantId, &str),
+    tenant: TenantId,
+    name: &str,
     removed: &Identity,
 ) -> OpResult<Answer> {
     let (user, _) = find_principal(&PrincipalRef::User(name.to_owned()), context.batch, tenant)?;

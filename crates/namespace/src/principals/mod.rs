@@ -131,20 +131,20 @@ pub(super) fn change(
 ) -> OpResult<Answer> {
     existing_tenant(context.batch, tenant)?;
     match request {
-        PrincipalChange::Create { id, name, kind } => create(context, (tenant, *id), name, *kind),
+        PrincipalChange::Create { id, name, kind } => create(context, tenant, *id, name, *kind),
         PrincipalChange::Delete(target) => delete(context, tenant, target),
         PrincipalChange::SetRole { user, role } => set_role(context, tenant, user, *role),
         PrincipalChange::AddMember { group, member } => {
-            let (group, member) = membership(context.batch, tenant, (group, member))?;
+            let (group, member) = membership(context.batch, tenant, group, member)?;
             if group == member.0 {
                 return refuse(ErrorCode::InvalidArgument, "a group cannot be a member of itself");
             }
-            permissions::join(context, tenant, auth, (group, subject_of(member)));
+            permissions::join(context, tenant, auth, group, subject_of(member));
             Ok(Answer::Done)
         }
         PrincipalChange::RemoveMember { group, member } => {
-            let (id, found) = membership(context.batch, tenant, (group, member))?;
-            match permissions::leave(context, tenant, (id, subject_of(found)))? {
+            let (id, found) = membership(context.batch, tenant, group, member)?;
+            match permissions::leave(context, tenant, id, subject_of(found))? {
                 true => Ok(Answer::Done),
                 false => {
                     refuse(ErrorCode::NotFound, format!("{member} is not a direct member of group {group}"))
@@ -152,10 +152,10 @@ pub(super) fn change(
             }
         }
         PrincipalChange::AddIdentity { user, identity } => {
-            identities::add(context, auth, (tenant, user), identity)
+            identities::add(context, auth, tenant, user, identity)
         }
         PrincipalChange::RemoveIdentity { user, identity } => {
-            identities::remove(context, (tenant, user), identity)
+            identities::remove(context, tenant, user, identity)
         }
     }
 }
@@ -164,7 +164,8 @@ pub(super) fn change(
 fn membership(
     rows: &dyn Rows,
     tenant: TenantId,
-    (group, member): (&str, &PrincipalRef),
+    group: &str,
+    member: &PrincipalRef,
 ) -> OpResult<(PrincipalId, (PrincipalId, bool))> {
     let (group, _) = find_principal(&PrincipalRef::Group(group.to_owned()), rows, tenant)?;
     let (member, row) = find_principal(member, rows, tenant)?;
@@ -173,7 +174,8 @@ fn membership(
 
 fn create(
     context: &mut Context<'_, '_>,
-    (tenant, id): (TenantId, PrincipalId),
+    tenant: TenantId,
+    id: PrincipalId,
     name: &str,
     kind: PrincipalKind,
 ) -> OpResult<Answer> {

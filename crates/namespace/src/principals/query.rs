@@ -48,7 +48,8 @@ pub fn list_principals(
     token: &TokenHash,
     tenant: TenantId,
     selector: &PrincipalSelector,
-    (after, limit): (&[u8], usize),
+    after: &[u8],
+    limit: usize,
 ) -> OpResult<PrincipalPage> {
     require_manager(&authenticate(rows, token)?, tenant)?;
     existing_tenant(rows, tenant)?;

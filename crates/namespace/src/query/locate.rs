@@ -19,7 +19,8 @@ use crate::{encryption, leaves};
 pub(crate) fn chunks_of(
     rows: &TreeView<'_>,
     tenant: TenantId,
-    (path, entry): (&str, &EntryRow),
+    path: &str,
+    entry: &EntryRow,
     request: ChunkRange,
     report: &dyn Fn(FilePath),
 ) -> OpResult<Vec<LocatedChunk>> {

@@ -156,7 +156,7 @@ impl Bucket {
         let reaches_history = matches!(action, S3Action::ListBucketVersions | S3Action::DeleteObjectVersion)
             && self.settings.versioning != Versioning::Off;
         let subject = if reaches_history { Subject::History } else { Subject::Current };
-        self.evaluate(rows, (action, subject), key, object)
+        self.evaluate(rows, action, subject, key, object)
     }
 
     /// Like [`Bucket::allows`], for a version that need not be the current one.
@@ -168,18 +168,18 @@ impl Bucket {
         (version, is_current): (&EntryRow, bool),
     ) -> OpResult<bool> {
         let subject = if is_current { Subject::Current } else { Subject::History };
-        self.evaluate(rows, (action, subject), Some(key), version.object())
+        self.evaluate(rows, action, subject, Some(key), version.object())
     }
 
     /// Whether the caller may change access to a key without the help of a policy or ACL.
     pub(super) fn is_owner(&self, rows: &dyn Rows, key: &str) -> Result<bool, RowsError> {
-        self.has_native_right(rows, (Right::Configure, Subject::Current), key, self.now_ms(rows)?)
+        self.has_native_right(rows, Right::Configure, Subject::Current, key, self.now_ms(rows)?)
     }
 
     /// Checks that the caller may give a new object its ACL or tags. As in S3, a `WRITE` grant in the bucket's ACL
     /// includes this.
     pub fn authorize_initial(&self, rows: &dyn Rows, action: S3Action, key: &str) -> OpResult<()> {
-        if self.evaluate(rows, (action, Subject::New), Some(key), None)? {
+        if self.evaluate(rows, action, Subject::New, Some(key), None)? {
             Ok(())
         } else {
             Err(self.denial().into())
@@ -189,7 +189,8 @@ impl Bucket {
     fn evaluate(
         &self,
         rows: &dyn Rows,
-        (action, subject): (S3Action, Subject),
+        action: S3Action,
+        subject: Subject,
         key: Option<&str>,
         object: Option<&ObjectAttributes>,
     ) -> OpResult<bool> {
@@ -201,7 +202,7 @@ impl Bucket {
             return Ok(true);
         }
         let has_native_right =
-            self.has_native_right(rows, (right, subject), key.unwrap_or_default(), self.now_ms(rows)?)?;
+            self.has_native_right(rows, right, subject, key.unwrap_or_default(), self.now_ms(rows)?)?;
         Ok(self.with_request(rows, action, key, object, |controls, request| {
             let put = Request { action: S3Action::PutObject, ..*request };
             let is_acl_writer =
@@ -297,7 +298,8 @@ impl Bucket {
     fn has_native_right(
         &self,
         rows: &dyn Rows,
-        (right, subject): (Right, Subject),
+        right: Right,
+        subject: Subject,
         key: &str,
         now_ms: u64,
     ) -> Result<bool, RowsError> {

@@ -57,10 +57,10 @@ pub(super) fn record(
         // Every upload can have an ACL, and an ACL can let its grantee replace it any number of times.
         let is_frequent =
             !matches!(write, S3Write::UpdateObject(..)) || !bucket.is_owner(context.batch, key)?;
-        append(context, bucket, (Action::ConfigureObject, key), detail, is_frequent)?;
+        append(context, bucket, Action::ConfigureObject, key, detail, is_frequent)?;
     }
     match change.filter(|_| bucket.is_foreign()) {
-        Some(detail) => append(context, bucket, (Action::Write, key), detail.to_owned(), true),
+        Some(detail) => append(context, bucket, Action::Write, key, detail.to_owned(), true),
         None => Ok(()),
     }
 }
@@ -73,7 +73,7 @@ pub(super) fn record_bypass(
     version: VersionId,
 ) -> Result<(), RowsError> {
     let detail = format!("DeleteObjectVersion {version}, bypassing governance");
-    append(context, bucket, (Action::ConfigureObject, key), detail, false)
+    append(context, bucket, Action::ConfigureObject, key, detail, false)
 }
 
 /// Records that a bucket with settings was deleted, through either API. Its policy and ACL end with it.
@@ -85,7 +85,7 @@ pub(crate) fn record_bucket_deleted(
 ) -> Result<(), RowsError> {
     let is_anonymous = context.audited_caller.is_some_and(|(token, _)| token == ANONYMOUS);
     let event = new_event(Action::ConfigureBucket, directory.to_owned());
-    let (chain, event) = attribute_to(context, (!is_anonymous).then_some(auth), (auth.tenant, event));
+    let (chain, event) = attribute_to(context, (!is_anonymous).then_some(auth), auth.tenant, event);
     let other = if is_anonymous { None } else { foreign_caller_tenant(context, auth.tenant)? };
     let event = Event { entry: Some(id), detail: "DeleteBucket".to_owned(), other, ..event };
     record_bounded(context, in_permissions_stream((chain, event)), AUDIT_PERMISSIONS_KEPT_MAX)
@@ -130,13 +130,14 @@ pub(super) fn record_setting(
         | Setting::Encryption(false) => "removed".to_owned(),
     };
     let detail = format!("{}: {value}", action_for(setting).name());
-    append(context, bucket, (Action::ConfigureBucket, ""), detail, false)
+    append(context, bucket, Action::ConfigureBucket, "", detail, false)
 }
 
 fn append(
     context: &mut Context<'_, '_>,
     bucket: &Bucket,
-    (action, key): (Action, &str),
+    action: Action,
+    key: &str,
     mut detail: String,
     is_frequent: bool,
 ) -> Result<(), RowsError> {
@@ -144,7 +145,7 @@ fn append(
     let entry = (action == Action::ConfigureBucket).then_some(bucket.id);
     let event = Event { entry, detail, ..new_event(action, bucket.unchecked_path(key)) };
     let caller = Some(&bucket.caller.1).filter(|_| !bucket.is_anonymous());
-    let (chain, event) = attribute_to(context, caller, (bucket.tenant, event));
+    let (chain, event) = attribute_to(context, caller, bucket.tenant, event);
     // Frequent records and callers from outside must not displace the tenant's own changes of access.
     let (stream, kept_max) = match is_frequent || bucket.is_foreign() {
         true => (Stream::CrossTenantChanges, AUDIT_CROSS_TENANT_KEPT_MAX),

@@ -263,7 +263,8 @@ pub(crate) fn on_delete(
 pub(crate) fn on_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (from, to): (EntryPath<'_>, EntryPath<'_>),
+    from: EntryPath<'_>,
+    to: EntryPath<'_>,
     id: EntryId,
 ) -> Result<(), RowsError> {
     let is_bucket = |path: EntryPath<'_>| path.is_directory() && path.parents().next().is_none();

@@ -87,7 +87,8 @@ pub fn locate(rows: &dyn Rows, token: &TokenHash, name: &str) -> OpResult<Bucket
 pub fn denied_owner(
     rows: &dyn Rows,
     token: &TokenHash,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
 ) -> OpResult<Option<(TenantId, String)>> {
     let home = read::<TokenRow>(rows, &keys::token(token))?.map(|row| row.tenant);
     let key = escape(key);
@@ -137,7 +138,7 @@ impl BucketLocation {
     /// Adds the keys that a command reads.
     pub fn add_command_keys(&self, op: &S3Write, out: &mut Vec<Key>) {
         out.extend_from_slice(&self.keys);
-        add_command_keys(op, (self.tenant, &self.directory), out);
+        add_command_keys(op, self.tenant, &self.directory, out);
         match op {
             S3Write::AddChunks(target, _) | S3Write::Discard(target, _) => self.add_target_keys(target, out),
             S3Write::PutPart(PutPart { upload, .. }) => out.push(self.upload_key(&upload.key, upload.id)),
@@ -148,7 +149,7 @@ impl BucketLocation {
 
 /// Adds the keys of the entries, content references and manifests that a command reads, if its bucket is
 /// `directory` in the tree of `tenant`.
-pub(crate) fn add_command_keys(op: &S3Write, (tenant, directory): (TenantId, &str), out: &mut Vec<Key>) {
+pub(crate) fn add_command_keys(op: &S3Write, tenant: TenantId, directory: &str, out: &mut Vec<Key>) {
     out.extend(op.chunks().iter().map(|chunk| keys::content_ref(tenant, &chunk.chunk.hash)));
     match op.data() {
         Some(ObjectData::Staged(staged)) => out.push(keys::content_ref(tenant, &staged.chunk.hash)),

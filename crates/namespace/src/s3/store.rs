@@ -54,7 +54,8 @@ pub(super) fn change(
         new.retention_days_max.map_or_else(|| "unlimited".to_owned(), |days| format!("at most {days} days"))
     );
     let event = Event { detail, ..new_event(Action::ConfigureBucket, "*".to_owned()) };
-    audit::record(context, attribute_to(context, Some(caller), (CLUSTER, event)))?;
+    let (chain, event) = attribute_to(context, Some(caller), CLUSTER, event);
+    audit::record(context, chain, event)?;
     Ok(Written::default())
 }
 

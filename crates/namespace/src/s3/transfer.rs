@@ -89,7 +89,7 @@ pub(super) fn check_write(
     let chunking = chunking::policy_for(rows, bucket.tenant, &transfer.path, size)?;
     let usage_after = match checked {
         Some(checked) => checked.admit(rows, bucket.tenant, (size, chunking))?,
-        None => usage_with(rows, bucket, (0, size.unwrap_or_default()))?,
+        None => usage_with(rows, bucket, 0, size.unwrap_or_default())?,
     };
     if size != Some(0) {
         check_refused_limit(rows, bucket, usage_after)?;
@@ -107,7 +107,7 @@ pub(super) fn check_write(
 }
 
 /// Returns the tenant's usage after `added` bytes replace `freed` ones, if the quota allows that.
-fn usage_with(rows: &dyn Rows, bucket: &Bucket, (freed, added): (u64, u64)) -> OpResult<UsageRow> {
+fn usage_with(rows: &dyn Rows, bucket: &Bucket, freed: u64, added: u64) -> OpResult<UsageRow> {
     let usage_before = quota::usage(rows, bucket.tenant)?;
     let logical_bytes = usage_before.logical_bytes.saturating_sub(freed).saturating_add(added);
     let usage_after = UsageRow { logical_bytes, ..usage_before };
@@ -146,7 +146,7 @@ pub(super) fn find_owned(
         && quota::usage(rows, tenant)?.quota.hard_bytes.is_some();
     let replaced = if may_free { entry_at(rows, tenant, &transfer.path)? } else { None };
     let freed = replaced.map_or(0, |entry| entry.content.size());
-    check_refused_limit(rows, bucket, usage_with(rows, bucket, (freed, incoming.bytes))?)?;
+    check_refused_limit(rows, bucket, usage_with(rows, bucket, freed, incoming.bytes)?)?;
     let exists = |hash: &ContentHash| -> OpResult<_> {
         let exists = !bucket.is_restricted()
             && (content::live_reference(rows, tenant, hash)?.is_some()

@@ -20,7 +20,8 @@ use crate::rows::{Order, Rows, collect_keys};
 /// `invalid_argument` if the change breaks these rules; `too_large`.
 pub(crate) fn check_grant_allowed(
     rows: &dyn Rows,
-    (tree, path): (TenantId, &str),
+    tree: TenantId,
+    path: &str,
     grantee: &Grantee,
     grantee_tenant: Option<TenantId>,
 ) -> OpResult<()> {

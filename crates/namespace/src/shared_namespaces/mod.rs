@@ -119,7 +119,7 @@ pub(super) fn change(
         NamespaceOp::AddMember { member, seed } => {
             let (tenant, relation) = resolve_member(context.batch, member, namespace.row.default)?;
             // An administrator adds the tenant directly, without an invitation.
-            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), *seed)?;
+            add_member(context, auth, &namespace, tenant, relation, auth.administrator, *seed)?;
         }
         NamespaceOp::Join { seed } => {
             let Some(invited) = member_of(context.batch, id, auth.tenant)? else {
@@ -129,7 +129,7 @@ pub(super) fn change(
                 );
             };
             let joins_now = true;
-            add_member(context, auth, &namespace, (auth.tenant, invited.relation, joins_now), *seed)?;
+            add_member(context, auth, &namespace, auth.tenant, invited.relation, joins_now, *seed)?;
         }
         NamespaceOp::RemoveMember { member } => {
             let tenant = find_tenant(context.batch, member)?;
@@ -207,13 +207,13 @@ fn create(
     context.batch.put(namespace_key(name), &row);
     let namespace = Namespace { name, row };
     // The owner joins at once (`true`). Other members do so only if an administrator adds them.
-    add_member(context, auth, &namespace, (owner, Relation::OWNER, true), request.seed)?;
+    add_member(context, auth, &namespace, owner, Relation::OWNER, true, request.seed)?;
     for (member_index, member) in request.members.iter().enumerate() {
         let (tenant, relation) = resolve_member(context.batch, member, request.default)?;
         if tenant != owner {
             // Each member's mount uses two ids.
             let mount_id_base = request.seed.wrapping_add(2 * (member_index as u128 + 1));
-            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), mount_id_base)?;
+            add_member(context, auth, &namespace, tenant, relation, auth.administrator, mount_id_base)?;
         }
     }
     Ok(Answer::Tenant { id: request.id })
@@ -240,7 +240,9 @@ fn add_member(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     namespace: &Namespace<'_>,
-    (tenant, relation, joins_now): (TenantId, Relation, bool),
+    tenant: TenantId,
+    relation: Relation,
+    joins_now: bool,
     mount_id_base: u128,
 ) -> OpResult<()> {
     let id = namespace.row.id;
@@ -281,7 +283,7 @@ fn add_member(
     context.batch.put(membership(tenant, has_joined, id), &EmptyValue);
     context.batch.put(member(id, tenant), &MemberRow { relation, since_ms, has_joined });
     if has_joined {
-        set_member_relation(context, auth.principal, id, (tenant, relation))?;
+        set_member_relation(context, auth.principal, id, tenant, relation)?;
     }
     match has_joined && !was_member {
         true => mount::create(context, auth, namespace, tenant, mount_id_base),

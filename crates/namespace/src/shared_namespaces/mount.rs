@@ -59,7 +59,7 @@ fn write_mount(
     if let Some(inactive) = mount_at(context.batch, tenant, &target)? {
         // Reuse an inactive mount of this namespace. Replace one of an earlier namespace with the same name.
         if inactive.link_target().is_some_and(|to| to.tenant == namespace.row.id) {
-            return audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), inactive.id);
+            return audit_mount(context, auth, namespace, tenant, AuditAction::JoinNamespace, inactive.id);
         }
         remove_mount(context, tenant, target.clone(), inactive)?;
     }
@@ -90,8 +90,8 @@ fn write_mount(
     };
     let link_target = StoredTarget { tenant: namespace.row.id, path: String::new(), entry: root.id };
     let attributes = vec![Attribute::StoredTarget(link_target)];
-    put::write_entry(context, tenant, (&file, target_state), (Content::Mount, attributes), &usage_before)?;
-    audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), file.entry_id)
+    put::write_entry(context, tenant, &file, target_state, Content::Mount, attributes, &usage_before)?;
+    audit_mount(context, auth, namespace, tenant, AuditAction::JoinNamespace, file.entry_id)
 }
 
 fn mount_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Option<EntryRow>, RowsError> {
@@ -124,7 +124,7 @@ pub(super) fn deactivate(
     if tenant == auth.tenant {
         remove_mount(context, tenant, path, row)?;
     }
-    audit_mount(context, auth, namespace, (tenant, AuditAction::LeaveNamespace), id)
+    audit_mount(context, auth, namespace, tenant, AuditAction::LeaveNamespace, id)
 }
 
 /// Removes an inactive mount from the caller's tree. Returns whether there was one.
@@ -133,7 +133,7 @@ pub(super) fn remove_inactive(context: &mut Context<'_, '_>, auth: &TokenRow, na
     let overlay = RenameOverlay::load(context.batch, tenant)?;
     context.batch.set_overlay(overlay);
     match mount_at(context.batch, tenant, &path)? {
-        Some(row) if !is_active(context.batch, (tenant, &path), &row)? => {
+        Some(row) if !is_active(context.batch, tenant, &path, &row)? => {
             remove_mount(context, tenant, path, row)?;
             Ok(true)
         }
@@ -142,11 +142,7 @@ pub(super) fn remove_inactive(context: &mut Context<'_, '_>, auth: &TokenRow, na
 }
 
 /// Whether an entry is the active mount of a namespace that the tenant belongs to.
-fn is_active(
-    rows: &dyn Rows,
-    (tenant, path): (TenantId, &str),
-    existing: &EntryRow,
-) -> Result<bool, RowsError> {
+fn is_active(rows: &dyn Rows, tenant: TenantId, path: &str, existing: &EntryRow) -> Result<bool, RowsError> {
     let Some(link_target) = existing.link_target().filter(|_| existing.is_mount()) else { return Ok(false) };
     // An inactive mount may have been renamed before the tenant joined again.
     let is_at_mount_path =
@@ -159,11 +155,12 @@ fn audit_mount(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     namespace: &Namespace<'_>,
-    (tenant, action): (TenantId, AuditAction),
+    tenant: TenantId,
+    action: AuditAction,
     entry: EntryId,
 ) -> OpResult<()> {
     let subject = (mount_path(namespace.name), Some(entry), String::new());
-    let event = audit::share_event(context, auth, (tenant, Some(namespace.row.id)), (action, subject));
+    let event = audit::share_event(context, auth, tenant, Some(namespace.row.id), action, subject);
     Ok(audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?)
 }
 
@@ -178,7 +175,7 @@ pub(crate) fn check_removable(
     path: EntryPath<'_>,
     existing: &EntryRow,
 ) -> OpResult<()> {
-    if is_active(rows, (tenant, path.as_str()), existing)? {
+    if is_active(rows, tenant, path.as_str(), existing)? {
         let text = "the mount of a shared namespace cannot be deleted or renamed; use `hay namespace \
              leave` to remove it";
         return refuse(ErrorCode::InvalidPath, text);
@@ -212,7 +209,7 @@ pub fn mounted(rows: &dyn Rows, caller: Caller, path: &str) -> OpResult<Option<(
     let path = mount_path(name);
     let Some(row) = mount_at(&TreeView::new(rows, tenant)?, tenant, &path)? else { return Ok(None) };
     let Some(link_target) = row.link_target() else { return Ok(None) };
-    if !is_active(rows, (tenant, &path), &row)? {
+    if !is_active(rows, tenant, &path, &row)? {
         return Ok(None);
     }
     identify(rows, Caller { tree: Some(link_target.tenant), ..caller })?

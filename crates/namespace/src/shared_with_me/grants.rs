@@ -94,7 +94,7 @@ impl Listing<'_> {
             let entry = entry_at(&TreeView::new(self.rows, tree)?, tree, &grant.path)?
                 .filter(|entry| object_of(entry) == tuple.userset.object);
             match (entry, self.search == Search::Started) {
-                (Some(entry), false) => self.add_grant(view, (&grant.path, &entry), (&tuple, &grant))?,
+                (Some(entry), false) => self.add_grant(view, &grant.path, &entry, &tuple, &grant)?,
                 (None, false) => self.search = Search::Needed,
                 (Some(_), true) => {}
                 (None, true) => moved += 1,
@@ -107,7 +107,8 @@ impl Listing<'_> {
     pub(super) fn next_moved_grant(
         &mut self,
         tree: TenantId,
-        (from, grant_from): (Key, Key),
+        from: Key,
+        grant_from: Key,
         moved: u64,
     ) -> OpResult<Position> {
         let Some(view) = self.active_tree(tree)?.filter(|_| moved > 0) else { return self.tree_after(tree) };
@@ -136,7 +137,7 @@ impl Listing<'_> {
         };
         match self.budget.find(self.rows, (range, grant_from), select)? {
             Scan::Found(grant_key, (tuple, grant)) => {
-                self.add_grant(view, (&path, &entry), (&tuple, &grant))?;
+                self.add_grant(view, &path, &entry, &tuple, &grant)?;
                 at(key, successor(&grant_key), moved - 1)
             }
             Scan::Paused(grant_from) => at(key, grant_from, moved),
@@ -147,8 +148,10 @@ impl Listing<'_> {
     fn add_grant(
         &mut self,
         tree: Tree,
-        (path, entry): (&str, &EntryRow),
-        (tuple, grant): (&Tuple, &GrantRow),
+        path: &str,
+        entry: &EntryRow,
+        tuple: &Tuple,
+        grant: &GrantRow,
     ) -> OpResult<()> {
         // The grant on a namespace's root is the membership, which has its own item.
         if tree.owner.is_none() && path.is_empty() {

@@ -140,7 +140,7 @@ impl Listing<'_> {
             },
             Position::Grants { tree, from, moved } => self.next_grant(tree, from, moved)?,
             Position::MovedGrants { tree, from, grant_from, moved } => {
-                self.next_moved_grant(tree, (from, grant_from), moved)?
+                self.next_moved_grant(tree, from, grant_from, moved)?
             }
             Position::Shares { from } => match self.next_share(from)? {
                 Some(from) => Position::Shares { from },

@@ -199,7 +199,8 @@ pub fn trees_granting_principals(rows: &dyn Rows, holder: TenantId) -> Result<Ve
 pub fn entries_from(
     rows: &dyn Rows,
     tenant: TenantId,
-    (prefix, from): (&[u8], &[u8]),
+    prefix: &[u8],
+    from: &[u8],
     max: usize,
 ) -> Result<Vec<(String, EntryRow)>, RowsError> {
     let range = keys::entry(tenant, from.max(prefix))..keys::under(keys::entry(tenant, prefix)).end;

@@ -72,11 +72,11 @@ pub(super) fn begin(
     }
     share.imports += 1;
     context.batch.put(shares::share(owner, id), &share);
-    let mut import = new_import(context, auth.tenant, request, (owner, id, &share))?;
-    import_and_meter(context, auth, (request.import, &mut import, &share), request.batch_size)?;
-    audit_import(context, auth, (id, &share), &import)?;
+    let mut import = new_import(context, auth.tenant, request, owner, id, &share)?;
+    import_and_meter(context, auth, request.import, &mut import, &share, request.batch_size)?;
+    audit_import(context, auth, id, &share, &import)?;
     if import.next.is_some() {
-        store_progress(context, auth.tenant, (request.import, &import))?;
+        store_progress(context, auth.tenant, request.import, &import)?;
     }
     Ok(answer(request.import, &import))
 }
@@ -105,7 +105,7 @@ pub(super) fn resume(
             let text = "the import is incomplete: the shared entry was deleted, renamed or replaced";
             return refuse(ErrorCode::NotFound, text);
         }
-        import_and_meter(context, auth, (id, &mut import, &share), batch_size)?;
+        import_and_meter(context, auth, id, &mut import, &share, batch_size)?;
         context.batch.put(key, &import);
     }
     Ok(answer(id, &import))
@@ -163,7 +163,9 @@ fn new_import(
     context: &Context<'_, '_>,
     tenant: TenantId,
     request: &ImportShared,
-    (owner, id, share): (TenantId, ShareId, &ShareRow),
+    owner: TenantId,
+    id: ShareId,
+    share: &ShareRow,
 ) -> OpResult<ImportRow> {
     if !is_entry_unchanged(context, owner, share)? {
         let text = "the shared entry no longer exists; it was deleted, renamed or replaced";
@@ -189,7 +191,8 @@ fn new_import(
 fn audit_import(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (id, share): (ShareId, &ShareRow),
+    id: ShareId,
+    share: &ShareRow,
     import: &ImportRow,
 ) -> Result<(), RowsError> {
     let detail = || format!("share {id}");
@@ -197,13 +200,15 @@ fn audit_import(
     let event = audit::share_event(
         context,
         auth,
-        (auth.tenant, Some(import.owner)),
-        (AuditAction::ImportShare, importer_subject),
+        auth.tenant,
+        Some(import.owner),
+        AuditAction::ImportShare,
+        importer_subject,
     );
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?;
     let owner_subject = (share.path.clone(), Some(share.entry), detail());
     let event =
-        audit::share_event(context, auth, (import.owner, None), (AuditAction::ImportShare, owner_subject));
+        audit::share_event(context, auth, import.owner, None, AuditAction::ImportShare, owner_subject);
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)
 }
 
@@ -211,7 +216,8 @@ fn audit_import(
 fn store_progress(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (id, import): (ImportId, &ImportRow),
+    id: ImportId,
+    import: &ImportRow,
 ) -> Result<(), RowsError> {
     // Each element is (is unfinished, start time, key), so the minimum is the import to evict.
     let mut others: Vec<(bool, u64, Key)> = Vec::new();
@@ -233,21 +239,25 @@ fn store_progress(
 fn import_and_meter(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (id, import, share): (ImportId, &mut ImportRow, &ShareRow),
+    id: ImportId,
+    import: &mut ImportRow,
+    share: &ShareRow,
     batch_size: u32,
 ) -> OpResult<()> {
     let share_type = if share.allowed.is_empty() { ShareType::Public } else { ShareType::Explicit };
     let bytes_before = import.totals.bytes;
-    step(context, auth, (id, &mut *import, share_type), batch_size)?;
+    step(context, auth, id, &mut *import, share_type, batch_size)?;
     let bytes = import.totals.bytes.saturating_sub(bytes_before);
-    Ok(charging::record_import(context, (import.owner, auth.tenant), bytes)?)
+    Ok(charging::record_import(context, import.owner, auth.tenant, bytes)?)
 }
 
 /// Imports the next entries and advances the cursor.
 fn step(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (id, import, share_type): (ImportId, &mut ImportRow, ShareType),
+    id: ImportId,
+    import: &mut ImportRow,
+    share_type: ShareType,
     batch_size: u32,
 ) -> OpResult<()> {
     let mut remaining = batch_size.clamp(1, IMPORT_BATCH_MAX) as usize;
@@ -260,7 +270,7 @@ fn step(
         }
         let path = format!("{}{}", import.to, String::from_utf8_lossy(&relative_path));
         let is_complete = match entry.content {
-            Content::Directory => import_directory(context, auth, (id, &mut *import), path)?,
+            Content::Directory => import_directory(context, auth, id, &mut *import, path)?,
             _ => import_file(context, auth, (id, &mut *import, share_type), (path, entry), &mut remaining)?,
         };
         if !is_complete {
@@ -327,7 +337,8 @@ fn allocate_ids(id: ImportId, import: &mut ImportRow) -> u128 {
 fn import_directory(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (id, import): (ImportId, &mut ImportRow),
+    id: ImportId,
+    import: &mut ImportRow,
     path: String,
 ) -> OpResult<bool> {
     let first_id = allocate_ids(id, import);
@@ -335,7 +346,7 @@ fn import_directory(
     let request = MakeDirectory { path, entry_id, directory_seed, exist_ok: true, idempotency: None };
     match make_directory(context, auth, &request) {
         Ok(Answer::Directory { created: true, .. }) => import.totals.directories += 1,
-        Err(refusal) if !is_below_file(context, (auth.tenant, import), &request.path, &refusal)? => {
+        Err(refusal) if !is_below_file(context, auth.tenant, import, &request.path, &refusal)? => {
             return Err(refusal);
         }
         Ok(_) | Err(_) => {}
@@ -348,7 +359,8 @@ fn import_directory(
 /// with a file that the owner does not have remains an error.
 fn is_below_file(
     context: &Context<'_, '_>,
-    (tenant, import): (TenantId, &ImportRow),
+    tenant: TenantId,
+    import: &ImportRow,
     path: &str,
     refusal: &Refusal,
 ) -> Result<bool, RowsError> {
@@ -422,7 +434,7 @@ fn import_file(
     let target = match put::check_target(context.batch, auth.tenant, &request) {
         // Keep whatever was stored at the target since the import began, including a link.
         Err(Refusal::Failure(Failure { code: ErrorCode::IsLink, .. })) => None,
-        Err(refusal) if is_below_file(context, (auth.tenant, import), &request.path, &refusal)? => None,
+        Err(refusal) if is_below_file(context, auth.tenant, import, &request.path, &refusal)? => None,
         target => Some(target?).filter(|target| target.existing.is_none()),
     };
     let is_importable = entry.source_share().is_none()
@@ -438,8 +450,10 @@ fn import_file(
         Content::Chunk(chunk) => {
             content::add_imported_reference(
                 context,
-                (import.owner, auth.tenant),
-                (&chunk, Source { revocable_share: source_share, share_type }),
+                import.owner,
+                auth.tenant,
+                &chunk,
+                Source { revocable_share: source_share, share_type },
             )?;
             Content::Chunk(chunk)
         }
@@ -461,12 +475,12 @@ fn import_file(
             Content::Manifest { id, root, chunk_count, size }
         }
     };
-    let object = s3::objects::import_attributes(context, (import.owner, &entry), (auth.tenant, &content))?;
+    let object = s3::objects::import_attributes(context, import.owner, &entry, auth.tenant, &content)?;
     let mut attributes = entry.attributes;
     attributes.retain(describes_content);
     attributes.extend(object);
     attributes.extend(source_share.map(Attribute::Imported));
-    put::write_entry(context, auth.tenant, (&request, target), (content, attributes), &usage_before)?;
+    put::write_entry(context, auth.tenant, &request, target, content, attributes, &usage_before)?;
     import.totals.files += 1;
     import.totals.bytes += content.size();
     Ok(true)

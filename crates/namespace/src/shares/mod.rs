@@ -46,7 +46,8 @@ pub fn required_version(change: &SharingChange) -> u8 {
 /// Applies a share, import or link command.
 pub(super) fn change(
     context: &mut Context<'_, '_>,
-    (token, auth): (TokenHash, &TokenRow),
+    token: TokenHash,
+    auth: &TokenRow,
     request: &Sharing,
 ) -> OpResult<Answer> {
     let answer = match &request.change {
@@ -56,7 +57,7 @@ pub(super) fn change(
         SharingChange::ContinueImport { import, batch_size } => {
             import::resume(context, auth, *import, *batch_size)?
         }
-        SharingChange::Link(request) => links::create(context, (token, auth), request)?,
+        SharingChange::Link(request) => links::create(context, token, auth, request)?,
     };
     Ok(Answer::Sharing(answer))
 }
@@ -123,7 +124,7 @@ fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare)
     make_explicit(context, tenant, path.as_str(), &existing);
     context.batch.put(key, &row);
     context.batch.put(reference, &ReferenceRow { tenant, share: request.share });
-    audit_share(context, auth, AuditAction::CreateShare, (request.share, &row))?;
+    audit_share(context, auth, AuditAction::CreateShare, request.share, &row)?;
     Ok(SharingAnswer::Created(request.share))
 }
 
@@ -164,7 +165,7 @@ fn revoke(context: &mut Context<'_, '_>, auth: &TokenRow, share: ShareId) -> OpR
         // The marker is kept forever, because the imported entries are not counted.
         context.batch.put(shares::revoked_share(share), &EmptyValue);
     }
-    audit_share(context, auth, AuditAction::RevokeShare, (share, &row))?;
+    audit_share(context, auth, AuditAction::RevokeShare, share, &row)?;
     Ok(SharingAnswer::Revoked)
 }
 
@@ -173,7 +174,8 @@ fn audit_share(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     action: AuditAction,
-    (share, row): (ShareId, &ShareRow),
+    share: ShareId,
+    row: &ShareRow,
 ) -> Result<(), RowsError> {
     let names: Vec<_> = row.allowed.iter().map(|allowed| allowed.name.as_str()).collect();
     // This text is stored in the audit log and must not change.
@@ -181,7 +183,7 @@ fn audit_share(
     let detail = format!("share {share}, for {to}, {} imports", row.imports);
     let subject = (row.path.clone(), Some(row.entry), detail);
     let caller_tenant = audit::foreign_caller_tenant(context, auth.tenant)?;
-    let event = audit::share_event(context, auth, (auth.tenant, caller_tenant), (action, subject));
+    let event = audit::share_event(context, auth, auth.tenant, caller_tenant, action, subject);
     audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)
 }
 

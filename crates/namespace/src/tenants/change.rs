@@ -55,23 +55,25 @@ pub fn required_version(change: &Change) -> u8 {
 /// Authorises, applies and audits an administrative change.
 pub(crate) fn administer(
     context: &mut Context<'_, '_>,
-    (token, auth): (&TokenHash, &TokenRow),
+    token: &TokenHash,
+    auth: &TokenRow,
     request: &Administer,
 ) -> OpResult<Answer> {
     principals::authorize_change(context.batch, auth, &request.change)?;
     let (chain, event) = change_event(context, auth, &request.change)?;
-    let answer = apply(context, (token, auth), &request.change)?;
+    let answer = apply(context, token, auth, &request.change)?;
     match chain.stream {
         // Managers can make these changes without limit, so the stream is bounded.
         Stream::Permissions => audit::record_bounded(context, (chain, event), AUDIT_PERMISSIONS_KEPT_MAX)?,
-        _ => audit::record(context, (chain, event))?,
+        _ => audit::record(context, chain, event)?,
     }
     Ok(answer)
 }
 
 fn apply(
     context: &mut Context<'_, '_>,
-    (token, auth): (&TokenHash, &TokenRow),
+    token: &TokenHash,
+    auth: &TokenRow,
     change: &Change,
 ) -> OpResult<Answer> {
     match change {
@@ -91,7 +93,7 @@ fn apply(
         // `MakeKey` is the newer form of `CreateKey`: its secret has an access key id and an encrypted copy.
         Change::MakeKey(request) => secrets::create_rotatable(context, request),
         Change::RotateKey { tenant, name, secret, overlap_ms } => {
-            secrets::rotate(context, (*tenant, name), secret, *overlap_ms)
+            secrets::rotate(context, *tenant, name, secret, *overlap_ms)
         }
         Change::SetQuota { tenant, quota } => {
             // Shared namespaces have quotas too.
@@ -227,7 +229,7 @@ fn change_event(
             (tenant, Event { detail: describe_quota(quota), ..new_event(Action::SetQuota, name_of(tenant)?) })
         }
     };
-    let audited = attribute_to(context, Some(auth), (*tenant, event));
+    let audited = attribute_to(context, Some(auth), *tenant, event);
     Ok(if is_manager_action { in_permissions_stream(audited) } else { audited })
 }
 

@@ -128,7 +128,8 @@ pub(crate) fn keys_of_principal(
 /// immediately.
 pub(super) fn rotate(
     context: &mut Context<'_, '_>,
-    (tenant, name): (TenantId, &str),
+    tenant: TenantId,
+    name: &str,
     secret: &NewSecret,
     overlap_ms: u64,
 ) -> OpResult<Answer> {

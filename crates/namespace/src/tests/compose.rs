@@ -37,6 +37,6 @@ fn plaintext_is_not_copied_into_encrypted_directory() {
         assert_eq!(copy_file(&mut driver, from), Err(ErrorCode::CopyGone), "{from}");
     }
     // From now on the tenant's copy of the content is encrypted.
-    driver.try_put(1, "secret/z", sealed(3, (300, Encryption::Content, 1))).unwrap();
+    driver.try_put(1, "secret/z", sealed(3, 300, Encryption::Content, 1)).unwrap();
     assert_eq!(copy_file(&mut driver, "plain/small"), Ok(()));
 }

@@ -43,9 +43,9 @@ fn check_reports_missing_secrets() {
     let mut driver = MultiTenant::open(&mut rows, 3);
     driver.set_encryption(1, "", Some(Encryption::Tenant), Some(key(1))).unwrap();
     driver.set_encryption(2, "", Some(Encryption::Content), Some(key(2))).unwrap();
-    driver.try_put(1, "theirs/a", sealed(1, (100, Encryption::Tenant, 1))).unwrap();
-    driver.try_put(1, "own", sealed(2, (200, Encryption::Tenant, 1))).unwrap();
-    driver.try_put(2, "all", sealed(3, (300, Encryption::Content, 2))).unwrap();
+    driver.try_put(1, "theirs/a", sealed(1, 100, Encryption::Tenant, 1)).unwrap();
+    driver.try_put(1, "own", sealed(2, 200, Encryption::Tenant, 1)).unwrap();
+    driver.try_put(2, "all", sealed(3, 300, Encryption::Content, 2)).unwrap();
     driver.put(3, "plain", with_copy(4, 400));
     driver.share(1, share_of("theirs/", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
@@ -87,8 +87,8 @@ fn required_secrets_cover_deduplicated_copies() {
     let mut driver = MultiTenant::open(&mut rows, 3);
     driver.set_encryption(1, "", Some(Encryption::Tenant), Some(key(1))).unwrap();
     driver.set_encryption(2, "", Some(Encryption::Content), Some(key(2))).unwrap();
-    driver.try_put(1, "gift", sealed(1, (100, Encryption::Tenant, 1))).unwrap();
-    driver.try_put(2, "all", sealed(2, (200, Encryption::Content, 2))).unwrap();
+    driver.try_put(1, "gift", sealed(1, 100, Encryption::Tenant, 1)).unwrap();
+    driver.try_put(2, "all", sealed(2, 200, Encryption::Content, 2)).unwrap();
     driver.put(3, "plain", with_copy(3, 300));
     driver.share(1, share_of("gift", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
@@ -111,7 +111,7 @@ fn imported_content_is_never_reuploaded_as_plaintext() {
     let mut driver = MultiTenant::open(&mut rows, 3);
     driver.set_encryption(1, "", Some(Encryption::Tenant), Some(key(1))).unwrap();
     driver.set_encryption(2, "", Some(Encryption::Content), Some(key(2))).unwrap();
-    driver.try_put(1, "gift", sealed(1, (100, Encryption::Tenant, 1))).unwrap();
+    driver.try_put(1, "gift", sealed(1, 100, Encryption::Tenant, 1)).unwrap();
     driver.share(1, share_of("gift", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
     let upload_encryption = |rows: &dyn Rows| {

@@ -31,7 +31,7 @@ fn read_reporting(
     let request = ChunkRange { count: 1, hints, ..ChunkRange::default() };
     let report = |file| reported.borrow_mut().push(file);
     let (entry, chunks) = view(driver.engine, |rows| {
-        with_error_code(query::resolve_reporting_hints(rows, caller, (path, request), &report))
+        with_error_code(query::resolve_reporting_hints(rows, caller, path, request, &report))
     })?;
     assert_eq!(entry.path, path);
     Ok((chunks[0].copy.id, reported.into_inner()))
@@ -130,8 +130,8 @@ fn tenant_with_encryption_uses_no_hints() {
     driver.share(1, share_of("staged", 1)).unwrap();
     driver.import(2, 1, "staged").unwrap();
     driver.set_encryption(1, "", Some(Encryption::Tenant), Some(key(1))).unwrap();
-    driver.put(1, "secret", sealed(1, (101, Encryption::Tenant, 1)));
-    driver.put(1, "staged", sealed(2, (201, Encryption::Tenant, 1)));
+    driver.put(1, "secret", sealed(1, 101, Encryption::Tenant, 1));
+    driver.put(1, "staged", sealed(2, 201, Encryption::Tenant, 1));
     assert_eq!(pack_all(&mut driver).len(), 1);
     assert_eq!(read(&driver, 1, "secret", HintUse::Accept), Ok((copy(101).id, false)));
     assert_eq!(read(&driver, 1, "staged", HintUse::Accept), Ok((copy(201).id, false)));

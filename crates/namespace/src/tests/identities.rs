@@ -102,8 +102,7 @@ fn managers_map_each_identity_to_one_user() {
     view(driver.engine, |rows| {
         let selector = PrincipalSelector::User("ann".to_owned());
         let (found, next) =
-            with_error_code(list_principals(rows, &user_token(2), tenant_id(1), &selector, (&[], 0)))
-                .unwrap();
+            with_error_code(list_principals(rows, &user_token(2), tenant_id(1), &selector, &[], 0)).unwrap();
         let [(_, row, identities)] = &found[..] else { panic!("expected one user, got {found:?}") };
         assert_eq!((row.name.as_str(), next), ("ann", None));
         assert_eq!(identities.len(), IDENTITIES_PER_USER_MAX - 1);

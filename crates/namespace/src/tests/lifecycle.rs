@@ -35,7 +35,7 @@ fn suspended_tenant_admits_only_administrators() {
     driver.act(2, permit("theirs", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     driver.share(1, share_of("d/", 1)).unwrap();
     driver.import(2, 1, "first").unwrap();
-    let (pending_import, _, more) = driver.import_by(2, 1, "second", (None, 1)).unwrap();
+    let (pending_import, _, more) = driver.import_by(2, 1, "second", None, 1).unwrap();
     assert!(more);
 
     let suspend = Change::SuspendTenant { tenant: tenant_id(1) };

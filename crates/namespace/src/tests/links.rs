@@ -412,7 +412,7 @@ struct LinkModel {
 }
 
 impl LinkModel {
-    fn can_read(&self, reader: u8, (owner, path): (u8, &str)) -> bool {
+    fn can_read(&self, reader: u8, owner: u8, path: &str) -> bool {
         let existing = self.entries.get(&(owner, path.to_owned()));
         reader == owner
             || (path.starts_with("d/") && self.directory_grants.contains(&(owner, reader)))
@@ -426,7 +426,7 @@ impl LinkModel {
             Some((_, EntryModel::Link { from, path, id })) => {
                 let existing = self.entries.get(&(*from, path.clone()));
                 match existing {
-                    _ if !self.can_read(reader, (*from, path)) => match existing {
+                    _ if !self.can_read(reader, *from, path) => match existing {
                         Some((current_id, _)) if current_id == id => Err(ErrorCode::LinkRevoked),
                         _ => Err(ErrorCode::LinkDangling),
                     },
@@ -521,7 +521,7 @@ fn random_links_match_model() {
                     let source = model
                         .entries
                         .get(&other_entry_key)
-                        .filter(|_| model.can_read(tenant, (other_tenant, second_path)));
+                        .filter(|_| model.can_read(tenant, other_tenant, second_path));
                     let should_succeed = matches!(source, Some((_, EntryModel::File(_))))
                         && !model.entries.contains_key(&entry_key);
                     assert_eq!(is_created, should_succeed, "{tenant} {path} to {other_entry_key:?}");

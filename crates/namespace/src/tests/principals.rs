@@ -131,7 +131,8 @@ fn ordinary_users_cannot_query_tenant() {
                         &user_token(token_number),
                         tenant_id(1),
                         &PrincipalSelector::Users,
-                        (&[], 0),
+                        &[],
+                        0,
                     ))
                     .map(drop),
                     with_error_code(read_audit_log(rows, &user_token(token_number), &audit_query)).map(drop),

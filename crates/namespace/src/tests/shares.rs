@@ -154,7 +154,7 @@ fn wrong_passwords_are_counted() {
         driver.share(1, CreateShare { password, ..share_of("f", share_number) }).unwrap();
     }
     let mut attempt = |share, password: Option<u8>, target: &str| {
-        driver.import_by(2, share, target, (password, FULL_BATCH)).map(|(_, totals, _)| totals)
+        driver.import_by(2, share, target, password, FULL_BATCH).map(|(_, totals, _)| totals)
     };
     for _ in 0..2 * SHARE_WRONG_PASSWORDS_MAX {
         assert_eq!(
@@ -194,7 +194,7 @@ fn large_import_resumes_in_batches() {
     let (full_totals, more) = driver.import(2, 1, "all").unwrap();
     assert_eq!((full_totals.files, full_totals.directories, full_totals.skipped, more), (4, 2, 0, false));
     // Import without a password, in batches of one.
-    let (import, totals, more) = driver.import_by(3, 1, "all", (None, 1)).unwrap();
+    let (import, totals, more) = driver.import_by(3, 1, "all", None, 1).unwrap();
     assert!(more && totals.files == 0, "{totals:?}");
     let mut steps = 0;
     let import_result = loop {
@@ -217,7 +217,7 @@ fn large_import_resumes_in_batches() {
 
     // The owner keeps making changes. Each file is imported in the state that it has when the import reaches
     // it.
-    let (import, _, _) = driver.import_by(3, 1, "later", (None, 2)).unwrap();
+    let (import, _, _) = driver.import_by(3, 1, "later", None, 2).unwrap();
     driver.resume(3, import, 1).unwrap();
     driver.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
     driver.act(1, delete("d/sub/one", false)).unwrap();
@@ -238,7 +238,7 @@ fn large_import_resumes_in_batches() {
     );
 
     // A revocation midway stops the import and revokes the files imported so far.
-    let (import, _, _) = driver.import_by(3, 1, "never", (None, 2)).unwrap();
+    let (import, _, _) = driver.import_by(3, 1, "never", None, 2).unwrap();
     driver.revoke(1, 1).unwrap();
     assert_eq!(driver.resume(3, import, 1), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(driver.chunk_copy_ids(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
@@ -252,7 +252,7 @@ fn import_fails_when_a_file_replaces_one_of_its_directories() {
     driver.put(1, "d/sub/a", with_copy(1, 100));
     driver.share(1, share_of("d/", 1)).unwrap();
     for (target, replaced) in [("one", "one"), ("two", "two/sub")] {
-        let (import, totals, more) = driver.import_by(2, 1, target, (None, 2)).unwrap();
+        let (import, totals, more) = driver.import_by(2, 1, target, None, 2).unwrap();
         assert_eq!((totals.files, more), (0, true));
         driver.act(2, delete(&format!("{replaced}/"), true)).unwrap();
         driver.put(2, replaced, NewContent::Empty);
@@ -267,7 +267,7 @@ fn import_stops_when_shared_directory_is_replaced() {
     driver.put(1, "d/a", with_copy(1, 100));
     driver.put(1, "d/b", with_copy(2, 101));
     driver.share(1, share_of("d/", 1)).unwrap();
-    let (import, totals, more) = driver.import_by(2, 1, "in", (None, 2)).unwrap();
+    let (import, totals, more) = driver.import_by(2, 1, "in", None, 2).unwrap();
     assert_eq!((totals.files, more), (1, true));
     // A new directory with the same name, which is not shared.
     driver.act(1, delete("d/", true)).unwrap();

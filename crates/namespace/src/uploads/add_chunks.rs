@@ -59,7 +59,7 @@ pub(super) fn add(
     let added_count = chunks.len() as u32;
     let replaced_chunks = match row.mode {
         UploadMode::Pieces { bytes } => {
-            store_piece(context, upload_key, (&row, bytes), (request.offset, chunks))?
+            store_piece(context, upload_key, &row, bytes, request.offset, chunks)?
         }
         UploadMode::Sequential => {
             if request.expected_bytes != Some(bytes_before) {
@@ -68,7 +68,7 @@ pub(super) fn add(
                     format!("the upload has {bytes_before} bytes; resume from that offset"),
                 );
             }
-            append_sequential(context, upload_key, (&row, bytes_before), (request.offset, chunks))?
+            append_sequential(context, upload_key, &row, bytes_before, request.offset, chunks)?
         }
     };
     let replaced_bytes = total_bytes(&replaced_chunks.chunks);
@@ -83,7 +83,9 @@ pub(super) fn add(
     store_totals(
         context,
         upload_key,
-        (chunks, (bytes_before + added_bytes).saturating_sub(replaced_bytes), min_encryption),
+        chunks,
+        (bytes_before + added_bytes).saturating_sub(replaced_bytes),
+        min_encryption,
     );
     row.replaced += u64::from(replaced_chunks.is_different);
     renew(context, upload_key, &mut row, replaced_chunks.is_different);
@@ -143,8 +145,10 @@ fn is_regularly_chunked(chunks: &[Chunk]) -> bool {
 fn store_piece(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (upload, piece_bytes): (&UploadRow, u32),
-    (offset, chunks): (u64, Vec<Chunk>),
+    upload: &UploadRow,
+    piece_bytes: u32,
+    offset: u64,
+    chunks: Vec<Chunk>,
 ) -> OpResult<Replaced> {
     let (piece, bytes) = (u64::from(piece_bytes), total_bytes(&chunks));
     let piece_number = offset / piece;
@@ -153,7 +157,7 @@ fn store_piece(
         None => offset < FILE_BYTES_MAX && bytes <= piece,
     };
     let first_chunk = piece_number * chunks_of_piece(piece_bytes);
-    if offset % piece != 0 || !has_valid_size || !is_regularly_chunked(&chunks) {
+    if !offset.is_multiple_of(piece) || !has_valid_size || !is_regularly_chunked(&chunks) {
         let text = format!("{bytes} bytes at offset {offset} are not a valid chunk of this upload");
         return refuse(ErrorCode::InvalidArgument, text);
     }
@@ -168,7 +172,7 @@ fn store_piece(
         return refuse(ErrorCode::TooLarge, text);
     };
     if upload.size.is_none() {
-        check_only_last_short(context, upload_key, (first_chunk, bytes), piece)?;
+        check_only_last_short(context, upload_key, first_chunk, bytes, piece)?;
     }
     let key = keys::refs(upload_key.tenant, upload_key.manifest(), first_chunk);
     let old_row = context.read::<RefsRow>(&key)?;
@@ -183,7 +187,8 @@ fn store_piece(
 fn check_only_last_short(
     context: &Context<'_, '_>,
     upload_key: &UploadKey,
-    (first_chunk, bytes): (u32, u64),
+    first_chunk: u32,
+    bytes: u64,
     piece: u64,
 ) -> OpResult<()> {
     let Some((last_piece_first_chunk, row)) =
@@ -208,8 +213,10 @@ fn check_only_last_short(
 fn append_sequential(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (upload, received): (&UploadRow, u64),
-    (offset, chunks): (u64, Vec<Chunk>),
+    upload: &UploadRow,
+    received: u64,
+    offset: u64,
+    chunks: Vec<Chunk>,
 ) -> OpResult<Replaced> {
     let (full_chunks_end, end) =
         (received - received % CHUNK_BYTES, offset.saturating_add(total_bytes(&chunks)));
@@ -221,7 +228,7 @@ fn append_sequential(
     }
     let last_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
     if offset == received && received > full_chunks_end {
-        return extend_partial_chunk(context, upload_key, (last_row, full_chunks_end), (end, &chunks));
+        return extend_partial_chunk(context, upload_key, last_row, full_chunks_end, end, &chunks);
     }
     if offset != full_chunks_end || end < received || !is_regularly_chunked(&chunks) {
         let text =
@@ -266,8 +273,10 @@ fn write_row(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<
 fn extend_partial_chunk(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (last_row, full_chunks_end): (Option<(u32, RefsRow)>, u64),
-    (end_offset, chunks): (u64, &[Chunk]),
+    last_row: Option<(u32, RefsRow)>,
+    full_chunks_end: u64,
+    end_offset: u64,
+    chunks: &[Chunk],
 ) -> OpResult<Replaced> {
     let Some((first_chunk, mut row)) = last_row else {
         return Err(

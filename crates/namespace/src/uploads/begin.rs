@@ -34,11 +34,17 @@ pub(super) fn begin(
     // A part for later concatenation has no path.
     if request.file.path.is_empty() {
         // It replaces no file and creates no directory.
-        quota::admit(context.batch, upload_key.tenant, (None, 0), (request.size, Chunking::Fixed))?;
+        quota::admit(context.batch, upload_key.tenant, None, 0, request.size, Chunking::Fixed)?;
     } else {
         let target = put::check_target(context.batch, upload_key.tenant, &request.file)?;
-        let target_state = (target.existing.as_ref(), target.missing.len());
-        quota::admit(context.batch, upload_key.tenant, target_state, (request.size, Chunking::Fixed))?;
+        quota::admit(
+            context.batch,
+            upload_key.tenant,
+            target.existing.as_ref(),
+            target.missing.len(),
+            request.size,
+            Chunking::Fixed,
+        )?;
     }
     let principal_uploads = uploads::uploads(upload_key.tenant, Some(upload_key.principal));
     if collect_keys(context.batch, &principal_uploads, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
@@ -63,7 +69,7 @@ pub(super) fn begin(
     };
     context.batch.put(upload_key.upload(), &row);
     context.batch.put(upload_key.expiry(expires_ms), &EmptyValue);
-    store_totals(context, upload_key, (0, 0, Encryption::None));
+    store_totals(context, upload_key, 0, 0, Encryption::None);
     context.update_counters(|c| c.manifests_unpublished += 1)?;
     Ok(Answer::Upload { id: upload_key.id })
 }

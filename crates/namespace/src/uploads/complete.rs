@@ -31,11 +31,11 @@ pub(super) fn complete(
         return Ok(stored_result.answer);
     }
     let ReceivedUpload { row, last_refs, min_encryption } =
-        check_complete(context, &upload_key, (&request.path, request.progress))?;
+        check_complete(context, &upload_key, &request.path, request.progress)?;
     let only_chunk =
         last_refs.and_then(|refs| refs.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
-    let answer = publish_file(context, auth, (upload_key.manifest(), &row.file), (&content, min_encryption))?;
+    let answer = publish_file(context, auth, upload_key.manifest(), &row.file, &content, min_encryption)?;
     replace_with_result(context, &upload_key, row, answer);
     Ok(answer)
 }
@@ -56,7 +56,7 @@ pub(super) fn complete_rechunked(
         }
         return Ok(stored_result.answer);
     }
-    let ReceivedUpload { row, .. } = check_complete(context, &upload_key, (&request.path, request.progress))?;
+    let ReceivedUpload { row, .. } = check_complete(context, &upload_key, &request.path, request.progress)?;
     let bytes = match &request.content {
         NewContent::Empty => 0,
         NewContent::Chunk(reference) => u64::from(reference.chunk.size),
@@ -95,7 +95,8 @@ struct ReceivedUpload {
 fn check_complete(
     context: &Context<'_, '_>,
     upload_key: &UploadKey,
-    (path, progress): (&str, UploadProgress),
+    path: &str,
+    progress: UploadProgress,
 ) -> OpResult<ReceivedUpload> {
     let row = load_in_progress(context.batch, upload_key)?;
     if row.file.path != path || path.is_empty() {
@@ -131,7 +132,7 @@ fn replace_with_result(
 ) {
     context.batch.remove(upload_key.upload());
     context.batch.remove(upload_key.expiry(row.expires_ms));
-    store_result(context, upload_key, (&row.file, row.client_metadata), answer);
+    store_result(context, upload_key, &row.file, row.client_metadata, answer);
 }
 
 /// The number of chunks in a complete sequential upload of this size.
@@ -165,8 +166,10 @@ pub(super) fn content_of(
 pub(super) fn publish_file(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
-    (manifest, file): (ManifestId, &PutFile),
-    (content, min_encryption): (&NewContent, Encryption),
+    manifest: ManifestId,
+    file: &PutFile,
+    content: &NewContent,
+    min_encryption: Encryption,
 ) -> OpResult<Answer> {
     // The quota check compares with the usage before the manifest is discarded.
     let usage_before = quota::usage(context.batch, auth.tenant)?;
@@ -185,7 +188,8 @@ pub(super) fn publish_file(
 pub(super) fn store_result(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (file, client_metadata): (&PutFile, String),
+    file: &PutFile,
+    client_metadata: String,
     answer: Answer,
 ) {
     let expires_ms = context.expiry_after(UPLOAD_RESULT_RETENTION);

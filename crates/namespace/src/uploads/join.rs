@@ -43,32 +43,27 @@ pub(super) fn join(
         let text = format!("a concatenation needs 1 to {UPLOAD_PARTS_MAX} distinct uploads");
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    store_totals(context, &upload_key, (0, 0, Encryption::None));
+    store_totals(context, &upload_key, 0, 0, Encryption::None);
     context.update_counters(|c| c.manifests_unpublished += 1)?;
     let (mut total, mut rows_left) =
         (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, UPLOAD_JOINED_ROWS_MAX);
     let mut min_encryption = STRICTEST_ENCRYPTION;
     for part in &request.parts {
         let part_encryption;
-        (rows_left, part_encryption) = append_part(
-            context,
-            (&upload_key, &key_of(part.upload)),
-            (&part.progress, &mut total),
-            rows_left,
-        )?;
+        (rows_left, part_encryption) =
+            append_part(context, &upload_key, &key_of(part.upload), &part.progress, &mut total, rows_left)?;
         min_encryption = min_encryption.min(part_encryption);
     }
     if total.bytes > FILE_BYTES_MAX || total.chunks > FILE_CHUNKS_MAX {
         let text = format!("a file can have at most {FILE_BYTES_MAX} bytes and {FILE_CHUNKS_MAX} chunks");
         return refuse(ErrorCode::TooLarge, text);
     }
-    store_totals(context, &upload_key, (total.chunks, total.bytes, min_encryption));
+    store_totals(context, &upload_key, total.chunks, total.bytes, min_encryption);
     let last_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
     let only_chunk = last_row.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &total, request.root);
-    let answer =
-        publish_file(context, auth, (upload_key.manifest(), &request.file), (&content, min_encryption))?;
-    store_result(context, &upload_key, (&request.file, request.client_metadata.clone()), answer);
+    let answer = publish_file(context, auth, upload_key.manifest(), &request.file, &content, min_encryption)?;
+    store_result(context, &upload_key, &request.file, request.client_metadata.clone(), answer);
     Ok(answer)
 }
 
@@ -76,8 +71,10 @@ pub(super) fn join(
 /// and the part's weakest encryption mode.
 fn append_part(
     context: &mut Context<'_, '_>,
-    (upload_key, part): (&UploadKey, &UploadKey),
-    (progress, total): (&UploadProgress, &mut UploadProgress),
+    upload_key: &UploadKey,
+    part: &UploadKey,
+    progress: &UploadProgress,
+    total: &mut UploadProgress,
     rows_left: usize,
 ) -> OpResult<(usize, Encryption)> {
     let row = load_in_progress(context.batch, part)?;
@@ -122,6 +119,6 @@ fn append_part(
     context.batch.remove(part.upload());
     context.batch.remove(part.expiry(row.expires_ms));
     // A client that retries after a lost reply finds the result through the part.
-    store_result(context, part, (&row.file, row.client_metadata), Answer::Upload { id: upload_key.id });
+    store_result(context, part, &row.file, row.client_metadata, Answer::Upload { id: upload_key.id });
     Ok((rows_left, min_encryption))
 }

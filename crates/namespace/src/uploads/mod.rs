@@ -103,7 +103,9 @@ fn received_totals(rows: &dyn Rows, upload_key: &UploadKey) -> Result<(u32, u64,
 fn store_totals(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
-    (chunks, bytes, min_encryption): (u32, u64, Encryption),
+    chunks: u32,
+    bytes: u64,
+    min_encryption: Encryption,
 ) {
     let state = ManifestState::Unpublished { expires_ms: EXPIRES_WITH_UPLOAD, chunks, bytes };
     let row = ManifestRow { min_encryption, ..ManifestRow::new(state) };

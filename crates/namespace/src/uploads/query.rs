@@ -130,7 +130,8 @@ fn with_totals(rows: &dyn Rows, upload_key: &UploadKey, row: UploadRow) -> Resul
 pub fn chunks(
     rows: &dyn Rows,
     caller: Caller,
-    (id, first_chunk): (UploadId, u32),
+    id: UploadId,
+    first_chunk: u32,
     with_chunks: bool,
 ) -> OpResult<ChunksPage> {
     let auth = authorize_uploader(rows, caller)?;

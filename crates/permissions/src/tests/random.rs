@@ -180,18 +180,19 @@ fn one_case(seed: u64, coverage: &mut Coverage) {
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
 
     let sets: Vec<Userset> = (0..6).map(|_| set(*rng.pick(&objects), rng.relation())).collect();
-    checks(seed, &permissions, &table, (&sets, rng.below(PRINCIPALS)), coverage);
+    checks(seed, &permissions, &table, &sets, rng.below(PRINCIPALS), coverage);
     let limits =
         Limits { depth: rng.below(5).into(), breadth: rng.below(4).into(), reads: rng.below(20).into() };
     under_limits(
         seed,
         &Permissions { limits, ..permissions },
         &table,
-        (&sets, rng.below(PRINCIPALS)),
+        &sets,
+        rng.below(PRINCIPALS),
         coverage,
     );
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
-    lists(seed, &permissions, &table, (&objects, &sets[0], rng.below(PRINCIPALS)));
+    lists(seed, &permissions, &table, &objects, &sets[0], rng.below(PRINCIPALS));
 }
 
 fn excludes(rewrite: &Rewrite) -> bool {
@@ -207,7 +208,8 @@ fn checks(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (sets, principal_number): (&[Userset], u8),
+    sets: &[Userset],
+    principal_number: u8,
     coverage: &mut Coverage,
 ) {
     let together = permissions.check_all(id(principal_number), sets).unwrap();
@@ -232,7 +234,8 @@ fn under_limits(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (sets, principal_number): (&[Userset], u8),
+    sets: &[Userset],
+    principal_number: u8,
     coverage: &mut Coverage,
 ) {
     let limits = permissions.limits;
@@ -254,7 +257,9 @@ fn lists(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (objects, userset, principal_number): (&[Object], &Userset, u8),
+    objects: &[Object],
+    userset: &Userset,
+    principal_number: u8,
 ) {
     let (kind, relation) = (userset.object.kind, userset.relation);
     let found = permissions.list_objects(id(principal_number), kind, relation).unwrap();

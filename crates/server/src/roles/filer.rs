@@ -211,7 +211,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
             Membership { role_dir: &dir, raft_dir: &raft_dir, peers, transport: transport.clone() };
         let network = || FilerNetwork { peers: peers.clone(), transport: transport.clone() };
         let join = || Filer::join(config.clone(), deps.clone(), network());
-        Box::pin(startup.open((&env, &port), membership, join, StartError::damage)).await
+        Box::pin(startup.open(&env, &port, membership, join, StartError::damage)).await
     };
     let filer = filer.context("cannot start the filer")?;
     let endpoint = RaftEndpoint::new();

@@ -73,7 +73,8 @@ impl<T: Send + Sync + 'static> Startup<T> {
     /// calls it again. Meanwhile `port` refuses calls, so that callers try the other members.
     pub async fn open<E: std::error::Error + Send + Sync + 'static>(
         self: &Arc<Self>,
-        (env, port): (&Environment, &Port),
+        env: &Environment,
+        port: &Port,
         membership: Membership<'_>,
         open: impl Fn() -> BoxFuture<'static, Result<Arc<T>, E>>,
         damage: fn(&E) -> Option<String>,

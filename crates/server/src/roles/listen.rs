@@ -32,23 +32,25 @@ impl Port {
         advertise: Option<&str>,
         tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {
-        Self::bind_with((listen, "--listen"), |_| advertise.map(str::to_owned), tls).await
+        Self::bind_with(listen, "--listen", |_| advertise.map(str::to_owned), tls).await
     }
 
     /// Binds an additional port of the process, which `flag` sets. It is advertised with the host of
     /// `advertise`.
     pub async fn bind_additional(
-        (listen, flag): (SocketAddr, &str),
+        listen: SocketAddr,
+        flag: &str,
         advertise: Option<&str>,
         tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {
         let host = advertise.and_then(|address| address.rsplit_once(':')).map(|(host, _)| host);
-        Self::bind_with((listen, flag), |port| host.map(|host| format!("{host}:{port}")), tls).await
+        Self::bind_with(listen, flag, |port| host.map(|host| format!("{host}:{port}")), tls).await
     }
 
     /// `advertise` maps the bound port number to the advertised address, if that differs from the bound one.
     async fn bind_with(
-        (listen, flag): (SocketAddr, &str),
+        listen: SocketAddr,
+        flag: &str,
         advertise: impl FnOnce(u16) -> Option<String>,
         tls: &Arc<InternalTls>,
     ) -> anyhow::Result<Self> {

@@ -103,7 +103,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     };
     let membership =
         Membership { role_dir: &config.dir, raft_dir: &config.dir, peers, transport: transport.clone() };
-    let master = Box::pin(startup.open((&env, &port), membership, open, StartError::damage));
+    let master = Box::pin(startup.open(&env, &port, membership, open, StartError::damage));
     let master = master.await.context("cannot start the master")?;
     let endpoint = RaftEndpoint::new();
     endpoint.add(Role::Master, master.group().clone());

@@ -132,7 +132,7 @@ impl VolumeServerArgs {
             ephemeral.set_port(0);
             ephemeral
         });
-        Port::bind_additional((listen, flag), self.service.advertise.as_deref(), &env.tls).await
+        Port::bind_additional(listen, flag, self.service.advertise.as_deref(), &env.tls).await
     }
 }
 

@@ -75,7 +75,8 @@ async fn serve_until(
     let (credentials, is_new) = Credentials::for_directory(
         disk.as_ref(),
         &directory,
-        (&server, ca_file),
+        &server,
+        ca_file,
         args.new_token,
         random.as_ref(),
     )?;

@@ -101,9 +101,10 @@ impl Updater<'_> {
     pub(super) fn update_page(
         &self,
         tenant: TenantId,
-        (prefix, from): (&[u8], &[u8]),
+        prefix: &[u8],
+        from: &[u8],
     ) -> Result<(usize, Option<Vec<u8>>), RowsError> {
-        let mut entries = entries_from(self.rows, tenant, (prefix, from), self.page_files)?;
+        let mut entries = entries_from(self.rows, tenant, prefix, from, self.page_files)?;
         let indexed = self.sql(NEXT_PATHS, &[&tenant.0, &from.max(prefix), &prefix, &self.limit()])?;
         let mut indexed: Vec<&[u8]> =
             indexed.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>().map_err(engine_error)?;

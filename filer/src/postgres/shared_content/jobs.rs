@@ -79,14 +79,14 @@ impl Updater<'_> {
     fn process_page(&self, Job { kind, subject, prefix }: &Job) -> Result<usize, RowsError> {
         if kind == "expired" {
             // No cursor is needed: the next page starts at the first row that is still expired.
-            return Ok(self.update_page(TenantId(*subject), (b"", prefix))?.0);
+            return Ok(self.update_page(TenantId(*subject), b"", prefix)?.0);
         }
         let select = format!("SELECT cursor, is_repeated FROM shared_content_jobs {THIS_JOB}");
         let Some(row) = self.sql(&select, &[kind, subject, prefix])?.pop() else { return Ok(0) };
         let cursor: &[u8] = row.try_get(0).map_err(engine_error)?;
         let is_repeated: bool = row.try_get(1).map_err(engine_error)?;
         let (entries, next) = match kind.as_str() {
-            "directory" => self.update_page(TenantId(*subject), (prefix, cursor))?,
+            "directory" => self.update_page(TenantId(*subject), prefix, cursor)?,
             "revoked" => (0, self.remove_imports(&[*subject])?.then(Vec::new)),
             "shares" => (0, self.backfill_shares(cursor)?),
             _ => {

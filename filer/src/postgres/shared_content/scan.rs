@@ -57,7 +57,7 @@ fn for_each_file(rows: &dyn Rows, visit: &mut dyn FnMut(SharedFile)) -> Result<(
     for tree in trees.iter().filter_map(|key| keys::tenant_in(key)) {
         let mut from = Vec::new();
         loop {
-            let entries = entries_from(rows, tree, (b"", &from), SHARED_INDEX_PAGE_FILES)?;
+            let entries = entries_from(rows, tree, b"", &from, SHARED_INDEX_PAGE_FILES)?;
             let Some((last, _)) = entries.last() else { break };
             from = [last.as_bytes(), &[0]].concat();
             shared_files(rows, tree, &entries, &find, log_time(rows)?)?.into_iter().for_each(&mut *visit);

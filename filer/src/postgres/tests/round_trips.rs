@@ -92,7 +92,7 @@ impl Fixture {
         let (path, id) = (format!("d/{sequence}"), Some((session, sequence)));
         let request = put(&path, content);
         let predict =
-            |rows: &mut Prediction<'_>| rows.check_put(Caller::from(&TOKEN), (&path, Some(content)), id);
+            |rows: &mut Prediction<'_>| rows.check_put(Caller::from(&TOKEN), &path, Some(content), id);
         let check = move |rows: &dyn Rows| query::check_put(rows, &TOKEN, &request, Some(&content), id);
         assert!(!self.filer.lookup(predict, check).await.unwrap().needs_no_upload);
         let action = Action::PutFile(put(&path, with_copy(sequence, sequence.into())));

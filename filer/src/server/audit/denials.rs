@@ -27,7 +27,7 @@ impl Core {
         let owner = if outcome == Outcome::Forbidden && (through_link || tenant.is_some()) {
             let (tenant, path) = (tenant.map(str::to_owned), path.to_owned());
             let query =
-                move |rows: &dyn Rows| denied_owner(rows, caller, (tenant.as_deref(), &path), through_link);
+                move |rows: &dyn Rows| denied_owner(rows, caller, tenant.as_deref(), &path, through_link);
             // If the owner cannot be determined, the denial is still counted for the caller.
             self.reader.query(Effort::Small, query).await.ok().flatten()
         } else {
@@ -38,7 +38,7 @@ impl Core {
             None => caller.tree.map_or(Target::Own, Target::Opened),
         };
         let owner = owner.as_ref().map(|(tree, path)| (*tree, path.as_str()));
-        self.audit_state.count(caller.token, (attempt, outcome), (target, path), owner);
+        self.audit_state.count(caller.token, attempt, outcome, target, path, owner);
     }
 
     /// Counts `failure` if it is a denial, for an S3 request. The bucket may be in another tenant's tree.
@@ -55,11 +55,11 @@ impl Core {
             return self.count_denied_lookup(Caller::from(&token), attempt, (None, &path), failure).await;
         }
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
-        let query = move |rows: &dyn Rows| s3::prefetch::denied_owner(rows, &token, (&bucket, &key));
+        let query = move |rows: &dyn Rows| s3::prefetch::denied_owner(rows, &token, &bucket, &key);
         // If the owner cannot be determined, the denial is still counted for the caller.
         let owner = self.reader.query(Effort::Small, query).await.ok().flatten();
         let owner = owner.as_ref().map(|(tree, path)| (*tree, path.as_str()));
-        self.audit_state.count(token, (attempt, outcome), (Target::Own, &path), owner);
+        self.audit_state.count(token, attempt, outcome, Target::Own, &path, owner);
     }
 
     /// Writes the pending denials.

@@ -55,7 +55,8 @@ impl AuditState {
     pub fn count_denial<T>(
         &self,
         token: TokenHash,
-        (action, object): (Action, &str),
+        action: Action,
+        object: &str,
         result: &Result<T, Failure>,
     ) {
         self.count_denial_in(Caller::from(&token), (Attempt::Action(action), object), result);
@@ -71,7 +72,7 @@ impl AuditState {
         if let Some(outcome) = result.as_ref().err().and_then(|failure| outcome(attempt, failure)) {
             let target = caller.tree.map_or(Target::Own, Target::Opened);
             let owner = caller.tree.map(|tree| (tree, path));
-            self.count(caller.token, (attempt, outcome), (target, path), owner);
+            self.count(caller.token, attempt, outcome, target, path, owner);
         }
     }
 
@@ -79,8 +80,10 @@ impl AuditState {
     pub(super) fn count(
         &self,
         token: TokenHash,
-        (attempt, outcome): (Attempt, Outcome),
-        (target, path): (Target, &str),
+        attempt: Attempt,
+        outcome: Outcome,
+        target: Target,
+        path: &str,
         owner: Option<(TenantId, &str)>,
     ) {
         let group = |log, token| DenialGroup { log, token, attempt, outcome };

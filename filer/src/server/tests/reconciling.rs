@@ -257,7 +257,7 @@ async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let dir = tempfile::tempdir().unwrap();
     let (config, url) = (config(dir.path()), hay_real_postgres::Postgres::shared().database());
     let database = Address::parse(&url, None).unwrap();
-    let mark = || mark_restored(&database, config.cluster, (SeededRandom::shared(5), SystemClock::shared()));
+    let mark = || mark_restored(&database, config.cluster, SeededRandom::shared(5), SystemClock::shared());
     assert!(matches!(mark().await, Err(OpenError::Empty)));
     let filer = start_on_postgres(config.clone(), &database).await;
     filer.bootstrap("default", TOKEN).await.unwrap();

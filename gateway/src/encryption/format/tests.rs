@@ -204,16 +204,16 @@ fn encryption_is_deterministic_without_key_reuse() {
 fn rewrapped_key_is_bound_to_content_and_importer() {
     let (owner, importer, content) = (Secret([7; 32]), Secret([9; 32]), noise(9));
     let content_key = owner.content_key(&hash(&content));
-    let wrapped = importer.wrap((&hash(&content), id(1)), &content_key).unwrap();
+    let wrapped = importer.wrap(&hash(&content), id(1), &content_key).unwrap();
     assert_eq!(wrapped.len(), 48);
-    let unwrapped = importer.unwrap((&hash(&content), id(1)), &wrapped).unwrap();
+    let unwrapped = importer.unwrap(&hash(&content), id(1), &wrapped).unwrap();
     assert_eq!(unwrapped.0, content_key.0);
-    assert!(importer.unwrap((&hash(&content), id(2)), &wrapped).is_err());
-    assert!(importer.unwrap((&hash(b"other"), id(1)), &wrapped).is_err());
-    assert!(owner.unwrap((&hash(&content), id(1)), &wrapped).is_err());
+    assert!(importer.unwrap(&hash(&content), id(2), &wrapped).is_err());
+    assert!(importer.unwrap(&hash(b"other"), id(1), &wrapped).is_err());
+    assert!(owner.unwrap(&hash(&content), id(1), &wrapped).is_err());
     for bit in 0..wrapped.len() * 8 {
         let mut changed = wrapped.clone();
         changed[bit / 8] ^= 1 << (bit % 8);
-        assert!(importer.unwrap((&hash(&content), id(1)), &changed).is_err(), "bit {bit}");
+        assert!(importer.unwrap(&hash(&content), id(1), &changed).is_err(), "bit {bit}");
     }
 }

@@ -232,7 +232,7 @@ impl Original {
         if range.is_empty() {
             return Ok(Payload::from_stream(&app, stream::empty(), length));
         }
-        Ok(match source.read((&mut found, HintUse::Ignore), key, range).await? {
+        Ok(match source.read(&mut found, HintUse::Ignore, key, range).await? {
             FileData::Buffered(bytes) => Payload::from_stream(&app, stream::iter([Ok(bytes)]), length),
             FileData::Streamed { stream, .. } => {
                 let interrupted =

@@ -100,7 +100,7 @@ async fn get_once(request: &Arc<S3Request>, hints: HintUse) -> Result<Reply, Fai
     }
     *reply.body_mut() = match is_head || length == 0 {
         true => ReplyBody::length_only(length),
-        false => source.read((&mut found, hints), key, range).await?.into(),
+        false => source.read(&mut found, hints, key, range).await?.into(),
     };
     Ok(reply)
 }

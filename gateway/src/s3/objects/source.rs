@@ -43,7 +43,8 @@ impl Source {
     /// Fails if the first bytes cannot be read, with `copy_gone` if the lookup must be repeated without hints.
     pub(super) async fn read(
         self,
-        (found, hints): (&mut FoundObject, HintUse),
+        found: &mut FoundObject,
+        hints: HintUse,
         key: Option<CustomerKey>,
         range: Range<u64>,
     ) -> Result<FileData, Failure> {

@@ -158,7 +158,7 @@ async fn store_small(
     let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
     let mut ticket = new_ticket(app).await?;
     if let Some(written) =
-        try_staged(&write, (chunk, &mut buffered), &digests, check.as_deref(), &mut ticket).await?
+        try_staged(&write, chunk, &mut buffered, &digests, check.as_deref(), &mut ticket).await?
     {
         return Ok(Stored { written, digests });
     }
@@ -166,7 +166,7 @@ async fn store_small(
     // An appended needle must be reported to the filer even if the client disconnects.
     let work = Box::pin(async move {
         let _permit = permit;
-        let written = store_chunk(&write, (chunk, &mut buffered), &digests, check.is_some(), ticket).await?;
+        let written = store_chunk(&write, chunk, &mut buffered, &digests, check.is_some(), ticket).await?;
         Ok(Stored { written, digests })
     });
     run_detached(&app, work).await?
@@ -187,7 +187,8 @@ async fn commit_empty(write: &Write, digests: &Digests) -> Result<Written, Failu
 /// was done, and `ticket` is then ready for another attempt.
 async fn try_staged(
     write: &Write,
-    (chunk, buffered): (Chunk, &mut BufferedChunk),
+    chunk: Chunk,
+    buffered: &mut BufferedChunk,
     digests: &Digests,
     check: Option<&WriteCheck>,
     ticket: &mut Ticket,
@@ -230,7 +231,8 @@ async fn try_staged(
 /// Stores a small body that was not staged at the first attempt.
 async fn store_chunk(
     write: &Write,
-    (chunk, buffered): (Chunk, &mut BufferedChunk),
+    chunk: Chunk,
+    buffered: &mut BufferedChunk,
     digests: &Digests,
     is_checked: bool,
     mut ticket: Ticket,
@@ -241,9 +243,7 @@ async fn store_chunk(
     let exceeds_staging = (1..chunk.size).contains(&app.deps.filer.stage_bytes_max());
     if !is_checked && (!exceeds_staging || write.is_conditional()) {
         let check = write.check(size).await?;
-        if let Some(written) =
-            try_staged(write, (chunk, buffered), digests, Some(&check), &mut ticket).await?
-        {
+        if let Some(written) = try_staged(write, chunk, buffered, digests, Some(&check), &mut ticket).await? {
             return Ok(written);
         }
     }

@@ -36,7 +36,8 @@ pub(super) enum Verdict {
 
 pub(super) fn of(
     view: &View<'_>,
-    (id, volume): (VolumeId, &Volume),
+    id: VolumeId,
+    volume: &Volume,
     absences: &Absences,
     targets: &Targets<'_>,
 ) -> Verdict {

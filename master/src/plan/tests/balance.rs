@@ -90,7 +90,7 @@ impl Cluster {
         assert!((0..100).any(|_| !self.step() && !self.step()), "the moves do not finish");
     }
 
-    fn begin(&mut self, volume: VolumeId, (source, target): (u8, u8), reason: MoveReason) {
+    fn begin(&mut self, volume: VolumeId, source: u8, target: u8, reason: MoveReason) {
         let (source, target) = (Some(node_id(source)), Some(node_id(target)));
         let step = MoveStep::Begin(Goal { tier: "hot".to_owned(), source, target, reason });
         assert_eq!(self.world.state.apply(Command::Move { volume, step }), Outcome::Done);
@@ -237,7 +237,7 @@ fn a_source_serves_two_copies_and_a_target_one() {
     let mut cluster = Cluster::with_volumes(&[0; 4]);
     let volumes = cluster.add(&[0], 4, GIB);
     for (volume, target) in volumes.iter().zip([1, 1, 2, 3]) {
-        cluster.begin(*volume, (0, target), MoveReason::Balance);
+        cluster.begin(*volume, 0, target, MoveReason::Balance);
     }
     cluster.world.paused.extend([1, 2, 3]);
     cluster.settle();
@@ -252,12 +252,12 @@ fn running_copy_yields_to_a_drain_and_both_yield_to_a_repair() {
     let mut cluster = Cluster::with_volumes(&[0; 3]);
     let [balanced, placed, drained, repaired] = [0, 0, 1, 1].map(|n| cluster.add(&[n], 1, GIB)[0]);
     cluster.world.paused.insert(2);
-    cluster.begin(balanced, (0, 2), MoveReason::Balance);
+    cluster.begin(balanced, 0, 2, MoveReason::Balance);
     cluster.settle();
-    cluster.begin(placed, (0, 2), MoveReason::Placement);
+    cluster.begin(placed, 0, 2, MoveReason::Placement);
     cluster.settle();
     assert_eq!(cluster.copying(), [balanced]);
-    cluster.begin(drained, (1, 2), MoveReason::Drain);
+    cluster.begin(drained, 1, 2, MoveReason::Drain);
     cluster.settle();
     assert_eq!(cluster.copying(), [drained]);
     let repair = Command::Backfill { volume: repaired, epoch: Epoch(2), target: node_id(2), replaces: None };
@@ -279,7 +279,7 @@ fn repair_without_a_source_does_not_block_a_drain() {
     cluster.world.paused.extend([0, 2]);
     cluster.world.now += HEARTBEAT_TIMEOUT;
     [1, 2].into_iter().for_each(|n| cluster.world.report(n));
-    cluster.begin(drained, (1, 2), MoveReason::Drain);
+    cluster.begin(drained, 1, 2, MoveReason::Drain);
     cluster.settle();
     assert_eq!(cluster.copying(), [drained]);
 }
@@ -304,7 +304,7 @@ fn balance_move_ends_when_its_target_disappears() {
     let mut cluster = Cluster::with_volumes(&[0; 2]);
     let volumes = cluster.add(&[0], 2, GIB);
     cluster.world.paused.insert(1);
-    volumes.iter().for_each(|volume| cluster.begin(*volume, (0, 1), MoveReason::Balance));
+    volumes.iter().for_each(|volume| cluster.begin(*volume, 0, 1, MoveReason::Balance));
     cluster.settle();
     assert_eq!(cluster.copying(), [volumes[0]]);
     cluster.world.now += HEARTBEAT_TIMEOUT;
@@ -318,9 +318,9 @@ fn balance_move_ends_when_its_target_disappears() {
 fn outdated_balance_move_ends_without_a_copy() {
     let mut cluster = Cluster::new(&[(0, 0, 100), (0, 1, 100), (0, 1, 100), (0, 2, 100)]);
     let volumes = cluster.add(&[0, 1], 2, GIB);
-    cluster.begin(volumes[0], (0, 2), MoveReason::Balance);
+    cluster.begin(volumes[0], 0, 2, MoveReason::Balance);
     cluster.settle();
-    cluster.begin(volumes[1], (0, 3), MoveReason::Balance);
+    cluster.begin(volumes[1], 0, 3, MoveReason::Balance);
     cluster.world.state.apply(Command::SetDraining { node: node_id(1), draining: true });
     cluster.settle();
     assert!(cluster.world.state.moves.jobs.is_empty());

@@ -24,7 +24,7 @@ async fn http_envelopes_are_refused_on_every_route_that_stores_a_body() {
         String::from_utf8(output.stdout).unwrap()
     };
     let file = "/api/nfs/files/h.txt";
-    let id = begin(&api, "h.txt", (6, 1 << 20)).await;
+    let id = begin(&api, "h.txt", 6, 1 << 20).await;
     for (method, route, header) in [
         ("PUT", file, "Accept: */*"),
         ("PUT", file, "Content-Type: Multipart/Form-Data"),

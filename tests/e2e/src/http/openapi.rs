@@ -163,7 +163,7 @@ async fn http_openapi_lists_every_media_type_of_a_response() {
 async fn http_numeric_cursors_accept_zero() {
     let (_server, api) = (shared_server(), tenant("cursor-zero"));
     api.put("file", "x").await.ok();
-    let id = begin(&api, "upload", (1, 1 << 20)).await;
+    let id = begin(&api, "upload", 1, 1 << 20).await;
     send(&api, &id, 0, b"x").await.ok();
     for route in ["chunks/file".to_owned(), format!("upload/{id}"), format!("upload/{id}/chunks")] {
         let get = async |query| api.send(Method::GET, &format!("/api/nfs/{route}{query}"), &[], "").await;

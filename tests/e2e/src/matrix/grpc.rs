@@ -30,8 +30,7 @@ fn fields(document: &Document, call: &Call<'_>, caller: &str) -> Value {
         }
     }
     let body = &call.operation["requestBody"]["content"]["application/json"]["schema"];
-    if let (true, Value::Object(body)) =
-        (body.is_object(), document.minimal_value(body, "", (call.id, caller)))
+    if let (true, Value::Object(body)) = (body.is_object(), document.minimal_value(body, "", call.id, caller))
     {
         fields.extend(body);
     }

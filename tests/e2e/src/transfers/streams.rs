@@ -127,9 +127,9 @@ async fn transfers_of_a_changed_file_do_not_block_the_retry() {
     assert_eq!(uploads(&api).await, json!([]));
 
     // A killed command left an upload of an earlier version of the file.
-    let id = begin(&api, "file", (70_000_000, CHUNK)).await;
+    let id = begin(&api, "file", 70_000_000, CHUNK).await;
     send(&api, &id, 0, &vec![1; CHUNK]).await.ok();
-    let unrelated_id = begin(&api, "other", (5, CHUNK)).await;
+    let unrelated_id = begin(&api, "other", 5, CHUNK).await;
     assert!(spawn_put(&server, &api, &[path, "/file"]).0.wait().unwrap().success());
     let remaining_uploads = uploads(&api).await;
     assert_eq!(

@@ -15,7 +15,7 @@ async fn uploads_in_any_order_match_put() {
     let api = server.api();
     let file = Pattern::new(seed(), (4 * CHUNK + 5) as u64).bytes();
     let chunks: Vec<&[u8]> = file.chunks(CHUNK).collect();
-    let id = begin(&api, "/uploads/any-order", (file.len(), CHUNK)).await;
+    let id = begin(&api, "/uploads/any-order", file.len(), CHUNK).await;
     // Send the last chunk first, and wrong data for another chunk.
     send(&api, &id, 4, chunks[4]).await.ok();
     send(&api, &id, 2, chunks[0]).await.ok();
@@ -91,7 +91,7 @@ async fn uploads_allow_any_chunk_size_and_unknown_length() {
         let range = format!("bytes={}-", size - 2);
         assert_eq!(api.get_with(&path, &[("range", &range)]).await.ok().body, file[size - 2..]);
     }
-    let empty = begin(&api, "uploads/empty", (0, CHUNK)).await;
+    let empty = begin(&api, "uploads/empty", 0, CHUNK).await;
     complete(&api, &empty).await.ok();
     assert!(api.get("uploads/empty").await.ok().body.is_empty());
 }
@@ -123,7 +123,7 @@ async fn uploads_reject_invalid_requests() {
         api.send(Method::POST, "/api/nfs/upload/init", &create_only, request("uploads/there")).await;
     refused.refused(412, "precondition_failed");
 
-    let id = begin(&api, "uploads/refuses", (CHUNK + 5, CHUNK)).await;
+    let id = begin(&api, "uploads/refuses", CHUNK + 5, CHUNK).await;
     for (number, length, status, code) in [
         (1, 4, 400, "invalid_argument"),
         (1, 6, 400, "invalid_argument"),
@@ -182,7 +182,7 @@ async fn uploads_to_other_tenant_require_write_access() {
     init(&partner, &json!({ "path": path })).await.refused(404, "not_found");
     let grant = ["permission", "grant", "/inbox", "--to", "uploads-friend", "--permission", "editor"];
     super::run(&owner, &grant).ok();
-    let id = begin(&partner, path, (3, CHUNK)).await;
+    let id = begin(&partner, path, 3, CHUNK).await;
     send(&partner, &id, 0, b"new").await.ok();
     let list_url = |path: &'static str| format!("/api/nfs/uploads?path={path}");
     let listed =

@@ -70,7 +70,7 @@ async fn uploads_cli_lists_resumes_and_aborts() {
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), CHUNK as u64 + 11));
     std::fs::write(&file, pattern.bytes()).unwrap();
     let file = file.to_str().unwrap();
-    let id = begin(&api, "deep/large", (CHUNK + 11, CHUNK)).await;
+    let id = begin(&api, "deep/large", CHUNK + 11, CHUNK).await;
     send(&api, &id, 1, &pattern.bytes()[CHUNK..]).await.ok();
     let shown = run(&api, &["upload", "list"]).ok().text();
     assert!(shown.contains(&id) && shown.contains("deep/large"), "{shown}");
@@ -84,7 +84,7 @@ async fn uploads_cli_lists_resumes_and_aborts() {
     run(&api, &["upload", "resume", &id, file]).ok();
     assert!(pattern.matches(&api.get("deep/large").await.ok().body));
 
-    let id = begin(&api, "aborted", (5, CHUNK)).await;
+    let id = begin(&api, "aborted", 5, CHUNK).await;
     run(&api, &["upload", "abort", &id]).ok();
     run(&api, &["upload", "abort", &id]).assert_fails_with(&["upload not found"]);
     assert_eq!(run(&api, &["upload", "list", "--json"]).ok().json()["uploads"], json!([]));
@@ -93,7 +93,7 @@ async fn uploads_cli_lists_resumes_and_aborts() {
     let admin = server.credentials();
     let create = ["key", "create", "uploads-commands", "second"];
     let token = hay(&create, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();
-    let id = begin(&api.with_token(Some(token.trim())), "another's", (5, CHUNK)).await;
+    let id = begin(&api.with_token(Some(token.trim())), "another's", 5, CHUNK).await;
     run(&api, &["upload", "abort", &id]).assert_fails_with(&["upload not found"]);
     let list_all_uploads =
         || run(&api, &["upload", "list", "--all", "--json"]).ok().json()["uploads"].clone();
@@ -111,7 +111,7 @@ async fn uploads_in_chunks_of_any_size_are_verified_by_every_command() {
     for (size, chunk) in [(13 * MIB, 5 * MIB), (MIB + 1, MIB / 4), (17 * MIB, MIB / 4)] {
         let (pattern, path) = (Pattern::new(seed(), size as u64), format!("/of-{size}"));
         let file = pattern.bytes();
-        let id = begin(&api, &path, (size, chunk)).await;
+        let id = begin(&api, &path, size, chunk).await;
         for (number, bytes) in file.chunks(chunk).enumerate() {
             send(&api, &id, number, bytes).await.ok();
         }

@@ -32,7 +32,7 @@ async fn uploads_survive_crashes_and_resume_at_another_gateway() {
     let chunks: Vec<&[u8]> = file.chunks(CHUNK).collect();
     let (gateway_1, gateway_2) = (cluster.api(0), cluster.api(1));
 
-    let id = begin(&gateway_1, "in-chunks", (file.len(), CHUNK)).await;
+    let id = begin(&gateway_1, "in-chunks", file.len(), CHUNK).await;
     let (first, last) =
         tokio::join!(send(&gateway_1, &id, 0, chunks[0]), send(&gateway_2, &id, 4, chunks[4]));
     assert_eq!((first.status, last.status), (204, 204));

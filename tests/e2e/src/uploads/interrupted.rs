@@ -164,8 +164,8 @@ fn offset(response: &RawResponse) -> Option<usize> {
 }
 
 /// Uploads sequentially, resuming at the offset that the server reports.
-fn upload_sequentially(client: &mut Client<'_>, (path, file): (&str, &[u8]), protocol: &Protocol) {
-    let (url, mut bytes_sent) = begin(client, (path, file), protocol);
+fn upload_sequentially(client: &mut Client<'_>, path: &str, file: &[u8], protocol: &Protocol) {
+    let (url, mut bytes_sent) = begin(client, path, file, protocol);
     let mut confirmed = 0;
     loop {
         let progress = client.retry(&format!("HEAD {url} HTTP/1.1\r\n{}", protocol.common_header), b"", 200);
@@ -210,7 +210,7 @@ fn upload_sequentially(client: &mut Client<'_>, (path, file): (&str, &[u8]), pro
 
 /// Starts an upload, usually with some initial bytes. Returns its URL and the number of bytes sent. If the
 /// response is lost, abandons that upload and starts another.
-fn begin(client: &mut Client<'_>, (path, file): (&str, &[u8]), protocol: &Protocol) -> (String, usize) {
+fn begin(client: &mut Client<'_>, path: &str, file: &[u8], protocol: &Protocol) -> (String, usize) {
     loop {
         let initial_bytes = &file[..client.rng.random_range(0..=file.len())];
         let sent = client.send(&(protocol.begin)(path, file.len()), initial_bytes);
@@ -240,7 +240,7 @@ async fn uploads_in_chunks_resume_after_any_disconnect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_by_tus_resume_after_any_disconnect() {
     run_with_disconnects(
-        |client, path, file| upload_sequentially(client, (path, file), &TUS),
+        |client, path, file| upload_sequentially(client, path, file, &TUS),
         8 << 20,
         18 << 20,
     )
@@ -250,7 +250,7 @@ async fn uploads_by_tus_resume_after_any_disconnect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_by_ietf_resume_after_any_disconnect() {
     run_with_disconnects(
-        |client, path, file| upload_sequentially(client, (path, file), &IETF),
+        |client, path, file| upload_sequentially(client, path, file, &IETF),
         8 << 20,
         18 << 20,
     )

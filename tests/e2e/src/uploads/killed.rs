@@ -143,7 +143,8 @@ fn launch(args: &[String], environment: &[(&'static str, String)], log: &Path) -
 async fn run_with_kills(
     cluster: &mut Cluster,
     mut command: RetriedCommand,
-    (bytes, kills): (u64, u64),
+    bytes: u64,
+    kills: u64,
     flow: &Flow,
     second_client: Option<Pattern>,
 ) {
@@ -236,14 +237,14 @@ async fn uploads_and_downloads_survive_gateway_and_client_kills() {
         RetriedCommand::start(args, [(server, proxies.join(",")), token.clone()], &dir.path().join("stderr"))
     };
     let put = run(&["put", source.to_str().unwrap(), "/large"]);
-    run_with_kills(&mut cluster, put, (bytes, kills), &traffic.upstream, Some(file)).await;
+    run_with_kills(&mut cluster, put, bytes, kills, &traffic.upstream, Some(file)).await;
     cluster.wait_ready().await;
     let api = cluster.api(1);
     let remaining = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
     assert_eq!(remaining["uploads"], json!([]), "all attempts must share one upload");
 
     let get = run(&["get", "/large", download_dir.join("large").to_str().unwrap()]);
-    run_with_kills(&mut cluster, get, (bytes, kills), &traffic.downstream, None).await;
+    run_with_kills(&mut cluster, get, bytes, kills, &traffic.downstream, None).await;
     assert!(same_bytes(&source, &download_dir.join("large")), "the downloaded file differs");
     assert_eq!(regular_files(&download_dir).len(), 1, "no partial file remains");
 }

@@ -56,7 +56,7 @@ async fn uploads_keep_received_chunks_at_quota() {
 
     // Aborting an upload frees its share of the quota.
     set_quota("uploads-quota", 4 * MIB);
-    let id = begin(&api, "second", (MIB, MIB)).await;
+    let id = begin(&api, "second", MIB, MIB).await;
     send(&api, &id, 0, &file[5..MIB + 5]).await.ok();
     api.put("small", "x").await.refused(413, "quota_exceeded");
     abort(&api, &id).await.ok();

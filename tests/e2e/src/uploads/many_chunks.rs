@@ -43,7 +43,8 @@ async fn add_chunk_records(
     filer: &FilerClient,
     caller: Caller,
     upload: UploadId,
-    (chunk, numbers): (Chunk, Range<u64>),
+    chunk: Chunk,
+    numbers: Range<u64>,
 ) {
     let session = filer.session().await.unwrap();
     let add_record = |number| {
@@ -111,13 +112,13 @@ async fn uploads_of_many_chunks_complete_quickly() {
     let (api, other) = (cluster.api(0), cluster.api(0).with_token(Some(key.trim())));
 
     let bytes = Pattern::new(seed(), CHUNK_BYTES_MAX as u64).bytes();
-    let upload_id = begin(&api, "large", (count as usize * CHUNK_BYTES_MAX, CHUNK_BYTES_MAX)).await;
+    let upload_id = begin(&api, "large", count as usize * CHUNK_BYTES_MAX, CHUNK_BYTES_MAX).await;
     send(&api, &upload_id, 0, &bytes).await.ok();
     let upload = UploadId::from_slice(&hex::decode(&upload_id).unwrap()).unwrap();
     let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
     let caller = Caller::new(TokenHash(Sha256::digest(api.token().unwrap()).into()), None);
     let watch = Stopwatch::start();
-    add_chunk_records(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
+    add_chunk_records(&cluster.filer_client(), caller, upload, chunk, 1..count).await;
     let creation_time = watch.elapsed();
 
     let stop = Arc::<AtomicBool>::default();

@@ -33,7 +33,7 @@ async fn uploads_refused_leave_no_needles() {
         let body = Body::wrap_stream(pattern_stream(next_content(size)));
         api.put_with("interrupted/wrong", &wrong_digest, body).await.refused(400, "digest_mismatch");
     }
-    let id = begin(&api, "interrupted/chunks", (2 * CHUNK, CHUNK)).await;
+    let id = begin(&api, "interrupted/chunks", 2 * CHUNK, CHUNK).await;
     let chunk = format!("/api/nfs/upload/{id}/chunk/0");
     let refused = api.send(Method::PUT, &chunk, &wrong_digest, next_content(CHUNK).bytes()).await;
     refused.refused(400, "digest_mismatch");

@@ -53,7 +53,8 @@ impl Expirer {
     /// Returns `None` if the bucket is gone, or its tenant is suspended or deleted. `rows` has no overlay.
     pub fn load(
         rows: &dyn Rows,
-        (tenant, id): (TenantId, EntryId),
+        tenant: TenantId,
+        id: EntryId,
         day_ms: u64,
         wall_ms: u64,
     ) -> Result<Option<Self>, RowsError> {

@@ -38,7 +38,7 @@ pub struct Expiry {
 /// Applies the command, and returns the number of items removed.
 pub(crate) fn expire(context: &mut Context<'_, '_>, request: &Expiry) -> OpResult<u64> {
     let Expiry { tenant, bucket, day_ms, mut seed, .. } = *request;
-    let expirer = Expirer::load(context.batch, (tenant, bucket), day_ms, context.wall_ms)?;
+    let expirer = Expirer::load(context.batch, tenant, bucket, day_ms, context.wall_ms)?;
     let Some(expirer) = expirer.filter(|_| context.version >= SINCE) else { return Ok(0) };
     let overlay = RenameOverlay::load(context.batch, tenant)?;
     context.batch.set_overlay(overlay);

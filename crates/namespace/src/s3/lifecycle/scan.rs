@@ -42,7 +42,7 @@ pub fn scan(rows: &dyn Rows, cursor: &Cursor, day_ms: u64, seed: u128) -> Result
     let (tenant, bucket) =
         bucket_in(&rules_key).ok_or_else(|| RowsError::truncated_key(Family::BucketLifecycle))?;
     let (mut items, mut next_row) = (Vec::new(), None);
-    if let Some(expirer) = Expirer::load(rows, (tenant, bucket), day_ms, rows.clock_ms())? {
+    if let Some(expirer) = Expirer::load(rows, tenant, bucket, day_ms, rows.clock_ms())? {
         let start = if rules_key == cursor.bucket { cursor.row.as_slice() } else { &[] };
         next_row = scan_bucket(&TreeView::new(rows, tenant)?, &expirer, start, &mut items)?;
     }

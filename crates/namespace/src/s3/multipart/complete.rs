@@ -37,7 +37,7 @@ pub(super) fn assemble(
 ) -> OpResult<Written> {
     let upload = upload_for(context.batch, bucket, &batch.upload)?;
     let required = required_mode(context, bucket, &batch.upload, &upload)?;
-    let parts = parts::select(context.batch, (bucket.tenant, batch.upload.id), &batch.parts, batch.revision)?;
+    let parts = parts::select(context.batch, bucket.tenant, batch.upload.id, &batch.parts, batch.revision)?;
     let chunks = reusable_chunks(context, bucket.tenant, &parts, batch.skip)?;
     append(context, bucket.tenant, manifest, &chunks, required, false).map_err(explain_unusable_copy)?;
     Ok(Written::default())
@@ -53,7 +53,7 @@ pub(super) fn complete(
 ) -> OpResult<Written> {
     let (tenant, batch) = (bucket.tenant, &request.last_batch);
     let Upload { key, row } = Upload::open(context.batch, bucket, &batch.upload, S3Action::PutObject)?;
-    let parts = parts::select(context.batch, (tenant, batch.upload.id), &batch.parts, batch.revision)?;
+    let parts = parts::select(context.batch, tenant, batch.upload.id, &batch.parts, batch.revision)?;
     let (chunk_count, size) = totals(&parts)?;
     let usage_before = quota::usage(context.batch, tenant)?;
     check_import_readable(context.batch, row.source_share, bucket.is_foreign())?;

@@ -68,7 +68,7 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
         MultipartRead::ListParts { upload, after, limit } => {
             let Upload { row, .. } = Upload::open(rows, bucket, upload, S3Action::ListMultipartUploadParts)?;
             let limit = MULTIPART_PAGE_MAX.min(*limit as usize);
-            let (parts, is_truncated) = parts::page(rows, (bucket.tenant, upload.id), *after, limit)?;
+            let (parts, is_truncated) = parts::page(rows, bucket.tenant, upload.id, *after, limit)?;
             let (checksum, owner) = (row.checksum, bucket.owner_name(rows)?);
             let initiator = bucket.visible_initiator(row.initiator);
             let page = PartPage { parts, is_truncated, checksum, owner, initiator };
@@ -87,7 +87,7 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
                 return Ok(MultipartReply::Completed(row.result));
             }
             let row = upload_for(rows, bucket, upload)?;
-            let parts = parts::select(rows, (bucket.tenant, upload.id), parts, row.revision)?;
+            let parts = parts::select(rows, bucket.tenant, upload.id, parts, row.revision)?;
             Ok(MultipartReply::Open(OpenUpload {
                 revision: row.revision,
                 checksum: row.checksum,
@@ -97,7 +97,7 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
         }
         MultipartRead::Chunks(batch) => {
             upload_for(rows, bucket, &batch.upload)?;
-            let parts = parts::select(rows, (bucket.tenant, batch.upload.id), &batch.parts, batch.revision)?;
+            let parts = parts::select(rows, bucket.tenant, batch.upload.id, &batch.parts, batch.revision)?;
             Ok(MultipartReply::Chunks(parts::chunks(
                 rows,
                 bucket.tenant,

@@ -38,7 +38,7 @@ pub(crate) fn put_part(
     let wants_encryption = upload.row.settings.encryption == ObjectEncryption::Server;
     let path = bucket.path(&request.upload.key)?;
     let required = transfer::required_mode(context.batch, bucket, &path, wants_encryption)?;
-    let (content, _) = put::reference_content(context, tenant, (content, required))?;
+    let (content, _) = put::reference_content(context, tenant, content, required)?;
     if content.size() > PART_BYTES_MAX {
         return S3Code::EntityTooLarge.fail(format_args!("a part can have at most {PART_BYTES_MAX} bytes"));
     }
@@ -89,7 +89,8 @@ fn number_in(key: &[u8]) -> Result<u16, RowsError> {
 /// Returns up to `limit` parts whose numbers follow `after`, and whether there are more.
 pub(super) fn page(
     rows: &dyn Rows,
-    (tenant, upload): (TenantId, UploadId),
+    tenant: TenantId,
+    upload: UploadId,
     after: u16,
     limit: usize,
 ) -> Result<(Vec<UploadedPart>, bool), RowsError> {
@@ -109,7 +110,8 @@ pub(super) fn page(
 /// Returns the parts with these numbers, none of which may be newer than `revision`.
 pub(super) fn select(
     rows: &dyn Rows,
-    (tenant, upload): (TenantId, UploadId),
+    tenant: TenantId,
+    upload: UploadId,
     numbers: &[u16],
     revision: u64,
 ) -> OpResult<Vec<Part>> {

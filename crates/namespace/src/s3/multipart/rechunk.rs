@@ -47,7 +47,7 @@ pub(super) fn plan(
 pub(super) fn locate(rows: &dyn Rows, bucket: &Bucket, batch: &ChunkBatch) -> OpResult<Vec<LocatedChunk>> {
     let tenant = bucket.tenant;
     upload_for(rows, bucket, &batch.upload)?;
-    let parts = parts::select(rows, (tenant, batch.upload.id), &batch.parts, batch.revision)?;
+    let parts = parts::select(rows, tenant, batch.upload.id, &batch.parts, batch.revision)?;
     let mut page = Vec::new();
     for chunk in parts::chunks(rows, tenant, &parts, batch.skip, REFS_PER_ROW_MAX)? {
         check_online(rows, tenant, &chunk)?;

@@ -63,7 +63,7 @@ pub(crate) fn copy(
         source_share: entry.source_share(),
         native_md5: entry.native_md5(),
     };
-    store(context, bucket, (object, checked), (data, required), &usage_before)
+    store(context, bucket, object, checked, data, required, &usage_before)
 }
 
 /// Returns the source of a copy, if the caller may read it and it is still what the gateway found.

@@ -105,7 +105,7 @@ fn hide(context: &mut Context<'_, '_>, target: Target<'_>, latest: Option<Versio
     let current = latest.filter(|latest| latest.number.is_none()).map(|latest| latest.entry);
     let (current_id, usage_before) =
         (current.as_ref().map(|entry| entry.id), quota::usage(context.batch, tenant)?);
-    let marker = history::add_marker(context, tenant, (path, current), (versioning, seed))?;
+    let marker = history::add_marker(context, tenant, path, current, versioning, seed)?;
     match current_id {
         Some(id) => {
             append_changes(context, tenant, [TreeChange::Removed { id, path: path.to_owned() }])?;

@@ -143,7 +143,8 @@ fn set_marker(entry: &mut EntryRow, attributes: impl IntoIterator<Item = Attribu
 pub(super) fn put_marker(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (path, existing): (&str, Option<EntryRow>),
+    path: &str,
+    existing: Option<EntryRow>,
     object: &NewObject,
     attributes: Vec<Attribute>,
 ) -> Result<(), RowsError> {

@@ -139,8 +139,10 @@ pub(super) fn release(
 pub(crate) fn supersede(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (path, current): (&str, Option<EntryRow>),
-    (versioning, random): (Versioning, u64),
+    path: &str,
+    current: Option<EntryRow>,
+    versioning: Versioning,
+    random: u64,
 ) -> Result<(Option<u128>, Option<EntryRow>), RowsError> {
     match (versioning, current) {
         (Versioning::Off, current)
@@ -170,14 +172,16 @@ pub(crate) fn supersede(
 pub(super) fn add_marker(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (path, current): (&str, Option<EntryRow>),
-    (versioning, seed): (Versioning, u128),
+    path: &str,
+    current: Option<EntryRow>,
+    versioning: Versioning,
+    seed: u128,
 ) -> Result<VersionId, RowsError> {
     if let Some(current) = &current {
         context.batch.remove(keys::entry(tenant, path.as_bytes()));
         queue_grant_removal(context, tenant, current);
     }
-    let (version, replaced) = supersede(context, tenant, (path, current), (versioning, seed as u64))?;
+    let (version, replaced) = supersede(context, tenant, path, current, versioning, seed as u64)?;
     if let Some(replaced) = replaced {
         release(context, tenant, &replaced)?;
     }

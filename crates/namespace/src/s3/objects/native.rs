@@ -26,7 +26,8 @@ fn versioning_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Versio
 pub(crate) fn check_rename(
     rows: &dyn Rows,
     tenant: TenantId,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     entry: &EntryRow,
 ) -> OpResult<()> {
     let source = settings_at(rows, tenant, from)?.unwrap_or_default();
@@ -83,7 +84,7 @@ pub(crate) fn retain_versions(
         // A native delete carries no random value, but an entry's id is random and is deleted only once.
         let seed = entry.id.0.as_u128().rotate_left(64);
         let path = String::from_utf8_lossy(keys::entry_path(&key));
-        add_marker(context, tenant, (&path, Some(entry)), (versioning, seed))?;
+        add_marker(context, tenant, &path, Some(entry), versioning, seed)?;
     }
     Ok(others)
 }
@@ -124,8 +125,10 @@ pub(crate) fn mark_encrypted(
 /// part list to the new file's manifest. Tags, ACL and locks stay with the owner.
 pub(crate) fn import_attributes(
     context: &mut Context<'_, '_>,
-    (owner, source): (TenantId, &EntryRow),
-    (tenant, content): (TenantId, &Content),
+    owner: TenantId,
+    source: &EntryRow,
+    tenant: TenantId,
+    content: &Content,
 ) -> Result<Option<Attribute>, RowsError> {
     let Some(object) = source.object() else { return Ok(None) };
     if let (Some(from), Some(to)) = (source.content.manifest(), content.manifest())

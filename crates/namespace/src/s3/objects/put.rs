@@ -47,7 +47,7 @@ impl CheckedObject {
         data: (Option<u64>, Chunking),
     ) -> OpResult<UsageRow> {
         let replaced = self.existing.as_ref().filter(|_| !self.keeps_versions);
-        quota::admit(rows, tenant, (replaced, self.missing_parents), data)
+        quota::admit(rows, tenant, replaced, self.missing_parents, data.0, data.1)
     }
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn put(context: &mut Context<'_, '_>, bucket: &Bucket, request: &PutO
         source_share: None,
         native_md5: None,
     };
-    store(context, bucket, (object, checked), (data, required), &usage_before)
+    store(context, bucket, object, checked, data, required, &usage_before)
 }
 
 /// Publishes a completed upload. Its retention period was checked when it began, and may have ended since.
@@ -200,7 +200,7 @@ pub(crate) fn publish(
         now_ms,
     )?;
     let required = required_mode(context.batch, bucket, object, &checked)?;
-    store(context, bucket, (object, checked), (data, required), usage_before)
+    store(context, bucket, object, checked, data, required, usage_before)
 }
 
 pub(super) fn required_mode(
@@ -221,8 +221,10 @@ pub(super) fn required_mode(
 pub(super) fn store(
     context: &mut Context<'_, '_>,
     bucket: &Bucket,
-    (object, checked): (&NewObject, CheckedObject),
-    (data, required): (NewData<'_>, Encryption),
+    object: &NewObject,
+    checked: CheckedObject,
+    data: NewData<'_>,
+    required: Encryption,
     usage_before: &UsageRow,
 ) -> OpResult<Written> {
     let CheckedObject { path, existing, missing_parents, acl, .. } = checked;
@@ -236,7 +238,7 @@ pub(super) fn store(
         return S3Code::InvalidArgument.fail("the checksum is longer than any algorithm's");
     }
     bucket.claim_if_public(context, &acl)?;
-    let (content, hint) = reference_content(context, tenant, (data.content, required))?;
+    let (content, hint) = reference_content(context, tenant, data.content, required)?;
     let encryption = match settings.encryption {
         ObjectEncryption::None if bucket.settings.is_encrypted => ObjectEncryption::Server,
         encryption => encryption,
@@ -257,7 +259,7 @@ pub(super) fn store(
         folders::make_implicit_parents(context, tenant, &missing, object.directory_seed)?;
     }
     let version = if is_marker {
-        folders::put_marker(context, tenant, (&path, existing), object, attributes)?;
+        folders::put_marker(context, tenant, &path, existing, object, attributes)?;
         quota::enforce(context, tenant, usage_before)?;
         None
     } else {

@@ -128,7 +128,7 @@ pub(crate) fn look_up(
                     host.stale_hint(file);
                 }
             };
-            chunks_of(rows, bucket.tenant, (&path, &entry), query.chunks, &report)?
+            chunks_of(rows, bucket.tenant, &path, &entry, query.chunks, &report)?
         }
         _ => Vec::new(),
     };

@@ -96,7 +96,7 @@ fn encrypted_object_never_uses_a_plaintext_copy() {
     assert_eq!(s3.put("new", with_copy(2, 101)), Err(S3Code::SlowDown));
     assert_eq!(s3.world.put("bucket/native", with_copy(3, 102)), Err(ErrorCode::Overloaded));
     s3.world.put("elsewhere", with_copy(4, 103)).unwrap();
-    assert!(s3.put("new", sealed(1, (104, Encryption::Tenant, 1))).unwrap().is_encrypted);
+    assert!(s3.put("new", sealed(1, 104, Encryption::Tenant, 1)).unwrap().is_encrypted);
     assert_eq!(is_owned(&s3, TOKEN, true), Ok(true));
 }
 

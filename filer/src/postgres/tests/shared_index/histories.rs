@@ -137,7 +137,7 @@ impl History<'_> {
             }
             2..=4 => {
                 let target = format!("{}i{step}", DIRECTORIES.choose(&mut self.random).unwrap());
-                if let Ok((import, _, true)) = self.driver.import_by(n, share, &target, (None, 3)) {
+                if let Ok((import, _, true)) = self.driver.import_by(n, share, &target, None, 3) {
                     self.unfinished_imports.push((n, import));
                 }
             }

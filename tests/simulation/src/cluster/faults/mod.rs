@@ -375,14 +375,15 @@ impl Faults {
         let until = now + self.random_ms(1_000..25_000);
         let fault = if self.rng.random_bool(0.6) { LinkFault::Cut } else { LinkFault::OneWay };
         let is_outbound = self.rng.random_bool(0.5);
-        self.partition_from_masters(sim, world, (index, is_outbound), fault, until);
+        self.partition_from_masters(sim, world, index, is_outbound, fault, until);
     }
 
     fn partition_from_masters(
         &mut self,
         sim: &mut Sim<'_>,
         world: &World,
-        (index, is_outbound): (MachineIndex, bool),
+        index: MachineIndex,
+        is_outbound: bool,
         fault: LinkFault,
         until: Duration,
     ) {
@@ -400,10 +401,10 @@ impl Faults {
         let server = self.rng.random_range(FIRST_SERVER..world.stateful_count());
         let until = now + self.random_ms(12_000..25_000);
         let fault = if self.rng.random_bool(0.6) { LinkFault::Cut } else { LinkFault::OneWay };
-        self.partition_from_masters(sim, world, (server, true), fault, until);
+        self.partition_from_masters(sim, world, server, true, fault, until);
         if self.rng.random_bool(0.5) {
             let writer = self.rng.random_range(world.stateful_count()..world.machines().count());
-            self.partition_from_masters(sim, world, (writer, true), LinkFault::Cut, until);
+            self.partition_from_masters(sim, world, writer, true, LinkFault::Cut, until);
         }
         self.next_fault_at = until + self.random_ms(500..4_000);
     }
