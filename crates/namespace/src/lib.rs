@@ -1,77 +1,60 @@
 //! The filer's state machine: paths, contents, tenants, permissions and sharing.
 //!
 //! This crate does no I/O. A command reads rows and returns changed rows and a reply. Time, ids and
-//! randomness arrive with the command. [`schema`] defines the stored keys and values.
+//! randomness arrive with the command.
+//!
+//! # Layers
+//!
+//! A module imports only from its own layer and those before it.
+//!
+//! 1. [`limits`], [`schema`]: the stored keys and values, and valid paths.
+//! 2. [`rows`], [`command`]: reads and write batches; the commands of the log, and their context.
+//! 3. [`access`]: authentication, permissions, bucket policies and the audit log.
+//! 4. [`contents`], [`tree`]: references, manifests, garbage collection; put, delete, rename, versioning.
+//! 5. [`features`], [`s3`]: the commands and queries of the native API; those of S3.
+//! 6. [`apply`]: dispatches a command, and cleans up after all layers.
 //!
 //! # Terms
 //!
+//! Besides those in `docs/ARCHITECTURE.md`:
+//!
 //! - A *row* is one key-value pair of the metadata. Its *family* is its kind, comparable to a table.
-//! - A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. An
-//!   *entry* is a file, directory or link in it.
-//! - A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of a
-//!   content, and the copy's *holders* are the tenants that reference it.
-//! - A *manifest* is the chunk list of a large file. To *drain* one is to release its chunk references in
-//!   the background once no file uses it.
-//! - *Log time* is a clock that is replicated through the log and never decreases.
+//! - An *answer* is the reply to a client command, which is stored for retries.
+//! - A *reference* is one use of a content. A content's or copy's *holders* are the tenants that reference it.
+//! - A *marked* copy is one that garbage collection has marked for deletion.
+//! - To *pack* a staged copy is to move its bytes into a volume.
+//! - A share is *revocable* if its owner can later withdraw the files that others imported from it.
+//! - To *drain* a manifest is to release its chunk references in the background once no file uses it.
 //! - A *restricted caller* has only the access that permission tuples grant it. It is either from another
-//!   tenant or an *ordinary user*, one who does not manage the tenant. Its *home* is its own tenant.
+//!   tenant or an ordinary user. Its *home* is its own tenant.
 
+mod access;
 pub mod apply;
-pub mod audit;
-pub mod authentication;
-pub mod backup;
-mod batch;
-pub mod charging;
-pub mod chunking;
 pub mod command;
-pub mod compose;
-mod content;
-mod context;
-pub mod cross_tenant;
-pub mod delete;
-mod directory;
-pub mod encryption;
-mod entry_cache;
-pub mod feed;
-pub mod gc;
-pub mod hints;
-pub mod leaves;
+mod contents;
+mod features;
 pub mod limits;
-pub mod links;
-pub mod log_state;
-pub mod losses;
-mod manifest;
-pub mod merge;
-pub mod path;
-pub mod pending_renames;
-pub mod permissions;
-mod policy;
-pub mod prefetch;
-pub mod presigned;
-pub mod principals;
-mod put;
-pub mod query;
-mod quota;
-pub mod reconcile;
-pub mod refusal;
-pub mod refused;
-mod rename;
-mod retention;
 pub mod rows;
 pub mod s3;
-pub mod savings;
 pub mod schema;
-mod session;
-pub mod shared_namespaces;
-pub mod shared_with_me;
-pub mod shares;
-pub mod staging;
-pub mod stored_backup;
-mod sweep;
-pub mod tenants;
-pub mod uploads;
+mod tree;
 
+#[path = "tests/model/mod.rs"]
 #[cfg(any(test, feature = "testing"))]
 pub mod model;
 #[cfg(test)]
 mod tests;
+
+// For other crates, which need not know the layers. This crate's own code names the layer.
+pub use access::{audit, authentication, permission_query, permissions};
+pub use apply::prefetch;
+pub use contents::{
+    backup, chunking, cross_tenant, encryption, gc, leaves, losses, merge, reconcile, savings, staged,
+    stored_backup,
+};
+pub use features::{
+    charging, compose, denials, links, presigned, principals, query, refused, shared_namespaces,
+    shared_with_me, shares, staging, tenants, uploads,
+};
+pub use rows::{log_state, refusal};
+pub use tree::{delete, feed, follow, hints, lost_files, pending_renames};

@@ -2,21 +2,19 @@
 
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::date::rfc3339;
-use hay_common::ids::EntryId;
 use hay_metadata::s3::{
-    ANONYMOUS, Acl, AclGrantee, AclPermission, CopyObject, CreateUpload, MultipartWrite, ObjectSettings,
-    ObjectUpdate, Ownership, PutObject, Retention, RetentionMode, RetentionPeriod, S3Write, Setting,
-    VersionId, Versioning,
+    Acl, AclGrantee, AclPermission, CopyObject, CreateUpload, MultipartWrite, ObjectSettings, ObjectUpdate,
+    Ownership, PutObject, Retention, RetentionMode, RetentionPeriod, S3Write, Setting, VersionId, Versioning,
 };
 use sha2::{Digest, Sha256};
 
-use super::Bucket;
+use super::AGREEMENT_SINCE;
 use super::settings::action_for;
-use crate::audit::{attribute_to, foreign_caller_tenant, in_permissions_stream, new_event, record_bounded};
-use crate::context::Context;
+use crate::access::audit::{attribute_to, new_event, record_bounded};
+use crate::access::buckets::Bucket;
+use crate::command::Context;
 use crate::limits::{AUDIT_CROSS_TENANT_KEPT_MAX, AUDIT_DETAIL_BYTES_MAX, AUDIT_PERMISSIONS_KEPT_MAX};
 use crate::rows::RowsError;
-use crate::schema::values::TokenRow;
 
 /// Records a command that has succeeded, in the log of the bucket's tenant.
 pub(super) fn record(
@@ -35,7 +33,7 @@ pub(super) fn record(
         S3Write::Multipart(
             MultipartWrite::Complete(complete) | MultipartWrite::CompleteRechunked(complete, _),
         ) => (&complete.last_batch.upload.key, Some("stored"), None),
-        S3Write::Multipart(MultipartWrite::Abort(upload)) if context.version >= super::AGREEMENT_SINCE => {
+        S3Write::Multipart(MultipartWrite::Abort(upload)) if context.version >= AGREEMENT_SINCE => {
             (&upload.key, Some("multipart upload aborted"), None)
         }
         S3Write::DeleteObject(delete) => (&delete.object.key, Some("removed"), None),
@@ -74,21 +72,6 @@ pub(super) fn record_bypass(
 ) -> Result<(), RowsError> {
     let detail = format!("DeleteObjectVersion {version}, bypassing governance");
     append(context, bucket, Action::ConfigureObject, key, detail, false)
-}
-
-/// Records that a bucket with settings was deleted, through either API. Its policy and ACL end with it.
-pub(crate) fn record_bucket_deleted(
-    context: &mut Context<'_, '_>,
-    auth: &TokenRow,
-    directory: &str,
-    id: EntryId,
-) -> Result<(), RowsError> {
-    let is_anonymous = context.audited_caller.is_some_and(|(token, _)| token == ANONYMOUS);
-    let event = new_event(Action::ConfigureBucket, directory.to_owned());
-    let (chain, event) = attribute_to(context, (!is_anonymous).then_some(auth), auth.tenant, event);
-    let other = if is_anonymous { None } else { foreign_caller_tenant(context, auth.tenant)? };
-    let event = Event { entry: Some(id), detail: "DeleteBucket".to_owned(), other, ..event };
-    record_bounded(context, in_permissions_stream((chain, event)), AUDIT_PERMISSIONS_KEPT_MAX)
 }
 
 pub(super) fn record_setting(
@@ -151,7 +134,7 @@ fn append(
         true => (Stream::CrossTenantChanges, AUDIT_CROSS_TENANT_KEPT_MAX),
         false => (Stream::Permissions, AUDIT_PERMISSIONS_KEPT_MAX),
     };
-    record_bounded(context, (Chain { stream, ..chain }, event), kept_max)
+    record_bounded(context, Chain { stream, ..chain }, event, kept_max)
 }
 
 fn initial_acl(settings: &ObjectSettings) -> Option<String> {

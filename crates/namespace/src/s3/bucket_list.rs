@@ -2,12 +2,11 @@
 
 use hay_metadata::s3::{ANONYMOUS, BucketPage, S3Action, S3Code, is_bucket_name};
 
-use super::scope::{Bucket, Caller, SHARED_PREFIX, bucket_target};
+use crate::access::accounts::name_of;
+use crate::access::buckets::Bucket;
+use crate::access::buckets::scope::{Caller, SHARED_PREFIX, bucket_target};
 use crate::limits::{BUCKETS_LISTED_MAX, BUCKETS_SCANNED_MAX};
-use crate::pending_renames::TreeView;
-use crate::permissions::name_of;
-use crate::refusal::{OpResult, Refusal};
-use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk};
 use crate::schema::keys;
 use crate::schema::shared_namespaces::MOUNT_DIRECTORY;
 use crate::schema::values::{EntryRow, Row};
@@ -28,22 +27,17 @@ pub(super) fn list(
     // Rows are not in the order of bucket names: `a/` follows `a-b/`, and mounts are elsewhere. A page is
     // therefore selected from all candidates.
     let (mut candidates, mut budget) = (Vec::new(), BUCKETS_SCANNED_MAX);
-    children(&tree, (keys::entry(tenant, b""), prefix), &mut budget, &mut |name, entry| {
+    children(&tree, keys::entry(tenant, b""), prefix, &mut budget, &mut |name, entry| {
         let is_bucket = name.ends_with('/') || (!entry.is_mount() && bucket_target(entry).is_some());
         if is_bucket && !name.starts_with(SHARED_PREFIX) {
             candidates.push((name.trim_end_matches('/').to_owned(), entry.modified_ms, entry.is_link()));
         }
     })?;
-    children(
-        &tree,
-        (keys::entry(tenant, MOUNT_DIRECTORY.as_bytes()), ""),
-        &mut budget,
-        &mut |name, entry| {
-            if entry.is_mount() {
-                candidates.push((format!("{SHARED_PREFIX}{name}"), entry.modified_ms, true));
-            }
-        },
-    )?;
+    children(&tree, keys::entry(tenant, MOUNT_DIRECTORY.as_bytes()), "", &mut budget, &mut |name, entry| {
+        if entry.is_mount() {
+            candidates.push((format!("{SHARED_PREFIX}{name}"), entry.modified_ms, true));
+        }
+    })?;
     if budget == 0 {
         return S3Code::InvalidRequest.fail(format!(
             "the tenant has more than {BUCKETS_SCANNED_MAX} top-level entries; list its buckets with a prefix"
@@ -69,7 +63,8 @@ pub(super) fn list(
 /// Visits the entries of the directory with this key whose names start with `prefix`, until `budget` is used up.
 fn children(
     tree: &TreeView<'_>,
-    (directory, prefix): (keys::Key, &str),
+    directory: keys::Key,
+    prefix: &str,
     budget: &mut usize,
     visit: &mut dyn FnMut(&str, &EntryRow),
 ) -> Result<(), RowsError> {

@@ -1,6 +1,6 @@
 //! What an S3 query exchanges with the filer that runs it, besides its reply.
 
-use crate::audit::CrossTenantRead;
+use crate::command::CrossTenantRead;
 use crate::schema::hints::FilePath;
 
 /// The filer that runs a query. `()` is a host with default settings that ignores all reports.

@@ -1,55 +1,41 @@
 //! The S3 API's view of the trees (docs/design/s3.md).
 //!
-//! A *bucket* is a top-level directory, a top-level link, or the mount of a shared namespace. Each command and
-//! query opens its [`Bucket`], and the operation then asks it for each permission that it needs.
+//! Each command and query opens its [`Bucket`], and the operation then asks it for each permission that it
+//! needs.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, TenantId};
 use hay_metadata::s3::{S3Action, S3Code, S3Command, S3Query, S3Read, S3Reply, S3Write, Written};
 
-use crate::command::{Caller, ClientCommand, TokenHash};
-use crate::context::Context;
-use crate::entry_cache::EntryCache;
-use crate::log_state::active_version;
-use crate::pending_renames::{RenameOverlay, TreeView};
-use crate::refusal::{OpResult, refuse};
-use crate::rows::{Rows, RowsError, read};
+use self::lookup::look_up;
+use crate::access::buckets::{Bucket, scope};
+use crate::command::{Caller, ClientCommand, Context, TokenHash};
+use crate::features::session::{self, Admission};
+use crate::rows::entry_cache::EntryCache;
+use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, TreeView, read, refuse};
 use crate::schema::values::{AccessKeyRow, Answer, access_key};
-use crate::session::{self, Admission};
+use crate::tree::versioning::history;
 
-mod access;
-pub(crate) mod audit;
+mod audit;
 mod bucket_list;
-pub(crate) mod buckets;
-mod denials;
+mod buckets;
+mod data;
 mod host;
 pub mod lifecycle;
 mod listing;
+mod lookup;
 pub(crate) mod multipart;
-pub(crate) mod objects;
+mod objects;
 pub mod prefetch;
 mod rules;
-mod scope;
 mod settings;
-pub(crate) mod store;
+mod store;
 mod transfer;
 
-pub(crate) use buckets::settings_at;
-pub(crate) use denials::Denials;
 pub use host::QueryHost;
-pub(crate) use scope::Bucket;
 pub use transfer::admit_staged;
 
-/// First state-machine version with the S3 API.
-pub const SINCE: u8 = 8;
-/// First state-machine version in which S3 and the native API agree on access, names and checksums. The changes
-/// are listed in docs/formats/metadata.md.
-pub const AGREEMENT_SINCE: u8 = 11;
-
-/// Whether [`AGREEMENT_SINCE`] is active, for code that also serves queries.
-pub(crate) fn is_agreement_active(rows: &dyn Rows) -> Result<bool, RowsError> {
-    Ok(active_version(rows, u8::MAX)? >= AGREEMENT_SINCE)
-}
+pub use crate::schema::s3::{AGREEMENT_SINCE, SINCE};
 
 /// Applies an S3 command at most once.
 pub(crate) fn apply(
@@ -155,9 +141,7 @@ pub fn query(
         S3Read::CheckDelete => open(&|_, bucket| Ok(bucket.check_possible(S3Action::DeleteObject)?.into())),
         S3Read::Setting(kind) => open(&|tree, bucket| Ok(settings::get(tree, bucket, *kind)?.into())),
         S3Read::PolicyStatus => open(&|tree, bucket| Ok(settings::is_public(tree, bucket)?.into())),
-        S3Read::Object(object) => {
-            open(&|tree, bucket| Ok(objects::look_up(tree, bucket, object, host)?.into()))
-        }
+        S3Read::Object(object) => open(&|tree, bucket| Ok(look_up(tree, bucket, object, host)?.into())),
         S3Read::Chunks(object, chunks) => {
             open(&|tree, bucket| Ok(objects::chunks(tree, bucket, object, chunks)?.into()))
         }
@@ -185,7 +169,7 @@ fn secret_of(rows: &dyn Rows, id: KeyId) -> OpResult<S3Reply> {
 /// Removes up to `max` S3 rows of a deleted tenant whose entries are gone. Returns the number removed. Bucket
 /// settings were removed with their directories.
 pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
-    match objects::clear(context, tenant, max)? {
+    match history::clear(context, tenant, max)? {
         0 => multipart::clear(context, tenant, max),
         done => Ok(done),
     }

@@ -1,5 +1,5 @@
 //! Locates a bucket outside the request that uses it, and predicts the keys that S3 commands and queries read.
-//! See [`crate::prefetch`].
+//! See [`crate::apply::prefetch`].
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -9,17 +9,15 @@ use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 use hay_metadata::files::NewContent;
 use hay_metadata::s3::{ObjectData, PutPart, S3Action, S3Read, S3Write, UploadRef, WriteTarget};
 
-use super::{Bucket, scope};
+use crate::access::buckets::{Bucket, scope};
 use crate::command::TokenHash;
-use crate::links;
-use crate::path::escape::escape;
-use crate::pending_renames::TreeView;
-use crate::prefetch::add_path_keys;
-use crate::refusal::{OpResult, Refusal};
-use crate::rows::{Order, Rows, RowsError, Visit, read};
+use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Visit, add_path_keys, read};
+use crate::schema::chunking;
 use crate::schema::keys::{self, Key};
+use crate::schema::path::escape::escape;
 use crate::schema::s3::multipart;
 use crate::schema::values::TokenRow;
+use crate::tree::follow::destination_of;
 
 /// Where a caller's bucket is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +94,7 @@ pub fn denied_owner(
         Ok(location) => Some((location.tenant, location.directory + key.as_ref())),
         // A link cannot be opened once its grant is revoked.
         Err(Refusal::Failure(_)) => match home {
-            Some(home) => links::destination_of(rows, home, &format!("{bucket}/{key}"))?,
+            Some(home) => destination_of(rows, home, &format!("{bucket}/{key}"))?,
             None => None,
         },
         Err(error) => return Err(error),
@@ -112,7 +110,7 @@ impl BucketLocation {
         match op {
             S3Read::CheckWrite { target, .. } => {
                 add_path_keys(&path, self.tenant, out);
-                out.push(crate::schema::chunking::chunking(self.tenant));
+                out.push(chunking::chunking(self.tenant));
                 self.add_target_keys(target, out);
             }
             S3Read::FindOwned { target, hashes, .. } => {

@@ -2,16 +2,14 @@
 
 use hay_metadata::s3::{ANONYMOUS, AccessRule, AccessRules, Acl, AclGrant, AclGrantee, Selection};
 
-use super::scope::{Bucket, is_granted};
+use crate::access::buckets::Bucket;
+use crate::access::buckets::scope::is_granted;
+use crate::access::permissions::{RequiredAccess, identify};
 use crate::command::Caller;
-use crate::directory::entry_at;
 use crate::limits::{ACCESS_RULES_BYTES_MAX, CONFIGURED_BUCKETS_MAX};
-use crate::path::EntryPath;
-use crate::path::escape::unescape;
-use crate::pending_renames::TreeView;
-use crate::permissions::{RequiredAccess, identify};
-use crate::refusal::OpResult;
-use crate::rows::{Order, Rows, RowsError, Walk};
+use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, entry_at};
+use crate::schema::path::EntryPath;
+use crate::schema::path::escape::unescape;
 use crate::schema::s3::buckets::{BucketSettings, buckets};
 use crate::schema::values::{EntryRow, Row, TokenRow};
 

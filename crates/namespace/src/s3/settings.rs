@@ -1,19 +1,26 @@
-//! Reads and changes the settings of a bucket.
+//! Reads and changes the settings of a bucket, and keeps its public name consistent with them.
 
+use hay_common::ids::TenantId;
 use hay_metadata::s3::{
-    BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, S3Action, S3Code, S3Query, Setting,
+    Acl, BucketSetting, CorsRule, Ownership, Policy, PolicyDocument, S3Action, S3Code, S3Query, Setting,
     SettingKind, Versioning,
 };
 
-use super::buckets::store;
-use super::scope::{Bucket, Caller, Route};
-use crate::context::Context;
-use crate::limits::BUCKET_DOCUMENT_BYTES_MAX;
-use crate::refusal::{OpResult, Refusal};
-use crate::rows::{Rows, RowsError};
+use super::AGREEMENT_SINCE;
+use crate::access::buckets::scope::Caller;
+use crate::access::buckets::{Bucket, Route, claimant, settings_at};
+use crate::command::Context;
+use crate::limits::{BUCKET_DOCUMENT_BYTES_MAX, CONFIGURED_BUCKETS_MAX};
+use crate::rows::log_state::is_agreement_active;
+use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, collect_keys, entry_at};
+use crate::schema::keys;
 use crate::schema::s3::buckets::{
-    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, SpellingRow, TagsRow,
+    BucketSettings, CorsRow, Document, LifecycleRow, PolicyRow, PolicyTextRow, PublicNameRow, SpellingRow,
+    TagsRow, bucket, buckets, public_name,
 };
+use crate::schema::values::{Attribute, TenantRow};
+use crate::tree::buckets::release_name;
+use crate::tree::versioning::lock::check_default_period;
 
 /// The action that changes a setting to this value.
 pub(super) fn action_for(setting: &Setting) -> S3Action {
@@ -51,7 +58,7 @@ pub(super) fn set(
         Setting::Ownership(ownership) => settings.ownership = *ownership,
         Setting::Lock(lock) => {
             if let Some((_, period)) = lock.and_then(|lock| lock.default) {
-                super::objects::check_default_period(context.batch, period)?;
+                check_default_period(context.batch, period)?;
             }
             settings.lock = *lock;
         }
@@ -115,7 +122,7 @@ fn check_state(current: &BucketSettings, setting: &Setting) -> OpResult<()> {
 fn resolve(rows: &dyn Rows, bucket: &Bucket, document: &PolicyDocument) -> OpResult<Policy> {
     let mut policy = Policy { bucket: bucket.name.clone(), ..document.policy.clone() };
     policy.named_principals_mut().try_for_each(|named| bucket.resolve_principal(rows, named))?;
-    if super::is_agreement_active(rows)? {
+    if is_agreement_active(rows)? {
         bucket.check_arn_conditions(rows, &policy)?;
     }
     Ok(policy)
@@ -216,4 +223,93 @@ pub(super) fn cors_rules(
 fn cors_of(rows: &dyn Rows, bucket: &Bucket) -> Result<Vec<CorsRule>, RowsError> {
     let row: Option<CorsRow> = bucket.document(rows, bucket.settings.has_cors)?;
     Ok(row.map(|row| row.rules).unwrap_or_default())
+}
+
+impl Bucket {
+    /// Claims the bucket's public name if an object gets an ACL that allows unsigned requests.
+    pub fn claim_if_public(&self, context: &mut Context<'_, '_>, acl: &Acl) -> OpResult<()> {
+        if acl.admits_anonymous() && !self.settings.has_anonymous_objects {
+            store(context, self, BucketSettings { has_anonymous_objects: true, ..self.settings.clone() })?;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces a bucket's settings, and claims or releases its public name to match. Returns the new settings.
+pub(super) fn store(
+    context: &mut Context<'_, '_>,
+    target: &Bucket,
+    settings: BucketSettings,
+) -> OpResult<BucketSettings> {
+    let (tenant, name) = (target.tenant, &target.name);
+    let directory = entry_at(context.batch, tenant, &target.directory)?;
+    let (Some(mut directory), Route::Own | Route::Anonymous) = (directory, target.route) else {
+        return Err(target.denial().into());
+    };
+    match (target.settings.has_public_name(), settings.has_public_name()) {
+        (_, true) if context.version >= AGREEMENT_SINCE => claim_name(context, tenant, name, &settings)?,
+        (false, true) if claimant(context.batch, name)?.is_some() => return name_is_taken(name),
+        (false, true) => context.batch.put(public_name(name), &PublicNameRow { tenant }),
+        (true, false) => release_name(context, tenant, name)?,
+        _ => {}
+    }
+    let settings = BucketSettings { name: name.clone(), ..settings };
+    let is_set = settings != BucketSettings { name: name.clone(), ..BucketSettings::default() };
+    if is_set != directory.has_settings() {
+        directory.attributes.retain(|attribute| *attribute != Attribute::HasSettings);
+        if is_set {
+            admit_settings(context, tenant)?;
+            directory.attributes.push(Attribute::HasSettings);
+        }
+        context.batch.put(keys::entry(tenant, target.directory.as_bytes()), &directory);
+    }
+    match is_set {
+        true => context.batch.put(bucket(tenant, target.id), &settings),
+        false => context.batch.remove(bucket(tenant, target.id)),
+    }
+    Ok(settings)
+}
+
+/// Claims a public name. A bucket that only has CORS rules gets it if it is free, and yields it to one that
+/// admits unsigned requests, so CORS rules never make another tenant's request fail.
+fn claim_name(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    name: &str,
+    settings: &BucketSettings,
+) -> OpResult<()> {
+    if let Some(holder) = claimant(context.batch, name)? {
+        if holder == tenant || !settings.admits_anonymous() {
+            return Ok(());
+        }
+        // The holder's overlay is not needed, because a bucket with settings cannot be renamed.
+        if settings_at(context.batch, holder, &format!("{name}/"))?.is_none_or(|held| held.admits_anonymous())
+        {
+            return name_is_taken(name);
+        }
+    }
+    context.batch.put(public_name(name), &PublicNameRow { tenant });
+    Ok(())
+}
+
+fn name_is_taken<T>(name: &str) -> OpResult<T> {
+    S3Code::BucketAlreadyExists.fail(format!(
+        "another public bucket has the name {name:?}; public access needs a name that is unique in the cluster"
+    ))
+}
+
+/// Prepares a tenant for one more bucket with settings.
+fn admit_settings(context: &mut Context<'_, '_>, tenant: TenantId) -> OpResult<()> {
+    let existing = collect_keys(context.batch, &buckets(tenant), Order::Forward, CONFIGURED_BUCKETS_MAX)?;
+    if existing.len() == CONFIGURED_BUCKETS_MAX {
+        return S3Code::InvalidRequest.fail(format!(
+            "limit of {CONFIGURED_BUCKETS_MAX} buckets with settings reached; delete one first"
+        ));
+    }
+    if let Some(row) =
+        context.read::<TenantRow>(&keys::tenant(tenant))?.filter(|row| !row.has_bucket_settings)
+    {
+        context.batch.put(keys::tenant(tenant), &TenantRow { has_bucket_settings: true, ..row });
+    }
+    Ok(())
 }

@@ -5,35 +5,15 @@ use hay_metadata::s3::{
     ChangeStoreSettings, Effect, NativeDenials, StoreSettings, StoreSettingsReport, Written,
 };
 
-use super::{AGREEMENT_SINCE, SINCE, is_agreement_active};
-use crate::audit::{self, attribute_to, new_event};
-use crate::context::Context;
+use crate::access::audit::{self, attribute_to, new_event};
+use crate::access::authentication::require_administrator;
+use crate::access::buckets::settings_in_force;
+use crate::command::Context;
 use crate::limits::BUCKETS_SEARCHED_MAX;
-use crate::refusal::OpResult;
-use crate::rows::{Order, Rows, RowsError, collect_keys, read};
+use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read};
 use crate::schema::keys::{self, Family};
 use crate::schema::s3::buckets::{Document, PolicyRow, bucket_in, store_settings};
 use crate::schema::values::TokenRow;
-use crate::tenants::require_administrator;
-
-const UPGRADED: StoreSettings =
-    StoreSettings { native_denials: NativeDenials::Undecided, retention_days_max: None };
-
-/// Returns the settings in force.
-pub(super) fn settings(rows: &dyn Rows) -> Result<StoreSettings, RowsError> {
-    if is_agreement_active(rows)? {
-        Ok(read(rows, &store_settings())?.unwrap_or_default())
-    } else {
-        Ok(UPGRADED)
-    }
-}
-
-/// Keeps the native API as it was in a store that may have policies, while `version` is being activated.
-pub(crate) fn on_activation(context: &mut Context<'_, '_>, version: u8) {
-    if (SINCE..AGREEMENT_SINCE).contains(&context.version) && version >= AGREEMENT_SINCE {
-        context.batch.put(store_settings(), &UPGRADED);
-    }
-}
 
 pub(super) fn change(
     context: &mut Context<'_, '_>,
@@ -41,7 +21,7 @@ pub(super) fn change(
     change: ChangeStoreSettings,
 ) -> OpResult<Written> {
     require_administrator(caller)?;
-    let old = settings(context.batch)?;
+    let old = settings_in_force(context.batch)?;
     let choose = |is_on| if is_on { NativeDenials::On } else { NativeDenials::Off };
     let new = StoreSettings {
         native_denials: change.native_denials.map_or(old.native_denials, choose),
@@ -61,7 +41,7 @@ pub(super) fn change(
 
 pub(super) fn report(rows: &dyn Rows, caller: &TokenRow) -> OpResult<StoreSettingsReport> {
     require_administrator(caller)?;
-    let settings = settings(rows)?;
+    let settings = settings_in_force(rows)?;
     let needs_decision = settings.native_denials == NativeDenials::Undecided && may_have_denials(rows)?;
     Ok(StoreSettingsReport { settings, needs_decision })
 }

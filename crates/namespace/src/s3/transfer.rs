@@ -8,25 +8,24 @@ use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::RPC_BATCH_ITEMS_MAX;
-use hay_metadata::files::{AddReferences, ChunkRef, Discard, NewContent};
+use hay_metadata::files::{AddReferences, Discard};
 use hay_metadata::lookup::{IncomingBytes, OwnedContents};
 use hay_metadata::s3::{
-    NewObject, ObjectData, ObjectEncryption, PutObject, S3Action, S3Code, S3Command, S3Write, StagedChunk,
-    UploadRef, Versioning, WriteCheck, WriteCondition, WriteTarget, Written,
+    NewObject, ObjectData, ObjectEncryption, PutObject, S3Action, S3Code, S3Command, S3Write, UploadRef,
+    Versioning, WriteCheck, WriteCondition, WriteTarget, Written,
 };
 
-use super::{Bucket, multipart, objects};
-use crate::command::TokenHash;
-use crate::context::Context;
-use crate::directory::entry_at;
-use crate::encryption::{self, query as encryption_query};
-use crate::pending_renames::TreeView;
-use crate::refusal::{OpResult, Refusal, refuse};
-use crate::rows::Rows;
+use super::data::required_mode;
+use super::{multipart, objects};
+use crate::access::buckets::Bucket;
+use crate::command::{Context, TokenHash};
+use crate::contents::encryption::{self, query as encryption_query};
+use crate::contents::{chunking, cross_tenant, manifest, quota, references};
+use crate::features::refused;
+use crate::rows::{OpResult, Refusal, Rows, TreeView, entry_at, refuse};
 use crate::schema::keys;
 use crate::schema::s3::multipart::MultipartRow;
 use crate::schema::values::{ManifestRow, UsageRow};
-use crate::{chunking, content, cross_tenant, manifest, quota, refused, staging};
 
 /// A [`WriteTarget`] that the caller may write.
 struct Transfer {
@@ -60,20 +59,6 @@ impl Transfer {
     fn needs_secret(&self, rows: &dyn Rows, bucket: &Bucket) -> OpResult<bool> {
         Ok(self.required == Encryption::Tenant && !encryption::has_own_secret(rows, bucket.tenant)?)
     }
-}
-
-/// Returns the weakest encryption that new data at `path` may have: the strictest of what the request, the
-/// bucket's default and the directory's policy ask for.
-pub(crate) fn required_mode(
-    rows: &dyn Rows,
-    bucket: &Bucket,
-    path: &str,
-    wants_encryption: bool,
-) -> OpResult<Encryption> {
-    if wants_encryption || bucket.settings.is_encrypted {
-        return Ok(Encryption::Tenant);
-    }
-    Ok(encryption::required_mode(rows, bucket.tenant, Some(path))?)
 }
 
 /// Checks a write of `size` bytes before they are received. The filer fills in the staging limit.
@@ -149,7 +134,7 @@ pub(super) fn find_owned(
     check_refused_limit(rows, bucket, usage_with(rows, bucket, freed, incoming.bytes)?)?;
     let exists = |hash: &ContentHash| -> OpResult<_> {
         let exists = !bucket.is_restricted()
-            && (content::live_reference(rows, tenant, hash)?.is_some()
+            && (references::live_reference(rows, tenant, hash)?.is_some()
                 || (across_tenants && cross_tenant::find_shareable_copy(rows, hash)?.is_some()));
         Ok((*hash, exists))
     };
@@ -215,26 +200,6 @@ pub(super) fn create_secret(
     Ok(Written::default())
 }
 
-/// Stages a chunk's bytes if they are needed, fit the staging limit and are encrypted as `required`. The
-/// result has no new copy otherwise, so referencing it fails unless the tenant has a suitable one.
-pub(crate) fn stage(
-    context: &mut Context<'_, '_>,
-    bucket: &Bucket,
-    path: &str,
-    staged: &StagedChunk,
-    required: Encryption,
-) -> OpResult<NewContent> {
-    let StagedChunk { chunk, copy, codec, ref data, staged_bytes_max } = *staged;
-    let known = Some((&chunk.hash, chunk.size));
-    let (exists, mode) = encryption_query::mode_for_upload(context.batch, bucket.tenant, required, known)?;
-    let new_copy = if exists || codec.encryption() < mode {
-        None
-    } else {
-        staging::stage(context, (bucket.tenant, path), &chunk.hash, (copy, codec, data), staged_bytes_max)?
-    };
-    Ok(NewContent::Chunk(ChunkRef { chunk, new_copy }))
-}
-
 /// Checks a put whose bytes are staged, before they enter the log. Returns whether they are encrypted as
 /// required.
 ///
@@ -247,8 +212,8 @@ pub fn admit_staged(rows: &dyn Rows, token: &TokenHash, command: &S3Command) -> 
     let bucket = &Bucket::open(rows, token, command)?;
     let rows = &TreeView::new(rows, bucket.tenant)?;
     let path = bucket.path(&object.key)?;
-    let max_usage = (staged.chunk.size.into(), 1 + path.matches('/').count() as u64);
-    if object.condition == WriteCondition::default() && quota::fits(rows, bucket.tenant, max_usage)? {
+    let (bytes, objects) = (staged.chunk.size.into(), 1 + path.matches('/').count() as u64);
+    if object.condition == WriteCondition::default() && quota::fits(rows, bucket.tenant, bytes, objects)? {
         bucket.authorize(rows, S3Action::PutObject, Some(&object.key), None)?;
     } else {
         let size = (Some(staged.chunk.size.into()), Chunking::Fixed);

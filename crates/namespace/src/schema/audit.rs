@@ -1,7 +1,4 @@
 //! Keys and values of the audit log. See [`super::keys`] and [`super::values`].
-//!
-//! A *chain* is the hash-linked sequence of audit records of one tenant and one *stream* (category of
-//! events).
 
 use std::ops::Range;
 

@@ -1,6 +1,4 @@
 //! Rows that record backups. See [`super::values`].
-//!
-//! *Log time*, or the *replicated clock*, advances through the command log and never decreases.
 
 use hay_common::ids::BackupId;
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,5 @@
 //! Keys and values for usage metering, charging and imported contents. See [`super::keys`] and
 //! [`super::values`].
-//!
-//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. A
-//! *meter* accumulates a tenant's stored and charged bytes over time, per day. A *charging round* is one
-//! background scan that divides the cost of shared contents among tenants. *Log time*, or the *replicated
-//! clock*, advances through the command log and never decreases.
 
 use std::ops::Range;
 

@@ -1,18 +1,17 @@
 //! Keys and values for encryption (docs/design/encryption.md): the secrets from which content keys are
 //! derived, the policies of trees, and importers' dependencies on other tenants' secrets. Secrets are stored
 //! wrapped, so these rows alone decrypt nothing.
-//!
-//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it.
 
 use std::ops::Range;
 
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, NeedleKey, TenantId};
+use hay_metadata::keys::EncryptedSecret;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
 use super::policy;
-use super::values::{EncryptedSecret, Row};
+use super::values::Row;
 
 /// The row key of a secret. The stored schema calls a secret a *domain key*.
 pub fn domain_key(id: DomainKeyId) -> Key {

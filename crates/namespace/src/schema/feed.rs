@@ -1,7 +1,4 @@
 //! Values of the change feed. See [`super::values`].
-//!
-//! A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. *Log time*
-//! is a clock that is replicated through the log and never decreases.
 
 use hay_common::ids::{ContentHash, EntryId};
 use serde::{Deserialize, Serialize};

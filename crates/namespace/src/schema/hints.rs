@@ -1,4 +1,4 @@
-//! Keys and values of location hints. See [`crate::hints`].
+//! Keys and values of location hints. See [`crate::tree::hints`].
 
 use hay_common::ids::{Cookie, CopyId, TenantId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};

@@ -3,15 +3,12 @@
 //! All rows share one key space. The first byte of a key is its family's ordinal, which never changes its
 //! meaning. Numbers are big endian, ids are 16 bytes and hashes 32, so that rows sort in scan order. For
 //! values, see [`super::values`]. The format is described in `docs/formats/metadata.md`.
-//!
-//! A *content* is a chunk of file data and a *copy* one stored instance of it. A *staged* copy is kept in the
-//! metadata until it moves to a volume. A *manifest* is a file's chunk list. *Log ms* is the replicated
-//! clock.
 
 use std::ops::Range;
 
 use hay_common::backup::{BackupPart, KEY_PREFIX};
 use hay_common::ids::{BackupId, ContentHash, CopyId, ManifestId, NeedleKey, TenantId, VolumeId};
+use hay_metadata::caller::TokenHash;
 
 pub use super::audit::{audit_chain, audit_chains, audit_expiry, audit_number, audit_record, chain_in};
 pub use super::key_classes::*;
@@ -19,7 +16,6 @@ pub use super::sessions::{
     answer, answers, expiring_idempotency, expiring_session, idempotency, idempotency_expiry, session,
     session_expiry, session_in,
 };
-use crate::command::TokenHash;
 
 /// The kind of a row, stored as the first byte of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! The rows of the record of losses. See [`crate::losses`].
+//! The rows of the record of losses. See [`crate::contents::losses`].
 
 use hay_common::ids::VolumeId;
 pub use hay_metadata::losses::VolumeLoss;

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
+use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
 use super::values::{Access, DecodeRowError, Row, TokenRow, decode_current};
-use crate::command::TokenHash;
 
 pub use hay_metadata::principals::{PrincipalKind, Role};
 

@@ -1,6 +1,4 @@
 //! The recent volume of a tenant's refused and interrupted uploads (docs/design/gateway-and-rpc.md).
-//!
-//! *Log time*, or the *replicated clock*, advances through the command log and never decreases.
 
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,5 @@
 //! The state that makes commands apply at most once: sessions, their stored replies, and `Idempotency-Key`s.
 //! See [`super::keys`] and [`super::values`].
-//!
-//! An *answer* is the stored reply to a command. *Log time*, or the *replicated clock*, advances through the
-//! command log and never decreases.
 
 use std::ops::Range;
 

@@ -1,7 +1,4 @@
 //! Keys and values of shares and imports. See [`super::keys`] and [`super::values`].
-//!
-//! A share's *reference* is the secret string that an importer presents. A *manifest* is the chunk list of a
-//! large file.
 
 use std::ops::Range;
 

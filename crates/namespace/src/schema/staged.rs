@@ -1,7 +1,5 @@
 //! Values for staged contents: small contents kept in the metadata until they are moved to a volume. See
 //! [`super::values`].
-//!
-//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it.
 
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::Codec;

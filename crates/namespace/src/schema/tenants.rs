@@ -2,12 +2,12 @@
 
 use hay_common::ids::{KeyId, PrincipalId};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
+use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
 use super::values::{Access, DecodeRowError, Meter, Row, decode_current};
-use crate::command::TokenHash;
 
 pub use hay_metadata::keys::EncryptedSecret;
 pub use hay_metadata::tenants::Quota;
@@ -48,18 +48,20 @@ impl TenantRow {
     }
 }
 
+/// The fields of a [`TenantRow`] of version 2, with which those of later versions start.
+#[derive(Deserialize)]
+struct TenantFieldsV2 {
+    name: String,
+    created_ms: u64,
+    has_pending_renames: bool,
+    path_bytes_max: u16,
+    path_depth_max: u16,
+}
+
 impl TenantRow {
     /// Builds a row from the fields of version 2 and the one that version 3 added.
-    fn from_v2_fields(
-        (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max): (
-            String,
-            u64,
-            bool,
-            u16,
-            u16,
-        ),
-        suspended_ms: Option<u64>,
-    ) -> Self {
+    fn from_v2_fields(fields: TenantFieldsV2, suspended_ms: Option<u64>) -> Self {
+        let TenantFieldsV2 { name, created_ms, has_pending_renames, path_bytes_max, path_depth_max } = fields;
         Self {
             name,
             created_ms,
@@ -225,7 +227,7 @@ pub struct UsageRow {
     /// Bytes of uploads in progress, that is, of unpublished manifests.
     pub uploading_bytes: u64,
     pub quota: Quota,
-    /// Usage over time: see [`crate::charging`].
+    /// Usage over time: see [`crate::features::charging`].
     pub meter: Option<Meter>,
 }
 

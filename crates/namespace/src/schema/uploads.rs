@@ -2,18 +2,15 @@
 //!
 //! An upload's chunks are stored like any file's, in the rows of an unpublished manifest that has the
 //! upload's id. Completing even a file of a million chunks therefore adds only one row.
-//!
-//! A *manifest* is a file's chunk list; it is *unpublished* until a file uses it. *Log time*, or the
-//! *replicated clock*, advances through the command log and never decreases.
 
 use std::ops::Range;
 
 use hay_common::ids::{ManifestId, PrincipalId, TenantId, UploadId};
+use hay_metadata::files::PutFile;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key, under};
 use super::values::{Answer, Row};
-use crate::command::PutFile;
 
 pub use hay_metadata::uploads::UploadMode;
 

@@ -1,10 +1,6 @@
 //! The values of all rows: a version byte followed by postcard. Enum variants may only be appended.
 //!
 //! Adding a field requires a new row version. A value with a newer version is refused, never guessed at.
-//!
-//! A *content* is a chunk of file data, identified by its hash; a *copy* is one stored instance of it. *Log
-//! time*, or the *replicated clock*, advances through the command log and never decreases. A manifest is
-//! *draining* while its chunk references are dropped in the background.
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, PrincipalId, ShareId, TenantId};
@@ -12,16 +8,17 @@ use hay_common::model::{Chunk, Copy, EntryInfo, EntryKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::hints::LocationHint;
+use super::hot_rows::{HotRow, hot_row};
+use super::links::StoredTarget;
+use super::s3::objects::ObjectAttributes;
+
 pub use super::audit::*;
 pub use super::backups::*;
 pub use super::charging::{ContentRefRow, Meter};
 pub use super::feed::*;
 pub use super::grants::{GrantIndexRow, GrantRow};
-use super::hints::LocationHint;
-use super::hot_rows::{HotRow, hot_row};
-use super::links::StoredTarget;
 pub use super::principals::{PrincipalKind, PrincipalNameRow, PrincipalRow, Role};
-use super::s3::objects::ObjectAttributes;
 pub use super::sessions::{Answer, IdempotencyRow, SessionRow};
 pub use super::staged::*;
 pub use super::tenants::*;
@@ -37,11 +34,12 @@ pub const FORMAT_VERSION: u32 = 2;
 /// raises this number, and uses the new behaviour only if the active version (`Context::version`) allows it.
 /// The active version is raised once all filers support it (docs/design/metadata.md).
 ///
-/// Version 2 adds the audit log ([`crate::audit::SINCE`]), permissions ([`PERMISSIONS_SINCE`]) and shares
-/// ([`crate::shares::SINCE`]).
+/// Version 2 adds the audit log ([`crate::audit::SINCE`]), permissions ([`PERMISSIONS_SINCE`]) and
+/// shares ([`crate::shares::SINCE`]).
 ///
 /// Version 3 adds auditing of cross-tenant access ([`crate::audit::CROSS_TENANT_SINCE`]), links
-/// ([`crate::links::SINCE`]), and users, groups and key rotation ([`crate::principals::SINCE`]).
+/// ([`crate::links::SINCE`]), and users, groups and key rotation
+/// ([`crate::principals::SINCE`]).
 ///
 /// Version 4 adds:
 /// - shared namespaces ([`crate::shared_namespaces::SINCE`]);
@@ -64,9 +62,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// - a limit on a tenant's bytes that every engine can represent.
 ///
 /// Version 6 adds:
-/// - mount paths that an invitation reserves ([`crate::shared_namespaces::RESERVED_SINCE`]);
+/// - mount paths that an invitation reserves ([`crate::access::invitation::RESERVED_SINCE`]);
 /// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]);
-/// - the shares through which a content was imported ([`crate::charging::shared::SOURCES_SINCE`]).
+/// - the shares through which a content was imported ([`crate::contents::imports::SOURCES_SINCE`]).
 ///
 /// Version 7 adds location hints ([`crate::hints::SINCE`]).
 ///
@@ -76,7 +74,7 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 10 adds:
 /// - the record of losses ([`crate::losses::SINCE`]);
-/// - timestamps that follow the clock after a long downtime ([`crate::context::LONG_LEAD_SINCE`]).
+/// - timestamps that follow the clock after a long downtime ([`crate::command::context::LONG_LEAD_SINCE`]).
 ///
 /// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
 pub const STATE_VERSION: u8 = 11;

@@ -1,12 +1,11 @@
 //! Tests of the audit log's tamper detection and access control.
 //!
-//! `TOKEN` is the administrator's token. A *chain* is the hash-linked audit records of one tenant and stream.
-//! A *denial* records refused requests.
+//! `TOKEN` is the administrator's token.
 
 use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 
 use super::*;
-use crate::audit::query::{AuditQuery, audit as read_audit_log};
+use crate::access::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::model::audit_suite::{
     AdminDriver, check_audit_log, other as other_tenant, verified as verified_audit_log,
 };

@@ -3,7 +3,7 @@
 use hay_common::ids::BackupId;
 
 use super::*;
-use crate::backup::backups;
+use crate::contents::backup::backups;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -41,7 +41,7 @@ fn repeated_begin_extends_retention() {
 
 #[test]
 fn times_follow_the_clock_after_downtime_from_the_version_that_allows_it() {
-    use crate::context::LONG_LEAD_SINCE;
+    use crate::command::context::LONG_LEAD_SINCE;
     const DAY_MS: u64 = 24 * HOUR_MS;
     for (version, downtime_days, lead_days) in
         [(LONG_LEAD_SINCE - 1, 10, 7), (LONG_LEAD_SINCE, 10, 10), (LONG_LEAD_SINCE, 9_000, 366)]

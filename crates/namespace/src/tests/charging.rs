@@ -1,12 +1,8 @@
 //! Random histories of tenants with overlapping contents. Charges are checked against a model that reads only
 //! their files and apportions each content byte by byte.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
-//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present. A *merge* moves references from one copy (the *loser*) to
-//! another (the *winner*). A metering *round* apportions each content's bytes among its *holders*, the
-//! tenants that reference it. A *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. `share_of(path, share_number)` describes a share, and `driver.import(tenant,
@@ -20,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::charging::shared::{SharedQuery, contents};
+use crate::features::charging::shared::{SharedQuery, contents};
 use crate::model::charging_suite::{
     DAY_MS, chargeable_by_tenant, check_charging, clear, run_metering, set_charging_mode, tick, usage_report,
 };

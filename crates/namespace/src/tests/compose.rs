@@ -1,8 +1,7 @@
 //! Tests of server-side copies.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. A *secret* is the key
-//! from which content keys are derived. `sealed` builds an encrypted content.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first. `sealed` builds an encrypted content.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 

@@ -7,7 +7,8 @@ use hay_common::audit::Outcome;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::audit::{Attempt, Denial, DenialGroup, DenialLog, PendingDenials, Target};
+use crate::command::denials::{Attempt, Denial, DenialGroup, DenialLog, Target};
+use crate::features::denials::PendingDenials;
 use crate::limits::{
     AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
     AUDIT_DENIED_OBJECT_BYTES_MAX,

@@ -1,9 +1,7 @@
 //! Tests of encryption metadata.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. A *share* lets other
-//! tenants *import* files without copying their bytes; its *reference* is the secret that they present. A
-//! *secret* is the key from which content keys are derived. `sealed` builds an encrypted content.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first. `sealed` builds an encrypted content.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
 //! describes a share, and `driver.import(tenant, share_number, target)` imports it.
@@ -13,8 +11,8 @@ use std::collections::BTreeSet;
 use hay_common::encryption::Encryption;
 
 use super::*;
-use crate::encryption::check::missing_metadata;
-use crate::encryption::query::{prepare_write, required_secrets};
+use crate::contents::encryption::check::missing_metadata;
+use crate::contents::encryption::query::{prepare_write, required_secrets};
 use crate::model::encryption_suite::{check_encryption, key, sealed};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
 use crate::rows::{Order, Rows, collect_keys};

@@ -1,14 +1,13 @@
 //! Tests of the change feed.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
 //! recursive.
 
 use super::*;
-use crate::feed::query::{ChangeCursor, Since};
 use crate::model::follower::{Follower, page};
+use crate::tree::feed::query::{ChangeCursor, Since};
 
 impl World {
     /// The changes after a position, as text, and the cursor after them.

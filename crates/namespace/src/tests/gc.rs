@@ -1,8 +1,6 @@
 //! Tests of garbage collection, including copies that are referenced again at each stage.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. *Log time* is the clock that is replicated through the log. A *marked* copy has been chosen for
-//! deletion by the garbage collector.
+//! Test content `n` has 100 + `n` bytes.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. The flag of `delete` means recursive.
@@ -15,7 +13,7 @@ use hay_common::limits::GC_GRACE;
 use hay_common::model::Location;
 
 use super::*;
-use crate::gc::{Cursor, garbage, is_due, marked_copies};
+use crate::contents::gc::{Cursor, garbage, is_due, marked_copies};
 use crate::rows::{Order, Rows, RowsError, Visit};
 use crate::schema::keys::Key;
 

@@ -1,8 +1,7 @@
 //! Tests that a content hash in an internal call gives no access to another tenant's content. Gateways hash
 //! what clients send, so such a call would require deceiving a gateway.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. A *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only.

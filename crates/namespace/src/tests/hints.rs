@@ -7,14 +7,15 @@ use hay_common::model::Codec;
 use hay_permissions::Relation;
 
 use super::*;
-use crate::hints::{SINCE, next_scan_step};
+use crate::command::Packed;
+use crate::features::query::HintUse;
+use crate::features::staging::oldest;
 use crate::model::encryption_suite::{key, sealed};
 use crate::model::link_suite::{grant, link};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token, with_error_code};
-use crate::query::HintUse;
 use crate::schema::hints::{FilePath, hint_scan};
 use crate::schema::keys::Family;
-use crate::staging::{Packed, oldest};
+use crate::tree::hints::{SINCE, next_scan_step};
 
 fn hinted(engine: &dyn Engine, tenant: TenantId, path: &str) -> Option<Copy> {
     EntryRow::decode(&dump(engine)[&keys::entry(tenant, path.as_bytes())]).unwrap().hinted_copy()

@@ -10,16 +10,16 @@ use hay_common::limits::IDENTITY_BYTES_MAX;
 
 use super::tenants::with_error_code;
 use super::*;
-use crate::authentication::authenticate;
+use crate::access::authentication::authenticate;
+use crate::features::principals::PrincipalChange;
+use crate::features::principals::query::{PrincipalSelector, list_principals};
 use crate::limits::IDENTITIES_PER_USER_MAX;
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{MultiTenant, tenant_id};
 use crate::model::principal_suite::{
     add_identity, create, create_user_key, identity, identity_token, set_role, user_token,
 };
-use crate::principals::PrincipalChange;
-use crate::principals::query::{PrincipalSelector, list_principals};
-use crate::refusal::Refusal;
+use crate::rows::Refusal;
 use crate::schema::keys::Family;
 
 fn remove_identity(user: &str, subject: &str) -> Change {

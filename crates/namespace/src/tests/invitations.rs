@@ -1,9 +1,7 @@
 //! Tests of the mount path that an invitation reserves.
 //!
 //! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
-//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
-//! secret that they present. A *mount* is the entry `shared/NAME` through which a member reaches a shared
-//! namespace. A *tree* is the files and directories of one tenant.
+//! token.
 //!
 //! `share_of(path, share_number)` describes a share, and `driver.import(tenant, share_number, target)`
 //! imports it. The last argument of the namespace helpers, such as `create` and `join`, only seeds unique
@@ -13,11 +11,12 @@
 use hay_permissions::Relation;
 
 use super::*;
+use crate::access::invitation::RESERVED_SINCE;
+use crate::features::shared_namespaces::NamespaceOp;
 use crate::model::link_suite::{grant, link};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
 use crate::model::namespace_suite::{NAMESPACE, add_member, change_namespace, create, file, join};
 use crate::schema::values::LogTimeRow;
-use crate::shared_namespaces::{NamespaceOp, RESERVED_SINCE};
 
 fn invite(driver: &mut MultiTenant<'_>) {
     driver.act(1, create("c", tenant_id(NAMESPACE), &[(2, None)], 1)).unwrap();

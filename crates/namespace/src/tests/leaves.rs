@@ -1,12 +1,9 @@
 //! Tests of shared manifest leaves.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. To *drain* a manifest (the chunk list of a large file) is to release its chunk references. A
-//! *leaf* is a full block of a manifest's chunk list, which a tenant's files can have in common. The *tail*
-//! is the chunks after the last leaf.
+//! Test content `n` has 100 + `n` bytes.
 
 use super::*;
-use crate::leaves::next_to_dedup;
+use crate::contents::leaves::next_to_dedup;
 use crate::model::leaf_suite::{check_revoked_leaves, run_leaf_history};
 use crate::schema::keys::Family;
 

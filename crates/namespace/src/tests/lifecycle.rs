@@ -1,8 +1,7 @@
 //! Tests of suspending and renaming tenants.
 //!
 //! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
-//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
-//! secret that they present.
+//! token.
 //!
 //! `share_of(path, share_number)` describes a share, and `driver.import(tenant, share_number, target)`
 //! imports it. `visible_size(token, tenant, path)` reads a path of that tenant with the token.
@@ -10,9 +9,9 @@
 use hay_permissions::Relation;
 
 use super::*;
+use crate::access::permissions::Grantee;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{create, create_user_key, key, permit, secret, user_token};
-use crate::permissions::Grantee;
 
 fn tenant_grantee(name: &str) -> Grantee {
     Grantee::Tenant { name: name.to_owned() }
@@ -85,7 +84,7 @@ fn reused_tenant_name_inherits_nothing() {
     driver.store_file(tenant_token(2), "g", 2).unwrap();
     driver.act(2, permit("g", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     let share_for_tenant_1 =
-        crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
+        crate::features::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
     driver.share(2, share_for_tenant_1).unwrap();
 
     for (name, refused) in [("t2", ErrorCode::AlreadyExists), ("a/b", ErrorCode::InvalidArgument)] {

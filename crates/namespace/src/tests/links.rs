@@ -1,10 +1,7 @@
 //! Tests of links between tenants: who may create them, and what access they give.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
-//! administrator's token. A *restricted caller* has only the access that was granted to it. A *share* lets
-//! other tenants *import* files without copying their bytes; its *reference* is the secret that they present.
-//! A *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
 //! describes a share, and `driver.import(tenant, share_number, target)` imports it. `link(owner, owner_path,
@@ -18,13 +15,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::links::resolve_write_target;
+use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::features::shares::{Sharing, SharingChange};
 use crate::model::follower::Follower;
 use crate::model::link_suite::{check_links, grant, link, revoke};
 use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of, tenant_id, token};
 use crate::model::principal_suite::{create, create_user_key, permit, principal_id, user, user_token};
-use crate::permissions::{Grantee, PermissionChange, SetPermission};
-use crate::shares::{Sharing, SharingChange};
+use crate::tree::follow::resolve_write_target;
 
 const VIEWER: Relation = Relation::VIEWER;
 const EDITOR: Relation = Relation::EDITOR;

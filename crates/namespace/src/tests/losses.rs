@@ -4,15 +4,16 @@ use hay_common::ids::VolumeId;
 use hay_metadata::losses::*;
 
 use super::*;
-use crate::losses::files::lost_files;
-use crate::losses::{LossChange, record};
+use crate::command::LossChange;
+use crate::contents::losses::record;
+use crate::tree::lost_files::lost_files;
 
 const VOLUME: VolumeId = VolumeId(3);
 
 impl World {
     fn recording_losses() -> Self {
         let mut world = Self::new();
-        world.op(Op::ActivateVersion { version: crate::losses::SINCE });
+        world.op(Op::ActivateVersion { version: crate::contents::losses::SINCE });
         world
     }
 
@@ -71,7 +72,7 @@ fn writes_rely_only_on_copies_that_are_believed_readable() {
         let checked = query::check_put(&world.rows, &TOKEN, &put("b", hash_only), Some(&hash_only), None);
         assert_eq!(checked.unwrap().needs_no_upload, is_trusted, "{context}");
         assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [is_trusted]);
-        let shared = crate::cross_tenant::find_shareable_copy(&world.rows, &chunk(1).hash).unwrap();
+        let shared = crate::contents::cross_tenant::find_shareable_copy(&world.rows, &chunk(1).hash).unwrap();
         assert_eq!(shared.is_some(), is_trusted, "{context}");
         for (with_doubtful, is_omitted) in [(true, is_trusted), (false, is_usable)] {
             let scope = LossScope::Path("a".to_owned());

@@ -1,8 +1,6 @@
 //! Tests of files with many chunks.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `without_copy(content)` names a content by its hash only. The flag of `delete` means recursive.
 

@@ -1,9 +1,6 @@
 //! Tests of merging several tenants' copies of a content into one.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content
-//! `tenant_number` has 100 + `tenant_number` bytes. A *staged* copy is kept in the metadata until the
-//! *packer* moves it to a volume. A *marked* copy has been chosen for deletion by the garbage collector. A
-//! *merge* moves references from one copy (the *loser*) to another (the *winner*).
+//! Test content `tenant_number` has 100 + `tenant_number` bytes.
 //!
 //! `world.merge(content, winner, loser, max)` moves up to `max` tenants, and returns how many it moved and
 //! whether more remain.
@@ -19,9 +16,9 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::gc::{Cursor, marked_copies};
+use crate::contents::gc::{Cursor, marked_copies};
+use crate::contents::merge::{Duplicates, duplicates};
 use crate::limits::MERGE_COPIES_MAX;
-use crate::merge::{Duplicates, duplicates};
 
 fn token(tenant_number: u8) -> TokenHash {
     TokenHash([0x40 + tenant_number; 32])

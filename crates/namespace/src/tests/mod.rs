@@ -1,8 +1,6 @@
 //! Tests of basic file and directory commands, and the [`World`] driver that other tests share.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
-//! log.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. The flag of `delete` means recursive.
@@ -12,12 +10,11 @@ use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, PrincipalId, Ses
 use hay_common::limits::*;
 use hay_common::model::{Chunk, Copy, CopyState, EntryKind};
 
-use super::command::*;
-use super::model::*;
-use super::query::{self, ChunkRange, ListQuery};
-use super::refusal::Refusal;
-use super::rows::MemoryRows;
+use crate::command::*;
+use crate::features::query::{self, ChunkRange, ListQuery};
 use crate::limits::*;
+use crate::model::*;
+use crate::rows::{MemoryRows, Refusal};
 use crate::schema::keys;
 use crate::schema::values::*;
 

@@ -1,10 +1,6 @@
 //! Tests of permissions between tenants.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
-//! log. A *restricted caller* has only the access that was granted to it. A *share* lets other tenants
-//! *import* files without copying their bytes; its *reference* is the secret that they present. A *tree* is
-//! the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. `share_of(path, share_number)` describes a share. The flag of `delete` means
@@ -19,17 +15,17 @@ use hay_permissions::Relation;
 
 use super::tenants::{change, create, create_key, delete_tenant, tenant_id, token, with_error_code};
 use super::*;
-use crate::audit::AuditedRead;
+use crate::access::permission_query::{GrantInfo, GrantSelector, check, list, open as open_tree};
+use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::command::AuditedRead;
+use crate::features::shares::query::list as list_shares;
+use crate::features::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{share_id, share_of};
-use crate::permissions::query::{GrantInfo, GrantSelector, check, list, open as open_tree};
-use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::rows::{ClockedRows, Order, Rows, RowsError, Visit};
 use crate::schema::grants;
 use crate::schema::keys::Family;
 use crate::schema::shares::SecretHash;
-use crate::shares::query::list as list_shares;
-use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
 const OWNER_TENANT: u8 = 1;
 const GRANTEE_TENANT: u8 = 2;

@@ -6,8 +6,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use super::*;
-use crate::pending_renames::TreeView;
-use crate::rows::{ClockedRows, Order, Rows, RowsError, Visit};
+use crate::rows::{ClockedRows, Order, Rows, RowsError, TreeView, Visit};
 use crate::schema::keys::Key;
 
 /// Records the keys of prefetch hints.

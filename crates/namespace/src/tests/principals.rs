@@ -1,9 +1,7 @@
 //! Tests of users and groups: management, access and deletion.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the
-//! administrator's token. A *share* lets other tenants *import* files without copying their bytes; its
-//! *reference* is the secret that they present. A *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
 //! describes a share. `visible_size(token, tenant, path)` reads a path of that tenant with the token.
@@ -19,25 +17,25 @@ use rand::{RngExt, SeedableRng};
 use super::permissions::CountingRows;
 use super::tenants::{create_key, delete_tenant, revoke, with_error_code};
 use super::*;
+use crate::access::audit::query::{AuditQuery, audit as read_audit_log};
+use crate::access::permission_query::{GrantSelector, check, list};
+use crate::access::permissions::{Grantee, PermissionChange, SetPermission, subject_of};
 use crate::apply::apply;
-use crate::audit::query::{AuditQuery, audit as read_audit_log};
-use crate::feed::query::{ChangesQuery, Since, changes};
+use crate::features::principals::query::{PrincipalSelector, list_principals};
+use crate::features::shares::query::list as list_shares;
+use crate::features::shares::{Sharing, SharingChange};
+use crate::features::tenants::query::{TenantSelector, tenant_keys, tenants};
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{
     add, check_principals, create, create_user_key, delete_principal, group, permit, principal_id, remove,
     set_role, user, user_token,
 };
-use crate::permissions::query::{GrantSelector, check, list};
-use crate::permissions::{Grantee, PermissionChange, SetPermission, subject_of};
-use crate::principals::query::{PrincipalSelector, list_principals};
 use crate::rows::Batch;
 use crate::schema::grants;
 use crate::schema::keys::Family;
 use crate::schema::principals::principal;
-use crate::shares::query::list as list_shares;
-use crate::shares::{Sharing, SharingChange};
-use crate::tenants::query::{TenantSelector, tenant_keys, tenants};
+use crate::tree::feed::query::{ChangesQuery, Since, changes};
 
 const MEMBER: PrincipalKind = PrincipalKind::User(Role::Member);
 const MANAGER: PrincipalKind = PrincipalKind::User(Role::Manager);
@@ -324,9 +322,9 @@ fn add_many_groups(rows: &mut MemoryRows, group_count: u128, is_cyclic: bool) {
             true => group_ids.iter().filter(|other| *other != id).map(|other| (*other, true)).collect(),
             false => vec![(principal_id(1), false)],
         };
-        let Subject::Set(memberships) = subject_of((*id, true)) else { panic!("expected a group") };
-        for member in members {
-            let tuple = Tuple { userset: memberships, subject: subject_of(member) };
+        let Subject::Set(memberships) = subject_of(*id, true) else { panic!("expected a group") };
+        for (member, is_group) in members {
+            let tuple = Tuple { userset: memberships, subject: subject_of(member, is_group) };
             rows.insert(
                 grants::subject_index(tenant_id(1), tenant_id(1), &tuple),
                 GrantIndexRow { expires_ms: None }.encode(),
@@ -428,7 +426,7 @@ fn viewer_gets_forbidden_despite_expired_grants() {
         let entry = EntryRow::decode(&rows[&keys::entry(tenant_id(1), directory.as_bytes())]).unwrap();
         let object = Object { kind: Kind::Entry, id: Id(*entry.id.as_bytes()) };
         for group_number in 1..=GROUPS {
-            let subject = subject_of((PrincipalId::from_random(group_number << 32), true));
+            let subject = subject_of(PrincipalId::from_random(group_number << 32), true);
             let tuple = Tuple { userset: Userset { object, relation: Relation::VIEWER }, subject };
             rows.insert(grants::grant(tenant_id(1), &tuple), expired_grant.clone());
         }

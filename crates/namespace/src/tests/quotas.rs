@@ -1,7 +1,6 @@
 //! Tests of quotas: the early check before bytes are uploaded, and the exact check in the commit.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. The flag of `delete` means recursive.

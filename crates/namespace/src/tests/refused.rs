@@ -1,17 +1,14 @@
 //! Tests of the accounting for refused and interrupted uploads, whose bytes occupy space but belong to no
 //! file.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *restricted caller* has only the access that was granted to it. A
-//! *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 
 use super::quotas::{byte_quota, set_quota};
 use super::tenants::{change, tenant_id, token};
 use super::*;
-use crate::refused::{Discard, IncomingBytes, check_incoming};
+use crate::features::refused::{Discard, IncomingBytes, check_incoming};
 use crate::schema::refused::{RefusedRow, refused_uploads_key};
 
 impl World {

@@ -1,16 +1,13 @@
 //! Tests of renames: valid targets, and atomicity.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. A directory rename is *pending* while its rows are still
-//! being moved; an *overlay* shows them under the new path meanwhile. A *tree* is the files and directories
-//! of one tenant.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
 //! recursive.
 
 use super::*;
-use crate::pending_renames::{RenameOverlay, next_pending_tenant, pending};
-use crate::rows::{Order, Rows, Walk};
+use crate::rows::{Order, RenameOverlay, Rows, Walk};
+use crate::tree::pending_renames::{next_pending_tenant, pending};
 
 fn rename(from: &str, to: &str) -> Rename {
     Rename {

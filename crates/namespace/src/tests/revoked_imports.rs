@@ -1,15 +1,14 @@
 //! The list of imported contents omits revoked shares, also for rows that do not name their shares.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. A *share* lets other
-//! tenants *import* files without copying their bytes; its *reference* is the secret that they present. A
-//! *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `share_of(path, share_number)`
 //! describes a share, and `driver.import(tenant, share_number, target)` imports it.
 
-use crate::charging::shared::{SharedQuery, contents};
 use crate::command::{Caller, Op};
+use crate::features::charging::shared::{SharedQuery, contents};
+use crate::features::shares::CreateShare;
 use crate::limits::IMPORT_SOURCES_MAX;
 use crate::model::multi_tenant::{MultiTenant, code as with_error_code, share_of, tenant_id, token};
 use crate::model::{chunk, view, with_copy};
@@ -18,7 +17,6 @@ use crate::schema::charging::ShareType::{Explicit, Public};
 use crate::schema::charging::{ImportedRow, ShareType, Side};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::Row;
-use crate::shares::CreateShare;
 
 /// Selects the contents that the calling tenant has imported from other tenants.
 const IMPORTED_FROM_OTHERS: Side = Side::From;

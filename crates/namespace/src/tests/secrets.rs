@@ -1,7 +1,7 @@
 //! Tests of key secrets: expiry, rotation and cleanup.
 //!
 //! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
-//! token. *Log time* is the clock that is replicated through the log.
+//! token.
 //!
 //! Test key `n` has the name `token n`, and `user_token(n)` presents secret `n`. A tenant's first key has the
 //! name `key`.
@@ -10,12 +10,12 @@
 
 use super::tenants::{revoke, with_error_code};
 use super::*;
+use crate::features::tenants::NewKey;
+use crate::features::tenants::query::tenant_keys;
 use crate::model::multi_tenant::{MultiTenant, tenant_id, token as tenant_token};
 use crate::model::principal_suite::{create, create_user_key, key, secret, set_role, user_token};
 use crate::rows::{ClockedRows, Rows};
 use crate::schema::keys::Family;
-use crate::tenants::NewKey;
-use crate::tenants::query::tenant_keys;
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -1,8 +1,6 @@
 //! Tests of at-most-once commands, and of expiry by log time.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. *Log time* is the clock that is replicated through the
-//! log.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. The flag of `delete` means recursive.

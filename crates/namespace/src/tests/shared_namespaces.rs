@@ -1,9 +1,7 @@
 //! Tests of shared namespaces: creation, membership and mounts.
 //!
 //! Driver methods take the number of the acting tenant, or its token, first. `TOKEN` is the administrator's
-//! token. A *share* lets other tenants *import* files without copying their bytes; its *reference* is the
-//! secret that they present. A *mount* is the entry `shared/NAME` through which a member reaches a shared
-//! namespace. A *tree* is the files and directories of one tenant or shared namespace.
+//! token.
 //!
 //! `share_of(path, share_number)` describes a share. The last argument of the namespace helpers, such as
 //! `create` and `join`, only seeds unique ids; that of `file` is a content number. `link(owner, owner_path,
@@ -20,7 +18,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::encryption::{self, SetEncryption};
+use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::contents::encryption::{self, SetEncryption};
+use crate::features::principals::{PrincipalChange, PrincipalRef};
+use crate::features::shared_namespaces::query::{NamespaceInfo, NamespaceSelector, list_namespaces};
+use crate::features::shared_namespaces::{ChangeNamespace, NamespaceOp, NewNamespace, mounted};
+use crate::features::shares::{Sharing, SharingChange};
+use crate::features::tenants::{NewKey, NewSecret};
 use crate::limits::{INVITATIONS_PER_INVITER_MAX, NAMESPACE_MEMBERS_MAX};
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::link_suite::{grant, link};
@@ -29,12 +33,6 @@ use crate::model::namespace_suite::{
     NAMESPACE, add_member, change_namespace, check_shared_namespaces, create, file, join, remove_member,
 };
 use crate::model::principal_suite::{principal_id, user_token};
-use crate::permissions::{Grantee, PermissionChange, SetPermission};
-use crate::principals::{PrincipalChange, PrincipalRef};
-use crate::shared_namespaces::query::{NamespaceInfo, NamespaceSelector, list_namespaces};
-use crate::shared_namespaces::{ChangeNamespace, NamespaceOp, NewNamespace, mounted};
-use crate::shares::{Sharing, SharingChange};
-use crate::tenants::{NewKey, NewSecret};
 
 const EDITOR: Option<Relation> = Some(Relation::EDITOR);
 const OWNER: Option<Relation> = Some(Relation::OWNER);

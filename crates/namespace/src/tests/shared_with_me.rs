@@ -4,12 +4,12 @@ use hay_metadata::shared_with_me::SharedWithMeQuery;
 use hay_permissions::Relation;
 
 use super::*;
+use crate::access::permissions::PermissionChange;
+use crate::features::shared_with_me::list_within;
+use crate::features::shares::CreateShare;
 use crate::model::link_suite::{grant, link, permit};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
-use crate::permissions::PermissionChange;
 use crate::rows::ClockedRows;
-use crate::shared_with_me::list_within;
-use crate::shares::CreateShare;
 
 /// Lists all pages at the time `clock_ms`. Returns the sorted items as `KIND NAME`, and the number of pages.
 fn listed(driver: &MultiTenant<'_>, clock_ms: u64, cost_max: usize) -> (Vec<String>, usize) {

@@ -1,10 +1,7 @@
 //! Tests of shares: who may import, how often, and what remains after a tenant is deleted.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. Driver methods take the number of the acting tenant, or its token, first. *Log time* is the
-//! clock that is replicated through the log. A *share* lets other tenants *import* files without copying
-//! their bytes; its *reference* is the secret that they present. A *tree* is the files and directories of one
-//! tenant.
+//! Test content `n` has 100 + `n` bytes. Driver methods take the number of the acting tenant, or its token,
+//! first.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. `share_of(path, share_number)` describes a share, and `driver.import(tenant,
@@ -18,13 +15,13 @@ use hay_common::ids::ShareId;
 
 use super::*;
 use crate::apply::apply;
+use crate::features::shares::query::list;
+use crate::features::shares::{CreateShare, Sharing, SharingChange};
 use crate::model::multi_tenant::{MultiTenant, check_shares, share_id, share_of, tenant_id};
 use crate::model::sharing_history::run_sharing_history;
 use crate::rows::{Batch, Order, Rows, RowsError, Visit};
 use crate::schema::keys::{Family, Key};
 use crate::schema::shares::{self, Allowed, ImportTotals, ShareRow};
-use crate::shares::query::list;
-use crate::shares::{CreateShare, Sharing, SharingChange};
 
 const FULL_BATCH: u32 = IMPORT_BATCH_MAX;
 

@@ -1,8 +1,6 @@
 //! Tests of staged contents and of packing them into volumes.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. A *staged* copy is kept in the metadata until the
-//! *packer* moves it to a volume.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
 //! recursive.
@@ -10,7 +8,9 @@
 use hay_common::model::Location;
 
 use super::*;
-use crate::staging::{Packed, PutStaged, oldest, staging_totals};
+use crate::command::Packed;
+use crate::contents::staged::staging_totals;
+use crate::features::staging::{PutStaged, oldest};
 
 impl World {
     fn stage(&mut self, path: &str, content: u64, copy_id: u128) -> Result<Answer, ErrorCode> {

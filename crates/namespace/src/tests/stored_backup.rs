@@ -1,7 +1,6 @@
 //! Tests of backups stored in volumes.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. A *marked* copy has been chosen for deletion by the garbage collector.
+//! Test content `n` has 100 + `n` bytes.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy.
 
@@ -9,8 +8,8 @@ use hay_common::backup::BackupPart;
 use hay_common::ids::BackupId;
 
 use super::*;
-use crate::gc::{Cursor, marked_copies};
-use crate::stored_backup::is_in_volumes;
+use crate::contents::gc::{Cursor, marked_copies};
+use crate::contents::stored_backup::is_in_volumes;
 
 /// Stores a part of a backup. Returns 1 if the part was accepted, and 0 if it was refused.
 fn store_part(world: &mut World, id: BackupId, number: u32, copy_id: u128) -> u64 {

@@ -1,8 +1,6 @@
 //! Tests of tenants and keys: authorisation, and cleanup after deletion.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *tree* is the files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. `without_copy(content)` names a
 //! content by its hash only. The flag of `delete` means recursive.
@@ -13,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::tenants::query::{TenantInfo, TenantSelector, tenant_keys, tenants};
+use crate::features::tenants::query::{TenantInfo, TenantSelector, tenant_keys, tenants};
 
 pub(super) fn tenant_id(tenant_number: u128) -> TenantId {
     TenantId::from_random(tenant_number << 64)

@@ -1,9 +1,6 @@
 //! Tests of resumable uploads.
 //!
-//! A *content* is a chunk of file data, and a *copy* is one stored instance of it. Test content `n` has 100 +
-//! `n` bytes. `TOKEN` is the administrator's token. To *drain* a manifest (the chunk list of a large file) is
-//! to release its chunk references. A *piece* is a numbered, fixed-size section of an upload. A *tree* is the
-//! files and directories of one tenant.
+//! Test content `n` has 100 + `n` bytes. `TOKEN` is the administrator's token.
 //!
 //! `with_copy(content, copy_id)` is a content with a newly uploaded copy. The flag of `delete` means
 //! recursive.
@@ -13,11 +10,13 @@ use hay_permissions::Relation;
 
 use super::tenants::{tenant_id, token, with_error_code};
 use super::*;
+use crate::access::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::features::uploads::query::{UploadState, find, list, list_all};
+use crate::features::uploads::{
+    AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress,
+};
 use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
-use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::schema::uploads::UploadMode;
-use crate::uploads::query::{UploadState, find, list, list_all};
-use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress};
 
 const PIECE_BYTES: u32 = 256 << 10;
 const PIECES_MODE: UploadMode = UploadMode::Pieces { bytes: PIECE_BYTES };

@@ -1,7 +1,6 @@
 //! Tests of state-machine versions.
 //!
-//! Driver methods take the number of the acting tenant, or its token, first. A *version* selects the
-//! behaviour of commands, and is activated once all filers support it.
+//! Driver methods take the number of the acting tenant, or its token, first.
 //!
 //! The last argument of the namespace helpers, such as `create` and `join`, only seeds unique ids. The flag
 //! of `delete` means recursive.
@@ -11,13 +10,13 @@ use hay_permissions::Relation;
 
 use super::*;
 use crate::apply::apply;
-use crate::log_state::{active_version, log_time};
+use crate::features::shared_namespaces::NamespaceOp;
 use crate::model::audit_suite::verified as verified_audit_log;
 use crate::model::link_suite::grant;
 use crate::model::multi_tenant::{MultiTenant, tenant_id, token};
 use crate::model::namespace_suite::{NAMESPACE, change_namespace, create, join};
+use crate::rows::log_state::{active_version, log_time};
 use crate::rows::{Batch, RowsError};
-use crate::shared_namespaces::NamespaceOp;
 
 const NEWER: u8 = STATE_VERSION + 1;
 

@@ -2,39 +2,21 @@
 
 use std::borrow::Cow;
 
-use hay_common::ids::{EntryId, TenantId, UploadId};
+use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{LifecycleRule, UploadRef};
-use serde::{Deserialize, Serialize};
 
 use super::rules::Schedule;
-use crate::apply::next_log_time;
-use crate::directory::entry_at;
-use crate::log_state::{active_version, log_time};
-use crate::path::escape::unescape;
-use crate::pending_renames::TreeView;
-use crate::rows::{Order, Rows, RowsError, Walk, first, read};
-use crate::s3::objects::is_locked;
-use crate::s3::{AGREEMENT_SINCE, Bucket};
+use crate::access::buckets::Bucket;
+use crate::command::Expired;
+use crate::rows::log_state::{active_version, log_time, next_log_time};
+use crate::rows::{Order, Rows, RowsError, TreeView, Walk, entry_at, first, read};
+use crate::s3::AGREEMENT_SINCE;
 use crate::schema::keys::{self, Family, Key};
+use crate::schema::path::escape::unescape;
 use crate::schema::s3::multipart::{MultipartRow, upload, upload_in, upload_prefix};
 use crate::schema::s3::objects::{history, history_in, history_of, history_under};
 use crate::schema::values::{EntryRow, Row, TenantRow};
-
-/// Something that a rule can expire, with its escaped object key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expired {
-    Current(String),
-    /// A noncurrent version or a delete marker, by its number.
-    History(String, u64),
-    Upload(String, UploadId),
-}
-
-impl Expired {
-    pub(super) fn key(&self) -> &str {
-        let (Self::Current(key) | Self::History(key, _) | Self::Upload(key, _)) = self;
-        key
-    }
-}
+use crate::tree::versioning::lock::is_locked;
 
 /// A bucket's rules at one time.
 pub(super) struct Expirer {

@@ -5,35 +5,18 @@
 
 mod due;
 mod rules;
-mod scan;
+pub(crate) mod scan;
 
-use hay_common::ids::{EntryId, TenantId};
-use serde::{Deserialize, Serialize};
-
-pub use self::due::Expired;
 use self::due::Expirer;
+use super::{SINCE, multipart, objects};
+use crate::command::{Context, Expired, Expiry};
+use crate::limits::LIFECYCLE_BATCH_MAX;
+use crate::rows::{OpResult, RenameOverlay, Rows, RowsError};
+use crate::schema::values::{EntryRow, Row};
+
 pub use self::rules::DAY;
 pub(crate) use self::rules::expiry_of;
 pub use self::scan::{Cursor, Step, scan};
-use super::{SINCE, multipart, objects};
-use crate::context::Context;
-use crate::limits::LIFECYCLE_BATCH_MAX;
-use crate::pending_renames::RenameOverlay;
-use crate::refusal::OpResult;
-use crate::rows::{Rows, RowsError};
-use crate::schema::values::{EntryRow, Row};
-
-/// Removes the items of one bucket that have expired.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Expiry {
-    pub tenant: TenantId,
-    pub bucket: EntryId,
-    /// The length of a day in the rules.
-    pub day_ms: u64,
-    /// A random base for the ids of delete markers.
-    pub seed: u128,
-    pub items: Vec<Expired>,
-}
 
 /// Applies the command, and returns the number of items removed.
 pub(crate) fn expire(context: &mut Context<'_, '_>, request: &Expiry) -> OpResult<u64> {

@@ -2,13 +2,12 @@
 
 use hay_metadata::s3::{Expiration, LifecycleRule};
 
-use super::Expiry;
-use super::due::{Expired, Expirer};
+use super::due::Expirer;
+use crate::command::{Expired, Expiry};
 use crate::limits::{LIFECYCLE_BATCH_MAX, LIFECYCLE_SCAN_ROWS_MAX};
-use crate::path::escape::rows_under;
-use crate::pending_renames::TreeView;
-use crate::rows::{Order, Rows, RowsError, Walk, first};
+use crate::rows::{Order, Rows, RowsError, TreeView, Walk, first};
 use crate::schema::keys::{self, Family, Key};
+use crate::schema::path::escape::rows_under;
 use crate::schema::s3::buckets::bucket_in;
 
 /// The families that hold a bucket's items, in key order.

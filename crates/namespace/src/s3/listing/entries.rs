@@ -6,13 +6,12 @@ use hay_common::ids::{ShareId, TenantId};
 use hay_metadata::s3::{KeyRange, Listed, ListedObject, ListingReply};
 
 use super::page::PageBuilder;
-use crate::path::escape::unescape;
-use crate::rows::{Order, Rows, RowsError, Walk};
-use crate::s3::objects::has_marker;
+use crate::contents::imports::is_share_revoked;
+use crate::rows::{Order, Rows, RowsError, Walk, has_marker};
 use crate::schema::keys::{self, Key};
+use crate::schema::path::escape::unescape;
 use crate::schema::s3::objects::etag_of;
 use crate::schema::values::{EntryRow, Row};
-use crate::shares::is_share_revoked;
 
 /// The directory that is listed, as one caller sees it.
 pub(super) struct Lister<'r> {

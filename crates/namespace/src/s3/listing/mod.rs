@@ -14,11 +14,10 @@ use hay_metadata::s3::{KeyRange, Listed, ListingRead, ListingReply, S3Action};
 
 use self::entries::Lister;
 use self::page::PageBuilder;
-use super::Bucket;
-use crate::path::escape::escape;
-use crate::refusal::OpResult;
-use crate::rows::{Order, Rows, RowsError};
+use crate::access::buckets::Bucket;
+use crate::rows::{OpResult, Order, Rows, RowsError};
 use crate::schema::keys::Family;
+use crate::schema::path::escape::escape;
 use crate::schema::s3::multipart::{MultipartRow, upload_in, upload_prefix};
 use crate::schema::values::Row;
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 use hay_metadata::s3::{KeyRange, Listed, ListingReply};
 
 use crate::limits::S3_LIST_SKIPPED_MAX;
-use crate::path::escape::{escape, next_with_key, rows_under, unescape};
 use crate::rows::{RowsError, Walk};
 use crate::schema::keys::Key;
+use crate::schema::path::escape::{escape, next_with_key, rows_under, unescape};
 
 /// A page in the making, from the rows of one family. A row's key is `base`, an escaped object key, and
 /// optionally a NUL followed by an id.

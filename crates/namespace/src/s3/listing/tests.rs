@@ -10,9 +10,9 @@ use proptest::prelude::*;
 
 use super::entries::Lister;
 use crate::limits::S3_LIST_SKIPPED_MAX;
-use crate::path::escape::escape;
 use crate::rows::{MemoryRows, Order, Rows, RowsError, Visit};
 use crate::schema::keys::{self, Key};
+use crate::schema::path::escape::escape;
 use crate::schema::s3::objects::{NullVersionRow, ObjectAttributes, history, null_version, version_id};
 use crate::schema::values::{Attribute, Content, EntryRow, Row};
 

@@ -4,10 +4,9 @@ use hay_metadata::s3::{KeyRange, Listed, ListingReply, VersionId};
 
 use super::entries::Lister;
 use super::page::PageBuilder;
-use crate::directory::entry_at;
-use crate::path::escape::escape;
-use crate::rows::{Order, RowsError, first, read};
+use crate::rows::{Order, RowsError, entry_at, first, read};
 use crate::schema::keys::{self, Key};
+use crate::schema::path::escape::escape;
 use crate::schema::s3::objects::{
     NullVersionRow, history, history_of, history_under, null_version, version_number,
 };

@@ -1,11 +1,11 @@
 //! Closes uploads, and removes their parts and results in bounded batches.
 
-use hay_common::ids::{EntryId, ManifestId, TenantId};
+use hay_common::ids::{ManifestId, TenantId};
 
 use super::change_count;
-use crate::context::Context;
-use crate::put;
-use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first};
+use crate::command::Context;
+use crate::contents::manifest::drop_content;
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::s3::SINCE;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::s3::multipart::{self as schema, MultipartResultRow, MultipartRow, PartRow};
@@ -34,19 +34,6 @@ pub(crate) fn abort_upload(context: &mut Context<'_, '_>, key: &[u8]) -> Result<
     let Some(row) = context.read::<MultipartRow>(key)? else { return Ok(false) };
     close(context, key, &row)?;
     Ok(true)
-}
-
-/// Queues the open uploads of a removed top-level directory to be aborted.
-pub(crate) fn on_bucket_deleted(
-    context: &mut Context<'_, '_>,
-    tenant: TenantId,
-    bucket: EntryId,
-) -> Result<(), RowsError> {
-    let uploads = keys::under(schema::upload_prefix(tenant, bucket, b""));
-    if context.version >= SINCE && first(context.batch, &uploads, Order::Forward)?.is_some() {
-        context.batch.put(schema::expiry(context.log_ms, &uploads.start), &EmptyValue);
-    }
-    Ok(())
 }
 
 /// Removes the part list of a drained manifest.
@@ -109,7 +96,7 @@ fn remove_under(context: &mut Context<'_, '_>, prefix: Key, max: usize) -> Resul
             continue;
         }
         if is_in(Family::MultipartPart) {
-            put::drop_content(context, tenant_in(&key)?, &PartRow::decode(&value)?.content)?;
+            drop_content(context, tenant_in(&key)?, &PartRow::decode(&value)?.content)?;
         } else {
             context.batch.remove(schema::expiry(MultipartResultRow::decode(&value)?.expires_ms, &key));
         }

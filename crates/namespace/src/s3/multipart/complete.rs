@@ -15,18 +15,18 @@ use hay_metadata::s3::{
 
 use super::parts::{self, Part};
 use super::{Upload, cleanup, upload_for, with_conditions};
-use crate::command::{ChunkRef, NewContent};
-use crate::context::Context;
+use crate::access::buckets::Bucket;
+use crate::command::{ChunkRef, Context, NewContent};
+use crate::contents::imports::check_import_readable;
+use crate::contents::leaves::row_before;
+use crate::contents::manifest::STRICTEST_ENCRYPTION;
+use crate::contents::{quota, references};
 use crate::limits::{MANIFEST_TTL, MULTIPART_INLINE_PARTS_MAX, UPLOAD_RESULT_RETENTION};
-use crate::manifest::{STRICTEST_ENCRYPTION, row_before};
-use crate::refusal::{OpResult, Refusal, refuse};
-use crate::rows::Rows;
-use crate::s3::{Bucket, objects, transfer};
+use crate::rows::{OpResult, Refusal, Rows, refuse};
+use crate::s3::{data, objects};
 use crate::schema::keys;
 use crate::schema::s3::multipart::{self as schema, MultipartResultRow, MultipartRow, PartList, PartListRow};
 use crate::schema::values::{EmptyValue, ManifestRow, ManifestState, RefsRow};
-use crate::shares::check_import_readable;
-use crate::{content, quota};
 
 /// Adds a batch, other than the last, to a manifest.
 pub(super) fn assemble(
@@ -90,7 +90,8 @@ pub(super) fn complete(
     if content_size != size {
         return manifest_lost();
     }
-    let infos: Vec<PartInfo> = parts.into_iter().map(|part| parts::describe(part).info).collect();
+    let infos: Vec<PartInfo> =
+        parts.into_iter().map(|(number, row)| parts::describe(number, row).info).collect();
     let part_list = match manifest {
         Some(manifest) if infos.len() > MULTIPART_INLINE_PARTS_MAX => {
             let count = infos.len() as u16;
@@ -134,7 +135,7 @@ pub(super) fn required_mode(
     upload: &MultipartRow,
 ) -> OpResult<Encryption> {
     let wants_encryption = upload.settings.encryption == ObjectEncryption::Server;
-    transfer::required_mode(context.batch, bucket, &bucket.path(&name.key)?, wants_encryption)
+    data::required_mode(context.batch, bucket, &bucket.path(&name.key)?, wants_encryption)
 }
 
 /// Checks the sizes of an object's parts. Returns the number of their chunks and bytes.
@@ -194,7 +195,7 @@ pub(super) fn append(
             .fail(format_args!("an object can have at most {FILE_CHUNKS_MAX} chunks"));
     }
     for reference in chunks {
-        let copy = content::add_reference_with_mode(context, tenant, reference, required)?;
+        let copy = references::add_reference_with_mode(context, tenant, reference, required)?;
         min_encryption = min_encryption.min(copy.codec.encryption());
     }
     for row_chunks in chunks.chunks(REFS_PER_ROW_MAX) {
@@ -218,7 +219,7 @@ pub(super) fn manifest_lost<T>() -> OpResult<T> {
 
 /// An outage gets an error that clients retry, so that it does not end a long upload.
 pub(super) fn check_online(rows: &dyn Rows, tenant: TenantId, chunk: &Chunk) -> OpResult<()> {
-    match content::is_offline(rows, tenant, &chunk.hash)? {
+    match references::is_offline(rows, tenant, &chunk.hash)? {
         true => S3Code::SlowDown
             .fail("a part is in a volume that is offline; try again later, or upload it again"),
         false => Ok(()),

@@ -2,7 +2,7 @@
 //!
 //! A part holds references to its content, as an entry does. Completion gives the object references of its
 //! own, so releasing or replacing a part can never affect an object. Closing an upload takes its bytes off
-//! the quota at once and leaves its parts to [`cleanup`].
+//! the quota at once and leaves its parts to [`crate::s3::multipart::cleanup`].
 
 mod cleanup;
 mod complete;
@@ -17,20 +17,20 @@ use hay_metadata::s3::{
     storage_class,
 };
 
-use super::scope::Route;
-use super::{AGREEMENT_SINCE, Bucket, is_agreement_active, objects};
-use crate::context::Context;
+use super::{AGREEMENT_SINCE, objects};
+use crate::access::buckets::{Bucket, Route};
+use crate::command::Context;
 use crate::limits::{
     MULTIPART_CONDITION_BYTES_MAX, MULTIPART_IDLE_MAX, MULTIPART_PAGE_MAX, MULTIPART_UPLOADS_MAX,
 };
-use crate::refusal::{OpResult, refuse};
-use crate::rows::{Rows, RowsError, read};
+use crate::rows::log_state::is_agreement_active;
+use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::keys::Key;
 use crate::schema::s3::multipart::{self as schema, MultipartCountRow, MultipartResultRow, MultipartRow};
 use crate::schema::s3::objects::ObjectAttributes;
 use crate::schema::values::EmptyValue;
 
-pub(crate) use cleanup::{abort_upload, clear, expire, on_bucket_deleted, on_manifest_removed};
+pub(crate) use cleanup::{abort_upload, clear, expire, on_manifest_removed};
 pub(crate) use parts::{parts_of, put_part};
 
 /// Applies a command.
@@ -92,7 +92,7 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, request: &MultipartRead) -
                 revision: row.revision,
                 checksum: row.checksum,
                 encryption: row.settings.encryption,
-                parts: parts.into_iter().map(parts::describe).collect(),
+                parts: parts.into_iter().map(|(number, row)| parts::describe(number, row)).collect(),
             }))
         }
         MultipartRead::Chunks(batch) => {

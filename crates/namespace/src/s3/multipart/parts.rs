@@ -9,15 +9,17 @@ use hay_metadata::s3::{
 };
 
 use super::{Upload, written};
-use crate::context::Context;
+use crate::access::buckets::Bucket;
+use crate::command::Context;
+use crate::contents::manifest::drop_content;
+use crate::contents::{leaves, quota};
 use crate::limits::MULTIPART_DIGEST_BYTES_MAX;
-use crate::refusal::{OpResult, refuse};
-use crate::rows::{Order, Rows, RowsError, Walk, read};
-use crate::s3::{Bucket, transfer};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read, refuse};
+use crate::s3::data::required_mode;
 use crate::schema::keys::Family;
 use crate::schema::s3::multipart::{self as schema, MultipartRow, PartList, PartListRow, PartRow};
 use crate::schema::values::{Content, EntryRow, Row};
-use crate::{leaves, put, quota};
+use crate::tree::put;
 
 /// A part with its number.
 pub(super) type Part = (u16, PartRow);
@@ -37,14 +39,14 @@ pub(crate) fn put_part(
     let usage_before = quota::usage(context.batch, tenant)?;
     let wants_encryption = upload.row.settings.encryption == ObjectEncryption::Server;
     let path = bucket.path(&request.upload.key)?;
-    let required = transfer::required_mode(context.batch, bucket, &path, wants_encryption)?;
+    let required = required_mode(context.batch, bucket, &path, wants_encryption)?;
     let (content, _) = put::reference_content(context, tenant, content, required)?;
     if content.size() > PART_BYTES_MAX {
         return S3Code::EntityTooLarge.fail(format_args!("a part can have at most {PART_BYTES_MAX} bytes"));
     }
     let key = schema::part(tenant, request.upload.id, request.number);
     let replaced = context.read::<PartRow>(&key)?.map_or(Content::Empty, |row| row.content);
-    put::drop_content(context, tenant, &replaced)?;
+    drop_content(context, tenant, &replaced)?;
     let adjusted = |bytes: u64| bytes.saturating_sub(replaced.size()).saturating_add(content.size());
     context.update_usage(tenant, |usage| usage.uploading_bytes = adjusted(usage.uploading_bytes))?;
     quota::enforce(context, tenant, &usage_before)?;
@@ -77,7 +79,7 @@ fn check_part(upload: &MultipartRow, PutPart { number, digests, .. }: &PutPart) 
     Ok(())
 }
 
-pub(super) fn describe((number, row): Part) -> UploadedPart {
+pub(super) fn describe(number: u16, row: PartRow) -> UploadedPart {
     let info = PartInfo { number, size: row.content.size(), digests: row.digests };
     UploadedPart { info, chunk_count: row.content.chunk_count(), modified_ms: row.modified_ms }
 }
@@ -101,7 +103,7 @@ pub(super) fn page(
         if is_truncated {
             return Ok(Walk::Stop);
         }
-        parts.push(describe((number_in(key)?, PartRow::decode(value)?)));
+        parts.push(describe(number_in(key)?, PartRow::decode(value)?));
         Ok(Walk::Continue)
     })?;
     Ok((parts, is_truncated))

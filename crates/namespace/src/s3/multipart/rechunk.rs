@@ -11,12 +11,13 @@ use hay_metadata::s3::{
 };
 
 use super::complete::{append, check_online, manifest_lost, required_mode};
-use super::{is_agreement_active, parts, upload_for, with_conditions};
-use crate::context::Context;
-use crate::query::locate::locate_chunk;
-use crate::refusal::OpResult;
-use crate::rows::Rows;
-use crate::s3::{Bucket, objects, transfer};
+use super::{parts, upload_for, with_conditions};
+use crate::access::buckets::Bucket;
+use crate::command::Context;
+use crate::features::query::locate::locate_chunk;
+use crate::rows::log_state::is_agreement_active;
+use crate::rows::{OpResult, Rows};
+use crate::s3::{objects, transfer};
 
 /// Says how the object is to be stored. Checks the preconditions, so that a refusal comes before the work.
 pub(super) fn plan(

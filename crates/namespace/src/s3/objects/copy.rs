@@ -7,12 +7,10 @@ use hay_metadata::s3::{CopyObject, ObjectAspect, ObjectEncryption, ObjectRef, Wr
 
 use super::put::{NewData, check_new_object, required_mode, store};
 use super::read::{find_readable, hash_of};
-use crate::command::{ChunkRef, NewContent};
-use crate::context::Context;
-use crate::quota;
-use crate::refusal::{OpResult, refuse};
-use crate::rows::Rows;
-use crate::s3::Bucket;
+use crate::access::buckets::Bucket;
+use crate::command::{ChunkRef, Context, NewContent};
+use crate::contents::quota;
+use crate::rows::{OpResult, Rows, refuse};
 use crate::schema::values::{Content, EntryRow};
 
 /// Applies CopyObject from the bucket `source`. A copy of an imported file inherits its revocable share.

@@ -3,18 +3,19 @@
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{DeleteObject, S3Action, VersionId, Versioning, WriteCondition, Written};
 
-use super::history::{self, Version, find_version};
+use super::folders;
 use super::put::check_condition;
-use super::{folders, lock};
-use crate::context::Context;
-use crate::directory::entry_at;
-use crate::feed::append_changes;
-use crate::quota;
-use crate::refusal::OpResult;
-use crate::rename::track_path_size;
-use crate::s3::{Bucket, audit, settings_at};
+use crate::access::buckets::{Bucket, settings_at};
+use crate::command::Context;
+use crate::contents::quota;
+use crate::rows::{OpResult, entry_at};
+use crate::s3::{AGREEMENT_SINCE, audit};
 use crate::schema::keys;
 use crate::schema::values::{Attribute, EntryRow, FileSummary, TreeChange};
+use crate::tree::directory::track_path_size;
+use crate::tree::feed::append_changes;
+use crate::tree::versioning::history::{self, Version, find_version};
+use crate::tree::versioning::lock;
 
 /// The object that a delete changes.
 #[derive(Clone, Copy)]
@@ -45,7 +46,7 @@ pub(crate) fn delete(
         found.as_ref().and_then(|found| found.entry.object()),
     )?;
     let reveals_etag = matches!(request.condition.if_match, Some(hay_metadata::s3::ETagMatch::OneOf(_)));
-    if reveals_etag && context.version >= crate::s3::AGREEMENT_SINCE {
+    if reveals_etag && context.version >= AGREEMENT_SINCE {
         let object = found.as_ref().and_then(|found| found.entry.object());
         bucket.authorize(context.batch, S3Action::GetObject, Some(key), object)?;
     }
@@ -64,7 +65,13 @@ pub(crate) fn delete(
     written.version = version.filter(|_| versioning != Versioning::Off);
     let Some(found) = found else { return Ok(written) };
     let bypasses = request.bypass_governance
-        && bucket.allows_version(context.batch, S3Action::BypassGovernanceRetention, key, found.subject())?;
+        && bucket.allows_version(
+            context.batch,
+            S3Action::BypassGovernanceRetention,
+            key,
+            &found.entry,
+            found.is_current(),
+        )?;
     let log_ms = lock::log_time_now(context);
     lock::check_deletable(&found.entry, log_ms, bypasses)?;
     if lock::is_locked(&found.entry, log_ms) {

@@ -8,23 +8,22 @@ use std::collections::BTreeSet;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{NewObject, S3Code};
 
-use crate::context::Context;
-use crate::delete::{last_entries, remove_all};
-use crate::directory::{entry_at, make_parents, make_parents_with};
-use crate::feed::append_changes;
+use crate::access::buckets::Bucket;
+use crate::command::Context;
 use crate::limits::DELETE_BATCH_MAX;
-use crate::log_state::active_version;
-use crate::path::EntryPath;
-use crate::pending_renames::check_name_available;
-use crate::refusal::OpResult;
-use crate::rename::track_path_size;
-use crate::rows::{Order, Rows, RowsError, Walk, first, read};
-use crate::s3::{AGREEMENT_SINCE, Bucket};
+use crate::rows::log_state::active_version;
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, entry_at, first, has_marker, last_entries, read};
+use crate::s3::AGREEMENT_SINCE;
 use crate::schema::chunking::{ChunkingRow, chunking};
 use crate::schema::encryption::{EncryptionRow, encryption};
 use crate::schema::keys::{self, Key};
+use crate::schema::path::EntryPath;
 use crate::schema::shares::{ShareRow, shares};
 use crate::schema::values::{Attribute, Content, EntryRow, Row, TreeChange};
+use crate::tree::delete::remove_all;
+use crate::tree::directory::{make_parents, make_parents_with, track_path_size};
+use crate::tree::feed::append_changes;
+use crate::tree::pending_renames::check_name_available;
 
 /// Returns the directories that a new object at `path` lacks, from the innermost outwards. Refuses a
 /// directory that would hide a link of the same name.
@@ -64,20 +63,6 @@ pub(super) fn make_implicit_parents(
     id_base: u128,
 ) -> Result<(), RowsError> {
     make_parents_with(context, tenant, missing, id_base, &[Attribute::Implicit])
-}
-
-/// Makes an implicit directory a native one. Does nothing to other entries.
-pub(crate) fn make_explicit(context: &mut Context<'_, '_>, tenant: TenantId, path: &str, entry: &EntryRow) {
-    if entry.is_implicit() {
-        let mut entry = entry.clone();
-        entry.attributes.retain(|attribute| *attribute != Attribute::Implicit);
-        context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
-    }
-}
-
-/// Whether an S3 client has put the directory as an object, or has given it tags or an ACL.
-pub(crate) fn has_marker(directory: &EntryRow) -> bool {
-    !directory.is_implicit() && directory.object().is_some()
 }
 
 /// Whether an entry is an object. A directory without a marker is one only if it is empty.

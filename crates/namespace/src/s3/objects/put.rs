@@ -10,22 +10,21 @@ use hay_metadata::s3::{
     S3Code, Tags, VersionId, Versioning, WriteCondition, Written,
 };
 
-use super::{etag_of, folders, lock};
-use crate::command::NewContent;
-use crate::context::Context;
-use crate::directory::entry_at;
+use super::folders;
+use crate::access::buckets::Bucket;
+use crate::command::{Context, NewContent};
+use crate::contents::quota;
 use crate::limits::{
     OBJECT_CHECKSUM_BYTES_MAX, OBJECT_HEADERS_BYTES_MAX, OBJECT_TAGS_BYTES_MAX, OBJECT_TAGS_MAX,
 };
-use crate::path::EntryPath;
-use crate::put::{EntryWrite, check_attributes, file_attributes, reference_content, store_entry};
-use crate::quota;
-use crate::refusal::{OpResult, Refusal};
-use crate::rows::Rows;
-use crate::s3::{Bucket, transfer};
+use crate::rows::{OpResult, Refusal, Rows, entry_at};
+use crate::s3::data::{self, stage};
+use crate::schema::path::EntryPath;
 use crate::schema::s3::multipart::PartList;
-use crate::schema::s3::objects::ObjectAttributes;
+use crate::schema::s3::objects::{ObjectAttributes, etag_of};
 use crate::schema::values::{Attribute, EntryRow, UsageRow};
+use crate::tree::put::{EntryWrite, check_attributes, file_attributes, reference_content, store_entry};
+use crate::tree::versioning::lock;
 
 /// The target of a write that has passed its checks.
 pub(crate) struct CheckedObject {
@@ -170,7 +169,7 @@ pub(crate) fn put(context: &mut Context<'_, '_>, bucket: &Bucket, request: &PutO
     let required = required_mode(context.batch, bucket, object, &checked)?;
     let content = match data {
         ObjectData::Stored(content) => content,
-        ObjectData::Staged(chunk) => &transfer::stage(context, bucket, &checked.path, chunk, required)?,
+        ObjectData::Staged(chunk) => &stage(context, bucket, &checked.path, chunk, required)?,
     };
     let data = NewData {
         content,
@@ -209,12 +208,7 @@ pub(super) fn required_mode(
     object: &NewObject,
     checked: &CheckedObject,
 ) -> OpResult<Encryption> {
-    transfer::required_mode(
-        rows,
-        bucket,
-        &checked.path,
-        object.settings.encryption == ObjectEncryption::Server,
-    )
+    data::required_mode(rows, bucket, &checked.path, object.settings.encryption == ObjectEncryption::Server)
 }
 
 /// Writes a checked object, whose chunks must be encrypted at least in the mode `required`.

@@ -1,44 +1,37 @@
-//! Looks up objects and their chunks.
+//! Finds the versions of objects, and their chunks.
 
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::LocatedChunk;
 use hay_metadata::lookup::ManifestQuery;
-use hay_metadata::s3::{
-    Digests, FoundObject, ObjectAspect, ObjectEncryption, ObjectInfo, ObjectLookup, ObjectQuery, ObjectRef,
-    ObjectSettings, S3Action, S3Code, Versioning, Written,
-};
+use hay_metadata::s3::{ObjectAspect, ObjectRef, S3Action, S3Code, Written};
 
-use super::history::{Version, find_version};
-use super::{etag_of, folders, lock};
-use crate::audit::CrossTenantRead;
-use crate::content;
-use crate::context::Context;
-use crate::pending_renames::TreeView;
-use crate::query::locate::{chunks_from, chunks_of};
-use crate::refusal::OpResult;
-use crate::rows::{Rows, read};
-use crate::s3::{Bucket, QueryHost, lifecycle, multipart};
+use super::folders;
+use crate::access::buckets::Bucket;
+use crate::command::Context;
+use crate::contents::imports::check_import_readable;
+use crate::contents::references;
+use crate::features::query::locate::chunks_from;
+use crate::rows::{OpResult, Rows, read};
 use crate::schema::keys;
 use crate::schema::leaves::is_leaf;
-use crate::schema::values::{Attribute, EMPTY_HASH, EntryRow, ManifestRow, ManifestState};
-use crate::shares::check_import_readable;
+use crate::schema::values::{EMPTY_HASH, EntryRow, ManifestRow, ManifestState};
+use crate::tree::versioning::history::{Version, find_version};
 
-/// The action that a request needs without and with a version id.
-type Actions = (S3Action, S3Action);
-
-fn action_for(object: &ObjectRef, (latest, by_id): Actions) -> S3Action {
+/// The action that a request needs, which may depend on whether it has a version id.
+pub(super) fn action_for(object: &ObjectRef, latest: S3Action, by_id: S3Action) -> S3Action {
     if object.version.is_some() { by_id } else { latest }
 }
 
-fn actions_of(aspect: ObjectAspect) -> Actions {
-    match aspect {
+pub(crate) fn read_action(object: &ObjectRef, aspect: ObjectAspect) -> S3Action {
+    let (latest, by_id) = match aspect {
         ObjectAspect::Data => (S3Action::GetObject, S3Action::GetObjectVersion),
         ObjectAspect::Attributes => (S3Action::GetObjectAttributes, S3Action::GetObjectVersionAttributes),
         ObjectAspect::Tags => (S3Action::GetObjectTagging, S3Action::GetObjectVersionTagging),
         ObjectAspect::Acl => (S3Action::GetObjectAcl, S3Action::GetObjectVersionAcl),
         ObjectAspect::Retention => (S3Action::GetObjectRetention, S3Action::GetObjectRetention),
         ObjectAspect::LegalHold => (S3Action::GetObjectLegalHold, S3Action::GetObjectLegalHold),
-    }
+    };
+    action_for(object, latest, by_id)
 }
 
 /// Returns an object's path and the selected version, which may be a delete marker, if the caller may
@@ -47,13 +40,14 @@ pub(super) fn find_for(
     rows: &dyn Rows,
     bucket: &Bucket,
     object: &ObjectRef,
-    actions: Actions,
+    action: S3Action,
 ) -> OpResult<(String, Version)> {
-    let (key, action) = (object.key.as_str(), action_for(object, actions));
+    let key = object.key.as_str();
     let path = bucket.path(key)?;
     match find_version(rows, bucket.tenant, &path, object.version)? {
         Some(found)
-            if found.entry.delete_marker && bucket.allows_version(rows, action, key, found.subject())? =>
+            if found.entry.delete_marker
+                && bucket.allows_version(rows, action, key, &found.entry, found.is_current())? =>
         {
             return Ok((path, found));
         }
@@ -61,7 +55,7 @@ pub(super) fn find_for(
             if !found.entry.delete_marker
                 && folders::is_object(rows, bucket.tenant, &path, &found.entry)? =>
         {
-            if !bucket.allows_version(rows, action, key, found.subject())? {
+            if !bucket.allows_version(rows, action, key, &found.entry, found.is_current())? {
                 return Err(bucket.denial().into());
             }
             check_import_readable(rows, found.entry.source_share(), bucket.is_foreign())?;
@@ -78,132 +72,21 @@ pub(super) fn find_for(
     Err(bucket.missing(rows, key, failure))
 }
 
-pub(super) fn find_readable(
+pub(crate) fn find_readable(
     rows: &dyn Rows,
     bucket: &Bucket,
     object: &ObjectRef,
     aspect: ObjectAspect,
 ) -> OpResult<(String, Version)> {
     if aspect == ObjectAspect::Attributes {
-        find_for(rows, bucket, object, actions_of(ObjectAspect::Data))?;
+        find_for(rows, bucket, object, read_action(object, ObjectAspect::Data))?;
     }
-    find_for(rows, bucket, object, actions_of(aspect))
+    find_for(rows, bucket, object, read_action(object, aspect))
 }
 
 /// The content hash of a file or folder marker.
-pub(super) fn hash_of(entry: &EntryRow) -> ContentHash {
+pub(crate) fn hash_of(entry: &EntryRow) -> ContentHash {
     entry.content.hash().unwrap_or(EMPTY_HASH)
-}
-
-/// Looks up an object. Reports a stale location hint and a cross-tenant read to `host`.
-pub(crate) fn look_up(
-    rows: &TreeView<'_>,
-    bucket: &Bucket,
-    query: &ObjectQuery,
-    host: &dyn QueryHost,
-) -> OpResult<ObjectLookup> {
-    let ObjectQuery { object, aspect, .. } = query;
-    let (path, Version { entry, number }) = find_readable(rows, bucket, object, *aspect)?;
-    if entry.delete_marker {
-        return Ok(ObjectLookup::DeleteMarker {
-            version: entry.version_id(),
-            modified_ms: entry.modified_ms,
-        });
-    }
-    if matches!(aspect, ObjectAspect::Retention | ObjectAspect::LegalHold) {
-        lock::check_lockable(&bucket.settings, &path)?;
-    }
-    let is_current = number.is_none();
-    let chunks = match aspect {
-        ObjectAspect::Data => {
-            if query.chunks.count > 0 && bucket.is_foreign() && !bucket.is_anonymous() {
-                host.foreign_read(CrossTenantRead {
-                    tree: bucket.tenant,
-                    path: path.clone(),
-                    entry: entry.id,
-                });
-            }
-            let report = |file| {
-                if is_current {
-                    host.stale_hint(file);
-                }
-            };
-            chunks_of(rows, bucket.tenant, &path, &entry, query.chunks, &report)?
-        }
-        _ => Vec::new(),
-    };
-    let may_read = |part: ObjectAspect, is_set: bool| -> OpResult<bool> {
-        let action = action_for(object, actions_of(part));
-        Ok(is_set
-            && (part == *aspect || bucket.allows_version(rows, action, &object.key, (&entry, is_current))?))
-    };
-    let stored = entry.object();
-    let shows_tags = may_read(ObjectAspect::Tags, stored.is_some_and(|stored| !stored.tags.is_empty()))?;
-    let shows_retention =
-        may_read(ObjectAspect::Retention, stored.is_some_and(|stored| stored.retention.is_some()))?;
-    let shows_hold =
-        may_read(ObjectAspect::LegalHold, stored.is_some_and(|stored| stored.legal_hold.is_some()))?;
-    let has_nonces = stored.is_some_and(|stored| matches!(stored.encryption, ObjectEncryption::Customer(_)));
-    let parts = if query.wants_parts || has_nonces {
-        multipart::parts_of(rows, bucket.tenant, &entry)?
-    } else {
-        Vec::new()
-    };
-    let expiry = match is_current && bucket.settings.has_lifecycle {
-        true => lifecycle::expiry_of(&bucket.lifecycle(rows)?, &bucket.settings_key(&object.key), &entry),
-        false => None,
-    };
-    let is_native = stored.is_none_or(|stored| stored.digests.is_none());
-    let mut info = info_of(entry);
-    info.version = info.version.filter(|_| bucket.settings.versioning != Versioning::Off);
-    info.expiry = expiry;
-    let settings = &mut info.settings;
-    settings.retention.take_if(|_| !shows_retention);
-    settings.legal_hold.take_if(|_| !shows_hold);
-    settings.acl.0.take_if(|_| *aspect != ObjectAspect::Acl);
-    let tag_count = settings.tags.len() as u32;
-    if !shows_tags {
-        settings.tags.clear();
-    }
-    let owner = if *aspect == ObjectAspect::Acl { bucket.owner_name(rows)? } else { String::new() };
-    Ok(ObjectLookup::Found(Box::new(FoundObject { info, chunks, parts, tag_count, owner, is_native })))
-}
-
-/// Converts a version, with all its settings.
-fn info_of(entry: EntryRow) -> ObjectInfo {
-    let mut info = ObjectInfo {
-        version: Some(entry.version_id()),
-        size: entry.content.size(),
-        modified_ms: entry.modified_ms,
-        content_hash: hash_of(&entry),
-        manifest: entry.content.manifest(),
-        digests: Digests { etag: etag_of(&entry), checksum: None, nonce: None },
-        settings: ObjectSettings::default(),
-        parts: 0,
-        is_revocable: entry.source_share().is_some(),
-        expiry: None,
-    };
-    let settings = &mut info.settings;
-    for attribute in entry.attributes {
-        match attribute {
-            Attribute::ContentType(value) => settings.content_type = Some(value),
-            Attribute::UserMetadata(pairs) => settings.user_metadata = pairs,
-            Attribute::Object(object) => {
-                if let Some(digests) = object.digests {
-                    info.digests = digests;
-                }
-                info.parts = object.parts.count();
-                settings.headers = object.headers;
-                settings.tags = object.tags;
-                settings.acl = object.acl;
-                settings.retention = object.retention;
-                settings.legal_hold = object.legal_hold;
-                settings.encryption = object.encryption;
-            }
-            _ => {}
-        }
-    }
-    info
 }
 
 /// Authorises a later step of a download. The gateway names the version that it found, even if the request
@@ -250,6 +133,6 @@ pub(crate) fn report_damaged(
     copy: CopyId,
 ) -> OpResult<Written> {
     authorize_download(context.batch, bucket, object)?;
-    content::report_damaged(context, &bucket.auth(), hash, copy)?;
+    references::report_damaged(context, &bucket.auth(), hash, copy)?;
     Ok(Written::default())
 }

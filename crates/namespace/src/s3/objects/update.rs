@@ -2,15 +2,15 @@
 
 use hay_metadata::s3::{ObjectRef, ObjectUpdate, S3Action, S3Code, Versioning, Written};
 
-use super::history::Version;
-use super::lock;
 use super::put::check_tags;
-use super::read::find_for;
-use crate::context::Context;
-use crate::refusal::OpResult;
-use crate::s3::Bucket;
+use super::read::{action_for, find_for};
+use crate::access::buckets::Bucket;
+use crate::command::Context;
+use crate::rows::OpResult;
 use crate::schema::keys;
 use crate::schema::s3::objects::history;
+use crate::tree::versioning::history::Version;
+use crate::tree::versioning::lock;
 
 /// Applies an update. The file's data is unchanged, so the feed gets no record.
 pub(crate) fn update(
@@ -20,14 +20,15 @@ pub(crate) fn update(
     update: &ObjectUpdate,
 ) -> OpResult<Written> {
     let key = object.key.as_str();
-    let actions = match update {
+    let (latest, by_id) = match update {
         ObjectUpdate::PutTags(_) => (S3Action::PutObjectTagging, S3Action::PutObjectVersionTagging),
         ObjectUpdate::DeleteTags => (S3Action::DeleteObjectTagging, S3Action::DeleteObjectVersionTagging),
         ObjectUpdate::Acl(_) => (S3Action::PutObjectAcl, S3Action::PutObjectVersionAcl),
         ObjectUpdate::Retention { .. } => (S3Action::PutObjectRetention, S3Action::PutObjectRetention),
         ObjectUpdate::LegalHold(_) => (S3Action::PutObjectLegalHold, S3Action::PutObjectLegalHold),
     };
-    let (path, Version { mut entry, number }) = find_for(context.batch, bucket, object, actions)?;
+    let action = action_for(object, latest, by_id);
+    let (path, Version { mut entry, number }) = find_for(context.batch, bucket, object, action)?;
     if entry.delete_marker {
         let code = if object.version.is_some() { S3Code::MethodNotAllowed } else { S3Code::NoSuchKey };
         return code.fail(format_args!("this version of {key:?} is a delete marker; name another version"));
@@ -51,7 +52,8 @@ pub(crate) fn update(
                     context.batch,
                     S3Action::BypassGovernanceRetention,
                     key,
-                    (&entry, number.is_none()),
+                    &entry,
+                    number.is_none(),
                 )?;
             lock::check_retention_change(&entry, *retention, lock::log_time_now(context), bypasses)?;
             attributes.retention = *retention;

@@ -3,7 +3,10 @@
 //! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
 //! sample hash. `check` asserts a value's encoding and that it decodes again.
 
-use super::*;
+use hay_metadata::caller::Connection;
+
+use crate::schema::tests::*;
+use crate::schema::{leaves, shares};
 
 #[test]
 fn golden_shares() {
@@ -149,7 +152,7 @@ fn golden_discard() {
 
 #[test]
 fn golden_presigned() {
-    use crate::presigned::{PresignedEvent, PresignedMethod};
+    use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
     let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
     let method = PresignedMethod::Upload;
     let event = PresignedEvent { id: 3, path: "a".into(), method, expires_ms: 300, is_use: false };
@@ -381,7 +384,7 @@ fn golden_location_hints() {
 
 #[test]
 fn golden_lifecycle() {
-    use crate::s3::lifecycle::{Expired, Expiry};
+    use crate::command::{Expired, Expiry};
 
     let upload = Expired::Upload("c".into(), sample_id(UploadId::from_random));
     let items = vec![Expired::Current("a".into()), Expired::History("b".into(), 7), upload];
@@ -399,7 +402,7 @@ fn golden_losses() {
     use hay_common::model::CopyState;
     use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
 
-    use crate::losses::LossChange;
+    use crate::command::LossChange;
 
     let (volume, hash, copy) = (VolumeId(7), ContentHash([0xab; 32]), sample_id(CopyId::from_random));
     assert_eq!(hex(&crate::schema::losses::volume_loss(volume)), "a000000007");
@@ -428,7 +431,7 @@ fn golden_losses() {
 
 #[test]
 fn golden_command_with_details() {
-    let connection = Some(crate::command::Connection { peer: [10, 0, 0, 7].into(), is_tls: true });
+    let connection = Some(Connection { peer: [10, 0, 0, 7].into(), is_tls: true });
     let op = Op::Detailed(crate::command::Details { md5: Some([0xcd; 16]), connection }, Box::new(Op::Tick));
     check(Proposal { wall_ms: 5, op }, &format!("01052201{}01000a0000070102", "cd".repeat(16)));
 }

@@ -3,7 +3,8 @@
 //! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
 //! sample hash.
 
-use super::*;
+use crate::schema::tests::*;
+use crate::schema::{keys, leaves, principals};
 
 #[test]
 fn golden_keys() {

@@ -3,7 +3,8 @@
 //! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
 //! sample hash. `check` asserts a value's encoding and that it decodes again.
 
-use super::*;
+use crate::schema::tests::*;
+use crate::schema::{keys, principals};
 
 #[test]
 fn golden_values() {

@@ -2,12 +2,12 @@
 
 use std::cell::RefCell;
 
-use super::super::tenants::{delete_tenant, tenant_id, token};
 use super::*;
+use crate::access::buckets::settings_at;
 use crate::command::Condition;
 use crate::rows::{Order, Rows, RowsError, Visit};
-use crate::s3::settings_at;
 use crate::schema::keys::Family;
+use crate::tests::tenants::{delete_tenant, tenant_id, token};
 
 fn public_read() -> S3Write {
     let grant = AclGrant { grantee: AclGrantee::AllUsers, permission: AclPermission::Read };

@@ -1,7 +1,8 @@
 //! Tests of the lifecycle scan and its command.
 
 use super::*;
-use crate::s3::lifecycle::{Cursor, Expired, Expiry, scan};
+use crate::command::{Expired, Expiry};
+use crate::s3::lifecycle::{Cursor, scan};
 
 const DAY_MS: u64 = 1_000;
 

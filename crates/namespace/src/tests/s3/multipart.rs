@@ -90,7 +90,7 @@ impl S3World {
         let chunks = match entry.content {
             Content::Chunk(chunk) => vec![chunk],
             Content::Manifest { id, .. } => {
-                let chunks = crate::leaves::chunks_from(rows, tenant(), id, 0, usize::MAX).unwrap();
+                let chunks = crate::contents::leaves::chunks_from(rows, tenant(), id, 0, usize::MAX).unwrap();
                 chunks.into_iter().map(|(_, _, chunk)| chunk).collect()
             }
             _ => Vec::new(),

@@ -45,7 +45,7 @@ fn acl_for_all(permission: AclPermission) -> Setting {
 }
 
 fn set_quota(s3: &mut S3World, hard_bytes: u64) {
-    let mut usage = crate::quota::usage(&s3.world.rows, tenant()).unwrap();
+    let mut usage = crate::contents::quota::usage(&s3.world.rows, tenant()).unwrap();
     usage.quota.hard_bytes = Some(hard_bytes);
     s3.world.rows.insert(keys::usage(tenant()), usage.encode());
 }

@@ -1,0 +1,77 @@
+//! Identifies the caller from the hash of its bearer token, and checks its role.
+
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+
+use crate::command::TokenHash;
+use crate::rows::log_state::log_time;
+use crate::rows::{OpResult, Rows, read, refuse};
+use crate::schema::keys;
+use crate::schema::values::{Access, TokenRow};
+
+/// Returns the principal that a token identifies.
+///
+/// # Errors
+/// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended.
+pub fn authenticate(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenRow> {
+    let Some(auth) = read::<TokenRow>(rows, &keys::token(token))? else {
+        return refuse(
+            ErrorCode::Unauthenticated,
+            "the bearer token is invalid; it is unknown or was revoked",
+        );
+    };
+    if let Some(end) = auth.ends_ms
+        && end <= log_time(rows)?.max(rows.clock_ms())
+    {
+        let text = "the key has expired, or this secret was replaced by a rotation; ask for a new one";
+        return refuse(ErrorCode::Unauthenticated, text);
+    }
+    if auth.is_suspended {
+        let text = "the tenant is suspended; its keys are disabled until a cluster administrator resumes it";
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    Ok(auth)
+}
+
+/// Fails with `forbidden` unless the principal has write access.
+pub(crate) fn require_write(auth: &TokenRow) -> OpResult<()> {
+    match auth.access {
+        Access::Write => Ok(()),
+        Access::Read => {
+            refuse(ErrorCode::Forbidden, format!("principal {} has read-only access", auth.principal))
+        }
+    }
+}
+
+/// Fails with `forbidden` for a user who does not manage the tenant. Guards tenant-wide queries and actions.
+pub(crate) fn require_tenant_access(auth: &TokenRow) -> OpResult<()> {
+    match auth.is_ordinary_user() {
+        false => Ok(()),
+        true => refuse(
+            ErrorCode::Forbidden,
+            "this operation requires a tenant manager or one of the tenant's own keys",
+        ),
+    }
+}
+
+/// Checks that the caller may manage the tenant's users.
+///
+/// # Errors
+/// `forbidden`, whether or not the tenant exists.
+pub(crate) fn require_manager(auth: &TokenRow, tenant: TenantId) -> OpResult<()> {
+    match auth.manages(tenant) {
+        true => Ok(()),
+        false => refuse(
+            ErrorCode::Forbidden,
+            "this operation requires a cluster administrator or a manager of the tenant",
+        ),
+    }
+}
+
+/// Fails with `forbidden` unless the principal is a cluster administrator.
+pub(crate) fn require_administrator(auth: &TokenRow) -> OpResult<()> {
+    match auth.administrator {
+        true => Ok(()),
+        false => refuse(ErrorCode::Forbidden, "this operation requires a cluster administrator"),
+    }
+}

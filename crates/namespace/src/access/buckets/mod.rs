@@ -1,0 +1,89 @@
+//! Buckets and their settings, which govern both APIs.
+//!
+//! A *bucket* is a top-level directory, a top-level link, or the mount of a shared namespace.
+
+mod authorize;
+mod denials;
+pub(crate) mod scope;
+
+use hay_common::ids::TenantId;
+use hay_metadata::s3::{NativeDenials, StoreSettings};
+
+use crate::command::Context;
+use crate::rows::log_state::is_agreement_active;
+use crate::rows::{Order, Rows, RowsError, Walk, entry_at, read};
+use crate::schema::keys;
+use crate::schema::s3::buckets::{
+    BucketSettings, PublicNameRow, bucket, buckets, public_name, store_settings,
+};
+use crate::schema::s3::{self, AGREEMENT_SINCE};
+use crate::schema::values::{EntryRow, Row, TenantRow};
+
+pub(crate) use self::denials::Denials;
+pub(crate) use self::scope::{Bucket, Route};
+
+const UPGRADED: StoreSettings =
+    StoreSettings { native_denials: NativeDenials::Undecided, retention_days_max: None };
+
+/// Returns the settings of the bucket that contains `path`, or whose directory it is. `rows` must have the tree's
+/// overlay. For a tenant that has never had settings, only its own row is read.
+pub(crate) fn settings_at(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &str,
+) -> Result<Option<BucketSettings>, RowsError> {
+    let Some(directory) = path.find('/').and_then(|end| path.get(..=end)) else { return Ok(None) };
+    if !read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.has_bucket_settings) {
+        return Ok(None);
+    }
+    entry_at(rows, tenant, directory)?.map_or(Ok(None), |entry| settings_of(rows, tenant, &entry))
+}
+
+pub(crate) fn settings_of(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    directory: &EntryRow,
+) -> Result<Option<BucketSettings>, RowsError> {
+    if directory.has_settings() { read(rows, &bucket(tenant, directory.id)) } else { Ok(None) }
+}
+
+/// Returns the existing tenant whose bucket has this public name.
+pub(crate) fn claimant(rows: &dyn Rows, name: &str) -> Result<Option<TenantId>, RowsError> {
+    let Some(PublicNameRow { tenant }) = read(rows, &public_name(name))? else { return Ok(None) };
+    Ok(rows.get(&keys::tenant(tenant))?.map(|_| tenant))
+}
+
+/// Whether the bucket of `path` has SSE-S3 as its default. Without a path, whether any bucket has.
+pub(crate) fn is_encrypted_by_default(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: Option<&str>,
+) -> Result<bool, RowsError> {
+    if let Some(path) = path {
+        return Ok(settings_at(rows, tenant, path)?.is_some_and(|settings| settings.is_encrypted));
+    }
+    let mut is_encrypted = false;
+    if read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.has_bucket_settings) {
+        rows.walk(&buckets(tenant), Order::Forward, &mut |_, value| {
+            is_encrypted = BucketSettings::decode(value)?.is_encrypted;
+            Ok(if is_encrypted { Walk::Stop } else { Walk::Continue })
+        })?;
+    }
+    Ok(is_encrypted)
+}
+
+/// Returns the settings in force.
+pub(crate) fn settings_in_force(rows: &dyn Rows) -> Result<StoreSettings, RowsError> {
+    if is_agreement_active(rows)? {
+        Ok(read(rows, &store_settings())?.unwrap_or_default())
+    } else {
+        Ok(UPGRADED)
+    }
+}
+
+/// Keeps the native API as it was in a store that may have policies, while `version` is being activated.
+pub(crate) fn on_activation(context: &mut Context<'_, '_>, version: u8) {
+    if (s3::SINCE..AGREEMENT_SINCE).contains(&context.version) && version >= AGREEMENT_SINCE {
+        context.batch.put(store_settings(), &UPGRADED);
+    }
+}

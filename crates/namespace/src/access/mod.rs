@@ -1,0 +1,10 @@
+//! Who the caller is, what it may do, and the audit log of both.
+
+pub(crate) mod accounts;
+pub mod audit;
+pub mod authentication;
+pub(crate) mod buckets;
+pub(crate) mod invitation;
+pub(crate) mod membership;
+pub mod permission_query;
+pub mod permissions;

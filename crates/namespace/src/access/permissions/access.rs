@@ -1,0 +1,384 @@
+//! Access checks for restricted callers. Each check runs in the same snapshot or command as the operation.
+//!
+//! A caller without any grant gets the same error as for a nonexistent tenant, before the tree is read.
+//!
+//! `home` is the principal's own tenant. `restricted_home` is that tenant for a restricted caller, and `None`
+//! for a caller with full access.
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{TenantId, UploadId};
+use hay_metadata::files::PutStaged;
+use hay_metadata::presigned::PresignedMethod;
+use hay_metadata::shares::{Sharing, SharingChange};
+use hay_metadata::uploads::{AddChunks, UploadOp};
+use hay_permissions::{Relation, Subject};
+
+use super::path_tuples::PathTuples;
+use super::subjects::{SubjectSet, members_of};
+use super::{Grantee, PermissionChange, SetPermission};
+use crate::access::accounts::is_active;
+use crate::access::authentication::{authenticate, require_tenant_access};
+use crate::access::membership::is_owner;
+use crate::command::{Action, Caller, Connection};
+use crate::rows::log_state::log_time;
+use crate::rows::{OpResult, Refusal, Rows, TreeView, read, refuse};
+use crate::schema::keys;
+use crate::schema::path::EntryPath;
+use crate::schema::uploads::{UploadKey, UploadRow};
+use crate::schema::values::{TenantRow, TokenRow};
+
+/// An authenticated caller and the tree that it addresses. A restricted caller is not yet authorised: see
+/// [`Requester::authorize`].
+#[derive(Debug, Clone, Copy)]
+pub struct Requester {
+    /// The caller's token row, with `tenant` set to the addressed tree.
+    pub auth: TokenRow,
+    /// A restricted caller's own tenant. `None` if the caller has full access to the tree.
+    pub restricted_home: Option<TenantId>,
+    pub connection: Option<Connection>,
+}
+
+/// The access that an operation requires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequiredAccess<'p> {
+    /// Read the entry at a path, or anything below it.
+    Read(&'p str),
+    /// Create or change the entry at a path.
+    Write(&'p str),
+    /// Remove or replace the entry at a path, which changes its parent directory.
+    RemoveOrReplace(&'p str),
+    /// Grant access to others.
+    Share(&'p str),
+    /// Continue an upload or download that was authorised for some path. Holding this relation anywhere in
+    /// the tree suffices, because only the gateway knows the transfer's unguessable ids.
+    AnywhereInTree(Relation),
+    /// Manage the tree, as one of the tenant's own keys or managers. A shared namespace is managed by its
+    /// owner tenants.
+    Manage,
+}
+
+impl<'p> RequiredAccess<'p> {
+    /// The requirements of an action, all of which must be met. Two `None`s mean that restricted callers may
+    /// never perform it.
+    fn for_action(action: &'p Action) -> [Option<Self>; 2] {
+        let single = |need| [Some(need), None];
+        match action {
+            Action::PutFile(put) | Action::PutStaged(PutStaged { file: put, .. }) => {
+                single(Self::Write(&put.path))
+            }
+            // The sources are checked separately.
+            Action::Compose(compose) => single(Self::Write(&compose.file.path)),
+            Action::MakeDirectory(make) => single(Self::Write(&make.path)),
+            Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
+                single(Self::RemoveOrReplace(&delete.path))
+            }
+            Action::Rename(rename) => {
+                [Some(Self::RemoveOrReplace(&rename.from)), Some(Self::RemoveOrReplace(&rename.to))]
+            }
+            Action::AddReferences(_) | Action::AbandonManifest { .. } | Action::Discard(_) => {
+                single(Self::AnywhereInTree(Relation::EDITOR))
+            }
+            Action::ReportDamaged { .. } => single(Self::AnywhereInTree(Relation::VIEWER)),
+            Action::Presigned(event) => single(match event.method {
+                PresignedMethod::Download => Self::Read(&event.path),
+                PresignedMethod::Upload => Self::Write(&event.path),
+            }),
+            Action::SetPermission(permit) => single(Self::Share(&permit.path)),
+            Action::Upload(UploadOp::Begin(begin)) if !begin.file.path.is_empty() => {
+                single(Self::Write(&begin.file.path))
+            }
+            Action::Upload(UploadOp::Complete(complete)) => single(Self::Write(&complete.path)),
+            Action::Upload(UploadOp::CompleteRechunked(complete)) => single(Self::Write(&complete.path)),
+            Action::Upload(UploadOp::Join(join)) => single(Self::Write(&join.file.path)),
+            Action::Upload(UploadOp::Abort { started_by: Some(_), .. }) => single(Self::Manage),
+            Action::Upload(_) => single(Self::AnywhereInTree(Relation::EDITOR)),
+            Action::Sharing(Sharing { change: SharingChange::Link(link), .. }) => {
+                single(Self::Write(&link.target))
+            }
+            // Only the tenant itself decides what is shared from its tree or imported into it.
+            Action::Sharing(_) | Action::Administer(_) => [None, None],
+            // An S3 command is authorised for its bucket instead.
+            Action::S3(_) => [None, None],
+        }
+    }
+
+    fn relation(self) -> Relation {
+        match self {
+            Self::Read(_) => Relation::VIEWER,
+            Self::Write(_) | Self::RemoveOrReplace(_) => Relation::EDITOR,
+            Self::Share(_) | Self::Manage => Relation::OWNER,
+            Self::AnywhereInTree(relation) => relation,
+        }
+    }
+}
+
+/// Authenticates the caller and determines the tree that it addresses.
+///
+/// # Errors
+/// `unauthenticated`; `not_found` if an administrator names a nonexistent tenant.
+pub fn identify(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<Requester> {
+    let Caller { token, tree, connection } = caller.into();
+    let auth = authenticate(rows, &token)?;
+    let Some(tree) = tree.filter(|tree| *tree != auth.tenant) else {
+        return Ok(Requester {
+            auth,
+            restricted_home: auth.is_ordinary_user().then_some(auth.tenant),
+            connection,
+        });
+    };
+    let restricted_home = (!auth.administrator).then_some(auth.tenant);
+    if restricted_home.is_none() && rows.get(&keys::tenant(tree))?.is_none() {
+        return refuse(ErrorCode::NotFound, format!("tenant {tree} not found"));
+    }
+    Ok(Requester { auth: TokenRow { tenant: tree, ..auth }, restricted_home, connection })
+}
+
+/// Authenticates a caller for an operation that requires full access. Returns its token row, with `tenant`
+/// set to the addressed tree.
+///
+/// # Errors
+/// As [`identify`]; `not_found` for other tenants, whether or not the tree exists; `forbidden` for ordinary
+/// users.
+pub fn authorize_full(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<TokenRow> {
+    let requester = identify(rows, caller)?;
+    requester.require_unrestricted()?;
+    Ok(requester.auth)
+}
+
+/// Like [`authorize_full`], but also admits restricted callers that satisfy `need`.
+///
+/// # Errors
+/// As [`authorize_full`] and [`Requester::authorize`].
+pub fn authorize_for(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    need: RequiredAccess<'_>,
+) -> OpResult<TokenRow> {
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, need)?;
+    Ok(requester.auth)
+}
+
+const NO_ACCESS: &str = "tenant or path not found, or this token has no access to it";
+
+fn no_access<T>() -> OpResult<T> {
+    refuse(ErrorCode::NotFound, NO_ACCESS)
+}
+
+/// Whether a failure is a denial that is reported as `not_found`, so that the caller does not learn what
+/// exists.
+pub fn is_hidden_denial(failure: &Failure) -> bool {
+    failure.code == ErrorCode::NotFound && failure.message == NO_ACCESS
+}
+
+impl Requester {
+    /// Whether the caller belongs to another tenant and is not an administrator.
+    pub fn is_foreign(&self) -> bool {
+        self.restricted_home.is_some() && !self.is_in_own_tree()
+    }
+
+    /// Whether the caller is an ordinary user in its own tenant's tree.
+    fn is_in_own_tree(&self) -> bool {
+        self.restricted_home == Some(self.auth.tenant)
+    }
+
+    /// Refuses restricted callers.
+    fn require_unrestricted(&self) -> OpResult<()> {
+        match self.restricted_home {
+            None => Ok(()),
+            Some(_) if self.is_in_own_tree() => require_tenant_access(&self.auth),
+            Some(_) => no_access(),
+        }
+    }
+
+    /// Refuses callers that do not manage the tree.
+    fn require_management(&self, rows: &dyn Rows) -> OpResult<()> {
+        match self.restricted_home {
+            Some(home) if self.is_foreign() && is_owner(rows, self.auth.tenant, home)? => {
+                require_tenant_access(&self.auth)
+            }
+            _ => self.require_unrestricted(),
+        }
+    }
+
+    /// Redacts an error for a restricted caller, who must not learn the tenant's usage or the new paths of
+    /// renamed directories.
+    pub fn redact<T>(&self, result: OpResult<T>) -> OpResult<T> {
+        let text = match &result {
+            Err(Refusal::Failure(Failure { code: ErrorCode::QuotaExceeded, .. })) => {
+                "the write would exceed the quota of the target tenant or shared namespace"
+            }
+            Err(Refusal::Failure(Failure { code: ErrorCode::Overloaded, .. })) => {
+                "a directory rename is in progress in the target tree; try again shortly"
+            }
+            _ => return result,
+        };
+        match (self.restricted_home, result) {
+            (Some(_), Err(Refusal::Failure(failure))) => refuse(failure.code, text),
+            (_, result) => result,
+        }
+    }
+
+    /// Authorises an action.
+    ///
+    /// # Errors
+    /// As [`Requester::authorize`].
+    pub fn authorize_action(&self, rows: &dyn Rows, action: &Action, now_ms: u64) -> OpResult<()> {
+        if self.restricted_home.is_none() {
+            return Ok(());
+        }
+        let needs = RequiredAccess::for_action(action);
+        if needs == [None, None] {
+            return self.require_unrestricted();
+        }
+        needs.into_iter().flatten().try_for_each(|need| self.authorize(rows, need, now_ms))?;
+        if let Action::Upload(UploadOp::AddChunks(AddChunks { upload, .. })) = action {
+            return self.authorize_continuation(rows, *upload, now_ms);
+        }
+        let Action::SetPermission(SetPermission { path, to, change, .. }) = action else { return Ok(()) };
+        self.check_grantee_form(to)?;
+        let PermissionChange::Grant { expires_ms, .. } = change else { return Ok(()) };
+        // A grant must not outlast the granter's ownership, or a temporary owner could give itself permanent
+        // access.
+        let last_ms = expires_ms.map_or(u64::MAX, |end| end.saturating_sub(1));
+        match self.authorize(rows, RequiredAccess::Share(path), last_ms) {
+            Err(Refusal::Failure(_)) => refuse(
+                ErrorCode::Forbidden,
+                "your ownership of this path expires; set an expiry on the grant that is no later \
+                 than your own",
+            ),
+            result => result,
+        }
+    }
+
+    /// Checks that the caller may still write to an upload's target path. A part for later concatenation has
+    /// no path yet.
+    fn authorize_continuation(&self, rows: &dyn Rows, id: UploadId, now_ms: u64) -> OpResult<()> {
+        let upload_key = UploadKey { tenant: self.auth.tenant, principal: self.auth.principal, id };
+        match read::<UploadRow>(rows, &upload_key.upload())? {
+            Some(row) if !row.file.path.is_empty() => {
+                self.authorize(rows, RequiredAccess::Write(&row.file.path), now_ms)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Prevents other tenants from referring to users and groups by name, which would reveal who belongs to
+    /// the tenant.
+    ///
+    /// # Errors
+    /// `forbidden`.
+    pub fn check_grantee_form(&self, grantee: &Grantee) -> OpResult<()> {
+        match grantee {
+            Grantee::Named(_) if self.is_foreign() => refuse(
+                ErrorCode::Forbidden,
+                "users and groups of another tenant must be identified by tenant and id, not by name",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks `need` at the current time, using the decision cache for reads.
+    ///
+    /// # Errors
+    /// As [`Requester::authorize`].
+    pub fn authorize_now(&self, rows: &dyn Rows, need: RequiredAccess<'_>) -> OpResult<()> {
+        let Some(home) = self.restricted_home else { return Ok(()) };
+        let cacheable_read = if let RequiredAccess::Read(path) = need {
+            Some((path, self.decision_key(home, path)))
+        } else {
+            None
+        };
+        let cached_decision =
+            cacheable_read.as_ref().and_then(|(_, decision_key)| rows.cached_decision(decision_key));
+        if cached_decision == Some(true) {
+            return Ok(());
+        }
+        let tree = TreeView::new(rows, self.auth.tenant)?;
+        self.authorize(&tree, need, log_time(rows)?.max(rows.clock_ms()))?;
+        // Do not cache during a pending rename, when rows are stored under other keys. Denials are never
+        // cached.
+        // The pattern matches a read with no cached decision and no pending rename.
+        if let (Some((path, decision_key)), None, false) =
+            (cacheable_read, cached_decision, tree.has_pending_renames())
+        {
+            rows.cache_decision(decision_key, self.has_permanent_view(&tree, home, path)?);
+        }
+        Ok(())
+    }
+
+    /// Checks `need` at `now_ms`. `rows` must have the pending-rename overlay applied.
+    ///
+    /// # Errors
+    /// `not_found` if the caller may not see the path; `forbidden` if it may see the path but needs more
+    /// access.
+    pub(crate) fn authorize(&self, rows: &dyn Rows, need: RequiredAccess<'_>, now_ms: u64) -> OpResult<()> {
+        let Some(home) = self.restricted_home else { return Ok(()) };
+        if need == RequiredAccess::Manage {
+            return self.require_management(rows);
+        }
+        let tenant = self.auth.tenant;
+        let subject_set = self.subject_set(rows, home, need.relation(), now_ms)?;
+        let tuples = PathTuples::new(rows, tenant, &subject_set);
+        // Most callers have no grant in the tree at all. Refuse them before reading it, so that timing
+        // reveals nothing.
+        let minimum =
+            if let RequiredAccess::AnywhereInTree(relation) = need { relation } else { Relation::VIEWER };
+        let Some(known_grant) = tuples.any(minimum, now_ms)? else { return no_access() };
+        if !is_active(rows, tenant)? {
+            return no_access();
+        }
+        let (path, include_self) = match need {
+            RequiredAccess::AnywhereInTree(_) | RequiredAccess::Manage => return Ok(()),
+            RequiredAccess::Read(path) | RequiredAccess::Write(path) | RequiredAccess::Share(path) => {
+                (path, true)
+            }
+            RequiredAccess::RemoveOrReplace(path) => (path, false),
+        };
+        let relation = need.relation();
+        let path = EntryPath::stored(path)?;
+        let tuples_on_path = tuples.at(path, include_self)?;
+        if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
+            return Ok(());
+        }
+        match relation != Relation::VIEWER && tuples.at(path, true)?.is_visible(&known_grant, now_ms)? {
+            true => refuse(
+                ErrorCode::Forbidden,
+                format!("this operation on {:?} requires more than `viewer` access", path.as_str()),
+            ),
+            false => no_access(),
+        }
+    }
+
+    /// Returns the subjects that can match this caller, whose tenant is `home`. Tuples in a shared namespace
+    /// name only tenants. An ordinary user gets its tenant's access there, limited by the user's access to
+    /// the mount in the tenant's own tree.
+    ///
+    /// # Errors
+    /// As [`Requester::authorize`], for the mount.
+    pub(crate) fn subject_set(
+        &self,
+        rows: &dyn Rows,
+        home: TenantId,
+        relation: Relation,
+        now_ms: u64,
+    ) -> OpResult<SubjectSet> {
+        let tree = if self.auth.is_ordinary_user() && !self.is_in_own_tree() {
+            read::<TenantRow>(rows, &keys::tenant(self.auth.tenant))?.filter(TenantRow::is_shared_namespace)
+        } else {
+            None
+        };
+        let Some(TenantRow { name: mount, .. }) = tree else {
+            return Ok(SubjectSet::for_token(rows, home, &self.auth)?);
+        };
+        let at_home =
+            Self { auth: TokenRow { tenant: home, ..self.auth }, restricted_home: Some(home), ..*self };
+        let need = match relation {
+            Relation::VIEWER => RequiredAccess::Read(&mount),
+            Relation::EDITOR => RequiredAccess::Write(&mount),
+            _ => RequiredAccess::Share(&mount),
+        };
+        at_home.authorize(&TreeView::new(rows, home)?, need, now_ms)?;
+        Ok(SubjectSet::for_subject(rows, home, Subject::Set(members_of(home)))?)
+    }
+}

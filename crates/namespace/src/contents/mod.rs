@@ -1,0 +1,21 @@
+//! The data of files: references, copies and manifests, with their quotas, encryption and garbage collection.
+//!
+//! Nothing here writes an entry.
+
+pub mod backup;
+pub mod chunking;
+pub mod cross_tenant;
+pub mod encryption;
+pub mod gc;
+pub(crate) mod imports;
+pub mod leaves;
+pub mod losses;
+pub(crate) mod manifest;
+pub mod merge;
+mod policy;
+pub(crate) mod quota;
+pub mod reconcile;
+pub(crate) mod references;
+pub mod savings;
+pub mod staged;
+pub mod stored_backup;

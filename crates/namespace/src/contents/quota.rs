@@ -1,0 +1,151 @@
+//! Quota enforcement. A write is checked twice: early, before bytes are uploaded, and exactly in its commit.
+
+use hay_common::chunking::Chunking;
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
+use hay_metadata::tenants::Quota;
+
+use crate::command::Context;
+use crate::limits::TENANT_BYTES_MAX;
+use crate::rows::{OpResult, Rows, RowsError, read, refuse};
+use crate::schema::keys;
+use crate::schema::values::{EntryRow, UsageRow};
+
+/// First state-machine version that limits a tenant to [`TENANT_BYTES_MAX`]. Earlier versions allow
+/// `u64::MAX`.
+const BYTES_BOUNDED_SINCE: u8 = 5;
+
+/// Returns a tenant's usage row.
+pub(crate) fn usage(rows: &dyn Rows, tenant: TenantId) -> Result<UsageRow, RowsError> {
+    Ok(read(rows, &keys::usage(tenant))?.unwrap_or_default())
+}
+
+/// The bytes that count against the quota: those of files and of uploads in progress.
+pub(crate) fn bytes(usage: &UsageRow) -> u64 {
+    usage.logical_bytes.saturating_add(usage.uploading_bytes)
+}
+
+/// The objects that count against the quota: files and directories, because each takes a metadata row.
+fn objects(usage: &UsageRow) -> u64 {
+    usage.files.saturating_add(usage.directories)
+}
+
+/// Returns a tenant's total file bytes after a file of `size` bytes replaces one of `replaced` bytes.
+///
+/// # Errors
+/// `quota_exceeded` if not every engine could represent the total. Server-side copies cost a client nothing,
+/// so a tenant without a quota can get that far.
+pub(crate) fn total_bytes_after(
+    context: &Context<'_, '_>,
+    tenant: TenantId,
+    replaced: u64,
+    size: u64,
+) -> OpResult<u64> {
+    let bytes_before = usage(context.batch, tenant)?.logical_bytes;
+    let max = if context.version < BYTES_BOUNDED_SINCE { u64::MAX } else { TENANT_BYTES_MAX };
+    // A tenant that is already above the limit may still make changes that do not add to its total.
+    let bytes_after = bytes_before
+        .saturating_sub(replaced)
+        .checked_add(size)
+        .filter(|bytes_after| *bytes_after <= max.max(bytes_before));
+    match bytes_after {
+        Some(bytes) => Ok(bytes),
+        None => refuse(
+            ErrorCode::QuotaExceeded,
+            "the tenant's total size would exceed the maximum that can be recorded; delete some files",
+        ),
+    }
+}
+
+/// Checks a command's effect on a tenant's usage, compared with `usage_before`. A tenant that is already
+/// above a limit may still make changes that do not add to it.
+///
+/// # Errors
+/// `quota_exceeded` if the command exceeds a hard limit.
+pub(crate) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before: &UsageRow) -> OpResult<()> {
+    let usage_after = usage(context.batch, tenant)?;
+    check_hard_limits(usage_before, &usage_after)?;
+    let Quota { soft_bytes, soft_objects, .. } = usage_after.quota;
+    let crossed = |max: Option<u64>, old, new| max.is_some_and(|max| old <= max && new > max);
+    if crossed(soft_bytes, bytes(usage_before), bytes(&usage_after))
+        || crossed(soft_objects, objects(usage_before), objects(&usage_after))
+    {
+        let (bytes, objects) = (bytes(&usage_after), objects(&usage_after));
+        tracing::warn!(%tenant, bytes, objects, "soft quota exceeded");
+    }
+    Ok(())
+}
+
+/// Fails with `quota_exceeded` if the step from `usage_before` to `usage_after` increases usage beyond a hard
+/// limit.
+pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow) -> OpResult<()> {
+    let exceeded = |max: Option<u64>, old, new| max.filter(|max| new > *max && new > old);
+    if let Some(max) = exceeded(usage_after.quota.hard_bytes, bytes(usage_before), bytes(usage_after)) {
+        let uploads = match usage_after.uploading_bytes {
+            0 => String::new(),
+            bytes => format!(" ({bytes} in uploads in progress)"),
+        };
+        let text = format!(
+            "the tenant's quota is {max} bytes, and this write would bring its usage to {}{uploads}",
+            bytes(usage_after)
+        );
+        return refuse(ErrorCode::QuotaExceeded, format!("{text}; delete files or ask for a higher quota"));
+    }
+    if let Some(max) = exceeded(usage_after.quota.hard_objects, objects(usage_before), objects(usage_after)) {
+        let total = objects(usage_after);
+        return refuse(
+            ErrorCode::QuotaExceeded,
+            format!(
+                "the tenant's quota is {max} files and directories, and this write would bring it to \
+                 {total}; delete some or ask for a higher quota"
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// Whether this many more bytes and objects certainly fit the quota, even if they replace nothing.
+pub(crate) fn fits(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    more_bytes: u64,
+    more_objects: u64,
+) -> Result<bool, RowsError> {
+    let usage = usage(rows, tenant)?;
+    let fits = |max: Option<u64>, used: u64, more| max.is_none_or(|max| used.saturating_add(more) <= max);
+    Ok(fits(usage.quota.hard_bytes, bytes(&usage), more_bytes)
+        && fits(usage.quota.hard_objects, objects(&usage), more_objects))
+}
+
+/// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file.
+/// `missing_parents` is the number of parent directories to create, and `existing` is the file that would be
+/// replaced.
+///
+/// # Errors
+/// `quota_exceeded`.
+pub(crate) fn admit(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    existing: Option<&EntryRow>,
+    missing_parents: usize,
+    size: Option<u64>,
+    chunking: Chunking,
+) -> OpResult<UsageRow> {
+    let usage_before = usage(rows, tenant)?;
+    let size = size.unwrap_or_default();
+    let is_one_chunk = match chunking {
+        Chunking::Fixed => size <= CHUNK_BYTES_MAX as u64,
+        Chunking::Content => size <= CDC_CHUNK_BYTES_MIN as u64,
+    };
+    // For a multi-chunk upload, the old file counts until the new one is complete.
+    let freed_bytes = existing.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
+    let usage_after = UsageRow {
+        logical_bytes: usage_before.logical_bytes.saturating_sub(freed_bytes).saturating_add(size),
+        files: usage_before.files + u64::from(existing.is_none()),
+        directories: usage_before.directories + missing_parents as u64,
+        ..usage_before
+    };
+    check_hard_limits(&usage_before, &usage_after)?;
+    Ok(usage_after)
+}

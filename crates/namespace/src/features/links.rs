@@ -1,0 +1,139 @@
+//! Links: entries in one tenant's tree that point into another's.
+//!
+//! A link grants nothing. The caller is checked at the target, in the same snapshot, as if it had named the
+//! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
+//! that the caller could not otherwise see. Links are followed only once, so there are no cycles
+//! (docs/design/sharing.md).
+
+use hay_common::audit::{Action as AuditAction, Event};
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+use hay_metadata::permissions::{Grantee, PermissionChange, SetPermission};
+use hay_permissions::Relation;
+
+use crate::access::audit;
+use crate::access::authentication::authenticate;
+use crate::access::membership::is_shared_namespace;
+use crate::access::permissions::{
+    RequiredAccess, apply_set_permission, identify, lookup_entry, tenant_has_access,
+};
+use crate::command::{Action, Caller, Condition, Context, NewContent, PutFile, TokenHash};
+use crate::contents::quota;
+use crate::rows::{OpResult, Refusal, RenameOverlay, refuse};
+use crate::schema::links::StoredTarget;
+use crate::schema::path::EntryPath;
+use crate::schema::shares::SharingAnswer;
+use crate::schema::values::{Attribute, Content, TokenRow};
+use crate::tree::directory::check_unused_name;
+use crate::tree::follow::find_link;
+use crate::tree::put;
+
+pub use hay_metadata::shares::CreateLink;
+
+/// First state-machine version with links.
+pub const SINCE: u8 = 3;
+/// First version in which links created by ordinary users cannot be written through (docs/design/sharing.md).
+const READ_ONLY_SINCE: u8 = 4;
+
+/// Creates a link in the tree of `auth`. The receiving tenant consents either by using its own token or by
+/// having granted the caller write access: see
+/// [`crate::access::permissions::access::Requester::authorize_action`].
+pub(crate) fn create(
+    context: &mut Context<'_, '_>,
+    token: TokenHash,
+    auth: &TokenRow,
+    request: &CreateLink,
+) -> OpResult<SharingAnswer> {
+    // The request names its paths as a copy would: `source` is what the link points to, and `target` is the
+    // link itself.
+    let (tenant, target_tree) = (auth.tenant, request.source_tree);
+    let link_path = &request.target;
+    if target_tree == tenant {
+        let text =
+            "the link and its target are in the same tenant; a link must point into another tenant's tree";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    if is_shared_namespace(context.batch, tenant)? {
+        let text =
+            "links cannot be created in a shared namespace, because other members could not follow them";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    let (receiver_overlay, target_overlay) =
+        (RenameOverlay::load(context.batch, tenant)?, RenameOverlay::load(context.batch, target_tree)?);
+    context.batch.set_overlay(target_overlay);
+    let link_target = resolve_target(context, token, tenant, request)?;
+    context.batch.set_overlay(receiver_overlay);
+
+    let path = check_unused_name(context.batch, tenant, link_path)?.to_owned();
+    let file = PutFile {
+        path,
+        condition: Condition::default(),
+        content_type: None,
+        user_metadata: Vec::new(),
+        entry_id: request.entry_id,
+        directory_seed: request.directory_seed,
+        content: NewContent::Empty,
+        idempotency: None,
+    };
+    let usage_before = quota::usage(context.batch, tenant)?;
+    let link_path_state = put::check_target(context.batch, tenant, &file)?;
+    let detail = format!("leads to {:?} of tenant {target_tree}", link_target.path);
+    let mut attributes = vec![Attribute::StoredTarget(link_target)];
+    if context.version >= READ_ONLY_SINCE && authenticate(context.batch, &token)?.is_ordinary_user() {
+        attributes.push(Attribute::ReadOnly);
+    }
+    put::write_entry(context, tenant, &file, link_path_state, Content::Link, attributes, &usage_before)?;
+    let event = audit::new_event(AuditAction::CreateLink, file.path.clone());
+    let event = Event { entry: Some(request.entry_id), detail, ..event };
+    audit::record_share(context, auth, tenant, Some(target_tree), event)?;
+    Ok(SharingAnswer::Linked)
+}
+
+/// Resolves the link's target, and grants the receiving tenant the requested access if it lacks it. A caller
+/// who may not grant must have that access itself. The link then works only for callers who already have
+/// access.
+fn resolve_target(
+    context: &mut Context<'_, '_>,
+    token: TokenHash,
+    receiving_tenant: TenantId,
+    request: &CreateLink,
+) -> OpResult<StoredTarget> {
+    let (tree, target_path, relation) = (request.source_tree, request.source.as_str(), request.relation);
+    let now_ms = context.wall_ms.max(context.log_ms);
+    let requester = identify(context.batch, Caller::new(token, Some(tree)))?;
+    requester.authorize(context.batch, RequiredAccess::Read(target_path), now_ms)?;
+    if let Some((link, _)) = find_link(context.batch, tree, EntryPath::parse(target_path)?)? {
+        return refuse(
+            ErrorCode::IsLink,
+            format!("{link:?} is itself a link, and links cannot be chained; link to its target instead"),
+        );
+    }
+    let (path, entry) = lookup_entry(context.batch, tree, target_path)?;
+    if entry.source_share().is_some() {
+        let text = format!(
+            "{path:?} was imported from a revocable share; only the share's owner can give access to it"
+        );
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    if !tenant_has_access(context.batch, tree, &path, receiving_tenant, relation)? {
+        let permission = SetPermission {
+            path: path.clone(),
+            to: Grantee::Tenant { name: receiving_tenant.to_string() },
+            change: PermissionChange::Grant { relation, expires_ms: None },
+            idempotency: None,
+        };
+        match requester.authorize_action(context.batch, &Action::SetPermission(permission.clone()), now_ms) {
+            Ok(()) => drop(apply_set_permission(context, &requester.auth, &permission)?),
+            Err(Refusal::Failure(_)) => {
+                let required_access = match relation {
+                    Relation::VIEWER => RequiredAccess::Read(target_path),
+                    Relation::EDITOR => RequiredAccess::Write(target_path),
+                    _ => RequiredAccess::Share(target_path),
+                };
+                requester.authorize(context.batch, required_access, now_ms)?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(StoredTarget { tenant: tree, path, entry: entry.id })
+}

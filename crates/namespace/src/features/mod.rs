@@ -1,0 +1,17 @@
+//! The commands and queries of the native API that build on trees and contents.
+
+pub mod charging;
+pub mod compose;
+pub mod denials;
+pub mod links;
+pub mod presigned;
+pub mod principals;
+pub mod query;
+pub mod refused;
+pub(crate) mod session;
+pub mod shared_namespaces;
+pub mod shared_with_me;
+pub mod shares;
+pub mod staging;
+pub mod tenants;
+pub mod uploads;

@@ -1,0 +1,66 @@
+//! Records the creation and the uses of presigned URLs in the audit log (docs/design/sharing.md).
+
+use hay_common::audit::{Action, Chain, Event, Stream};
+use hay_common::date::rfc3339;
+use hay_common::error::ErrorCode;
+
+use crate::access::audit::{attribute_to, foreign_caller_tenant, new_event, record_bounded};
+use crate::command::Context;
+use crate::limits::AUDIT_CROSS_TENANT_KEPT_MAX;
+use crate::rows::{OpResult, entry_at, refuse};
+use crate::schema::path::EntryPath;
+use crate::schema::values::{Answer, TokenRow};
+use crate::tree::directory::missing_parents;
+use crate::tree::follow::check_no_link;
+
+pub use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
+
+/// First state-machine version that audits presigned URLs.
+pub const SINCE: u8 = 9;
+
+/// Appends the event to the log of the tree that has the path. The caller is already authorised.
+///
+/// # Errors
+/// `is_link` if the path contains a link, which could lead the URL to files that its creator never named;
+/// `not_found` for the download of a missing entry; `is_directory` or `not_directory` for an upload that
+/// could not succeed.
+pub(crate) fn record(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &PresignedEvent,
+) -> OpResult<Answer> {
+    let PresignedEvent { id, path, method, expires_ms, is_use } = request;
+    let tenant = auth.tenant;
+    let parsed = match method {
+        PresignedMethod::Download => EntryPath::stored(path)?,
+        PresignedMethod::Upload => EntryPath::parse(path)?,
+    };
+    check_no_link(context.batch, tenant, parsed)?;
+    let entry = entry_at(context.batch, tenant, path)?.map(|row| row.id);
+    let verb = match method {
+        PresignedMethod::Download if entry.is_none() && !parsed.is_root() => {
+            return refuse(ErrorCode::NotFound, format!("{path:?} not found"));
+        }
+        PresignedMethod::Download => "download",
+        PresignedMethod::Upload => {
+            if parsed.is_directory() || entry_at(context.batch, tenant, &format!("{path}/"))?.is_some() {
+                let text = format!("{path:?} is a directory; an upload URL needs the path of a file");
+                return refuse(ErrorCode::IsDirectory, text);
+            }
+            missing_parents(context.batch, tenant, parsed)?;
+            "upload"
+        }
+    };
+    // Older gateways and clients cannot read a log with a stream or an action that they do not know.
+    let (stream, used) = match method {
+        PresignedMethod::Download => (Stream::CrossTenantReads, Action::Read),
+        PresignedMethod::Upload => (Stream::CrossTenantChanges, Action::Write),
+    };
+    let action = if *is_use { used } else { Action::CreateShare };
+    let detail = format!("presigned {verb} URL {id:016x} until {}", rfc3339(*expires_ms));
+    let event = Event { entry, detail, ..new_event(action, path.clone()) };
+    let (_, event) = attribute_to(context, Some(auth), tenant, event);
+    let event = Event { other: foreign_caller_tenant(context, tenant)?, ..event };
+    record_bounded(context, Chain { tenant, stream }, event, AUDIT_CROSS_TENANT_KEPT_MAX)?;
+    Ok(Answer::Done)
+}

@@ -1,0 +1,522 @@
+//! Read-only queries on one snapshot of the rows. The caller's token is checked in the same snapshot as the
+//! data.
+
+use std::collections::{BTreeSet, HashMap};
+
+use hay_common::chunking::Chunking;
+use hay_common::encryption::RequiredEncryption;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, ManifestId, SessionId, ShareId, TenantId};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
+use hay_common::model::{EntryInfo, LocatedChunk};
+use hay_metadata::s3::S3Action;
+use hay_permissions::Relation;
+
+use self::locate::{chunks_from, chunks_of};
+use crate::access::authentication::{authenticate, require_write};
+use crate::access::buckets::Denials;
+use crate::access::invitation::check_not_reserved;
+use crate::access::permissions::{Requester, RequiredAccess, identify};
+use crate::command::{Caller, Idempotency, NewContent, PutFile, TokenHash};
+use crate::contents::cross_tenant::find_shareable_copy;
+use crate::contents::gc::{Garbage, garbage};
+use crate::contents::imports::{check_import_readable, is_share_revoked};
+use crate::contents::references::{self, live_reference};
+use crate::contents::staged::staging_totals;
+use crate::contents::{chunking, encryption, quota};
+use crate::features::refused::check_refused_limit;
+use crate::features::session::{IdempotencyState, is_answered, lookup_idempotency, previous_put_answer};
+use crate::features::uploads;
+use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
+use crate::rows::entry_cache::EntryCache;
+use crate::rows::log_state::log_time;
+use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, read, refuse};
+use crate::schema::hints::FilePath;
+use crate::schema::keys::{self, Family};
+use crate::schema::leaves::is_leaf;
+use crate::schema::path::EntryPath;
+use crate::schema::principals;
+use crate::schema::values::{
+    Answer, Content, Counters, EntryRow, ManifestRow, ManifestState, PrincipalRow, Row, StagingRow,
+    TenantRow, TokenRow, UsageRow,
+};
+use crate::tree::directory::not_found;
+use crate::tree::follow::{follow, target_of};
+use crate::tree::put;
+
+pub(crate) mod locate;
+
+pub use hay_metadata::lookup::{ChunkRange, HintUse, ListQuery};
+
+/// The identity behind a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenInfo {
+    pub principal: TokenRow,
+    /// The name of its tenant.
+    pub tenant_name: String,
+    /// The user's name, or `None` for one of the tenant's own keys.
+    pub user: Option<String>,
+}
+
+/// Identifies the holder of a token.
+///
+/// # Errors
+/// `unauthenticated`.
+pub fn whoami(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenInfo> {
+    let principal = authenticate(rows, token)?;
+    let user: Option<PrincipalRow> = match principal.user {
+        Some(_) => read(rows, &principals::principal(principal.tenant, principal.principal))?,
+        None => None,
+    };
+    match read::<TenantRow>(rows, &keys::tenant(principal.tenant))? {
+        Some(row) => Ok(TokenInfo { principal, tenant_name: row.name, user: user.map(|row| row.name) }),
+        None => {
+            Err(RowsError::Contradiction(format!("token refers to missing tenant {}", principal.tenant))
+                .into())
+        }
+    }
+}
+
+/// The result of checking a put before its bytes are uploaded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PutCheck {
+    /// The tenant whose tree is written.
+    pub tenant: TenantId,
+    /// The stored reply, if the same request was already applied.
+    pub stored_answer: Option<Answer>,
+    /// The put needs no upload, because the file is empty or the tenant already has the content.
+    pub needs_no_upload: bool,
+    /// The mode and secret with which to encrypt uploaded bytes.
+    pub seal: Option<RequiredEncryption>,
+    /// The chunking policy. Looked up only if the content is not yet known.
+    pub chunking: Chunking,
+    /// A reply is stored under this `Idempotency-Key`. Until the content has been read, it is unknown whether
+    /// that reply was for the same request.
+    pub is_key_used: bool,
+}
+
+impl PutCheck {
+    fn stored_answer(tenant: TenantId, answer: Answer) -> Self {
+        let (chunking, is_key_used) = (Chunking::default(), true);
+        Self {
+            tenant,
+            stored_answer: Some(answer),
+            needs_no_upload: false,
+            seal: None,
+            chunking,
+            is_key_used,
+        }
+    }
+}
+
+/// What is known about a put's content before it is uploaded.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ContentHint<'k> {
+    /// The complete content, if the gateway has already read it.
+    pub known: Option<&'k NewContent>,
+    /// The declared length in bytes.
+    pub size: Option<u64>,
+}
+
+impl<'k> From<Option<&'k NewContent>> for ContentHint<'k> {
+    fn from(known: Option<&'k NewContent>) -> Self {
+        Self { known, size: None }
+    }
+}
+
+/// Checks the known parts of a put: token, permission, path, preconditions, quota and `Idempotency-Key`.
+/// `sequence_id` is the session and sequence number of the put, so that a retry gets the stored reply.
+///
+/// # Errors
+/// Any error with which the commit would currently fail.
+pub fn check_put<'k>(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    request: &PutFile,
+    hint: impl Into<ContentHint<'k>>,
+    sequence_id: Option<(SessionId, u64)>,
+) -> OpResult<PutCheck> {
+    let requester = identify(rows, caller)?;
+    let auth = requester.auth;
+    let tenant = auth.tenant;
+    // Check this first, as when applying a command. The put's own effect could make its retry look forbidden.
+    if let Some((session, sequence)) = sequence_id
+        && let Some(answer) = previous_put_answer(rows, session, sequence)?
+    {
+        return Ok(PutCheck::stored_answer(tenant, answer));
+    }
+    let mut is_key_used = false;
+    if let Some(idempotency) = &request.idempotency {
+        let log_ms = log_time(rows)?;
+        if idempotency.fingerprint == Idempotency::UNKNOWN_FINGERPRINT {
+            is_key_used = is_answered(rows, &auth, &idempotency.key, log_ms)?;
+        } else if let IdempotencyState::Answered(answer) =
+            lookup_idempotency(rows, &auth, idempotency, log_ms)?
+        {
+            return Ok(PutCheck::stored_answer(tenant, answer));
+        }
+    }
+    requester.authorize_now(rows, RequiredAccess::Write(&request.path))?;
+    require_write(&auth)?;
+    let tree = TreeView::new(rows, tenant)?;
+    check_not_reserved(&tree, &requester, &request.path)?;
+    Denials::new(&tree, &requester).check(S3Action::PutObject, &request.path, None)?;
+    let target = requester.redact(put::check_target(&tree, tenant, request))?;
+    let ContentHint { known, size } = hint.into();
+    let size = match known {
+        Some(NewContent::Chunk(chunk_ref)) => Some(u64::from(chunk_ref.chunk.size)),
+        Some(NewContent::Empty) => Some(0),
+        Some(NewContent::Manifest { .. }) | None => size,
+    };
+    let chunking = match known {
+        None => chunking::policy_for(rows, tenant, &request.path, size)?,
+        // A known content is a single chunk.
+        Some(_) => Chunking::default(),
+    };
+    let target_state = (target.existing.as_ref(), target.missing.len());
+    // A retry needs no more quota if its first attempt was applied.
+    if !is_key_used {
+        let usage_after =
+            requester.redact(quota::admit(rows, tenant, target_state.0, target_state.1, size, chunking))?;
+        if size != Some(0) {
+            check_refused_limit(rows, &requester, usage_after)?;
+        }
+    }
+    let chunk = match known {
+        Some(NewContent::Chunk(chunk_ref)) => Some((&chunk_ref.chunk.hash, chunk_ref.chunk.size)),
+        _ => None,
+    };
+    // `seal` is the encryption mode and secret for the bytes to upload.
+    let (exists, seal) = encryption::query::prepare_write(rows, tenant, Some(&request.path), chunk)?;
+    // Restricted callers must not learn which contents the tenant has.
+    let is_known_stored = exists && requester.restricted_home.is_none();
+    let needs_no_upload = is_known_stored || matches!(known, Some(NewContent::Empty));
+    Ok(PutCheck { tenant, stored_answer: None, needs_no_upload, seal, chunking, is_key_used })
+}
+
+/// Returns an entry with some of its chunks. A range past the end of the file gives no chunks and no error. A
+/// path through a link returns the target's entry under the requested path, with the target's location.
+///
+/// # Errors
+/// `unauthenticated`, `invalid_path`, `not_found`, `is_directory`, `not_directory`; those of
+/// [`crate::tree::follow::follow`].
+pub fn resolve(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    path: &str,
+    request: ChunkRange,
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+    resolve_reporting_hints(rows, caller.into(), path, request, &|_| ())
+}
+
+/// Like [`resolve`], and calls `report` for a file whose location hint it finds to be missing or stale.
+///
+/// # Errors
+/// As [`resolve`].
+pub fn resolve_reporting_hints(
+    rows: &dyn Rows,
+    caller: Caller,
+    path: &str,
+    request: ChunkRange,
+    report: &dyn Fn(FilePath),
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+    let requester = identify(rows, caller)?;
+    let cache = EntryCache::new(rows);
+    let rows: &dyn Rows = if requester.has_cached_access(rows, path) {
+        rows
+    } else {
+        requester.authorize_now(&cache, RequiredAccess::Read(path))?;
+        &cache
+    };
+    let (tenant, path) = (requester.auth.tenant, EntryPath::stored(path)?);
+    let tree = TreeView::new(rows, tenant)?;
+    if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
+        return with_chunks(&tree, &requester, path.as_str(), entry, request, report);
+    }
+    let Some(target) = follow(rows, caller, &requester, path)? else {
+        return not_found(&tree, tenant, path);
+    };
+    let target_tree = TreeView::new(rows, target.tenant())?;
+    let file = target.entry(&target_tree)?;
+    let (entry, chunks) = with_chunks(&target_tree, &target.requester, &target.path, file, request, report)?;
+    let link = Some(Box::new(target.target(rows)?));
+    Ok((EntryInfo { path: path.as_str().to_owned(), link, ..entry }, chunks))
+}
+
+fn with_chunks(
+    rows: &TreeView<'_>,
+    requester: &Requester,
+    path: &str,
+    entry: EntryRow,
+    request: ChunkRange,
+    report: &dyn Fn(FilePath),
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+    check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
+    if entry.content != Content::Directory {
+        Denials::new(rows, requester).check(S3Action::GetObject, path, Some(&entry))?;
+    }
+    let tenant = requester.auth.tenant;
+    let chunks = chunks_of(rows, tenant, path, &entry, request, report)?;
+    Ok((entry.into_info(path.to_owned()), chunks))
+}
+
+/// Returns chunks of a manifest in the addressed tree, fewer than `count` at the end of the file.
+///
+/// # Errors
+/// `not_found` if the tenant has no such manifest, or it was removed during the download; `forbidden` if the
+/// caller has no access to the tree, or has lost it.
+pub fn read_manifest(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    id: ManifestId,
+    first_number: u32,
+    count: u32,
+) -> OpResult<Vec<LocatedChunk>> {
+    let requester = identify(rows, caller)?;
+    let tenant = requester.auth.tenant;
+    // A shared leaf does not record which files use it, so access to it cannot be checked.
+    let row = if is_leaf(id) { None } else { read::<ManifestRow>(rows, &keys::manifest(tenant, id))? };
+    let exists = row.as_ref().is_some_and(|row| matches!(row.state, ManifestState::Published { .. }));
+    let access = requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER));
+    // A deleted file's grants are removed with it, which must not be reported as a revocation.
+    if exists {
+        access.map_err(as_forbidden)?
+    } else {
+        access?
+    };
+    check_import_readable(rows, row.and_then(|row| row.source_share), requester.is_foreign())?;
+    match row.map(|row| row.state) {
+        Some(ManifestState::Published { chunk_count, .. }) if first_number < chunk_count => {
+            chunks_from(rows, tenant, id, first_number, count)
+        }
+        Some(ManifestState::Published { .. }) => Ok(Vec::new()),
+        Some(ManifestState::Unpublished { .. }) if uploads::query::is_own(rows, &requester.auth, id)? => {
+            chunks_from(rows, tenant, id, first_number, count)
+        }
+        Some(ManifestState::Unpublished { .. } | ManifestState::Draining) | None => {
+            refuse(ErrorCode::NotFound, format!("manifest {id} not found; its file was deleted or replaced"))
+        }
+    }
+}
+
+/// Turns a denial from `not_found` into `forbidden`. Here `not_found` would mean that the file was deleted,
+/// and a gateway then keeps serving the chunks that it already knows for a while. The difference reveals
+/// nothing, because manifest ids cannot be guessed.
+fn as_forbidden(refusal: Refusal) -> Refusal {
+    match refusal {
+        Refusal::Failure(Failure { code: ErrorCode::NotFound, message }) => {
+            Failure::new(ErrorCode::Forbidden, message).into()
+        }
+        other => other,
+    }
+}
+
+/// Returns, for each hash, whether the tenant has a live copy. Always false for restricted callers.
+///
+/// # Errors
+/// `unauthenticated`.
+pub fn contents_owned(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    hashes: &[ContentHash],
+) -> OpResult<Vec<bool>> {
+    let requester = identify(rows, caller)?;
+    if requester.restricted_home.is_some() {
+        return Ok(vec![false; hashes.len()]);
+    }
+    let tenant = requester.auth.tenant;
+    hashes.iter().map(|hash| Ok(references::live_reference(rows, tenant, hash)?.is_some())).collect()
+}
+
+/// Returns one page of entries, and whether there are more. A linked directory's entries are listed under the
+/// link's path.
+///
+/// # Errors
+/// `unauthenticated`, `invalid_path`, `invalid_argument`, `not_found`, `not_directory`; those of
+/// [`crate::tree::follow::follow`].
+pub fn list(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    query: &ListQuery,
+) -> OpResult<(Vec<EntryInfo>, bool)> {
+    let caller = caller.into();
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
+    let (tenant, directory) =
+        (requester.auth.tenant, EntryPath::stored(&query.directory)?.require_directory()?);
+    if query.after.len() > STORED_PATH_BYTES_MAX {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("`after` must be at most {STORED_PATH_BYTES_MAX} bytes"),
+        );
+    }
+    if query.prefix.len() > STORED_PATH_BYTES_MAX || query.prefix.contains(['/', '\0']) {
+        let text =
+            "`prefix` must be the start of a name, without a slash; put directories in the listed path";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    let tree = TreeView::new(rows, tenant)?;
+    if entry_at(&tree, tenant, directory.as_str())?.is_some() {
+        return page(&tree, &requester, query);
+    }
+    let Some(target) = follow(rows, caller, &requester, directory)? else {
+        return not_found(&tree, tenant, directory);
+    };
+    let target_tree = TreeView::new(rows, target.tenant())?;
+    if target.entry(&target_tree)?.content != Content::Directory {
+        let text = format!("{:?} is a link to a file, not to a directory", directory.as_str());
+        return refuse(ErrorCode::NotDirectory, text);
+    }
+    let target_query = ListQuery { directory: target.path.clone(), ..query.clone() };
+    let (mut entries, more) = page(&target_tree, &target.requester, &target_query)?;
+    for entry in &mut entries {
+        let relative_path = entry.path.strip_prefix(&target.path).unwrap_or(&entry.path);
+        entry.path = format!("{}{relative_path}", query.directory);
+    }
+    Ok((entries, more))
+}
+
+/// Lists one page of an existing directory.
+fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(Vec<EntryInfo>, bool)> {
+    let (tenant, mut denials) = (requester.auth.tenant, Denials::new(rows, requester));
+    denials.check_listing(&[query.directory.as_str(), &query.prefix].concat(), query.recursive)?;
+    let limit = match query.limit {
+        0 => LIST_PAGE_DEFAULT,
+        limit => limit.min(LIST_PAGE_MAX),
+    };
+    let prefix = keys::entry(tenant, query.directory.as_bytes());
+    let (prefix_len, mut range) = (prefix.len(), keys::under([&prefix, query.prefix.as_bytes()].concat()));
+    range.start = start_after(prefix, query).max(range.start);
+    if range.is_empty() {
+        return Ok((Vec::new(), false));
+    }
+    let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
+    let mut is_revoked_by_share: HashMap<ShareId, bool> = HashMap::new();
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        let relative_path = key.get(prefix_len..).unwrap_or_default();
+        let slash = relative_path.iter().position(|b| *b == b'/');
+        if let Some(slash) = slash.filter(|slash| !query.recursive && slash + 1 < relative_path.len()) {
+            // The cursor points inside a subdirectory, so skip the rest of it.
+            return Ok(Walk::Seek(past_directory(key, prefix_len + slash)));
+        }
+        if entries.len() == limit || bytes >= LIST_PAGE_BYTES_MAX {
+            more = true;
+            return Ok(Walk::Stop);
+        }
+        // The 128 bytes allow for the entry's other fields and framing in the reply.
+        bytes += key.len() + value.len() + 128;
+        let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
+        let entry = EntryRow::decode(value)?;
+        let is_unreadable = match entry.source_share() {
+            None => false,
+            Some(_) if requester.is_foreign() => true,
+            Some(share) => match is_revoked_by_share.get(&share) {
+                Some(known) => *known,
+                None => *is_revoked_by_share.entry(share).or_insert(is_share_revoked(rows, share)?),
+            },
+        };
+        // Restricted callers may not see a link's target.
+        let link = if requester.restricted_home.is_none() { target_of(rows, &entry)? } else { None };
+        let is_denied =
+            entry.content.hash().is_some() && denials.denies(S3Action::GetObject, &path, Some(&entry))?;
+        let mut info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
+        if is_denied {
+            // With the hash, one of the tenant's own keys could store the file again without sending it.
+            info = EntryInfo { user_metadata: Vec::new(), ..redact_entry(info, false) };
+        }
+        entries.push(if is_unreadable { redact_entry(info, requester.is_foreign()) } else { info });
+        Ok(match slash {
+            // One seek skips the subdirectory, whatever its size.
+            Some(slash) if !query.recursive => Walk::Seek(past_directory(key, prefix_len + slash)),
+            _ => Walk::Continue,
+        })
+    })?;
+    if query.directory.is_empty() {
+        // A recursive listing of the root also lists buckets.
+        let inside =
+            entries.iter().filter_map(|entry| entry.path.split_once('/')).filter(|(_, key)| !key.is_empty());
+        let names: BTreeSet<&str> = inside.map(|(name, _)| name).collect();
+        names.into_iter().try_for_each(|name| denials.check_listing(&[name, "/"].concat(), true))?;
+    }
+    Ok((entries, more))
+}
+
+/// Redacts a file that the caller may not read, but must see in order to delete it. The content's identity is
+/// hidden. Other tenants never had access, so they do not see its size, media type or user metadata either.
+fn redact_entry(info: EntryInfo, is_foreign: bool) -> EntryInfo {
+    let info = EntryInfo { content_hash: None, manifest: None, md5: None, ..info };
+    match is_foreign {
+        true => EntryInfo { size: 0, chunk_count: 0, content_type: None, user_metadata: Vec::new(), ..info },
+        false => info,
+    }
+}
+
+/// The first key past all descendants of the directory whose slash is at index `slash`.
+fn past_directory(key: &[u8], slash: usize) -> Vec<u8> {
+    keys::under(key.get(..=slash).unwrap_or(key).to_vec()).end
+}
+
+fn start_after(mut prefix: Vec<u8>, query: &ListQuery) -> Vec<u8> {
+    prefix.extend_from_slice(query.after.as_bytes());
+    if !query.after.is_empty() && query.after.ends_with('/') && !query.recursive {
+        return keys::under(prefix).end;
+    }
+    // Without a cursor this skips the row of the directory itself.
+    prefix.push(0);
+    prefix
+}
+
+/// Cluster-wide totals and per-tenant usage.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterTotals {
+    /// Totals over all tenants.
+    pub counters: Counters,
+    /// The log time, in ms.
+    pub log_ms: u64,
+    /// Each tenant's id, name and usage.
+    pub tenants: Vec<(TenantId, String, UsageRow)>,
+    /// Garbage collection statistics.
+    pub garbage: Garbage,
+    /// Staged contents that are not yet in a volume.
+    pub staging: StagingRow,
+}
+
+/// Returns the cluster-wide totals and per-tenant usage.
+pub fn cluster_totals(rows: &dyn Rows) -> Result<ClusterTotals, RowsError> {
+    let mut tenants = Vec::new();
+    rows.walk(&keys::all(Family::Tenant), Order::Forward, &mut |key, value| {
+        let row = TenantRow::decode(value)?;
+        if let Some(id) = key.get(1..).and_then(TenantId::from_slice).filter(|_| !row.is_shared_namespace()) {
+            tenants.push((id, row.name, UsageRow::default()));
+        }
+        Ok(if tenants.len() < TENANTS_REPORTED_MAX { Walk::Continue } else { Walk::Stop })
+    })?;
+    rows.prefetch(tenants.iter().map(|(id, ..)| keys::usage(*id)).collect())?;
+    for (id, _, usage) in &mut tenants {
+        *usage = read(rows, &keys::usage(*id))?.unwrap_or_default();
+    }
+    Ok(ClusterTotals {
+        counters: read(rows, &keys::counters())?.unwrap_or_default(),
+        log_ms: log_time(rows)?,
+        tenants,
+        garbage: garbage(rows)?,
+        staging: staging_totals(rows)?,
+    })
+}
+
+/// Returns, for each hash, whether the upload can be skipped because some tenant has the content. Always
+/// false for restricted callers.
+///
+/// # Errors
+/// `unauthenticated`.
+pub fn contents_exist(rows: &dyn Rows, caller: Caller, hashes: &[ContentHash]) -> OpResult<Vec<bool>> {
+    let requester = identify(rows, caller)?;
+    if requester.restricted_home.is_some() {
+        return Ok(vec![false; hashes.len()]);
+    }
+    let exists = |hash: &ContentHash| {
+        Ok(live_reference(rows, requester.auth.tenant, hash)?.is_some()
+            || find_shareable_copy(rows, hash)?.is_some())
+    };
+    hashes.iter().map(exists).collect()
+}

@@ -1,0 +1,151 @@
+//! Staging of small contents. Their bytes travel in the put command and stay in the metadata until they are
+//! packed into volumes.
+//!
+//! A staged copy is used only by its tenant and by importers, since only copies in volumes are merged. When
+//! its last reference is dropped, it is removed immediately with its bytes, as there is no needle to delete.
+//! A needle that was packed for a copy that no longer needs it is recorded as an unreferenced copy and
+//! collected normally.
+
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+use hay_common::model::{Copy, CopyState, Location};
+use hay_permissions::Relation;
+
+use crate::access::authentication::require_write;
+use crate::access::permissions::{RequiredAccess, authorize_for};
+use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
+use crate::contents::references::record_unused_copy;
+use crate::contents::staged::{count_unstaged, staging_totals};
+use crate::contents::{encryption, quota};
+use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
+use crate::schema::hints::FilePath;
+use crate::schema::keys::{self, Family};
+use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRow};
+use crate::tree::hints;
+use crate::tree::put::put_file;
+
+pub use hay_metadata::files::PutStaged;
+
+fn location(number: u64) -> Location {
+    Location::Staged { group: 0, number }
+}
+
+/// Returns the tree that the caller may write to. A cheap check that precedes expensive work.
+///
+/// # Errors
+/// `unauthenticated`, `forbidden`; `not_found` if the caller has no write access to the named tree.
+pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
+    let auth = authorize_for(rows, caller, RequiredAccess::AnywhereInTree(Relation::EDITOR))?;
+    require_write(&auth)?;
+    Ok(auth.tenant)
+}
+
+/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. A
+/// typical put is proposed after only this check. The check reads two rows that the command also reads.
+///
+/// # Errors
+/// As [`authorize_put`].
+pub fn certainly_fits_quota(rows: &dyn Rows, caller: Caller, bytes: u64, objects: u64) -> OpResult<bool> {
+    Ok(quota::fits(rows, authorize_put(rows, caller)?, bytes, objects)?)
+}
+
+/// Applies a put with inline bytes. They are staged only if they are needed and fit the staging limit.
+pub(crate) fn put_staged(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &PutStaged,
+) -> OpResult<Answer> {
+    let NewContent::Chunk(ChunkRef { chunk, new_copy: None }) = request.file.content else {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "only a single-chunk file can include its bytes in the command",
+        );
+    };
+    let (path, known) = (Some(request.file.path.as_str()), Some((&chunk.hash, chunk.size)));
+    let (exists, required_encryption) =
+        encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
+    // Data with insufficient encryption is not staged. The gateway resends it encrypted.
+    let is_encrypted_enough =
+        required_encryption.is_none_or(|required| request.codec.encryption() >= required.encryption);
+    let new_copy = if exists || !is_encrypted_enough {
+        None
+    } else {
+        let file = Some(FilePath { tenant: auth.tenant, path: request.file.path.clone() });
+        let (copy, codec, data) = (request.copy, request.codec, request.data.clone());
+        stage(context, StagedRow { hash: chunk.hash, copy, codec, data, file }, request.staged_bytes_max)?
+    };
+    put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
+}
+
+/// Stores the bytes of a new copy, unless all staged bytes would then exceed `staged_bytes_max`.
+pub(crate) fn stage(
+    context: &mut Context<'_, '_>,
+    mut row: StagedRow,
+    staged_bytes_max: u64,
+) -> Result<Option<Copy>, RowsError> {
+    let mut staging = staging_totals(context.batch)?;
+    let (id, codec, stored_bytes) = (row.copy, row.codec, row.data.length());
+    let bytes = staging.bytes.saturating_add(u64::from(stored_bytes));
+    if bytes > staged_bytes_max {
+        return Ok(None);
+    }
+    let number = staging.next;
+    staging = StagingRow { next: number + 1, contents: staging.contents + 1, bytes };
+    context.batch.put(keys::staging(), &staging);
+    let gets_hint = context.version >= hints::SINCE && codec.encryption_params().is_none();
+    row.file = row.file.filter(|_| gets_hint);
+    context.batch.put(keys::staged(number), &row);
+    Ok(Some(Copy { id, location: location(number), codec, stored_bytes, state: CopyState::Live }))
+}
+
+/// Points staged copies, and the hints of their files, at their new needles. Copies that are no longer staged
+/// are left unchanged.
+pub(crate) fn pack<'p>(
+    context: &mut Context<'_, '_>,
+    packed: impl Iterator<Item = (&'p Packed, Option<&'p FilePath>)>,
+) -> Result<Reply, RowsError> {
+    let (mut done, mut bytes) = (0, 0);
+    for (Packed { hash, number, copy, fallback_copy_id }, file) in packed {
+        let key = keys::copy(hash, copy.id);
+        match context.read::<CopyRow>(&key)? {
+            Some(mut row) if row.copy.location == location(*number) => {
+                row.copy.location = copy.location;
+                context.batch.put(key, &row);
+                context.batch.remove(keys::staged(*number));
+                if let Some(file) = file {
+                    hints::add_packed(context, file, hash, &row.copy)?;
+                }
+                bytes += u64::from(copy.stored_bytes);
+                done += 1;
+            }
+            // The command is a retry.
+            Some(row) if row.copy.location == copy.location => {}
+            // The copy was packed into another needle first, or the tenant has dropped the content.
+            _ => record_unused_copy(context, hash, &Copy { id: *fallback_copy_id, ..*copy })?,
+        }
+    }
+    if done > 0 {
+        count_unstaged(context, done, bytes)?;
+    }
+    Ok(Reply::Progress { done, more: false })
+}
+
+/// Returns staged copies from number `first_number` onwards, oldest first. Stops at `max_copies` copies, or
+/// once they total `max_bytes`.
+pub fn oldest(
+    rows: &dyn Rows,
+    first_number: u64,
+    max_copies: usize,
+    max_bytes: usize,
+) -> Result<Vec<(u64, StagedRow)>, RowsError> {
+    let (mut found, mut total_bytes) = (Vec::new(), 0);
+    let range = keys::staged(first_number)..keys::all(Family::Staged).end;
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        let number = keys::staged_number(key).ok_or_else(|| RowsError::truncated_key(Family::Staged))?;
+        let row = StagedRow::decode(value)?;
+        total_bytes += row.data.length() as usize;
+        found.push((number, row));
+        Ok(if found.len() < max_copies && total_bytes < max_bytes { Walk::Continue } else { Walk::Stop })
+    })?;
+    Ok(found)
+}

@@ -1,0 +1,300 @@
+//! How the state machine handles each administrative [`Change`]: the version that it requires, the function
+//! that applies it, the answers that it can produce, and its audit event.
+
+use hay_common::audit::{Action, CLUSTER, Chain, Event, Stream};
+use hay_common::ids::TenantId;
+use hay_metadata::keys::{Access, NewKey};
+use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember};
+use hay_metadata::policies::{SetChunking, SetEncryption};
+use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
+use hay_metadata::tenants::Quota;
+
+use super::{create, delete_tenant, lifecycle, secrets};
+use crate::access::accounts::{is_user_key, tenant_not_found};
+use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
+use crate::command::{Context, TokenHash};
+use crate::contents::{chunking, encryption};
+use crate::features::{charging, principals, shared_namespaces};
+use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
+use crate::rows::{OpResult, RowsError};
+use crate::schema::keys;
+use crate::schema::shared_namespaces::{SharedNamespaceRow, member as member_key, namespace_key};
+use crate::schema::values::{Answer, KeyRow, TenantRow, TokenRow};
+
+pub use hay_metadata::tenants::{Administer, Change};
+
+/// The minimum state-machine version required to propose `change`.
+pub fn required_version(change: &Change) -> u8 {
+    match change {
+        Change::CreateTenant { .. }
+        | Change::DeleteTenant { .. }
+        | Change::CreateKey { .. }
+        | Change::RevokeKey { .. }
+        | Change::SetQuota { .. } => 1,
+        Change::Principals {
+            change: PrincipalChange::AddIdentity { .. } | PrincipalChange::RemoveIdentity { .. },
+            ..
+        } => principals::identities::SINCE,
+        Change::Principals { .. }
+        | Change::MakeKey(_)
+        | Change::RotateKey { .. }
+        | Change::SuspendTenant { .. }
+        | Change::ResumeTenant { .. }
+        | Change::RenameTenant { .. } => principals::SINCE,
+        Change::Namespace(_) => shared_namespaces::SINCE,
+        Change::SetCharging { .. } => charging::SINCE,
+        Change::Encryption(_) => encryption::SINCE,
+        Change::Chunking(_) => chunking::SINCE,
+    }
+}
+
+/// Authorises, applies and audits an administrative change.
+pub(crate) fn administer(
+    context: &mut Context<'_, '_>,
+    token: &TokenHash,
+    auth: &TokenRow,
+    request: &Administer,
+) -> OpResult<Answer> {
+    principals::authorize_change(context.batch, auth, &request.change)?;
+    let (chain, event) = change_event(context, auth, &request.change)?;
+    let answer = apply(context, token, auth, &request.change)?;
+    match chain.stream {
+        // Managers can make these changes without limit, so the stream is bounded.
+        Stream::Permissions => audit::record_bounded(context, chain, event, AUDIT_PERMISSIONS_KEPT_MAX)?,
+        _ => audit::record(context, chain, event)?,
+    }
+    Ok(answer)
+}
+
+fn apply(
+    context: &mut Context<'_, '_>,
+    token: &TokenHash,
+    auth: &TokenRow,
+    change: &Change,
+) -> OpResult<Answer> {
+    match change {
+        Change::Principals { tenant, change } => principals::change(context, auth, *tenant, change),
+        Change::Namespace(request) => shared_namespaces::change(context, auth, request),
+        Change::CreateTenant { name, tenant, root } => create(context, name, *tenant, *root),
+        Change::DeleteTenant { tenant } => delete_tenant(context, token, *tenant),
+        Change::SuspendTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, true),
+        Change::ResumeTenant { tenant } => lifecycle::set_suspended(context, token, *tenant, false),
+        Change::RenameTenant { tenant, name } => lifecycle::rename(context, token, *tenant, name),
+        Change::CreateKey { tenant, name, principal, token, access } => {
+            let (principal, tenant, access) = (*principal, *tenant, *access);
+            let row = TokenRow::new(principal, tenant, access);
+            secrets::create(context, name, *token, None, &row)?;
+            Ok(Answer::Key { id: principal })
+        }
+        // `MakeKey` is the newer form of `CreateKey`: its secret has an access key id and an encrypted copy.
+        Change::MakeKey(request) => secrets::create_rotatable(context, request),
+        Change::RotateKey { tenant, name, secret, overlap_ms } => {
+            secrets::rotate(context, *tenant, name, secret, *overlap_ms)
+        }
+        Change::SetQuota { tenant, quota } => {
+            // Shared namespaces have quotas too.
+            if !context.exists(&keys::tenant(*tenant))? {
+                return tenant_not_found(*tenant);
+            }
+            context.update_usage(*tenant, |u| u.quota = *quota)?;
+            Ok(Answer::Done)
+        }
+        Change::SetCharging { mode } => {
+            charging::set(context, *mode)?;
+            Ok(Answer::Done)
+        }
+        Change::Encryption(request) => encryption::set(context, auth, request),
+        Change::Chunking(request) => chunking::set(context, auth, request),
+        Change::RevokeKey { tenant, name } => secrets::revoke(context, token, *tenant, name),
+    }
+}
+
+/// Whether `answer` is a possible reply to `change`.
+pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
+    match change {
+        Change::CreateTenant { .. }
+        | Change::DeleteTenant { .. }
+        | Change::SuspendTenant { .. }
+        | Change::ResumeTenant { .. }
+        | Change::RenameTenant { .. } => matches!(answer, Answer::Tenant { .. }),
+        Change::Namespace(request) if matches!(request.op, NamespaceOp::Create(_) | NamespaceOp::Delete) => {
+            matches!(answer, Answer::Tenant { .. })
+        }
+        Change::CreateKey { .. } | Change::Principals { change: PrincipalChange::Create { .. }, .. } => {
+            matches!(answer, Answer::Key { .. })
+        }
+        Change::MakeKey(_) | Change::RotateKey { .. } => matches!(answer, Answer::Secret { .. }),
+        Change::Principals { .. }
+        | Change::Namespace(_)
+        | Change::RevokeKey { .. }
+        | Change::SetQuota { .. }
+        | Change::SetCharging { .. }
+        | Change::Encryption(_)
+        | Change::Chunking(_) => *answer == Answer::Done,
+    }
+}
+
+/// Returns the event for an administrative change made by `auth`. Call this before applying the change, which
+/// may delete rows that the event names.
+fn change_event(
+    context: &Context<'_, '_>,
+    auth: &TokenRow,
+    change: &Change,
+) -> Result<(Chain, Event), RowsError> {
+    let name_of = |tenant: &TenantId| -> Result<String, RowsError> {
+        let row = context.read::<TenantRow>(&keys::tenant(*tenant))?;
+        Ok(row.map(|row| row.name).unwrap_or_default())
+    };
+    // Set for changes that a tenant's managers can also make, without limit. These go to the permissions
+    // stream.
+    let mut is_manager_action = false;
+    let namespace: Option<TenantId>;
+    let (tenant, event) = match change {
+        Change::CreateTenant { name, tenant, .. } => (tenant, new_event(Action::CreateTenant, name.clone())),
+        Change::DeleteTenant { tenant } => (tenant, new_event(Action::DeleteTenant, name_of(tenant)?)),
+        Change::SuspendTenant { tenant } => (tenant, new_event(Action::SuspendTenant, name_of(tenant)?)),
+        Change::ResumeTenant { tenant } => (tenant, new_event(Action::ResumeTenant, name_of(tenant)?)),
+        Change::RenameTenant { tenant, name } => {
+            let detail = format!("to {name}");
+            (tenant, Event { detail, ..new_event(Action::RenameTenant, name_of(tenant)?) })
+        }
+        Change::CreateKey { tenant, name, principal, access, .. } => {
+            let detail = format!("principal {principal} may {}", describe_access(*access));
+            (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
+        }
+        Change::MakeKey(NewKey { tenant, name, user, principal, access, secret, .. }) => {
+            is_manager_action = user.is_some();
+            let holder = match user {
+                Some(user) => format!("user {user}"),
+                None => format!("principal {principal}"),
+            };
+            let detail =
+                format!("{holder} may {}, access key {}", describe_access(*access), secret.id.0.simple());
+            (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
+        }
+        Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. } => {
+            let row = context.read::<KeyRow>(&keys::tenant_key(*tenant, name))?;
+            is_manager_action = match &row {
+                Some(row) => is_user_key(context.batch, *tenant, row)?,
+                None => false,
+            };
+            let holder = row.map(|row| format!("principal {}", row.principal)).unwrap_or_default();
+            let (action, detail) = match change {
+                Change::RotateKey { secret, .. } => {
+                    (Action::RotateKey, format!("{holder}, access key {}", secret.id.0.simple()))
+                }
+                _ => (Action::RevokeKey, holder),
+            };
+            (tenant, Event { detail, ..new_event(action, name.clone()) })
+        }
+        Change::Principals { tenant, change } => {
+            is_manager_action = true;
+            (tenant, principal_event(change))
+        }
+        Change::Namespace(request) => {
+            is_manager_action = true;
+            let existing_id =
+                context.read::<SharedNamespaceRow>(&namespace_key(&request.name))?.map(|row| row.id);
+            let audits_inactive_mounts = context.version >= INACTIVE_MOUNTS_SINCE;
+            namespace = match (&request.op, existing_id) {
+                (NamespaceOp::Create(new), _) => Some(new.id),
+                // Removing an inactive mount does not affect the namespace that now has the same name.
+                (NamespaceOp::Leave, Some(id))
+                    if audits_inactive_mounts && !context.exists(&member_key(id, auth.tenant))? =>
+                {
+                    None
+                }
+                (_, existing_id) => existing_id,
+            };
+            // Without a namespace, the caller either changes its own tree or is refused.
+            let fallback_tenant = if audits_inactive_mounts { &auth.tenant } else { &CLUSTER };
+            (namespace.as_ref().unwrap_or(fallback_tenant), namespace_event(request))
+        }
+        // The stored detail "as above" means that the directory inherits its parent's policy.
+        Change::Encryption(SetEncryption { tenant, path, encryption, .. }) => {
+            let detail =
+                encryption.map_or_else(|| "as above".to_owned(), |encryption| encryption.to_string());
+            (tenant, Event { detail, ..new_event(Action::SetEncryption, path.clone()) })
+        }
+        Change::Chunking(SetChunking { tenant, path, chunking }) => {
+            let detail = chunking.map_or_else(|| "as above".to_owned(), |chunking| chunking.to_string());
+            (tenant, Event { detail, ..new_event(Action::SetChunking, path.clone()) })
+        }
+        Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
+        Change::SetQuota { tenant, quota } => {
+            (tenant, Event { detail: describe_quota(quota), ..new_event(Action::SetQuota, name_of(tenant)?) })
+        }
+    };
+    let (chain, event) = attribute_to(context, Some(auth), *tenant, event);
+    Ok((if is_manager_action { in_permissions_stream(chain) } else { chain }, event))
+}
+
+fn describe_access(access: Access) -> &'static str {
+    match access {
+        Access::Read => "read",
+        Access::Write => "write",
+    }
+}
+
+fn principal_event(change: &PrincipalChange) -> Event {
+    let (action, object, detail) = match change {
+        PrincipalChange::Create { id, name, kind } => {
+            let (action, role) = match kind {
+                PrincipalKind::User(role) => (Action::CreateUser, role_name(*role)),
+                PrincipalKind::Group => (Action::CreateGroup, "group"),
+            };
+            (action, name, format!("{role}, principal {id}"))
+        }
+        PrincipalChange::Delete(PrincipalRef::User(name)) => (Action::DeleteUser, name, String::new()),
+        PrincipalChange::Delete(PrincipalRef::Group(name)) => (Action::DeleteGroup, name, String::new()),
+        PrincipalChange::SetRole { user, role } => (Action::SetRole, user, role_name(*role).to_owned()),
+        PrincipalChange::AddMember { group, member } => (Action::AddMember, group, member.to_string()),
+        PrincipalChange::RemoveMember { group, member } => (Action::RemoveMember, group, member.to_string()),
+        PrincipalChange::AddIdentity { user, identity }
+        | PrincipalChange::RemoveIdentity { user, identity } => {
+            let is_new = matches!(change, PrincipalChange::AddIdentity { .. });
+            let action = if is_new { Action::AddIdentity } else { Action::RemoveIdentity };
+            (action, user, format!("{} of {}", identity.subject, identity.issuer))
+        }
+    };
+    Event { detail, ..new_event(action, object.clone()) }
+}
+
+fn namespace_event(request: &ChangeNamespace) -> Event {
+    let describe_member = |member: &NewMember| match member.relation {
+        Some(relation) => format!("tenant {} as {relation}", member.tenant),
+        None => format!("tenant {}", member.tenant),
+    };
+    let (action, detail) = match &request.op {
+        NamespaceOp::Create(new) => {
+            let members: Vec<_> = new.members.iter().map(describe_member).collect();
+            (Action::CreateNamespace, format!("{} for {}", new.default, members.join(", ")))
+        }
+        NamespaceOp::Delete => (Action::DeleteNamespace, String::new()),
+        NamespaceOp::AddMember { member, .. } => (Action::JoinNamespace, describe_member(member)),
+        NamespaceOp::Join { .. } => (Action::JoinNamespace, String::new()),
+        NamespaceOp::RemoveMember { member } => (Action::LeaveNamespace, format!("tenant {member}")),
+        NamespaceOp::Leave => (Action::LeaveNamespace, String::new()),
+    };
+    Event { detail, ..new_event(action, request.name.clone()) }
+}
+
+fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Member => "member",
+        Role::Manager => "manager",
+    }
+}
+
+fn describe_quota(quota: &Quota) -> String {
+    let Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = *quota;
+    let all = [
+        ("hard_bytes", hard_bytes),
+        ("soft_bytes", soft_bytes),
+        ("hard_objects", hard_objects),
+        ("soft_objects", soft_objects),
+    ];
+    let set = all.into_iter().filter_map(|(name, limit)| limit.map(|limit| format!("{name} {limit}")));
+    let set = set.collect::<Vec<_>>().join(", ");
+    if set.is_empty() { "no limits".to_owned() } else { set }
+}

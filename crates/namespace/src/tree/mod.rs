@@ -1,0 +1,13 @@
+//! Changes to the entries of a tree, which the native API and S3 share.
+
+pub(crate) mod buckets;
+pub mod delete;
+pub(crate) mod directory;
+pub mod feed;
+pub mod follow;
+pub mod hints;
+pub mod lost_files;
+pub mod pending_renames;
+pub(crate) mod put;
+pub(crate) mod rename;
+pub(crate) mod versioning;
