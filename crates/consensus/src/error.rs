@@ -95,6 +95,10 @@ impl StartError {
     }
 }
 
+pub(crate) fn raft_failed(group: &str, what: &impl ToString) -> StartError {
+    StartError::Raft { group: group.to_owned(), what: what.to_string() }
+}
+
 /// Why a proposed command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {

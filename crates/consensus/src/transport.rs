@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId};
 
-use crate::group_id::GroupId;
+use crate::storage::group_id::GroupId;
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

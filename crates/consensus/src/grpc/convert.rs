@@ -7,7 +7,7 @@ use hay_proto::v1;
 use hay_proto::v1::raft_snapshot_part::Part;
 use tonic::{Code, Status};
 
-use crate::group_id::GroupId;
+use crate::storage::group_id::GroupId;
 use crate::transport::{Envelope, FilePart, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError};
 
 /// On the wire, the group id is called `formation`.

@@ -11,10 +11,9 @@ use hay_proto::v1::raft_server::Raft;
 use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::convert::{decode_envelope, decode_error, decode_part, encode_ack, encode_error};
 use crate::group::Group;
 use crate::transport::CallKind;
-
-use super::convert::{decode_envelope, decode_error, decode_part, encode_ack, encode_error};
 
 /// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
 /// which authenticates the callers.

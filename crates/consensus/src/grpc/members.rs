@@ -7,8 +7,8 @@ use hay_proto::rpc::to_status;
 use hay_proto::v1;
 use tonic::Status;
 
-use crate::change_members::{MembersChange, MembersChanged};
-use crate::status::{GroupMember, GroupStatus};
+use crate::group::change_members::{MembersChange, MembersChanged};
+use crate::group::status::{GroupMember, GroupStatus};
 
 /// Decodes the requested membership change.
 ///

@@ -3,7 +3,9 @@
 use hay_common::error::Failure;
 use hay_proto::v1;
 
-use crate::{Group, MemberScrub, ReadError, ScrubProgress};
+use crate::error::ReadError;
+use crate::group::Group;
+use crate::group::member_scrub::{MemberScrub, ScrubProgress};
 
 /// Starts or polls the scrub of all members.
 ///

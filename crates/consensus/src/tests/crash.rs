@@ -13,9 +13,9 @@ use tokio::task::spawn_blocking;
 
 use super::disk::{DiskFaults, Event, FailingDisk};
 use super::{Journal, command, config, copy_dir, start};
-use crate::open::open;
-use crate::snapshot::Snapshots;
-use crate::types::{LogId, SnapshotMeta};
+use crate::storage::open::open;
+use crate::storage::snapshot::Snapshots;
+use crate::storage::types::{LogId, SnapshotMeta};
 use crate::{Group, GroupConfig, StartError};
 
 /// Copies the directory while commands are being written. A file-by-file copy is not atomic. To get a state
@@ -108,7 +108,7 @@ async fn torn_append_is_dropped_at_any_byte() {
     let (_, after) = last_segment(&intact);
     group.shutdown().await.unwrap();
     // A crash leaves no mark.
-    fs::remove_file(intact.join("log").join(crate::log::END_MARK_FILE)).unwrap();
+    fs::remove_file(intact.join("log").join(crate::storage::log::END_MARK_FILE)).unwrap();
     let record_start = before.next_multiple_of(8);
     assert!(after > record_start + 72);
     for (cut, loses_start) in (record_start..after).flat_map(|cut| [(cut, false), (cut, true)]) {

@@ -11,11 +11,11 @@ use tempfile::TempDir;
 
 use super::{CLUSTER, Journal};
 use crate::StateMachine;
-use crate::apply::{Applied, Applier};
-use crate::integrity::Health;
-use crate::log::{self, LogConfig, LogHandle, LogStore};
-use crate::snapshot::Snapshots;
-use crate::types::{StorageError, Types};
+use crate::storage::apply::{Applied, Applier};
+use crate::storage::health::Health;
+use crate::storage::log::{self, LogConfig, LogHandle, LogStore};
+use crate::storage::snapshot::Snapshots;
+use crate::storage::types::{StorageError, Types};
 
 struct Builder;
 

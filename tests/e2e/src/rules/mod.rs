@@ -2,8 +2,11 @@
 
 mod dependencies;
 mod docs;
+mod layers;
 mod sources;
+mod style;
 mod text;
+mod tokens;
 
 use std::path::{Path, PathBuf};
 

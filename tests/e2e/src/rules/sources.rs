@@ -83,8 +83,8 @@ fn rules_simulated_code_starts_no_threads() {
     // The appender checks the kind of disk itself. Snapshots use real files and are not simulated.
     const ALLOWED: &[&str] = &[
         "volume-server/src/store/appender.rs",
-        "crates/consensus/src/transfer/receive.rs",
-        "crates/consensus/src/transfer/send.rs",
+        "crates/consensus/src/network/transfer/receive.rs",
+        "crates/consensus/src/network/transfer/send.rs",
     ];
     let mut found = Vec::new();
     for source in sources() {

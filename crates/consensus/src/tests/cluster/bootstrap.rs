@@ -9,8 +9,8 @@ use hay_common::ids::ClusterId;
 use hay_common::random::SeededRandom;
 
 use super::{Cluster, eventually, fast_heartbeat};
-use crate::group_id::{BootstrapRecord, GroupId, RECORD_FILE};
 use crate::memory_network::NetworkFaults;
+use crate::storage::group_id::{BootstrapRecord, GroupId, RECORD_FILE};
 use crate::transport::{CallKind, Envelope};
 use crate::{Group, GroupConfig, ProposeError, Rejection};
 
@@ -194,8 +194,8 @@ async fn separate_groups_reject_each_other() {
         group_id: ours.group(0).status().group_id,
         from: ours.group(0).member(),
         to: Some(theirs.group(1).member()),
-        body: crate::wire::encode_vote(&openraft::raft::VoteRequest::new(
-            crate::types::Vote::new(99, 1),
+        body: crate::network::wire::encode_vote(&openraft::raft::VoteRequest::new(
+            crate::storage::types::Vote::new(99, 1),
             None,
         ))
         .unwrap(),
@@ -364,7 +364,7 @@ fn promise(cluster: &Cluster, to: usize, id: u128, peer_list: &[&str]) -> Envelo
         group_id: None,
         from: hay_common::ids::MemberId(5),
         to: Some(me),
-        body: crate::wire::encode(&bootstrap).unwrap(),
+        body: crate::network::wire::encode(&bootstrap).unwrap(),
     }
 }
 
@@ -416,8 +416,9 @@ async fn cancelled_promise_is_written_before_the_next() {
 mod decisions {
     use std::collections::BTreeMap;
 
-    use crate::bootstrap::decide::{Conflict, LocalState, Step, decide, find_conflict};
-    use crate::group_id::{GroupId, PeerState};
+    use crate::network::wire::PeerState;
+    use crate::storage::group_id::GroupId;
+    use crate::tasks::bootstrap::decide::{Conflict, LocalState, Step, decide, find_conflict};
 
     fn me(member: u64) -> LocalState {
         LocalState { member, address: "a:1".to_owned(), voted: false }

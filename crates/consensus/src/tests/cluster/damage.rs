@@ -5,10 +5,10 @@ use std::fs;
 use futures::StreamExt;
 
 use super::{Cluster, eventually};
-use crate::snapshot::SnapshotDir;
-use crate::transfer::{await_done, read_parts};
+use crate::network::transfer::{await_done, read_parts};
+use crate::network::wire::{self, SnapshotHeader};
+use crate::storage::snapshot::SnapshotDir;
 use crate::transport::TransportError;
-use crate::wire::{self, SnapshotHeader};
 use crate::{GroupConfig, ReadError};
 
 const ALL: [usize; 3] = [0, 1, 2];

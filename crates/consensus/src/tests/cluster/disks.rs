@@ -9,9 +9,9 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::{CLUSTER, Cluster, eventually};
 use crate::limits::RAFT_APPENDS_WAITING_MAX;
+use crate::network::wire::encode_append;
+use crate::storage::types::{Entry, LogId};
 use crate::transport::{CallKind, Envelope};
-use crate::types::{Entry, LogId};
-use crate::wire::encode_append;
 use crate::{GroupConfig, Rejection};
 
 fn frequent_snapshots(config: GroupConfig) -> GroupConfig {

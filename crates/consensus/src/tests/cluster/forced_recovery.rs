@@ -11,7 +11,7 @@ use hay_common::random::SeededRandom;
 use super::super::disk::{DiskFaults, FailingDisk};
 use super::super::{Journal, config, copy_dir};
 use super::{Cluster, eventually, fast_dir};
-use crate::group_id::RECORD_FILE;
+use crate::storage::group_id::RECORD_FILE;
 use crate::{ForcedRecovery, Group, GroupConfig, StartError, Survivor, force_single_node};
 
 /// Runs the recovery with the command `recovery`, or as a dry run if `apply` is false.
@@ -19,7 +19,7 @@ async fn recover(dir: &Path, disk: &SharedDisk, apply: bool) -> Result<Survivor,
     let random = SeededRandom::shared(77);
     let recovery = apply
         .then(|| ForcedRecovery { random: random.as_ref(), commands: vec![Bytes::from_static(b"recovery")] });
-    force_single_node((dir, "test"), Box::new(Journal::default()), disk, recovery).await
+    force_single_node(dir, "test", Box::new(Journal::default()), disk, recovery).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -31,8 +31,8 @@ use tempfile::TempDir;
 
 use super::disk::{DiskFaults, FailingDisk};
 use super::{CLUSTER, Journal};
-use crate::log::{self, LogConfig, LogStore};
 use crate::memory_network::MemoryNetwork;
+use crate::storage::log::{self, LogConfig, LogStore};
 use crate::{Group, GroupConfig, GroupDeps, StartError};
 
 /// A slot for one member, which may or may not be running.

@@ -379,8 +379,8 @@ async fn restarts_are_limited() {
 async fn forced_recovery_refuses_a_damaged_survivor() {
     let member = Member::with_purged_log(RecoveryCopy::Off).await;
     member.corrupt_state();
-    let (group, disk) = ((&*member.config.dir, &*member.config.name), RealDisk::shared());
-    let dry_run = crate::force_single_node(group, Box::new(Tables::open(member.dir.path())), &disk, None);
+    let (machine, disk) = (Box::new(Tables::open(member.dir.path())), RealDisk::shared());
+    let dry_run = crate::force_single_node(&member.config.dir, &member.config.name, machine, &disk, None);
     let error = dry_run.await.unwrap_err();
     assert!(error.is_damage() && error.to_string().contains("checksum mismatch"), "{error}");
 }

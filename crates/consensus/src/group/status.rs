@@ -1,0 +1,180 @@
+//! Status reporting for a group.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use hay_common::ids::MemberId;
+
+use super::Group;
+use crate::machine::Position;
+use crate::storage::group_id::GroupId;
+use crate::storage::health::Integrity;
+use crate::storage::types::LogId;
+
+/// The status of a group, as seen by this member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupStatus {
+    /// This member's id.
+    pub member: MemberId,
+    /// Whether this member is the leader and has applied all entries from earlier terms, so that it may serve
+    /// requests.
+    pub leading: bool,
+    /// The current leader, if known.
+    pub leader: Option<MemberId>,
+    /// The leader's address, or empty if unknown.
+    pub leader_address: String,
+    /// The random id that the group got at bootstrap. `None` until this member has one.
+    pub group_id: Option<GroupId>,
+    /// Human-readable reason why this member is still waiting to join a group. `None` once it has joined.
+    pub bootstrap_wait: Option<String>,
+    /// Whether the disk is full. Commands are rejected until there is free space.
+    pub disk_full: bool,
+    pub term: u64,
+    /// The last applied entry.
+    pub applied: Option<Position>,
+    /// The index of the last entry in the log.
+    pub last_log_index: Option<u64>,
+    /// The last entry covered by a snapshot.
+    pub snapshot: Option<Position>,
+    pub members: Vec<GroupMember>,
+    /// The error that stopped the group, if any.
+    pub stopped: Option<String>,
+    pub integrity: Integrity,
+    /// Totals since startup.
+    pub counters: GroupCounters,
+}
+
+/// One member of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupMember {
+    pub id: MemberId,
+    /// The address at which other members reach it.
+    pub address: String,
+    /// Whether it is a voter rather than a learner.
+    pub voter: bool,
+    /// How many entries it is missing, as far as the leader knows. 0 for the leader itself.
+    pub lag: Option<u64>,
+    /// Time since it last answered this member. `None` if it has not answered since this member started.
+    pub since_last_contact: Option<Duration>,
+    /// The error of the last call to it, if that call failed.
+    pub problem: Option<String>,
+}
+
+/// A group's totals since startup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GroupCounters {
+    /// Log entries proposed with commands.
+    pub proposals: u64,
+    /// Commands in those entries.
+    pub commands: u64,
+    /// Syncs of the log.
+    pub syncs: u64,
+    /// Bytes of records written to the log.
+    pub log_bytes: u64,
+}
+
+impl GroupCounters {
+    /// Average number of commands per sync.
+    pub fn commands_per_sync(&self) -> f64 {
+        per_sync(self.commands, self.syncs)
+    }
+
+    /// Average number of log bytes per sync.
+    pub fn bytes_per_sync(&self) -> f64 {
+        per_sync(self.log_bytes, self.syncs)
+    }
+}
+
+fn per_sync(total: u64, syncs: u64) -> f64 {
+    if syncs == 0 { 0.0 } else { total as f64 / syncs as f64 }
+}
+
+impl GroupStatus {
+    /// Describes the most severe problem that keeps this member from working. Not being the leader does not
+    /// count.
+    pub fn problem(&self) -> Option<String> {
+        let stopped = self.stopped.as_ref().map(|reason| format!("stopped until the next restart: {reason}"));
+        let full =
+            || self.disk_full.then(|| "the disk is full; writes resume when space is freed".to_owned());
+        let waiting =
+            || self.bootstrap_wait.as_ref().map(|reason| format!("not yet a member of a group: {reason}"));
+        let damaged =
+            self.integrity.damage.as_ref().map(|damage| format!("the metadata is damaged: {damage}"));
+        damaged.or(stopped).or_else(full).or_else(waiting)
+    }
+
+    /// Whether another member is known to be the leader. A leader that has lost its quorum still reports
+    /// itself as the leader.
+    pub fn has_other_leader(&self) -> bool {
+        self.leader.is_some_and(|leader| leader != self.member) && !self.leader_address.is_empty()
+    }
+
+    /// Returns the number of voters that answered within `within`, counting this member, and the total number
+    /// of voters.
+    pub fn responsive_voters(&self, within: Duration) -> (usize, usize) {
+        let voters = || self.members.iter().filter(|member| member.voter);
+        let is_responsive = |member: &&GroupMember| {
+            member.id == self.member || member.since_last_contact.is_some_and(|ago| ago < within)
+        };
+        (voters().filter(is_responsive).count(), voters().count())
+    }
+}
+
+impl Group {
+    /// The group's current status.
+    pub fn status(&self) -> GroupStatus {
+        let inner = &self.inner;
+        let position = |id: LogId| Position { index: id.index, term: id.leader_id.term };
+        let leader = self.leader();
+        let members = self.members();
+        let metrics = inner.raft.metrics();
+        let current = metrics.borrow();
+        let log = &inner.log.shared;
+        GroupStatus {
+            member: inner.member,
+            leading: inner.ready.borrow().is_some() && inner.health.serves_reads(),
+            leader: leader.as_ref().map(|leader| leader.member),
+            leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
+            group_id: inner.receiver.group_id_store.id(),
+            bootstrap_wait: inner.wait_reason.borrow().clone(),
+            disk_full: log.disk_space.is_full(),
+            term: current.current_term,
+            applied: current.last_applied.map(position),
+            last_log_index: current.last_log_index,
+            snapshot: current.snapshot.map(position),
+            members,
+            stopped: current.running_state.as_ref().err().map(ToString::to_string),
+            integrity: self.integrity_with_peers(),
+            counters: GroupCounters {
+                proposals: inner.counters.proposals.load(Ordering::Relaxed),
+                commands: inner.counters.commands.load(Ordering::Relaxed),
+                syncs: log.counters.syncs.load(Ordering::Relaxed),
+                log_bytes: log.counters.bytes.load(Ordering::Relaxed),
+            },
+        }
+    }
+
+    /// The group's members, as seen by this member.
+    fn members(&self) -> Vec<GroupMember> {
+        let lags = self.inner.members.lags();
+        let monotonic_now = self.inner.members.clock.monotonic();
+        let contacts = self.inner.contacts.lock().clone();
+        let metrics = self.inner.raft.server_metrics();
+        let current = metrics.borrow();
+        let voters: Vec<u64> = current.membership_config.voter_ids().collect();
+        let member = |(id, node): (&u64, &openraft::BasicNode)| {
+            let contact = contacts.get(id);
+            GroupMember {
+                id: MemberId(*id),
+                address: node.addr.clone(),
+                voter: voters.contains(id),
+                lag: lags.get(id).copied().flatten(),
+                since_last_contact: contact
+                    .and_then(|contact| contact.last_contact)
+                    .map(|last_contact| monotonic_now.saturating_sub(last_contact)),
+                problem: contact.and_then(|contact| contact.problem.clone()),
+            }
+        };
+        current.membership_config.nodes().map(member).collect()
+    }
+}

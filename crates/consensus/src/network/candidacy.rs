@@ -1,0 +1,81 @@
+//! Whether this member may campaign, and the detection of two candidates that repeatedly block each other.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use hay_common::ids::MemberId;
+use openraft::raft::{VoteRequest, VoteResponse};
+
+/// The part of the election state that openraft does not keep.
+#[derive(Default)]
+pub(crate) struct ElectionFlags {
+    /// Set while a restored member has not started its group.
+    pub(crate) awaits_group: AtomicBool,
+    /// Set by [`Group::hand_over`](crate::Group::hand_over), until the process ends.
+    pub(crate) is_stopping: AtomicBool,
+    /// Whether a leader has called within the election timeout.
+    pub(crate) hears_leader: AtomicBool,
+}
+
+impl ElectionFlags {
+    pub(crate) fn may_campaign(&self) -> bool {
+        !self.awaits_group.load(Ordering::Relaxed) && !self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Hides a silent leader from member `me`. openraft names the last leader until the term changes, which
+    /// it never does on a member without a quorum. That member must not appear ready, or redirect callers.
+    pub(crate) fn live_leader(&self, me: MemberId, leader: Option<u64>) -> Option<u64> {
+        leader.filter(|leader| *leader == me.0 || self.hears_leader.load(Ordering::Relaxed))
+    }
+}
+
+/// Whether the vote was refused by another candidate with a shorter log, such as a member that has just
+/// returned. That candidate cannot win, because this member refuses it. It still blocks this member in every
+/// term in which it campaigned first or has the higher id.
+pub(crate) fn is_blocked(request: &VoteRequest<u64>, response: &VoteResponse<u64>, voter: u64) -> bool {
+    let voters_vote = &response.vote;
+    !response.vote_granted
+        // A committed vote means that the voter follows a leader.
+        && !voters_vote.committed
+        && voters_vote.leader_id.node_id == voter
+        && response.last_log_id < request.last_log_id
+}
+
+/// Hides the voter's log position in a refusal. Otherwise openraft waits two extra timeouts before its next
+/// campaign, even if by then it has the longest log and no other member can win.
+pub(crate) fn hide_log_position(response: VoteResponse<u64>) -> VoteResponse<u64> {
+    let last_log_id = response.last_log_id.filter(|_| response.vote_granted);
+    VoteResponse { last_log_id, ..response }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+    use crate::storage::types::{LogId, Vote};
+
+    #[test]
+    fn refused_vote_hides_log_position() {
+        let log = Some(LogId::new(CommittedLeaderId::new(3, 1), 20));
+        let log_id_after = |vote_granted| {
+            hide_log_position(VoteResponse { vote: Vote::new(4, 2), vote_granted, last_log_id: log })
+                .last_log_id
+        };
+        assert_eq!((log_id_after(false), log_id_after(true)), (None, log));
+    }
+
+    #[test]
+    fn only_candidate_with_shorter_log_blocks() {
+        let log = |index| Some(LogId::new(CommittedLeaderId::new(3, 1), index));
+        let request = VoteRequest::new(Vote::new(4, 1), log(20));
+        let blocked = |vote, index, granted| {
+            is_blocked(&request, &VoteResponse { vote, vote_granted: granted, last_log_id: log(index) }, 2)
+        };
+        assert!(blocked(Vote::new(4, 2), 19, false), "candidate in the same term");
+        assert!(blocked(Vote::new(5, 2), 19, false), "candidate in a later term");
+        assert!(!blocked(Vote::new(4, 2), 20, false), "a candidate with an equal log can win");
+        assert!(!blocked(Vote::new(4, 3), 19, false), "the vote went to a third member");
+        assert!(!blocked(Vote::new_committed(3, 2), 19, false), "the voter is the leader");
+        assert!(!blocked(Vote::new(4, 1), 19, true), "the vote was granted");
+    }
+}

@@ -1,0 +1,166 @@
+//! The files of a rejoin, in the directory of a master or filer.
+//!
+//! ```text
+//! rejoining                 the marker; exists until the member has replaced its former id
+//! before-rejoin-TIME.new/   the files are being moved here; nothing may be opened
+//! before-rejoin-TIME/       the quarantined files; never read. TIME is in Unix milliseconds
+//! ```
+//! The marker is durable before the first file moves, so an emptied directory never looks wiped.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hay_common::disk::{Disk, SharedDisk};
+use serde::{Deserialize, Serialize};
+
+use super::checked_file::FileFormat;
+use super::group_id::{GroupId, read_record};
+use crate::config::GroupConfig;
+use crate::error::StartError;
+use crate::limits::{REJOIN_QUARANTINES_MAX, REJOIN_WINDOW_MS};
+
+const MARKER_FILE: &str = "rejoining";
+const QUARANTINE_PREFIX: &str = "before-rejoin-";
+const UNFINISHED_SUFFIX: &str = ".new";
+const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayRejoi", version: 1 };
+
+/// Records that the member has given up its files and must return to its group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Marker {
+    pub(crate) group_id: GroupId,
+    /// What was corrupt.
+    pub(crate) damage: String,
+}
+
+impl Marker {
+    /// Explains why the member is not ready. `step` says what it is waiting for.
+    pub(crate) fn wait_reason(&self, step: &str) -> String {
+        format!("rejoining, because {}; {step}", self.damage)
+    }
+}
+
+/// Whether `name` is one of this module's files, which a new member's directory may contain.
+pub(crate) fn is_own_file(name: &Path) -> bool {
+    name.to_str().is_some_and(|name| name.starts_with(MARKER_FILE) || name.starts_with(QUARANTINE_PREFIX))
+}
+
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Marker>, StartError> {
+    FILE_FORMAT.read(disk, &dir.join(MARKER_FILE))
+}
+
+/// Returns the marker of a member that is about to open. Blocks.
+///
+/// # Errors
+/// Fails if the member is rejoining but has no peers, because it would bootstrap an empty group.
+pub(crate) fn read_marker(disk: &dyn Disk, config: &GroupConfig) -> Result<Option<Marker>, StartError> {
+    let dir = config.role_dir();
+    let Some(marker) = read(disk, dir)? else { return Ok(None) };
+    if read_record(disk, &config.dir)?.is_some_and(|record| record.id != marker.group_id) {
+        // A forced recovery has made this member the survivor of a new group.
+        remove_marker(disk, dir)?;
+        return Ok(None);
+    }
+    if config.peers.iter().all(|peer| *peer == config.address) {
+        return Err(StartError::Config(format!(
+            "{} belongs to a member that is fetching its metadata from its group; start it with the other \
+             members in --peers",
+            dir.display()
+        )));
+    }
+    Ok(Some(marker))
+}
+
+pub(crate) fn remove_marker(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
+    let path = dir.join(MARKER_FILE);
+    let removed = match disk.remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => disk.sync_dir(dir),
+    };
+    removed.map_err(io_error("cannot remove", &path))
+}
+
+fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, StartError> {
+    disk.read_dir(dir).map_err(io_error("cannot list", dir))
+}
+
+/// The times of the quarantine directories whose names end in `suffix`, oldest first.
+fn times(names: &[PathBuf], suffix: &str) -> Vec<u64> {
+    let time =
+        |name: &PathBuf| name.to_str()?.strip_prefix(QUARANTINE_PREFIX)?.strip_suffix(suffix)?.parse().ok();
+    let mut times: Vec<u64> = names.iter().filter_map(time).collect();
+    times.sort_unstable();
+    times
+}
+
+fn quarantine_dir(dir: &Path, time_ms: u64, suffix: &str) -> PathBuf {
+    dir.join(format!("{QUARANTINE_PREFIX}{time_ms}{suffix}"))
+}
+
+/// Names the quarantine directories in `dir`. Blocks.
+pub(crate) fn quarantine_warnings(disk: &dyn Disk, dir: &Path) -> Vec<String> {
+    let warning = |time_ms| {
+        let path = quarantine_dir(dir, time_ms, "");
+        format!("{} holds the corrupt files of a former member; delete it when convenient", path.display())
+    };
+    times(&list(disk, dir).unwrap_or_default(), "").into_iter().map(warning).collect()
+}
+
+/// Whether the member has rejoined so often that its hardware must be at fault.
+pub(crate) fn is_too_soon(disk: &SharedDisk, dir: &Path, now_ms: u64) -> Result<bool, StartError> {
+    let times = times(&list(disk.as_ref(), dir)?, "");
+    let recent = times.iter().filter(|time_ms| now_ms.abs_diff(**time_ms) < REJOIN_WINDOW_MS);
+    Ok(recent.count() >= REJOIN_QUARANTINES_MAX)
+}
+
+/// Writes the marker and moves all other files in `dir` into a new quarantine directory.
+pub(crate) fn quarantine(
+    disk: &SharedDisk,
+    dir: &Path,
+    marker: &Marker,
+    now_ms: u64,
+) -> Result<(), StartError> {
+    let disk = disk.as_ref();
+    let earlier = times(&list(disk, dir)?, "");
+    // Remove the oldest first, because the new state needs the space.
+    for time_ms in earlier.iter().rev().skip(REJOIN_QUARANTINES_MAX - 1) {
+        let path = quarantine_dir(dir, *time_ms, "");
+        std::fs::remove_dir_all(&path).map_err(io_error("cannot remove", &path))?;
+    }
+    let path = dir.join(MARKER_FILE);
+    FILE_FORMAT.publish(disk, &path, marker).map_err(io_error("cannot write", &path))?;
+    let time_ms = earlier.last().map_or(now_ms, |last| now_ms.max(last.saturating_add(1)));
+    let target = quarantine_dir(dir, time_ms, UNFINISHED_SUFFIX);
+    disk.create_dir_all(&target)
+        .and_then(|()| disk.sync_dir(dir))
+        .map_err(io_error("cannot create", &target))?;
+    finish_quarantine(disk, dir)
+}
+
+/// Completes an interrupted quarantine in the directory of a master or filer. Call it before anything there
+/// is opened. Blocks.
+///
+/// # Errors
+/// Fails if the disk fails. The call can be repeated.
+pub fn finish_quarantine(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
+    let mut names = list(disk, dir)?;
+    let Some(&time_ms) = times(&names, UNFINISHED_SUFFIX).last() else { return Ok(()) };
+    let target = quarantine_dir(dir, time_ms, UNFINISHED_SUFFIX);
+    names.retain(|name| !is_own_file(name) && name != Path::new("lock") && name != Path::new("lost+found"));
+    // Without its identity, no program mistakes the rest for a complete member.
+    names.sort_by_key(|name| name != Path::new("identity"));
+    for name in names {
+        let path = dir.join(&name);
+        disk.rename(&path, &target.join(&name)).map_err(io_error("cannot quarantine", &path))?;
+    }
+    let finished = quarantine_dir(dir, time_ms, "");
+    let renamed = disk.sync_dir(&target).and_then(|()| disk.sync_dir(dir));
+    let renamed = renamed.and_then(|()| disk.rename(&target, &finished)).and_then(|()| disk.sync_dir(dir));
+    renamed.map_err(io_error("cannot rename", &target))?;
+    tracing::warn!(path = %finished.display(), "corrupt metadata quarantined; rejoining as a new member");
+    Ok(())
+}
+
+pub(crate) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError + use<> {
+    let path = path.to_owned();
+    move |source| StartError::Io { what, path, source }
+}

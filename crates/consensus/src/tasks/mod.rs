@@ -1,0 +1,11 @@
+//! The components that run beside openraft. None of them knows the [`Group`](crate::Group) that owns them.
+
+pub(crate) mod barrier;
+pub(crate) mod bootstrap;
+pub(crate) mod compaction;
+pub(crate) mod election;
+pub(crate) mod integrity;
+pub(crate) mod leadership;
+pub(crate) mod members;
+pub(crate) mod pre_vote;
+pub(crate) mod proposer;
