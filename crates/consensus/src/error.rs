@@ -4,7 +4,7 @@ mod leader;
 mod peer;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hay_common::error::{ErrorCode, Failure};
 
@@ -93,6 +93,10 @@ impl StartError {
             _ => None,
         }
     }
+}
+
+pub(crate) fn io_failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> StartError + Copy {
+    move |source| StartError::Io { what, path: path.to_owned(), source }
 }
 
 pub(crate) fn raft_failed(group: &str, what: &impl ToString) -> StartError {

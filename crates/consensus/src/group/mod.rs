@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use self::receive::Receiver;
 use crate::error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError};
 use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY, SNAPSHOT_POLL_INTERVAL};
-use crate::network::{Contacts, Network};
+use crate::network::Network;
 use crate::storage::apply::Applier;
 use crate::storage::health::{Health, Part, Response};
 use crate::storage::log::{LogHandle, Request};
@@ -58,7 +58,6 @@ pub(crate) struct Inner {
     /// Why this member is still waiting to bootstrap or join the group.
     pub(crate) wait_reason: watch::Receiver<Option<String>>,
     pub(crate) members: Members,
-    pub(crate) contacts: Contacts,
     pub(crate) network: Network,
     pub(crate) receiver: Arc<Receiver>,
     /// `None` once the group shuts down.

@@ -28,7 +28,7 @@ use crate::machine::StateMachine;
 use crate::network::candidacy::ElectionFlags;
 use crate::network::{Contacts, Network};
 use crate::storage::apply::Applier;
-use crate::storage::group_id::{BootstrapRecord, GroupId, GroupIdStore};
+use crate::storage::group_id::{BootstrapRecord, GroupId};
 use crate::storage::log::{LogHandle, LogStore};
 use crate::storage::open::{Opened, open, stop_threads, system_random};
 use crate::storage::quarantine::{Marker, read_marker};
@@ -64,11 +64,9 @@ struct Components {
     log: LogHandle,
     applier: Applier,
     lock: Box<dyn DirLock>,
-    group_id_store: Arc<GroupIdStore>,
     snapshots: Arc<Snapshots>,
     copies: Arc<Snapshots>,
     network: Network,
-    contacts: Contacts,
     is_new: bool,
     /// As in [`Bootstrapper`].
     has_state_without_group_id: bool,
@@ -102,16 +100,15 @@ async fn start_raft(
     let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
     let election =
         ElectionFlags { awaits_group: has_state_without_group_id.into(), ..ElectionFlags::default() };
-    let (group_id_store, contacts) = (Arc::new(group_id_store), Contacts::default());
     let network = Network {
         cluster: config.cluster,
         group: config.name.clone(),
         member,
-        group_id_store: group_id_store.clone(),
+        group_id_store: Arc::new(group_id_store),
         transport: deps.transport.clone(),
         random: deps.random.clone(),
         clock: deps.clock.clone(),
-        contacts: contacts.clone(),
+        contacts: Contacts::default(),
         blocked: Arc::default(),
         election: Arc::new(election),
         health: health.clone(),
@@ -128,11 +125,9 @@ async fn start_raft(
             log,
             applier,
             lock,
-            group_id_store,
             snapshots,
             copies,
             network,
-            contacts,
             is_new,
             has_state_without_group_id,
             rejoin,
@@ -235,13 +230,15 @@ impl Group {
         let rejoin = components.rejoin.clone();
         let (wait_reason_tx, wait_reason) =
             watch::channel(rejoin.as_ref().map(|marker| marker.wait_reason("starting")));
+        let Components { is_new, has_state_without_group_id, .. } = components;
+        let group_id_store = components.network.group_id_store.clone();
         let bootstrapper = Bootstrapper {
             me: components.member,
             address: config.address.clone(),
             is_in_peer_list: config.peers.contains(&config.address),
-            has_state_without_group_id: components.has_state_without_group_id,
+            has_state_without_group_id,
             check: config.bootstrap_check.clone(),
-            group_id_store: components.group_id_store.clone(),
+            group_id_store: group_id_store.clone(),
             network: components.network.clone(),
             raft: components.raft.clone(),
             random: deps.random.clone(),
@@ -249,8 +246,6 @@ impl Group {
             rejoin: rejoin.clone(),
             peers,
         };
-        let (group_id_store, is_new, has_state_without_group_id) =
-            (components.group_id_store.clone(), components.is_new, components.has_state_without_group_id);
         let alone = bootstrapper.peers.is_empty();
         // A new or restored member without peers records its group id immediately.
         let needs_group_id = alone && (is_new || group_id_store.id().is_none());
@@ -368,19 +363,7 @@ fn assemble(
     bootstrapper: Option<Bootstrapper>,
 ) -> Group {
     let is_rejoining = components.rejoin.is_some();
-    let Components {
-        member,
-        raft,
-        log,
-        applier,
-        lock,
-        group_id_store,
-        snapshots,
-        copies,
-        contacts,
-        network,
-        ..
-    } = components;
+    let Components { member, raft, log, applier, lock, snapshots, copies, network, .. } = components;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
     let (ready_tx, ready) = watch::channel(None);
@@ -390,7 +373,7 @@ fn assemble(
         group: name.clone(),
         member,
         raft: raft.clone(),
-        contacts: contacts.clone(),
+        contacts: network.contacts.clone(),
         clock: network.clock.clone(),
         election_max: config.election_max,
         election: network.election.clone(),
@@ -444,7 +427,7 @@ fn assemble(
         address: config.address.clone(),
         state_version: config.state_version,
         peers: config.peers.iter().cloned().collect(),
-        group_id_store,
+        group_id_store: network.group_id_store.clone(),
         raft: raft.clone(),
         members: members.clone(),
         snapshots,
@@ -484,7 +467,6 @@ fn assemble(
         ready,
         wait_reason,
         members,
-        contacts,
         network,
         receiver: Arc::new(receiver),
         proposals: Mutex::new(Some(proposals)),

@@ -158,7 +158,7 @@ impl Group {
     fn members(&self) -> Vec<GroupMember> {
         let lags = self.inner.members.lags();
         let monotonic_now = self.inner.members.clock.monotonic();
-        let contacts = self.inner.contacts.lock().clone();
+        let contacts = self.inner.network.contacts.lock().clone();
         let metrics = self.inner.raft.server_metrics();
         let current = metrics.borrow();
         let voters: Vec<u64> = current.membership_config.voter_ids().collect();

@@ -9,7 +9,7 @@ use hay_common::ids::MemberId;
 use openraft::{BasicNode, CommittedLeaderId};
 
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 use crate::machine::StateError;
 use crate::storage::identity;
 use crate::storage::snapshot::{PublishError, Snapshots};
@@ -27,7 +27,7 @@ pub fn create_from_state(
     write_state: impl FnOnce(&Path) -> Result<(), StateError>,
 ) -> Result<(), StartError> {
     let dir = config.dir.as_path();
-    let io = |what| move |source: io::Error| StartError::Io { what, path: dir.to_owned(), source };
+    let io = |what| io_failed(what, dir);
     disk.create_dir_all(dir).map_err(io("cannot create"))?;
     if !disk.read_dir(dir).map_err(io("cannot list"))?.is_empty() {
         let not_empty = io::Error::new(io::ErrorKind::AlreadyExists, "the directory is not empty");

@@ -17,7 +17,7 @@ use hay_common::limits::MIB;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 
 const HEADER_BYTES: usize = 20;
 /// The second copy starts at a multiple of this, so that one damaged disk block cannot hit both.
@@ -123,7 +123,7 @@ fn plain_frame(file: &[u8]) -> Option<Cow<'_, [u8]>> {
 }
 
 fn read_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, StartError> {
-    let io = |source| StartError::Io { what: "cannot read", path: path.to_owned(), source };
+    let io = io_failed("cannot read", path);
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
     let file = disk.open(path, OpenMode::Read).map_err(io)?;
     // Take the length of the open file, because the name may have been replaced meanwhile.

@@ -1,6 +1,5 @@
 //! The `identity` file, which records the cluster, group and member that own a directory.
 
-use std::io;
 use std::path::Path;
 
 use hay_common::disk::Disk;
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::checked_file::FileFormat;
 use super::quarantine;
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
 
@@ -61,11 +60,7 @@ pub(crate) fn check(
         }
         None => {
             refuse_foreign_files(disk, &config.dir)?;
-            FILE_FORMAT.publish(disk, &path, &expected).map_err(|source| StartError::Io {
-                what: "cannot write",
-                path,
-                source,
-            })?;
+            FILE_FORMAT.publish(disk, &path, &expected).map_err(io_failed("cannot write", &path))?;
             Ok(member)
         }
     }
@@ -74,11 +69,7 @@ pub(crate) fn check(
 /// A directory without an identity file must be empty, so that a member that lost the file is not mistaken
 /// for a new one.
 fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
-    let names = disk.read_dir(dir).map_err(|source: io::Error| StartError::Io {
-        what: "cannot list",
-        path: dir.to_owned(),
-        source,
-    })?;
+    let names = disk.read_dir(dir).map_err(io_failed("cannot list", dir))?;
     let is_expected = |name: &Path| name == Path::new("lock") || name == Path::new("identity.new");
     match names.iter().find(|name| !is_expected(name) && !quarantine::is_own_file(name)) {
         None => Ok(()),

@@ -21,7 +21,7 @@ use super::rebuild::Rebuild;
 use super::snapshot::Snapshots;
 use super::types::LogId;
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 use crate::machine::StateMachine;
 
 /// The files in a member's directory that are written once or rarely. The log looks after its own.
@@ -52,18 +52,14 @@ pub(crate) fn open(
     random: SharedRandom,
 ) -> Result<Opened, StartError> {
     let dir = config.dir.as_path();
-    let io_at = |what: &'static str, path: &Path| {
-        let path = path.to_owned();
-        move |source: io::Error| StartError::Io { what, path, source }
-    };
-    disk.create_dir_all(dir).map_err(io_at("cannot create", dir))?;
+    disk.create_dir_all(dir).map_err(io_failed("cannot create", dir))?;
     // The directory entry must survive a power loss too, because a member without its directory looks new.
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        disk.sync_dir(parent).map_err(io_at("cannot sync", parent))?;
+        disk.sync_dir(parent).map_err(io_failed("cannot sync", parent))?;
     }
     let lock = disk
         .lock(&dir.join("lock"))
-        .map_err(io_at("another process may be using the directory: cannot lock", dir))?;
+        .map_err(io_failed("another process may be using the directory: cannot lock", dir))?;
     let member = identity::check(disk.as_ref(), config, || random_member_id(random.as_ref()))?;
 
     let snapshots = Arc::new(Snapshots::open(dir.join("snapshots"), disk.clone())?);
@@ -87,13 +83,13 @@ pub(crate) fn open(
     let mut repairs = log.take_repairs();
     let parts = rebuild.run(config, member, machine.as_mut(), &log).and_then(|(applied, repair)| {
         let is_new = check_consistency(config, &log, &applied, &snapshots)?;
-        finish_purge(&log, applied.last).map_err(io_at("cannot purge the log in", dir))?;
+        finish_purge(&log, applied.last).map_err(io_failed("cannot purge the log in", dir))?;
         repairs.extend(repair);
         repairs.extend(repair_small_files(disk.as_ref(), dir)?);
         let group_id_store = GroupIdStore::open(disk, dir, log.clone())?;
         let disk_space = log.shared.disk_space.clone();
         let applier = Applier::start(health.clone(), machine, applied, snapshots.clone(), disk_space);
-        Ok((is_new, group_id_store, applier.map_err(io_at("cannot start a thread for", dir))?))
+        Ok((is_new, group_id_store, applier.map_err(io_failed("cannot start a thread for", dir))?))
     });
     match parts {
         Ok((is_new, group_id_store, applier)) => Ok(Opened {
@@ -133,11 +129,7 @@ pub(crate) fn repair_small_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<Stri
 
 /// The system's random source. `dir` is only used in the error.
 pub(crate) fn system_random(dir: &Path) -> Result<SharedRandom, StartError> {
-    SystemRandom::shared().map_err(|source| StartError::Io {
-        what: "cannot open the system's random source for",
-        path: dir.to_owned(),
-        source,
-    })
+    SystemRandom::shared().map_err(io_failed("cannot open the system's random source for", dir))
 }
 
 /// Picks a random 52-bit id: large enough to avoid collisions, and small enough for any JSON parser. Ids up

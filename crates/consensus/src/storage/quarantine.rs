@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::checked_file::FileFormat;
 use super::group_id::{GroupId, read_record};
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 use crate::limits::{REJOIN_QUARANTINES_MAX, REJOIN_WINDOW_MS};
 
 const MARKER_FILE: &str = "rejoining";
@@ -76,11 +76,11 @@ pub(crate) fn remove_marker(disk: &dyn Disk, dir: &Path) -> Result<(), StartErro
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => disk.sync_dir(dir),
     };
-    removed.map_err(io_error("cannot remove", &path))
+    removed.map_err(io_failed("cannot remove", &path))
 }
 
 fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, StartError> {
-    disk.read_dir(dir).map_err(io_error("cannot list", dir))
+    disk.read_dir(dir).map_err(io_failed("cannot list", dir))
 }
 
 /// The times of the quarantine directories whose names end in `suffix`, oldest first.
@@ -124,15 +124,15 @@ pub(crate) fn quarantine(
     // Remove the oldest first, because the new state needs the space.
     for time_ms in earlier.iter().rev().skip(REJOIN_QUARANTINES_MAX - 1) {
         let path = quarantine_dir(dir, *time_ms, "");
-        std::fs::remove_dir_all(&path).map_err(io_error("cannot remove", &path))?;
+        std::fs::remove_dir_all(&path).map_err(io_failed("cannot remove", &path))?;
     }
     let path = dir.join(MARKER_FILE);
-    FILE_FORMAT.publish(disk, &path, marker).map_err(io_error("cannot write", &path))?;
+    FILE_FORMAT.publish(disk, &path, marker).map_err(io_failed("cannot write", &path))?;
     let time_ms = earlier.last().map_or(now_ms, |last| now_ms.max(last.saturating_add(1)));
     let target = quarantine_dir(dir, time_ms, UNFINISHED_SUFFIX);
     disk.create_dir_all(&target)
         .and_then(|()| disk.sync_dir(dir))
-        .map_err(io_error("cannot create", &target))?;
+        .map_err(io_failed("cannot create", &target))?;
     finish_quarantine(disk, dir)
 }
 
@@ -150,17 +150,12 @@ pub fn finish_quarantine(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> 
     names.sort_by_key(|name| name != Path::new("identity"));
     for name in names {
         let path = dir.join(&name);
-        disk.rename(&path, &target.join(&name)).map_err(io_error("cannot quarantine", &path))?;
+        disk.rename(&path, &target.join(&name)).map_err(io_failed("cannot quarantine", &path))?;
     }
     let finished = quarantine_dir(dir, time_ms, "");
     let renamed = disk.sync_dir(&target).and_then(|()| disk.sync_dir(dir));
     let renamed = renamed.and_then(|()| disk.rename(&target, &finished)).and_then(|()| disk.sync_dir(dir));
-    renamed.map_err(io_error("cannot rename", &target))?;
+    renamed.map_err(io_failed("cannot rename", &target))?;
     tracing::warn!(path = %finished.display(), "corrupt metadata quarantined; rejoining as a new member");
     Ok(())
-}
-
-pub(crate) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StartError + use<> {
-    let path = path.to_owned();
-    move |source| StartError::Io { what, path, source }
 }

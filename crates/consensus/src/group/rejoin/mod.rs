@@ -23,13 +23,13 @@ use serde::{Deserialize, Serialize};
 use super::start::GroupDeps;
 use super::status::{GroupMember, GroupStatus};
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, REJOIN_POLL_INTERVAL, REJOIN_QUARANTINES_MAX};
 use crate::network::wire::{self, JoinRequest, PeerState};
 use crate::storage::group_id::{GroupId, read_record};
 use crate::storage::identity;
 use crate::storage::open::random_member_id;
-use crate::storage::quarantine::{self, Marker, io_error};
+use crate::storage::quarantine::{self, Marker};
 use crate::transport::{CallKind, Envelope, TransportError};
 
 /// The body of a rejoin call. The reply is empty.
@@ -99,7 +99,7 @@ impl DamagedMember {
     ) -> Result<T, StartError> {
         let (disk, config) = (self.deps.disk.clone(), self.config.clone());
         let done = hay_blocking::blocking(self.deps.disk.as_ref(), move || work(&disk, &config)).await;
-        done.map_err(|error| io_error("cannot work on", &self.config.dir)(io::Error::other(error)))?
+        done.map_err(|error| io_failed("cannot work on", &self.config.dir)(io::Error::other(error)))?
     }
 
     /// Returns the id of the group whose leader has committed an entry, or the obstacle and the next step.

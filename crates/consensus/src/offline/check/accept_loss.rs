@@ -7,7 +7,7 @@ use openraft::BasicNode;
 use openraft::storage::RaftLogStorage;
 
 use super::{MemberDirectory, MemberReport};
-use crate::error::{StartError, raft_failed};
+use crate::error::{StartError, io_failed, raft_failed};
 use crate::offline::forced_recovery::{ForcedRecovery, append_recovery};
 use crate::storage::group_id::{self, BootstrapRecord, GroupId};
 use crate::storage::log::{self, EndMark, LogConfig, LogStore};
@@ -35,8 +35,7 @@ impl MemberDirectory {
         let Some(Plan { log: config, member, node }) = report.acceptable.take() else { return Ok(()) };
         let (disk, group, applied) = (self.disk.as_ref(), config.name.clone(), config.applied);
         let log_dir = config.dir.clone();
-        let cannot_write =
-            |source| StartError::Io { what: "cannot write in", path: self.dir.clone(), source };
+        let cannot_write = io_failed("cannot write in", &self.dir);
         // A learner may have applied the lost entries, so it must not be accepted again.
         if group_id::read_record(disk, &self.dir)?.is_some() {
             let record = BootstrapRecord { id: GroupId(recovery.random.u128()), members: BTreeMap::new() };

@@ -14,7 +14,7 @@ use hay_common::ids::MemberId;
 use openraft::BasicNode;
 
 use crate::config::GroupConfig;
-use crate::error::StartError;
+use crate::error::{StartError, io_failed};
 use crate::machine::{CommandTime, StateError};
 use crate::storage::apply::Applied;
 pub use crate::storage::finding::{Finding, Remedy};
@@ -171,10 +171,7 @@ impl MemberDirectory {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StartError> {
-        let length = self.disk.file_len(path);
-        Ok(length
-            .map_err(|source| StartError::Io { what: "cannot stat", path: path.into(), source })?
-            .is_some())
+        Ok(self.disk.file_len(path).map_err(io_failed("cannot stat", path))?.is_some())
     }
 
     fn log_config(
@@ -192,7 +189,7 @@ impl MemberDirectory {
     /// Reports a wrong byte in a small file whose body was read from a copy.
     fn check_copies(&self, path: &Path, survey: &mut Survey) -> Result<(), StartError> {
         let is_damaged = checked_file::is_damaged(self.disk.as_ref(), path);
-        if is_damaged.map_err(|source| StartError::Io { what: "cannot read", path: path.into(), source })? {
+        if is_damaged.map_err(io_failed("cannot read", path))? {
             let message = "checksum mismatch, but the contents can be recovered";
             survey.findings.push(Finding::new(path, message, Remedy::NextStart));
         }
@@ -224,9 +221,7 @@ impl MemberDirectory {
         if !self.exists(dir)? {
             return Ok(());
         }
-        let names = self.disk.read_dir(dir);
-        let names =
-            names.map_err(|source| StartError::Io { what: "cannot list", path: dir.into(), source })?;
+        let names = self.disk.read_dir(dir).map_err(io_failed("cannot list", dir))?;
         // A start deletes all but the newest.
         let paths = names.iter().map(|name| dir.join(name));
         let Some((_, path)) = paths.filter_map(|path| Some((snapshot::position(&path)?, path))).max() else {

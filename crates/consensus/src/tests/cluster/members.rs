@@ -82,7 +82,7 @@ async fn remove_without_quorum(cluster: &Cluster, leader: usize, live_member: Me
         group.status().members.iter().map(|m| m.id.0).filter(|id| !running.contains(id)).collect()
     };
     for id in dead {
-        group.inner.contacts.lock().remove(&id);
+        group.inner.network.contacts.lock().remove(&id);
     }
     group.remove_member(live_member).await.unwrap_err()
 }

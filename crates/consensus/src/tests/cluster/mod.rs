@@ -280,7 +280,7 @@ impl Cluster {
 
 /// Makes all other members appear long unreachable, so that the leader stops retaining its log for them.
 pub(super) fn clear_contacts(group: &Group) {
-    group.inner.contacts.lock().clear();
+    group.inner.network.contacts.lock().clear();
 }
 
 /// Timeout for test waits, generous enough for any working machine.
