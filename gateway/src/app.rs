@@ -8,6 +8,7 @@ use hay_client::filer::{Caller, TokenHash, Whoami};
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_LONG_POLLS_MAX;
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_jobs::JobBoard;
 use hay_proto::rpc::secrets::SecretCipher;
 use http::HeaderMap;
@@ -21,8 +22,9 @@ use crate::config::{GatewayConfig, GatewayDeps};
 use crate::download::weights::Weights;
 use crate::encryption::Secrets;
 use crate::fair_share::FairLimit;
-use crate::ingest::body::{BodyRules, EndDetection, SHUTDOWN_STALL_TIMEOUT};
+use crate::ingest::body::{BodyReader, BodyRules, ByteStream, EndDetection, SHUTDOWN_STALL_TIMEOUT};
 use crate::ingest::boundaries::{BoundaryFinder, GearTable};
+use crate::ingest::chunk::Chunker;
 use crate::memory::archives::ArchiveMemory;
 use crate::memory::downloads::DownloadMemory;
 use crate::memory::gauge::BufferGauge;
@@ -182,6 +184,13 @@ impl App {
     /// Whether shutdown has begun.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.is_cancelled()
+    }
+
+    /// Starts receiving the body of a native request.
+    pub(crate) fn receive<B: ByteStream>(&self, body: B, version: http::Version) -> Chunker<B> {
+        let length = body.size_hint().exact();
+        let reader = BodyReader::new(body, length, self.body_rules(version), self.deps.clock.clone());
+        Chunker::new(reader, self.uploads.clone(), CHUNK_BYTES_MAX)
     }
 
     /// Returns the rate limits and framing rules for a request body in this HTTP version.

@@ -100,10 +100,15 @@ impl Authenticated {
         self.connection
     }
 
-    /// Whether the caller holds a presigned URL. Such a caller follows no links or mounts, and its uploads
-    /// are stored even if the tenant already has their contents.
+    /// Whether the caller holds a presigned URL. Such a caller follows no links or mounts.
     pub(crate) fn is_presigned(&self) -> bool {
         self.is_presigned
+    }
+
+    /// Whether a write may skip bytes that the tenant already has. Its speed would tell the holder of a
+    /// presigned URL that the tenant has the content.
+    pub(crate) fn may_deduplicate(&self) -> bool {
+        !self.is_presigned
     }
 
     /// The expiry in Unix milliseconds, unless the caller has an API key.

@@ -361,9 +361,9 @@ impl FileWriter {
     ) -> Result<(), Failure> {
         let Target { caller, put } = &self.target;
         let destination = Destination::adding(Some(&put.path), chunk.size.into());
-        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut buffered).await?;
+        let reference = reuse_or_append(&self.app, caller, chunk, destination, &mut buffered).await?;
         let new_bytes = reference.new_copy.map_or(0, |copy| copy.stored_bytes.into());
-        commit_reference(&self.app, (reference, &mut buffered), |reference| {
+        commit_reference(&self.app, reference, &mut buffered, |reference| {
             self.add_at(position, vec![reference])
         })
         .await?;
@@ -381,9 +381,9 @@ impl FileWriter {
         let (chunk, mut buffered) = into_chunk(buffer).await?;
         let Target { caller, put } = &self.target;
         let destination = Destination::replacing(Some(&put.path), &chunk);
-        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut buffered).await?;
+        let reference = reuse_or_append(&self.app, caller, chunk, destination, &mut buffered).await?;
         let commit_file = |reference| self.commit_file(NewContent::Chunk(reference), versions);
-        commit_reference(&self.app, (reference, &mut buffered), commit_file).await
+        commit_reference(&self.app, reference, &mut buffered, commit_file).await
     }
 
     async fn commit_file(&self, content: NewContent, versions: &[SourceFile]) -> Result<Put, Failure> {

@@ -34,7 +34,7 @@ pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
 
 /// Stores a small file and returns its chunk's location.
 async fn put_and_locate(app: &Arc<App>, services: &FakeServices, bytes: &Bytes) -> LocatedChunk {
-    let put = put_small(app, &caller(), &put_params(app), small_body(bytes)).await.unwrap();
+    let put = put_small(app, small_body(bytes)).await.unwrap();
     assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha256(bytes))));
     let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")

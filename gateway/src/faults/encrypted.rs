@@ -53,7 +53,7 @@ async fn small_file_is_encrypted_in_two_calls() {
     let required = require_encryption(&services, 5).await;
     let app = app_with(&services, config_with_master_key());
     for bytes in [Bytes::from_static(TEXT), Bytes::from(TEXT.repeat(50))] {
-        put_small(&app, &caller(), &put_params(&app), small_body(&bytes)).await.unwrap();
+        put_small(&app, small_body(&bytes)).await.unwrap();
         let mut fake_state = services.0.lock();
         assert_eq!(std::mem::take(&mut fake_state.calls), ["begin", "put"]);
         let staged = fake_state.staged.pop().unwrap();
@@ -95,7 +95,7 @@ async fn missing_master_key_never_stores_plaintext() {
     let services = FakeServices::default();
     require_encryption(&services, 5).await;
     let app = app_with(&services, GatewayConfig::default());
-    let error = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(TEXT))).await;
+    let error = put_small(&app, small_body(&Bytes::from_static(TEXT))).await;
     assert_eq!(error.unwrap_err().code, ErrorCode::KeyUnavailable);
     let bytes = TEXT.repeat(40_000);
     let error = upload(&app, &bytes, bytes.len(), None).await;
@@ -119,7 +119,7 @@ async fn deduplication_requires_a_decryptable_copy() {
     {
         let app = app_with(&services, config);
         let stored = [
-            put_small(&app, &caller(), &put_params(&app), small_body(&small_file)).await,
+            put_small(&app, small_body(&small_file)).await,
             upload(&app, &large_file, large_file.len(), None).await,
         ];
         assert_eq!(stored.map(|put| put.map(drop).map_err(|error| error.code)), [expected; 2]);

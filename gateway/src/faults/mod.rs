@@ -44,10 +44,12 @@ use crate::download::stream::Download;
 use crate::ingest::body::BodyReader;
 use crate::ingest::body::tests::{data, rules, scripted};
 use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
+use crate::ingest::digest;
 use crate::ingest::large::LargeUpload;
-use crate::ingest::params::PutParams;
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::oidc::{Issuers, OidcConfig};
+use crate::operations::copy::Destination;
+use crate::operations::put::PutParams;
 use crate::tokens::Tokens;
 use services::{ADDRESS, FakeServices, REPLICA};
 
@@ -107,17 +109,13 @@ fn key() -> ClusterKey {
 }
 
 fn put_params(app: &App) -> PutParams {
-    PutParams {
+    let destination = Destination {
+        caller: caller(),
         path: "a/file".into(),
-        link_target: None,
-        tree: None,
         condition: Condition::default(),
-        attributes: Attributes::default(),
         idempotency_key: None,
-        digest: None,
-        md5: None,
-        ids: NewIds::generate(app.deps.random.as_ref()),
-    }
+    };
+    PutParams::new(app, destination, Attributes::default())
 }
 
 /// A small body as received.
@@ -128,11 +126,9 @@ fn small_body(bytes: &Bytes) -> BufferedChunk {
 /// Stores a small file and waits for the result.
 async fn put_small(
     app: &Arc<App>,
-    caller: &Authenticated,
-    params: &PutParams,
     buffered: BufferedChunk,
 ) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
-    crate::ingest::small::put_small(app, *caller, params.clone(), buffered, ()).await
+    crate::ingest::small::store_small(app, put_params(app), buffered, None, ()).await.map(|(put, _)| put)
 }
 
 fn sha256(bytes: &[u8]) -> ContentHash {
@@ -153,8 +149,8 @@ async fn upload(
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let params = PutParams { digest, ..put_params(app) };
-    LargeUpload::new(app.clone(), caller(), params, session, None).run(&mut chunker).await.map(|(put, _)| put)
+    let upload = LargeUpload::new(app, put_params(app), session, None, digest.map(digest::Digest::Sha256));
+    upload.run(chunker).await.map(|(put, _)| put)
 }
 
 fn body(chunks: usize) -> Vec<u8> {
@@ -174,7 +170,7 @@ async fn failed_append_is_retried_on_another_volume() {
     ]);
     let app = app(&services);
     let bytes = Bytes::from_static(b"small content");
-    let put = put_small(&app, &caller(), &put_params(&app), small_body(&bytes)).await.unwrap();
+    let put = put_small(&app, small_body(&bytes)).await.unwrap();
     assert!(put.created);
     assert_eq!(put.entry.content_hash, Some(sha256(&bytes)));
     let fake_state = services.0.lock();
@@ -188,9 +184,7 @@ async fn full_storage_fails_fast_and_creates_no_file() {
     let services = FakeServices::default();
     services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
     let app = app(&services);
-    let failure = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"x")))
-        .await
-        .unwrap_err();
+    let failure = put_small(&app, small_body(&Bytes::from_static(b"x"))).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::StorageFull);
     let fake_state = services.0.lock();
     assert!(fake_state.files.is_empty());
@@ -203,9 +197,7 @@ async fn copy_lost_before_commit_is_stored_again() {
         let services = FakeServices::default();
         services.0.lock().commit_failures.push_back(code);
         let app = app(&services);
-        put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"again")))
-            .await
-            .unwrap();
+        put_small(&app, small_body(&Bytes::from_static(b"again"))).await.unwrap();
         let fake_state = services.0.lock();
         assert_eq!(fake_state.needles.len(), 2, "{code}");
         let Some(Content::Chunk(chunk)) = fake_state.files.get(b"a/file".as_slice()) else {
@@ -318,8 +310,8 @@ async fn failed_upload_reports_all_copies_to_the_filer() {
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(app.clone(), caller(), put_params(&app), session, None);
-    assert_eq!(upload.run(&mut chunker).await.unwrap_err().code, ErrorCode::Internal);
+    let upload = LargeUpload::new(&app, put_params(&app), session, None, None);
+    assert_eq!(upload.run(chunker).await.unwrap_err().code, ErrorCode::Internal);
     let fake_state = services.0.lock();
     assert!(!fake_state.needles.is_empty() && !fake_state.calls.contains(&"put"));
     assert_eq!(fake_state.reported_copies, fake_state.needles.len(), "unreported copies are never collected");
@@ -342,8 +334,8 @@ async fn buffers_are_released_before_the_manifest_is_abandoned() {
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(app.clone(), caller(), put_params(&app), session, None);
-    assert_eq!(upload.run(&mut chunker).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    let upload = LargeUpload::new(&app, put_params(&app), session, None, None);
+    assert_eq!(upload.run(chunker).await.unwrap_err().code, ErrorCode::QuotaExceeded);
     let held = services.0.lock().held_at_abandon.clone();
     assert!(!held.is_empty() && held.iter().all(|bytes| *bytes == 0), "{held:?}");
 }
@@ -353,7 +345,7 @@ async fn failed_read_is_retried() {
     let services = FakeServices::default();
     let app = app(&services);
     let bytes = Bytes::from_static(b"0123456789");
-    put_small(&app, &caller(), &put_params(&app), small_body(&bytes)).await.unwrap();
+    put_small(&app, small_body(&bytes)).await.unwrap();
     let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")
     };

@@ -19,9 +19,7 @@ fn staging_up_to(bytes: u32) -> FakeServices {
 async fn small_content_is_staged_and_larger_is_appended() {
     let services = staging_up_to(10);
     let app = app(&services);
-    let put = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"0123456789")))
-        .await
-        .unwrap();
+    let put = put_small(&app, small_body(&Bytes::from_static(b"0123456789"))).await.unwrap();
     assert_eq!((put.created, put.entry.size), (true, 10));
     {
         let mut fake_state = services.0.lock();
@@ -31,9 +29,7 @@ async fn small_content_is_staged_and_larger_is_appended() {
         assert_eq!(data.verified().unwrap(), "0123456789");
         assert!(fake_state.needles.is_empty());
     }
-    put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"0123456789+")))
-        .await
-        .unwrap();
+    put_small(&app, small_body(&Bytes::from_static(b"0123456789+"))).await.unwrap();
     let fake_state = services.0.lock();
     assert_eq!(fake_state.calls, ["begin", "append", "put"]);
     assert!(fake_state.staged.is_empty());
@@ -45,9 +41,7 @@ async fn rejected_staging_falls_back_to_a_volume() {
         let services = staging_up_to(100);
         services.0.lock().commit_failures.push_back(code);
         let app = app(&services);
-        put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"again")))
-            .await
-            .unwrap();
+        put_small(&app, small_body(&Bytes::from_static(b"again"))).await.unwrap();
         let fake_state = services.0.lock();
         assert_eq!(fake_state.calls, ["put", "begin", "append", "put"], "{code}");
         // All attempts share a sequence number, so a delayed first attempt gets the stored reply and cannot
@@ -66,7 +60,7 @@ async fn rejected_staging_falls_back_to_a_volume() {
     let services = staging_up_to(100);
     services.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let app = app(&services);
-    let error = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"x"))).await;
+    let error = put_small(&app, small_body(&Bytes::from_static(b"x"))).await;
     assert_eq!(error.unwrap_err().code, ErrorCode::QuotaExceeded);
     assert_eq!(services.0.lock().calls, ["put"]);
 }
@@ -112,7 +106,7 @@ async fn outdated_sequence_number_causes_no_second_append() {
     let services = FakeServices::default();
     services.0.lock().commit_failures.push_back(ErrorCode::SequencePassed);
     let app = app(&services);
-    put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"slow"))).await.unwrap();
+    put_small(&app, small_body(&Bytes::from_static(b"slow"))).await.unwrap();
     let fake_state = services.0.lock();
     assert_eq!(fake_state.calls, ["begin", "append", "put", "put"]);
     let [begin_ticket, passed_ticket, last_ticket] = &fake_state.tickets[..] else {

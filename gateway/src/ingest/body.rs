@@ -85,6 +85,11 @@ pub(crate) struct BodyRules {
     pub(crate) shutdown_stall_timeout: Duration,
 }
 
+/// A body that can be received in a task of its own.
+pub(crate) trait ByteStream: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static {}
+
+impl<B: Body<Data = Bytes, Error: Send> + Send + Unpin + 'static> ByteStream for B {}
+
 /// A request body with its progress and rate accounting.
 pub(crate) struct BodyReader<B> {
     body: B,

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
-use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Put, Session};
+use hay_client::filer::s3::ObjectData;
+use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Session};
 use hay_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
@@ -23,11 +24,10 @@ use tokio_util::sync::CancellationToken;
 use super::chunk::{BufferedChunk, Chunker};
 use super::digest::{Digest, StreamingDigest};
 use super::md5::FileMd5;
-use super::params::PutParams;
-use super::small::commit;
 use super::store::{Destination, append, chunk_of, hash_of, reuse_or_append};
 use super::uploader::Uploader;
-use crate::app::{App, token};
+use super::write::{ComputedDigests, FileWrite, Outcome, commit_chunk};
+use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::UPLOAD_CHUNKS_IN_FLIGHT;
 
@@ -88,11 +88,16 @@ impl IngestedBody {
     }
 }
 
-/// Chunks being stored, in file order.
-type PendingStores<'s> = FuturesOrdered<BoxFuture<'s, Result<StoredChunk, Failure>>>;
-
-/// The command in flight that adds references. Yields the bytes newly stored for them.
-type PendingReferences<'s> = Option<BoxFuture<'s, Result<u64, Failure>>>;
+/// The work of the storing side that is in flight. It outlives a failure, so that it can be finished.
+#[derive(Default)]
+struct InFlight<'s> {
+    /// Chunks being stored, in file order.
+    pending_stores: FuturesOrdered<BoxFuture<'s, Result<StoredChunk, Failure>>>,
+    awaiting_reference: Vec<StoredChunk>,
+    /// The command that adds references. Yields the bytes newly stored for them.
+    pending_references: Option<BoxFuture<'s, Result<u64, Failure>>>,
+    referenced_bytes: u64,
+}
 
 /// Receives one body and stores its chunks.
 pub(crate) struct BodyIngest<C = Authenticated> {
@@ -114,13 +119,29 @@ pub(crate) struct BodyIngest<C = Authenticated> {
     pub(crate) is_put: bool,
 }
 
-/// A PUT of a large file.
-pub(crate) struct LargeUpload {
-    pub(crate) ingest: BodyIngest,
-    pub(crate) params: PutParams,
+/// A write of a whole file from a large body.
+pub(crate) struct LargeUpload<W: FileWrite> {
+    ingest: BodyIngest<W::Uploader>,
+    write: W,
 }
 
 impl<C: Uploader> BodyIngest<C> {
+    /// For a body of unknown length that is not a whole file and has no digest.
+    pub(crate) fn new(app: &Arc<App>, caller: C, session: Arc<Session>, path: Option<&str>) -> Self {
+        let (app, path, size_max) = (Arc::clone(app), path.map(str::to_owned), FILE_BYTES_MAX);
+        Self {
+            app,
+            caller,
+            session,
+            declared_length: None,
+            digest: None,
+            prefix_bytes: 0,
+            size_max,
+            path,
+            is_put: false,
+        }
+    }
+
     /// Receives and stores the body. A body of several chunks goes into the unpublished `manifest`. Must run
     /// in its own task, so that a client disconnect does not leave a partial manifest behind.
     ///
@@ -156,16 +177,14 @@ impl<C: Uploader> BodyIngest<C> {
             Ok::<_, Failure>((received?, md5.finish().await?))
         };
         let store = async {
-            let (mut pending_stores, mut awaiting_reference, mut referenced_bytes) =
-                (FuturesOrdered::new(), Vec::new(), 0);
-            let mut pending_references = None;
-            let state = (
-                &mut pending_stores,
-                &mut awaiting_reference,
-                &mut pending_references,
-                &mut referenced_bytes,
-            );
-            let outcome = self.store(manifest, receiver, state).await;
+            let mut in_flight = InFlight::default();
+            let outcome = self.store(manifest, receiver, &mut in_flight).await;
+            let InFlight {
+                mut pending_stores,
+                mut awaiting_reference,
+                mut pending_references,
+                mut referenced_bytes,
+            } = in_flight;
             let mut unreferenced: Vec<ChunkRef> = Vec::new();
             if outcome.is_err() {
                 failed.cancel();
@@ -260,13 +279,9 @@ impl<C: Uploader> BodyIngest<C> {
         &'s self,
         manifest: ManifestId,
         mut receiver: mpsc::Receiver<ReceivedChunk>,
-        (pending_stores, awaiting_reference, pending_references, referenced_bytes): (
-            &mut PendingStores<'s>,
-            &mut Vec<StoredChunk>,
-            &mut PendingReferences<'s>,
-            &mut u64,
-        ),
+        in_flight: &mut InFlight<'s>,
     ) -> Result<IngestedBody, Failure> {
+        let InFlight { pending_stores, awaiting_reference, pending_references, referenced_bytes } = in_flight;
         let (mut root, mut is_first) = (RootBuilder::new(), true);
         let (mut is_receiving, mut referenced_chunks, mut offset) = (true, 0u32, 0u64);
         let mut first = None;
@@ -347,7 +362,7 @@ impl<C: Uploader> BodyIngest<C> {
             true => Destination::adding(path, 0),
         };
         let reference =
-            reuse_or_append(&self.app, &self.caller, (chunk, destination), &mut received_chunk.chunk).await?;
+            reuse_or_append(&self.app, &self.caller, chunk, destination, &mut received_chunk.chunk).await?;
         Ok(StoredChunk { reference, received_chunk })
     }
 
@@ -403,29 +418,17 @@ impl<C: Uploader> BodyIngest<C> {
         }
     }
 
-    /// Abandons the manifest unless the published file uses it. Even a successful write may not use it, if
-    /// an earlier request with the same idempotency key, or another gateway, finished first.
-    pub(crate) async fn abandon_unless_published(
-        &self,
-        manifest: ManifestId,
-        outcome: &IngestedBody,
-        put: &Result<Put, Failure>,
-    ) {
-        self.release_manifest(manifest, outcome, put.as_ref().map(|put| put.entry.manifest)).await;
-    }
-
-    /// Like [`BodyIngest::abandon_unless_published`], given the manifest that the commit published.
+    /// Abandons the manifest unless the published file uses it. `is_used` is the outcome of the commit, which
+    /// may have returned the file of an earlier request. A file of one chunk never has a manifest.
     pub(crate) async fn release_manifest(
         &self,
         manifest: ManifestId,
         outcome: &IngestedBody,
-        published: Result<Option<ManifestId>, &Failure>,
+        is_used: Result<bool, &Failure>,
     ) {
-        if outcome.referenced_chunks == 0 {
-            return;
-        }
-        match published {
-            Ok(published) if published == Some(manifest) => {}
+        match is_used {
+            _ if outcome.referenced_chunks == 0 => {}
+            Ok(true) if outcome.referenced_chunks > 1 => {}
             Ok(_) => self.abandon(manifest).await,
             Err(error) => {
                 let bytes = rejected_bytes(error, outcome.stored_bytes);
@@ -443,63 +446,53 @@ impl<C: Uploader> BodyIngest<C> {
     }
 }
 
-impl LargeUpload {
+impl<W: FileWrite> LargeUpload<W> {
     pub(crate) fn new(
-        app: Arc<App>,
-        caller: Authenticated,
-        params: PutParams,
+        app: &Arc<App>,
+        write: W,
         session: Arc<Session>,
         declared_length: Option<u64>,
+        digest: Option<Digest>,
     ) -> Self {
-        let (digest, prefix_bytes, size_max) = (params.digest.map(Digest::Sha256), 0, FILE_BYTES_MAX);
-        let (path, is_put) = (Some(params.destination()), true);
-        let ingest = BodyIngest {
-            app,
-            caller,
-            session,
-            declared_length,
-            digest,
-            prefix_bytes,
-            size_max,
-            path,
-            is_put,
-        };
-        Self { ingest, params }
+        let (uploader, path) = write.uploader();
+        let ingest = BodyIngest::new(app, uploader, session, None);
+        let ingest =
+            BodyIngest { declared_length, digest, size_max: W::BYTES_MAX, path, is_put: true, ..ingest };
+        Self { ingest, write }
     }
 
     /// Receives and stores the body, then publishes the file. Must run in its own task, like
-    /// [`BodyIngest::run`]. Also returns the result of [`Digest::FixedChunkHash`].
-    pub(crate) async fn run<B>(
-        mut self,
-        chunker: &mut Chunker<B>,
-    ) -> Result<(Put, Option<ContentHash>), Failure>
+    /// [`BodyIngest::run`].
+    pub(crate) async fn run<B>(self, mut chunker: Chunker<B>) -> Result<Outcome<W>, Failure>
     where
         B: Body<Data = Bytes> + Unpin,
     {
-        let manifest = ManifestId::from_random(self.ingest.app.deps.random.u128());
-        let mut outcome = self.ingest.run_with_md5(manifest, chunker, FileMd5::new(&self.ingest.app)).await?;
-        self.params.md5 = outcome.md5;
-        let put = self.publish(manifest, &mut outcome).await;
-        self.ingest.abandon_unless_published(manifest, &outcome, &put).await;
-        Ok((put?, outcome.fixed_chunk_hash))
+        let app = &self.ingest.app;
+        let manifest = ManifestId::from_random(app.deps.random.u128());
+        let mut body = self.ingest.run_with_md5(manifest, &mut chunker, FileMd5::for_write::<W>(app)).await?;
+        // Release the request's body, so that the server can drain what is unread.
+        drop(chunker);
+        let outcome = self.publish(manifest, &mut body).await;
+        let is_used = outcome.as_ref().map(|(reply, _)| W::has_manifest(reply, manifest));
+        self.ingest.release_manifest(manifest, &body, is_used).await;
+        outcome
     }
 
-    async fn publish(&self, manifest: ManifestId, outcome: &mut IngestedBody) -> Result<Put, Failure> {
-        let BodyIngest { app, caller, session, .. } = &self.ingest;
-        if let Some(single_chunk) = outcome.single_chunk.take() {
-            // The chunk is already stored or deduplicated. The commit names the new copy, if there is one.
-            return self.publish_single(single_chunk).await;
-        }
-        let (hash, content) = outcome.content(manifest)?;
-        let put = self.params.commit_command(hash);
-        app.deps.filer.put(token(caller), &session.ticket(), put, content, self.params.md5).await
-    }
-
-    async fn publish_single(&self, mut single_chunk: StoredChunk) -> Result<Put, Failure> {
-        let (chunk, buffered) = (single_chunk.reference.chunk, &mut single_chunk.received_chunk.chunk);
-        let BodyIngest { app, caller, session, .. } = &self.ingest;
-        commit(app, caller, &self.params, chunk, buffered, session.ticket(), Some(single_chunk.reference))
-            .await
+    async fn publish(&self, manifest: ManifestId, body: &mut IngestedBody) -> Result<Outcome<W>, Failure> {
+        let (app, write, ticket) = (&self.ingest.app, &self.write, self.ingest.session.ticket());
+        let digests =
+            write.digests(ComputedDigests { md5: body.md5, fixed_chunk_hash: body.fixed_chunk_hash })?;
+        let reply = match body.single_chunk.take() {
+            Some(mut only) => {
+                commit_chunk(app, write, ticket, only.reference, &mut only.received_chunk.chunk, &digests)
+                    .await?
+            }
+            None => {
+                let (hash, content) = body.content(manifest)?;
+                write.commit(app, &ticket, hash, ObjectData::Stored(content), &digests).await?
+            }
+        };
+        Ok((reply, digests))
     }
 }
 

@@ -6,6 +6,7 @@ use hay_common::model::Md5;
 use hay_s3::checksum::Hasher;
 use tokio::task::JoinHandle;
 
+use super::write::FileWrite;
 use crate::app::App;
 
 /// Longer data is hashed on the blocking pool. This much takes about as long as the handoff.
@@ -28,6 +29,11 @@ impl FileMd5 {
     /// Starts an MD5, if this gateway computes them.
     pub(crate) fn new(app: &App) -> Self {
         if app.config.computes_md5 { Self(State::Idle(Box::new(Hasher::md5()))) } else { Self::OFF }
+    }
+
+    /// Like [`FileMd5::new`], unless the body computes its own.
+    pub(super) fn for_write<W: FileWrite>(app: &App) -> Self {
+        if W::NEEDS_MD5 { Self::new(app) } else { Self::OFF }
     }
 
     /// Adds the next bytes.

@@ -1,11 +1,10 @@
-//! Writes empty and single-chunk files: in one internal call if the filer stages the bytes, otherwise in at
-//! most three (begin, append, commit). To *stage* a content is to keep it in the metadata store until a
-//! background job moves it to a volume.
+//! Writes a small body that has arrived completely: in one internal call if the filer stages the bytes,
+//! otherwise usually in three (plan, append, commit).
 
 use std::sync::Arc;
 
-use hay_client::filer::{BeginResult, ChunkRef, NewContent, Put, PutFile, PutStaged, Ticket};
-use hay_client::writer::APPEND_RETRY;
+use hay_client::filer::s3::{ObjectData, StagedChunk};
+use hay_client::filer::{ChunkRef, NewContent, Ticket};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::CopyId;
 use hay_common::model::Chunk;
@@ -13,268 +12,147 @@ use hay_common::staged::StagedData;
 
 use super::chunk::BufferedChunk;
 use super::digest::check_digest;
-use super::links::follow_link;
 use super::md5::FileMd5;
-use super::params::PutParams;
-use super::store::{append, chunk_of, encode, hash_of};
-use crate::app::{App, token};
-use crate::auth::Authenticated;
+use super::store::{chunk_of, encode, hash_of};
+use super::write::{
+    ComputedDigests, FileWrite, Outcome, Policy, SmallPlan, commit_chunk, is_retryable, new_ticket,
+    retry_ticket,
+};
+use crate::app::App;
 use crate::encryption::format::ciphertext_bytes;
 use crate::tasks::run_detached;
 
-/// Returns a session and sequence number for a request. Every attempt to publish its file uses this ticket.
-pub(crate) async fn new_ticket(app: &App) -> Result<Ticket, Failure> {
-    Ok(app.deps.filer.session().await?.ticket())
-}
-
-/// Whether the error means that nothing was done and the write may be retried.
-pub(crate) fn is_retryable(failure: &Failure) -> bool {
-    matches!(failure.code, ErrorCode::CopyGone | ErrorCode::SessionExpired | ErrorCode::SequencePassed)
-}
-
-/// Returns the ticket for a retry after such an error: the same one, unless it can no longer take effect.
-pub(crate) async fn retry_ticket(app: &App, ticket: Ticket, error: &Failure) -> Result<Ticket, Failure> {
-    match error.code {
-        ErrorCode::SessionExpired => new_ticket(app).await,
-        ErrorCode::SequencePassed => Ok(ticket.next_in_session()),
-        _ => Ok(ticket),
-    }
-}
-
-/// Writes a body that was fully received before any filer call. A small one is staged with the commit. For
-/// others, `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
-///
 /// A staged write leaves nothing in a volume, so it runs without a task and may be cancelled with the
 /// request. Other writes run in their own task, which holds `permit` until it ends. An appended
 /// needle must be reported to the filer even if the client disconnects.
 ///
 /// # Errors
-/// Returns `digest_mismatch`, or any error from the filer or the volume servers.
-pub(crate) async fn put_small(
+/// Returns `digest_mismatch` unless the body has `sha256`, or any error from the filer or the volume servers.
+pub(crate) async fn store_small<W: FileWrite>(
     app: &Arc<App>,
-    caller: Authenticated,
-    mut params: PutParams,
-    mut buffered: BufferedChunk,
+    write: W,
+    buffered: BufferedChunk,
+    sha256: Option<[u8; 32]>,
     permit: impl Send + 'static,
-) -> Result<Put, Failure> {
-    let mut md5 = FileMd5::new(app);
+) -> Result<Outcome<W>, Failure> {
+    let mut md5 = FileMd5::for_write::<W>(app);
     md5.update(&buffered.data).await?;
-    let hash = hash_of(&buffered.data).await?;
-    params.md5 = md5.finish().await?;
-    check_digest(params.digest, hash.0)?;
-    let chunk = chunk_of(hash, &buffered.data)?;
-    let stage_attempt = match try_staged(app, &caller, &params, chunk, &mut buffered).await? {
-        (_, Some(put)) if is_final(&put) => return put,
-        stage_attempt => stage_attempt,
+    let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
+    let digests = write.digests(ComputedDigests { md5: md5.finish().await?, fixed_chunk_hash: None })?;
+    check_digest(sha256, chunk.hash.0)?;
+    let mut small =
+        SmallWrite { write, digests, chunk, buffered, ticket: new_ticket(app).await?, was_refused: false };
+    let staged = match small.try_staged(app, small.write.known_policy(app)).await {
+        Ok(Some(reply)) => return Ok((reply, small.digests)),
+        Err(error) if error.code != ErrorCode::IsLink => return Err(error),
+        staged => staged.map(drop),
     };
     let task_app = Arc::clone(app);
     // Boxed, so that writes that have already finished do not pay for this future's size.
     let work = Box::pin(async move {
-        let _permit = permit;
-        match put_chunk(&task_app, &caller, &params, chunk, &mut buffered, stage_attempt).await {
-            Err(error) if error.code == ErrorCode::IsLink => {
-                let (target_path, caller) = follow_link(&task_app, &caller, &params.path, error).await?;
-                let params = PutParams { link_target: Some(target_path), ..params };
-                // The link's destination may have a different encryption policy.
-                buffered.required_encryption = None;
-                let stage_attempt = try_staged(&task_app, &caller, &params, chunk, &mut buffered).await?;
-                put_chunk(&task_app, &caller, &params, chunk, &mut buffered, stage_attempt).await
-            }
-            put => put,
-        }
+        let (app, _permit) = (&*task_app, permit);
+        let stored = match staged {
+            Ok(()) => small.store(app).await,
+            Err(error) => Err(error),
+        };
+        let reply = match stored {
+            Ok(reply) => reply,
+            Err(error) => small.store_through_link(app, error).await?,
+        };
+        Ok((reply, small.digests))
     });
     run_detached(app, work).await?
 }
 
-/// A write's ticket, and the filer's reply if staging was attempted.
-type StageAttempt = (Ticket, Option<Result<Put, Failure>>);
-
-/// Whether this result leaves nothing to retry.
-fn is_final(put: &Result<Put, Failure>) -> bool {
-    !matches!(put, Err(error) if is_retryable(error) || error.code == ErrorCode::IsLink)
-}
-
-/// Tries a staged write if the chunk is within the filer's staging limit.
-async fn try_staged(
-    app: &App,
-    caller: &Authenticated,
-    params: &PutParams,
+struct SmallWrite<W: FileWrite> {
+    write: W,
+    digests: W::Digests,
     chunk: Chunk,
-    buffered: &mut BufferedChunk,
-) -> Result<StageAttempt, Failure> {
-    let ticket = new_ticket(app).await?;
-    // The gateway learns the staging limit when it opens a session. If encryption may be required, `Begin`
-    // must be called first.
-    let fits = chunk.size > 0 && chunk.size <= app.deps.filer.stage_bytes_max();
-    let stage_result = match fits {
-        true => Some(stage(app, caller, params, chunk, buffered, &ticket).await),
-        false => None,
-    };
-    Ok((ticket, stage_result))
-}
-
-/// Continues a write after [`try_staged`].
-async fn put_chunk(
-    app: &App,
-    caller: &Authenticated,
-    params: &PutParams,
-    chunk: Chunk,
-    buffered: &mut BufferedChunk,
-    (mut ticket, stage_result): StageAttempt,
-) -> Result<Put, Failure> {
-    let may_stage = stage_result.is_none();
-    match stage_result {
-        Some(Err(error)) if is_retryable(&error) => ticket = retry_ticket(app, ticket, &error).await?,
-        Some(put) => return put,
-        None => {}
-    }
-    match begin_with_hash(app, caller, params, chunk, may_stage, buffered, ticket.clone()).await {
-        // The session or sequence number expired before anything was done.
-        Err(error) if is_retryable(&error) && error.code != ErrorCode::CopyGone => {
-            let ticket = retry_ticket(app, ticket, &error).await?;
-            begin_with_hash(app, caller, params, chunk, may_stage, buffered, ticket).await
-        }
-        put => put,
-    }
-}
-
-/// Commits a small file together with its bytes, in one call.
-async fn stage(
-    app: &App,
-    caller: &Authenticated,
-    params: &PutParams,
-    chunk: Chunk,
-    buffered: &mut BufferedChunk,
-    ticket: &Ticket,
-) -> Result<Put, Failure> {
-    encode(app, &chunk, buffered).await?;
-    let content = NewContent::Chunk(ChunkRef { chunk, new_copy: None });
-    let staged = PutStaged {
-        file: PutFile { content, ..params.commit_command(chunk.hash) },
-        staged_bytes_max: 0,
-        copy: CopyId::from_random(app.deps.random.u128()),
-        codec: buffered.codec,
-        data: StagedData::new(buffered.data.clone()),
-    };
-    let put = app.deps.filer.put_staged(token(caller), ticket, staged, params.md5).await?;
-    app.meters.staged_chunks.increment(1);
-    Ok(put)
-}
-
-/// Upper bound on a chunk's encoded size.
-pub(crate) fn encoded_bytes_max(chunk: &Chunk, buffered: &BufferedChunk) -> usize {
-    let bytes = chunk.size as usize;
-    if buffered.required_encryption.is_some() { ciphertext_bytes(bytes) } else { bytes }
-}
-
-/// Calls `Begin` with the hash and finishes the write. With `may_stage`, the bytes may still be staged if the
-/// filer allows it.
-async fn begin_with_hash(
-    app: &App,
-    caller: &Authenticated,
-    params: &PutParams,
-    chunk: Chunk,
-    may_stage: bool,
-    buffered: &mut BufferedChunk,
-    mut ticket: Ticket,
-) -> Result<Put, Failure> {
-    let is_empty = chunk.size == 0;
-    let command = params.commit_command(chunk.hash);
-    let content = match is_empty {
-        true => NewContent::Empty,
-        false => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
-    };
-    // Without the hash, the time taken cannot tell a presigned URL's holder that the tenant has the content.
-    let content = (!caller.is_presigned()).then_some((content, params.md5));
-    let outcome =
-        app.deps.filer.begin(token(caller), &ticket, &command, content, Some(u64::from(chunk.size))).await?;
-    match outcome {
-        BeginResult::Finished(put) => {
-            app.meters.deduplicated_chunks.increment(u64::from(!is_empty));
-            Ok(put)
-        }
-        BeginResult::Proceed {
-            required_encryption: required,
-            required_secret: Some(existing_secret),
-            ..
-        } => {
-            // The tenant already has this content. Verify that the stored copy can be decrypted, because the
-            // client may delete its own copy once this write succeeds.
-            app.secrets.unwrap_cached(&existing_secret).await?;
-            app.meters.deduplicated_chunks.increment(1);
-            buffered.required_encryption = required.map(Box::new);
-            let existing = ChunkRef { chunk, new_copy: None };
-            commit(app, caller, params, chunk, buffered, ticket, Some(existing)).await
-        }
-        BeginResult::Proceed { .. } if is_empty => {
-            app.deps.filer.put(token(caller), &ticket, command, NewContent::Empty, params.md5).await
-        }
-        BeginResult::Proceed { required_encryption: required, stage_bytes_max, .. } => {
-            buffered.required_encryption = required.map(Box::new);
-            // Encryption makes the data longer.
-            if may_stage && encoded_bytes_max(&chunk, buffered) <= stage_bytes_max as usize {
-                match stage(app, caller, params, chunk, buffered, &ticket).await {
-                    Err(error) if is_retryable(&error) => {
-                        ticket = retry_ticket(app, ticket, &error).await?;
-                    }
-                    put => return put,
-                }
-            }
-            commit(app, caller, params, chunk, buffered, ticket, None).await
-        }
-    }
-}
-
-/// Appends a chunk unless it is already `stored`, and publishes the file. Retries if the copy is gone or the
-/// session has expired, since the bytes are still in memory.
-///
-/// # Errors
-/// Returns the error of the last attempt.
-pub(crate) async fn commit(
-    app: &App,
-    caller: &Authenticated,
-    params: &PutParams,
-    chunk: Chunk,
-    buffered: &mut BufferedChunk,
+    buffered: BufferedChunk,
     ticket: Ticket,
-    stored: Option<ChunkRef>,
-) -> Result<Put, Failure> {
-    let publish = |ticket, content| async move {
-        app.deps
-            .filer
-            .put(token(caller), &ticket, params.commit_command(chunk.hash), content, params.md5)
-            .await
-    };
-    commit_with(app, (chunk, buffered), ticket, stored, publish).await
+    /// Whether the filer has refused to stage the bytes.
+    was_refused: bool,
 }
 
-/// Like [`commit`], for any command that publishes one chunk.
-pub(crate) async fn commit_with<T, F>(
-    app: &App,
-    (chunk, buffered): (Chunk, &mut BufferedChunk),
-    mut ticket: Ticket,
-    mut stored: Option<ChunkRef>,
-    publish: impl Fn(Ticket, NewContent) -> F,
-) -> Result<T, Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
-    let mut attempt = 0;
-    loop {
-        attempt += 1;
-        let reference = match stored {
-            Some(stored) => stored,
-            None => append(app, chunk, buffered).await?,
+impl<W: FileWrite> SmallWrite<W> {
+    /// Commits the file together with its bytes, if `policy` allows that. Returns `None` if nothing was done,
+    /// and the ticket is then ready for another attempt.
+    async fn try_staged(&mut self, app: &App, policy: Policy) -> Result<Option<W::Reply>, Failure> {
+        let (chunk, bytes) = (self.chunk, self.chunk.size as usize);
+        let stored_bytes_max = if policy.encryption.is_some() { ciphertext_bytes(bytes) } else { bytes };
+        self.buffered.required_encryption = policy.encryption;
+        if bytes == 0 || stored_bytes_max > policy.stage_bytes_max as usize {
+            return Ok(None);
+        }
+        encode(app, &chunk, &mut self.buffered).await?;
+        let data = ObjectData::Staged(StagedChunk {
+            chunk,
+            copy: CopyId::from_random(app.deps.random.u128()),
+            codec: self.buffered.codec,
+            data: StagedData::new(self.buffered.data.clone()),
+            staged_bytes_max: 0,
+        });
+        let error = match self.write.commit(app, &self.ticket, chunk.hash, data, &self.digests).await {
+            Ok(reply) => {
+                app.meters.staged_chunks.increment(1);
+                return Ok(Some(reply));
+            }
+            Err(error) if is_retryable(&error) => error,
+            Err(error) => return Err(error),
         };
-        let error = match publish(ticket.clone(), NewContent::Chunk(reference)).await {
-            Err(failure) if is_retryable(&failure) => failure,
+        self.ticket = Box::pin(retry_ticket(app, self.ticket.clone(), &error)).await?;
+        self.was_refused = true;
+        Ok(None)
+    }
+
+    /// Continues a write that was not staged under the known policy.
+    async fn store(&mut self, app: &App) -> Result<W::Reply, Failure> {
+        let error = match self.plan_and_commit(app).await {
+            // The session or sequence number expired before anything was done.
+            Err(error) if is_retryable(&error) && error.code != ErrorCode::CopyGone => error,
             result => return result,
         };
-        let Some(pause) = APPEND_RETRY.pause(attempt, app.deps.random.as_ref()) else { return Err(error) };
-        tokio::time::sleep(pause).await;
-        // A copy must be committed in the session in which it was appended. Only this error leaves the
-        // session valid and the copy usable.
-        stored = (error.code == ErrorCode::SequencePassed).then_some(reference);
-        ticket = retry_ticket(app, ticket, &error).await?;
+        self.ticket = retry_ticket(app, self.ticket.clone(), &error).await?;
+        self.plan_and_commit(app).await
+    }
+
+    async fn plan_and_commit(&mut self, app: &App) -> Result<W::Reply, Failure> {
+        let chunk = self.chunk;
+        let plan = self.write.plan_small(app, &self.ticket, chunk, &self.digests, self.was_refused).await?;
+        let policy = match plan {
+            SmallPlan::Finished(reply) => {
+                app.meters.deduplicated_chunks.increment(u64::from(chunk.size > 0));
+                return Ok(reply);
+            }
+            SmallPlan::Reuse(encryption) => {
+                app.meters.deduplicated_chunks.increment(1);
+                self.buffered.required_encryption = encryption;
+                None
+            }
+            SmallPlan::Store(policy) => Some(policy),
+        };
+        let mut reference = ChunkRef { chunk, new_copy: None };
+        if let Some(policy) = policy {
+            if chunk.size == 0 {
+                let data = ObjectData::Stored(NewContent::Empty);
+                return self.write.commit(app, &self.ticket, chunk.hash, data, &self.digests).await;
+            }
+            if let Some(reply) = self.try_staged(app, policy).await? {
+                return Ok(reply);
+            }
+            reference = self.write.store_chunk(app, chunk, &mut self.buffered).await?;
+        }
+        commit_chunk(app, &self.write, self.ticket.clone(), reference, &mut self.buffered, &self.digests)
+            .await
+    }
+
+    /// Starts again if `error` reports a link, because its destination may have a different policy.
+    async fn store_through_link(&mut self, app: &App, error: Failure) -> Result<W::Reply, Failure> {
+        self.write.follow_link(app, error).await?;
+        (self.ticket, self.was_refused) = (new_ticket(app).await?, false);
+        if let Some(reply) = self.try_staged(app, self.write.known_policy(app)).await? {
+            return Ok(reply);
+        }
+        self.store(app).await
     }
 }

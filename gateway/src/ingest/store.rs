@@ -68,15 +68,17 @@ impl<'p> Destination<'p> {
 /// decrypted, or the error of the last append attempt.
 pub(crate) async fn reuse_or_append(
     app: &App,
-    caller: &impl Uploader,
-    (chunk, destination): (Chunk, Destination<'_>),
+    uploader: &impl Uploader,
+    chunk: Chunk,
+    destination: Destination<'_>,
     buffered: &mut BufferedChunk,
 ) -> Result<ChunkRef, Failure> {
     // Only the tenant's own rows are consulted, so neither responses nor timing reveal what other tenants
     // store.
-    let found = caller.find_owned(app, chunk.hash, destination).await?;
+    let found = uploader.find_owned(app, chunk.hash, destination).await?;
     buffered.required_encryption = found.required_encryption.map(Box::new);
-    if found.owned.first() == Some(&true) {
+    let is_owned = found.owned.first() == Some(&true);
+    if (is_owned && uploader.caller().may_deduplicate()) || uploader.has_sent(&chunk.hash) {
         // Verify that the stored copy can be decrypted, because the client may delete its own copy once this
         // write succeeds.
         for existing_secret in &found.required_secrets {
@@ -121,7 +123,8 @@ pub(crate) async fn append(
 /// Returns the error of the last attempt.
 pub(crate) async fn commit_reference<T, F>(
     app: &App,
-    (mut reference, buffered): (ChunkRef, &mut BufferedChunk),
+    mut reference: ChunkRef,
+    buffered: &mut BufferedChunk,
     commit: impl Fn(ChunkRef) -> F,
 ) -> Result<T, Failure>
 where

@@ -12,6 +12,13 @@ use crate::auth::Authenticated;
 
 /// The caller for whom chunks are stored. The native API and the S3 API authorise each step differently.
 pub(crate) trait Uploader: Sync {
+    fn caller(&self) -> &Authenticated;
+
+    /// Whether the caller has stored this content earlier in the same upload, so that reusing it reveals nothing.
+    fn has_sent(&self, _: &ContentHash) -> bool {
+        false
+    }
+
     /// Asks whether the tenant already has a content, and how a new copy must be encrypted.
     fn find_owned(
         &self,
@@ -42,10 +49,16 @@ pub(crate) trait Uploader: Sync {
         app: &App,
         session: &Arc<Session>,
         manifest: ManifestId,
-    ) -> impl Future<Output = Result<(), Failure>> + Send;
+    ) -> impl Future<Output = Result<(), Failure>> + Send {
+        self.discard(app, session, Discard { manifest: Some(manifest), stored_bytes: 0, chunks: Vec::new() })
+    }
 }
 
 impl Uploader for Authenticated {
+    fn caller(&self) -> &Authenticated {
+        self
+    }
+
     async fn find_owned(
         &self,
         app: &App,
@@ -53,12 +66,7 @@ impl Uploader for Authenticated {
         destination: Destination<'_>,
     ) -> Result<OwnedContents, Failure> {
         let destination = (destination.path, Some(destination.incoming));
-        let mut found = app.deps.filer.find_owned(token(self), &[hash], destination).await?;
-        if self.is_presigned() {
-            // A skipped append would tell the URL's holder, by its speed, that the tenant has the content.
-            found.owned.fill(false);
-        }
-        Ok(found)
+        app.deps.filer.find_owned(token(self), &[hash], destination).await
     }
 
     async fn add_references(

@@ -14,7 +14,8 @@ use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict,
 use crate::fingerprint::Fingerprint;
 use crate::tasks::run_detached;
 
-/// The file that a copy, concatenation or patch writes.
+/// The file that a native request writes.
+#[derive(Clone)]
 pub(crate) struct Destination {
     /// The caller, switched to the destination's tree.
     pub(crate) caller: Authenticated,

@@ -7,5 +7,6 @@
 pub(crate) mod backup;
 pub(crate) mod copy;
 pub(crate) mod entries;
+pub(crate) mod put;
 pub(crate) mod read;
 pub(crate) mod store;

@@ -1,27 +1,20 @@
-//! Stores a byte stream as a file.
+//! Stores a byte stream as a file, for the native API and for S3.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hay_client::filer::{BeginResult, Put};
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::ContentHash;
-use hay_common::limits::CHUNK_BYTES_MAX;
-use http_body::Body;
 
-use crate::app::{App, token};
-use crate::auth::Authenticated;
-use crate::ingest::body::BodyReader;
+use crate::app::App;
+use crate::ingest::body::ByteStream;
 use crate::ingest::chunk::{Chunker, Start};
 use crate::ingest::digest::Digest;
 use crate::ingest::large::LargeUpload;
-use crate::ingest::links::follow_link;
-use crate::ingest::params::PutParams;
-use crate::ingest::replay::{hash_body, stored_response};
-use crate::ingest::small::put_small;
+use crate::ingest::replay::hash_body;
+use crate::ingest::small::store_small;
+use crate::ingest::write::{ComputedDigests, FileWrite, Outcome};
 use crate::limits::{CDC_FILE_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use crate::tasks::run_detached;
 
@@ -29,20 +22,14 @@ use crate::tasks::run_detached;
 const UNVERIFIED_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Options that do not affect the stored file.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct StoreOptions {
-    /// Verify the token before the first read, for a client that waits for `100 Continue`.
-    pub(crate) verify_token_first: bool,
-    /// Compute [`StoredFile::fixed_chunk_hash`].
+    /// Verify the caller before the first read, which sends `100 Continue` to a client that waits for it.
+    pub(crate) verify_first: bool,
+    /// The SHA-256 that the whole body must have.
+    pub(crate) sha256: Option<[u8; 32]>,
+    /// Compute [`ComputedDigests::fixed_chunk_hash`].
     pub(crate) wants_fixed_chunk_hash: bool,
-}
-
-/// A committed file.
-pub(crate) struct StoredFile {
-    pub(crate) put: Put,
-    /// The content hash that the file would have with fixed-size chunks. Set only on request, and only if
-    /// the file has content-defined chunks.
-    pub(crate) fixed_chunk_hash: Option<ContentHash>,
 }
 
 /// A failed write.
@@ -58,7 +45,7 @@ impl StoreError {
     /// Classifies a failure that occurred while the stream was being read.
     pub(crate) fn while_receiving(app: &App, failure: Failure) -> Self {
         let interrupted = matches!(failure.code, ErrorCode::TooSlow | ErrorCode::IncompleteBody);
-        Self { failure, stream_abandoned: interrupted || app.is_stopping() }
+        Self { stream_abandoned: interrupted || app.is_stopping(), ..failure.into() }
     }
 }
 
@@ -68,133 +55,91 @@ impl From<Failure> for StoreError {
     }
 }
 
-/// Creates or replaces a file with the bytes of `body`. A link in the path is followed.
+/// Creates or replaces a file with the bytes of `body`.
 ///
 /// # Errors
 /// Returns any error from the stream, the filer or the volume servers. A partial file is never visible.
-pub(crate) async fn store_file<B>(
+pub(crate) async fn store_file<W: FileWrite>(
     app: &Arc<App>,
-    caller: Authenticated,
-    params: PutParams,
-    body: BodyReader<B>,
+    mut write: W,
+    mut body: Chunker<impl ByteStream>,
     options: StoreOptions,
-) -> Result<StoredFile, StoreError>
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Send,
-{
-    let length = body.remaining();
-    let mut chunker = Chunker::new(body, app.uploads.clone(), CHUNK_BYTES_MAX);
+) -> Result<Outcome<W>, StoreError> {
+    let length = body.declared_length();
     if length.is_none_or(|length| length <= SMALL_BODY_BYTES_MAX as u64) {
-        let start = read_start(&mut chunker, options.verify_token_first, || app.whoami(&caller)).await;
-        let start = start.map_err(|failure| {
-            let is_denied = matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden);
-            StoreError { failure, stream_abandoned: !is_denied }
-        })?;
-        if let (Start::Small(chunk), _) = start {
-            let permit = app.acquire_request_permit(&caller).await?;
-            app.meters.received_bytes.increment(chunk.data.len() as u64);
-            let put = put_small(app, caller, params, chunk, permit).await?;
-            return Ok(StoredFile { put, fixed_chunk_hash: None });
+        let start =
+            read_start(app, &mut write, &mut body, options.verify_first).await.map_err(|failure| {
+                let is_denied = matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden);
+                StoreError { stream_abandoned: !is_denied, ..failure.into() }
+            })?;
+        if let Start::Small(buffered) = start {
+            let permit = app.acquire_request_permit(write.caller()).await?;
+            app.meters.received_bytes.increment(buffered.data.len() as u64);
+            return Ok(store_small(app, write, buffered, options.sha256, permit).await?);
         }
     }
     // Boxed, so that small writes do not pay for this future's size.
-    Box::pin(store_large(app, caller, params, chunker, length, options)).await
+    Box::pin(store_large(app, write, body, length, options)).await
 }
 
 /// Reads a body that may be small. A body that has already arrived, as is usual, needs no extra filer call.
-/// `verify` checks the caller before a longer wait. Its result is returned if it has run.
-pub(crate) async fn read_start<B, T, F>(
-    chunker: &mut Chunker<B>,
+/// The caller is verified before a longer wait.
+async fn read_start(
+    app: &App,
+    write: &mut impl FileWrite,
+    body: &mut Chunker<impl ByteStream>,
     verify_first: bool,
-    verify: impl FnOnce() -> F,
-) -> Result<(Start, Option<T>), Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-    F: Future<Output = Result<T, Failure>>,
-{
-    let mut start = pin!(chunker.start());
+) -> Result<Start, Failure> {
+    let length = body.declared_length();
+    let mut start = pin!(body.start());
     if verify_first {
-        let verified = verify().await?;
-        return Ok((start.await?, Some(verified)));
+        write.verify(app, length).await?;
+        return Ok(start.await?);
     }
     if let Ok(start) = tokio::time::timeout(UNVERIFIED_BODY_TIMEOUT, &mut start).await {
-        return Ok((start?, None));
+        return Ok(start?);
     }
     // Poll both, because a buffer that is not polled cannot be spilled when other uploads need its memory.
-    let mut verified = pin!(verify());
+    let mut verified = pin!(write.verify(app, length));
     tokio::select! {
         biased;
         verified = &mut verified => {
-            let verified = verified?;
-            Ok((start.await?, Some(verified)))
+            verified?;
+            Ok(start.await?)
         }
         start = &mut start => {
-            let verified = verified.await?;
-            Ok((start?, Some(verified)))
+            verified.await?;
+            Ok(start?)
         }
     }
 }
 
 /// Checks the write with the filer, and only then receives the rest of the body.
-async fn store_large<B>(
+async fn store_large<W: FileWrite>(
     app: &Arc<App>,
-    mut caller: Authenticated,
-    mut params: PutParams,
-    mut chunker: Chunker<B>,
+    mut write: W,
+    mut body: Chunker<impl ByteStream>,
     length: Option<u64>,
     options: StoreOptions,
-) -> Result<StoredFile, StoreError>
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Send,
-{
-    let filer = &app.deps.filer;
-    let session = filer.session().await?;
-    let outcome = {
-        let ticket = session.ticket();
-        let outcome = filer.begin(token(&caller), &ticket, &params.begin_command(), None, length).await;
-        match outcome {
-            Err(failure) if failure.code == ErrorCode::IsLink => {
-                let (path, target_caller) = follow_link(app, &caller, &params.path, failure).await?;
-                (params.link_target, caller) = (Some(path), target_caller);
-                filer.begin(token(&caller), &ticket, &params.begin_command(), None, length).await?
-            }
-            outcome => outcome?,
-        }
-    };
-    let BeginResult::Proceed { required_encryption, chunking, is_key_used, .. } = outcome else {
-        let message = "the filer committed a write before its content was known";
-        return Err(Failure::new(ErrorCode::Internal, message).into());
-    };
-    if let Some(required) = &required_encryption {
-        // Fail before reading the body if the encryption key is unavailable.
-        app.secrets.unwrap_cached(&required.key).await?;
-    }
+) -> Result<Outcome<W>, StoreError> {
+    let session = app.deps.filer.session().await?;
+    let plan = write.plan_large(app, &session, length).await?;
     let is_content_defined =
-        chunking == Chunking::Content && length.is_none_or(|length| length <= CDC_FILE_BYTES_MAX);
+        plan.chunking == Chunking::Content && length.is_none_or(|length| length <= CDC_FILE_BYTES_MAX);
     if is_content_defined {
-        chunker.use_content_defined_chunks(app.boundary_finder(required_encryption.as_ref()).await?);
+        body.use_content_defined_chunks(app.boundary_finder(plan.encryption.as_ref()).await?);
     }
     let wanted_digest =
         (is_content_defined && options.wants_fixed_chunk_hash).then_some(Digest::FixedChunkHash);
-    let digest = params.digest.map(Digest::Sha256).or(wanted_digest);
+    let digest = options.sha256.map(Digest::Sha256).or(wanted_digest);
     let while_receiving = |failure| StoreError::while_receiving(app, failure);
-    if is_key_used {
-        // This idempotency key has already been answered, so the request is a retry.
-        let hashed = hash_body(&mut chunker, digest).await.map_err(while_receiving)?;
-        let put = stored_response(app, &caller, &params.commit_command(hashed.hash)).await?;
-        return Ok(StoredFile { put, fixed_chunk_hash: hashed.fixed_chunk_hash });
+    if plan.is_retry {
+        let hashed = hash_body(&mut body, digest).await.map_err(while_receiving)?;
+        let digests =
+            write.digests(ComputedDigests { md5: None, fixed_chunk_hash: hashed.fixed_chunk_hash })?;
+        return Ok((write.stored_reply(app, hashed.hash).await?, digests));
     }
-    let mut upload = LargeUpload::new(Arc::clone(app), caller, params, session, length);
-    upload.ingest.digest = digest;
     // Run in a separate task, so that chunk references are released even if the client disconnects.
-    let work = async move {
-        let result = upload.run(&mut chunker).await;
-        // Release the body before returning, so that the server can drain its unread remainder.
-        drop(chunker);
-        result
-    };
-    let (put, fixed_chunk_hash) = run_detached(app, work).await?.map_err(while_receiving)?;
-    Ok(StoredFile { put, fixed_chunk_hash })
+    let upload = LargeUpload::new(app, write, session, length, digest);
+    run_detached(app, upload.run(body)).await?.map_err(while_receiving)
 }

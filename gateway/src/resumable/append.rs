@@ -114,10 +114,9 @@ impl AppendState<'_> {
         let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
         let destination = Destination::adding(path_of(self.upload), end - self.end);
         let reference =
-            reuse_or_append(self.app, &self.handle.caller, (chunk, destination), &mut buffered).await?;
+            reuse_or_append(self.app, &self.handle.caller, chunk, destination, &mut buffered).await?;
         let target = Target { upload: self.handle.id, offset: self.offset, expected_size: Some(self.end) };
-        add_to_upload(self.app, &self.handle.caller, &self.session, target, (reference, &mut buffered))
-            .await?;
+        add_to_upload(self.app, &self.handle.caller, &self.session, target, reference, &mut buffered).await?;
         (self.offset, self.end) = (end, end);
         Ok(())
     }
@@ -152,15 +151,10 @@ where
         chunker.prepend(last_chunk(app, &handle.caller, upload).await?);
     }
     let ingest = BodyIngest {
-        app: Arc::clone(app),
-        caller: handle.caller,
-        session: app.deps.filer.session().await?,
-        declared_length: None,
         digest: Some(digest),
         prefix_bytes: (received_bytes - offset) as usize,
         size_max,
-        path: path_of(upload).map(str::to_owned),
-        is_put: false,
+        ..BodyIngest::new(app, handle.caller, app.deps.filer.session().await?, path_of(upload))
     };
     receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: Some(received_bytes) })
         .await?;

@@ -237,14 +237,14 @@ async fn merge_last_chunk(app: &App, handle: &UploadHandle, upload: &Upload) -> 
     let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
     // The chunk replaces bytes that already count against the quota.
     let destination = Destination::adding(path_of(upload), 0);
-    let reference = reuse_or_append(app, &handle.caller, (chunk, destination), &mut buffered).await?;
+    let reference = reuse_or_append(app, &handle.caller, chunk, destination, &mut buffered).await?;
     let received_bytes = upload.progress.bytes;
     let target = Target {
         upload: handle.id,
         offset: received_bytes - received_bytes % FULL_CHUNK_BYTES,
         expected_size: Some(received_bytes),
     };
-    add_to_upload(app, &handle.caller, &session, target, (reference, &mut buffered)).await
+    add_to_upload(app, &handle.caller, &session, target, reference, &mut buffered).await
 }
 
 /// Concatenates fully received uploads into one file.

@@ -49,13 +49,14 @@ pub(super) async fn add_to_upload(
     caller: &Authenticated,
     session: &Arc<Session>,
     target: Target,
-    stored: (ChunkRef, &mut BufferedChunk),
+    reference: ChunkRef,
+    buffered: &mut BufferedChunk,
 ) -> Result<(), Failure> {
     let add_to_upload = |reference| {
         let command = target.command(ChunkSource::Inline(vec![reference]));
         app.deps.filer.add_chunks(token(caller), session, command)
     };
-    commit_reference(app, stored, add_to_upload).await
+    commit_reference(app, reference, buffered, add_to_upload).await
 }
 
 /// The chunks that an upload has received.

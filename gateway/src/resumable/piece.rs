@@ -65,8 +65,8 @@ where
     let outcome = ingest.run(manifest, chunker).await?;
     let BodyIngest { app, caller, session, .. } = &ingest;
     if let Some(mut single_chunk) = outcome.single_chunk {
-        let chunk = (single_chunk.reference, &mut single_chunk.received_chunk.chunk);
-        return add_to_upload(app, caller, session, target, chunk).await;
+        let buffered = &mut single_chunk.received_chunk.chunk;
+        return add_to_upload(app, caller, session, target, single_chunk.reference, buffered).await;
     }
     if outcome.referenced_chunks == 0 {
         return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk must not be empty"));
@@ -96,15 +96,10 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let ingest = BodyIngest {
-        app: Arc::clone(app),
-        caller: handle.caller,
-        session: app.deps.filer.session().await?,
         declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),
-        prefix_bytes: 0,
         size_max,
-        path: path_of(upload).map(str::to_owned),
-        is_put: false,
+        ..BodyIngest::new(app, handle.caller, app.deps.filer.session().await?, path_of(upload))
     };
     receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: None }).await
 }

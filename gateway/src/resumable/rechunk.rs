@@ -11,7 +11,7 @@ use hay_client::filer::{Attributes, BeginResult, NewIds, Put, PutFile, Session, 
 use hay_common::chunking::Chunking;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId};
-use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, FILE_BYTES_MAX, RPC_BULK_TIMEOUT};
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, RPC_BULK_TIMEOUT};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::sync::mpsc;
@@ -83,15 +83,8 @@ impl Rechunking {
     ) -> Result<Put, Failure> {
         let manifest = ManifestId::from_random(app.deps.random.u128());
         let ingest = BodyIngest {
-            app: Arc::clone(app),
-            caller: handle.caller,
-            session: self.session,
-            declared_length: None,
             digest: upload.digest.map(Digest::Sha256),
-            prefix_bytes: 0,
-            size_max: FILE_BYTES_MAX,
-            path: path_of(upload).map(str::to_owned),
-            is_put: false,
+            ..BodyIngest::new(app, handle.caller, self.session, path_of(upload))
         };
         let (data, md5) = (UploadData::of(upload), FileMd5::new(app));
         let mut outcome = Box::pin(store_again(&ingest, data, manifest, Some(self.finder), md5)).await?;
@@ -112,7 +105,9 @@ impl Rechunking {
             }
             Err(failure) => Err(failure),
         };
-        ingest.abandon_unless_published(manifest, &outcome, &put).await;
+        // Another gateway may have completed the upload first.
+        let is_used = put.as_ref().map(|put| put.entry.manifest == Some(manifest));
+        ingest.release_manifest(manifest, &outcome, is_used).await;
         put
     }
 }

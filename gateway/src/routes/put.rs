@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::NewIds;
 use hay_common::error::ErrorCode;
 use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, EXPECT, TRANSFER_ENCODING};
@@ -17,10 +16,10 @@ use super::write_reply::written_entry;
 use super::{compose, ietf_start};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::ingest::body::BodyReader;
-use crate::ingest::params::PutParams;
 use crate::meters::RouteLabel;
+use crate::operations::copy::Destination;
 use crate::operations::entries::make_directory;
+use crate::operations::put::PutParams;
 use crate::operations::store::{StoreOptions, store_file};
 use crate::reply::entry::sent_etag_header;
 use crate::reply::{self, HttpError, Reply};
@@ -117,26 +116,22 @@ async fn store(
     if path.is_directory() {
         return put_directory(app, &caller, path, &conditions, &head.headers, length).await;
     }
-    let params = PutParams {
+    let attributes = parse_attributes(&head.headers)?;
+    let destination = Destination {
+        caller,
         path: path.as_str().to_owned(),
-        link_target: None,
-        tree: caller.tree(),
         condition: conditions.to_write_condition(),
-        attributes: parse_attributes(&head.headers)?,
         idempotency_key: idempotency::key(&head.headers)?,
-        digest: digest::declared(&head.headers)?,
-        md5: None,
-        ids: NewIds::generate(app.deps.random.as_ref()),
     };
     let options = StoreOptions {
-        // The first read of the body sends `100 Continue`.
-        verify_token_first: head.headers.contains_key(EXPECT),
+        verify_first: head.headers.contains_key(EXPECT),
+        sha256: digest::declared(&head.headers)?,
         wants_fixed_chunk_hash: head.headers.get(WANT_SENT_ETAG).is_some_and(|value| value == "?1"),
     };
-    let body = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
-    let stored = store_file(app, caller, params, body, options).await?;
-    let mut reply = written_entry(stored.put, &path);
-    sent_etag_header(stored.fixed_chunk_hash, reply.headers_mut());
+    let params = PutParams::new(app, destination, attributes);
+    let (put, digests) = store_file(app, params, app.receive(body, head.version), options).await?;
+    let mut reply = written_entry(put, &path);
+    sent_etag_header(digests.fixed_chunk_hash, reply.headers_mut());
     Ok(reply)
 }
 

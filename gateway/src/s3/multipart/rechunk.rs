@@ -11,13 +11,14 @@ use hay_client::filer::s3::{
 use hay_client::filer::{AddReferences, ChunkRange, Discard, IncomingBytes, OwnedContents, Session};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId, ManifestId};
-use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
+use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::LocatedChunk;
 use parking_lot::Mutex;
 
 use super::complete::window;
 use super::query;
 use crate::app::App;
+use crate::auth::Authenticated;
 use crate::download::downloader::Downloader;
 use crate::download::reader::FileRef;
 use crate::ingest::boundaries::BoundaryFinder;
@@ -75,17 +76,9 @@ impl Parts {
         let (app, manifest) = (Arc::clone(&self.request.app), complete.manifest);
         let chunks = self.open.parts.iter().map(|part| part.chunk_count).sum();
         let data = UploadData { manifest, chunks, bytes: size_of(&self.open) };
-        let ingest = BodyIngest {
-            session: app.deps.filer.session().await?,
-            app,
-            caller: self,
-            declared_length: Some(data.bytes),
-            digest: None,
-            prefix_bytes: 0,
-            size_max: FILE_BYTES_MAX,
-            path: None,
-            is_put: false,
-        };
+        let session = app.deps.filer.session().await?;
+        let ingest =
+            BodyIngest { declared_length: Some(data.bytes), ..BodyIngest::new(&app, self, session, None) };
         let mut body = match Box::pin(store_again(&ingest, data, manifest, finder, FileMd5::OFF)).await {
             Err(failure) if failure.code == ErrorCode::Corrupt => {
                 return S3Code::InvalidPart.fail("a part is damaged; upload the parts again");
@@ -97,8 +90,7 @@ impl Parts {
             ingest.caller.commit(&ingest.session, S3Write::Multipart(command)).await
         }
         .await;
-        let published = written.as_ref().map(|_| (body.referenced_chunks > 1).then_some(manifest));
-        ingest.release_manifest(manifest, &body, published).await;
+        ingest.release_manifest(manifest, &body, written.as_ref().map(|_| true)).await;
         written
     }
 
@@ -150,6 +142,14 @@ impl Downloader for Parts {
 }
 
 impl Uploader for Parts {
+    fn caller(&self) -> &Authenticated {
+        &self.request.caller
+    }
+
+    fn has_sent(&self, hash: &ContentHash) -> bool {
+        self.known.lock().contains(hash)
+    }
+
     async fn find_owned(
         &self,
         _: &App,
@@ -158,12 +158,7 @@ impl Uploader for Parts {
     ) -> Result<OwnedContents, Failure> {
         // The parts already count against the quota.
         let incoming = IncomingBytes { bytes: 0, replaces: false };
-        let read = S3Read::FindOwned { target: self.target(), hashes: vec![hash], incoming };
-        let mut found: OwnedContents = self.request.query(read).await?;
-        if self.known.lock().contains(&hash) {
-            found.owned.fill(true);
-        }
-        Ok(found)
+        self.request.query(S3Read::FindOwned { target: self.target(), hashes: vec![hash], incoming }).await
     }
 
     async fn add_references(
@@ -178,10 +173,5 @@ impl Uploader for Parts {
 
     async fn discard(&self, _: &App, session: &Arc<Session>, discard: Discard) -> Result<(), Failure> {
         self.commit(session, S3Write::Discard(self.target(), discard)).await.map(drop)
-    }
-
-    async fn abandon(&self, app: &App, session: &Arc<Session>, manifest: ManifestId) -> Result<(), Failure> {
-        self.discard(app, session, Discard { manifest: Some(manifest), stored_bytes: 0, chunks: Vec::new() })
-            .await
     }
 }

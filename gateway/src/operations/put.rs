@@ -1,0 +1,191 @@
+//! The filer calls of a native write. Unlike S3, it follows links and has idempotency keys.
+
+use std::sync::Arc;
+
+use hay_client::filer::s3::{ObjectData, StagedChunk};
+use hay_client::filer::{
+    Attributes, BeginResult, ChunkRef, Condition, Idempotency, NewContent, NewIds, Put, PutFile, PutStaged,
+    Session, Ticket,
+};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, ManifestId};
+use hay_common::limits::FILE_BYTES_MAX;
+use hay_common::model::Chunk;
+
+use super::copy::Destination;
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::ingest::links::follow_link;
+use crate::ingest::replay::stored_response;
+use crate::ingest::write::{ComputedDigests, FileWrite, LargePlan, Policy, SmallPlan};
+
+/// Everything about a native write except its bytes.
+#[derive(Clone)]
+pub(crate) struct PutParams {
+    /// As the request names it.
+    destination: Destination,
+    /// If the path contains a link, the resolved path and the caller in its tree.
+    link_target: Option<Box<(String, Authenticated)>>,
+    attributes: Attributes,
+    ids: NewIds,
+}
+
+impl PutParams {
+    pub(crate) fn new(app: &App, destination: Destination, attributes: Attributes) -> Self {
+        Self { destination, link_target: None, attributes, ids: NewIds::generate(app.deps.random.as_ref()) }
+    }
+
+    /// The path that is written, after following any link.
+    pub(super) fn path(&self) -> &str {
+        self.link_target.as_ref().map_or(&self.destination.path, |target| &target.0)
+    }
+
+    fn command(&self, condition: Condition, idempotency: Option<Idempotency>) -> PutFile {
+        let file = PutFile::new(self.path().to_owned(), self.attributes.clone(), self.ids);
+        PutFile { condition, idempotency, ..file }
+    }
+
+    fn commit_command(&self, hash: ContentHash) -> PutFile {
+        let idempotency = self.destination.idempotency_key.clone().map(|key| {
+            let fingerprint = self.destination.fingerprint("PUT").with_attributes(&self.attributes);
+            Idempotency { key, fingerprint: fingerprint.with(&hash.0).finish() }
+        });
+        self.command(self.destination.condition.clone(), idempotency)
+    }
+
+    /// Checks the write before its content is known, and follows a link in its path. With an idempotency key,
+    /// preconditions are checked only at commit, so that a retry does not fail on the effect of its first
+    /// attempt.
+    pub(super) async fn begin(
+        &mut self,
+        app: &App,
+        session: &Arc<Session>,
+        length: Option<u64>,
+    ) -> Result<BeginResult, Failure> {
+        let command = |params: &Self| match params.destination.idempotency_key.as_deref() {
+            Some(key) => params.command(Condition::default(), Some(Idempotency::without_fingerprint(key))),
+            None => params.command(params.destination.condition.clone(), None),
+        };
+        let (filer, ticket) = (&app.deps.filer, session.ticket());
+        let begun = filer.begin(token(self.caller()), &ticket, &command(self), None, length).await;
+        let Err(error) = begun else { return begun };
+        self.follow_link(app, error).await?;
+        filer.begin(token(self.caller()), &ticket, &command(self), None, length).await
+    }
+}
+
+impl FileWrite for PutParams {
+    type Reply = Put;
+    type Digests = ComputedDigests;
+    type Uploader = Authenticated;
+    const BYTES_MAX: u64 = FILE_BYTES_MAX;
+    const NEEDS_MD5: bool = true;
+
+    fn caller(&self) -> &Authenticated {
+        self.link_target.as_ref().map_or(&self.destination.caller, |target| &target.1)
+    }
+
+    fn uploader(&self) -> (Authenticated, Option<String>) {
+        (*self.caller(), Some(self.path().to_owned()))
+    }
+
+    async fn verify(&mut self, app: &App, _: Option<u64>) -> Result<(), Failure> {
+        app.whoami(self.caller()).await.map(drop)
+    }
+
+    fn known_policy(&self, app: &App) -> Policy {
+        // The gateway learns the limit when it opens a session. It is 0 if encryption may be required.
+        Policy { encryption: None, stage_bytes_max: app.deps.filer.stage_bytes_max() }
+    }
+
+    /// `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
+    async fn plan_small(
+        &self,
+        app: &App,
+        ticket: &Ticket,
+        chunk: Chunk,
+        digests: &ComputedDigests,
+        was_refused: bool,
+    ) -> Result<SmallPlan<Put>, Failure> {
+        let content = match chunk.size {
+            0 => NewContent::Empty,
+            _ => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
+        };
+        let (caller, command) = (self.caller(), self.commit_command(chunk.hash));
+        let content = caller.may_deduplicate().then_some((content, digests.md5));
+        match app.deps.filer.begin(token(caller), ticket, &command, content, Some(chunk.size.into())).await? {
+            BeginResult::Finished(put) => Ok(SmallPlan::Finished(put)),
+            BeginResult::Proceed { required_encryption, required_secret: Some(secret), .. } => {
+                // Verify that the stored copy can be decrypted, because the client may delete its own copy
+                // once this write succeeds.
+                app.secrets.unwrap_cached(&secret).await?;
+                Ok(SmallPlan::Reuse(required_encryption.map(Box::new)))
+            }
+            BeginResult::Proceed { required_encryption, stage_bytes_max, .. } => {
+                Ok(SmallPlan::Store(Policy {
+                    encryption: required_encryption.map(Box::new),
+                    stage_bytes_max: if was_refused { 0 } else { stage_bytes_max },
+                }))
+            }
+        }
+    }
+
+    async fn plan_large(
+        &mut self,
+        app: &App,
+        session: &Arc<Session>,
+        length: Option<u64>,
+    ) -> Result<LargePlan, Failure> {
+        let begun = self.begin(app, session, length).await?;
+        let BeginResult::Proceed { required_encryption: encryption, chunking, is_key_used, .. } = begun
+        else {
+            let message = "the filer committed a write before its content was known";
+            return Err(Failure::new(ErrorCode::Internal, message));
+        };
+        if let Some(required) = &encryption {
+            app.secrets.unwrap_cached(&required.key).await?;
+        }
+        Ok(LargePlan { encryption, chunking, is_retry: is_key_used })
+    }
+
+    fn digests(&self, computed: ComputedDigests) -> Result<ComputedDigests, Failure> {
+        Ok(computed)
+    }
+
+    async fn commit(
+        &self,
+        app: &App,
+        ticket: &Ticket,
+        hash: ContentHash,
+        data: ObjectData,
+        digests: &ComputedDigests,
+    ) -> Result<Put, Failure> {
+        let (filer, caller, file) = (&app.deps.filer, token(self.caller()), self.commit_command(hash));
+        match data {
+            // Boxed, so that staged writes do not pay for this future's size.
+            ObjectData::Stored(content) => {
+                Box::pin(filer.put(caller, ticket, file, content, digests.md5)).await
+            }
+            ObjectData::Staged(StagedChunk { chunk, copy, codec, data, staged_bytes_max }) => {
+                let file = PutFile { content: NewContent::Chunk(ChunkRef { chunk, new_copy: None }), ..file };
+                let staged = PutStaged { file, staged_bytes_max, copy, codec, data };
+                filer.put_staged(caller, ticket, staged, digests.md5).await
+            }
+        }
+    }
+
+    /// An earlier request with the same idempotency key may have finished first.
+    fn has_manifest(put: &Put, manifest: ManifestId) -> bool {
+        put.entry.manifest == Some(manifest)
+    }
+
+    async fn follow_link(&mut self, app: &App, error: Failure) -> Result<(), Failure> {
+        let Destination { caller, path, .. } = &self.destination;
+        self.link_target = Some(Box::new(follow_link(app, caller, path, error).await?));
+        Ok(())
+    }
+
+    async fn stored_reply(&self, app: &App, hash: ContentHash) -> Result<Put, Failure> {
+        stored_response(app, self.caller(), &self.commit_command(hash)).await
+    }
+}
