@@ -91,6 +91,11 @@ impl Authenticated {
         Self { tree, expires_ms: Some(expires_ms), is_presigned: true, ..Self::from_signature(token_hash) }
     }
 
+    /// Marks the caller of an S3 request as the holder of a presigned URL or a signed form.
+    pub(crate) fn presigned(self, is_presigned: bool) -> Self {
+        Self { is_presigned, ..self }
+    }
+
     /// Sets the connection of a native request.
     pub(crate) fn over(self, connection: Connection) -> Self {
         Self { connection: Some(connection), ..self }
@@ -100,7 +105,7 @@ impl Authenticated {
         self.connection
     }
 
-    /// Whether the caller holds a presigned URL. Such a caller follows no links or mounts.
+    /// Whether the caller holds a presigned URL or form. In the native API, it follows no links or mounts.
     pub(crate) fn is_presigned(&self) -> bool {
         self.is_presigned
     }

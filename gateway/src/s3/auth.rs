@@ -11,6 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::KeyId;
 use hay_s3::address::Address;
 use hay_s3::signature::{ChunkSigner, Claim, SigningKey};
+use http::header::AUTHORIZATION;
 use http::request::Parts;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -69,13 +70,14 @@ pub(crate) async fn authenticate(
 ) -> Result<Identity, Failure> {
     let host_bucket = address.is_virtual_host.then_some(address.bucket.as_str());
     match Claim::from_request(head, host_bucket, app.deps.clock.wall_ms())? {
-        Some(claim) => verify(app, claim).await,
+        Some(claim) => verify(app, claim, !head.headers.contains_key(AUTHORIZATION)).await,
         None => Ok(Identity::anonymous()),
     }
 }
 
-/// Checks a signature against the secret of its access key.
-pub(super) async fn verify(app: &App, claim: Claim) -> Result<Identity, Failure> {
+/// Checks a signature against the secret of its access key. The sender of a presigned URL or form does not
+/// hold that secret.
+pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Result<Identity, Failure> {
     let id: KeyId = claim.access_key_id.parse().map_err(|_| unknown_key(&claim.access_key_id))?;
     let (token_hash, signing) = match app.s3_secrets.get(id) {
         Some(cached) if claim.accepts(&cached.signing_key) => {
@@ -94,7 +96,8 @@ pub(super) async fn verify(app: &App, claim: Claim) -> Result<Identity, Failure>
             (token_hash, signing)
         }
     };
-    Ok(Identity { caller: Authenticated::from_signature(token_hash), is_anonymous: false, signing })
+    let caller = Authenticated::from_signature(token_hash).presigned(is_presigned);
+    Ok(Identity { caller, is_anonymous: false, signing })
 }
 
 /// Returns the caller that an access key id stands for, without any proof that the request comes from it.
