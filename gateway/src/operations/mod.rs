@@ -4,9 +4,12 @@
 //! and byte streams, and return domain values and errors. They handle no headers, queries or status codes.
 //! A path is relative to the tree that the caller operates on, and must already be valid.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod copy;
 pub(crate) mod entries;
+pub(crate) mod patch;
 pub(crate) mod put;
 pub(crate) mod read;
 pub(crate) mod store;
+pub(crate) mod uploads;

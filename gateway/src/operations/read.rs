@@ -143,6 +143,39 @@ pub(crate) async fn look_up(
     Ok(Some(FoundEntry { entry, chunks, path, caller, is_hinted }))
 }
 
+/// Returns a file and up to `limit` of its chunks, starting with the one that contains byte `offset`.
+pub(crate) async fn list_chunks(
+    app: &App,
+    lookup: Lookup,
+    offset: u64,
+    limit: usize,
+    accepts_ciphertext: bool,
+) -> Result<(EntryInfo, Vec<LocatedChunk>), Failure> {
+    let to_u32 = |chunks: usize| u32::try_from(chunks).unwrap_or(u32::MAX);
+    let found = look_up(app, lookup, ChunkPage::at(offset).limit(to_u32(limit))).await?;
+    let Some(FoundEntry { entry, mut chunks, caller, .. }) =
+        found.filter(|found| found.entry.kind == EntryKind::File)
+    else {
+        return Err(Failure::new(ErrorCode::IsDirectory, "the path is a directory; only files have chunks"));
+    };
+    if !accepts_ciphertext {
+        refuse_ciphertext(&entry)?;
+    }
+    // The filer returns a limited number of chunks per call.
+    while let Some((manifest, last)) = entry.manifest.zip(chunks.last())
+        && chunks.len() < limit
+        && end_of(last) < entry.size
+    {
+        let (first, count) = (last.number.saturating_add(1), to_u32(limit - chunks.len()));
+        match app.deps.filer.read_manifest(token(&caller), manifest, first, count).await {
+            Err(failure) if failure.code == ErrorCode::NotFound => return Err(file_replaced()),
+            Ok(more) if more.is_empty() => break,
+            more => chunks.extend(more?),
+        }
+    }
+    Ok((entry, chunks))
+}
+
 /// Refuses a file whose stored bytes a client would mistake for its content.
 ///
 /// # Errors

@@ -39,6 +39,8 @@ pub(crate) struct StoreError {
     /// Whether the byte stream was abandoned midway. Its connection must not be reused, since more of the
     /// data may still arrive.
     pub(crate) stream_abandoned: bool,
+    /// The offset at which a sequential upload continues.
+    pub(crate) upload_offset: Option<u64>,
 }
 
 impl StoreError {
@@ -51,7 +53,7 @@ impl StoreError {
 
 impl From<Failure> for StoreError {
     fn from(failure: Failure) -> Self {
-        Self { failure, stream_abandoned: false }
+        Self { failure, stream_abandoned: false, upload_offset: None }
     }
 }
 

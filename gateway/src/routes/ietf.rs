@@ -17,14 +17,15 @@ use super::ietf_start::{
     with_upload_complete,
 };
 use super::put;
-use super::sequential::{UPLOAD_LENGTH, UPLOAD_OFFSET, append_body, check_offset, finish};
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::uploads::done;
+use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::digest::Digest;
 use crate::limits::UPLOAD_TTL_DEFAULT;
 use crate::meters::RouteLabel;
+use crate::operations::uploads::{append_body, check_offset, finish};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::digest;
 use crate::request::headers::{header_byte_count, header_text};
@@ -191,7 +192,7 @@ async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -
     };
     let end = match is_empty {
         true => offset,
-        false => append_body(app, handle, upload, &head, body, digest).await?,
+        false => append_body(app, handle, upload, app.receive(body, head.version), digest).await?,
     };
     if !is_last {
         let mut reply = with_upload_complete(reply::empty(StatusCode::NO_CONTENT), false);

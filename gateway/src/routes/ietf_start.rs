@@ -7,12 +7,13 @@ use http::header::LOCATION;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use hyper::body::Body;
 
-use super::sequential::{UPLOAD_LENGTH, UPLOAD_OFFSET, UploadParams, append_body, create};
 use super::table::HttpRequest;
 use super::tree;
+use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::ingest::digest::Digest;
+use crate::operations::uploads::{UploadParams, append_body, create};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::attributes::parse_attributes;
 use crate::request::conditions::Conditions;
@@ -73,7 +74,7 @@ pub(super) async fn begin_partial(
     let digest = digest::declared_for_first_part(&head.headers)?.map(Digest::Sha256);
     let params = UploadParams {
         note: UploadNote { path: path.tree_prefix() + path.as_str(), ..UploadNote::default() },
-        path: Some(path),
+        path: path.into_string(),
         condition: Conditions::parse_for_write(&head.headers)?.to_write_condition(),
         attributes,
         size: header_byte_count(&head.headers, &UPLOAD_LENGTH)?,
@@ -89,7 +90,7 @@ pub(super) async fn begin_partial(
     if !body.is_end_stream() {
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, handle, upload, &head, body, digest).await {
+        let end = match append_body(app, handle, upload, app.receive(body, head.version), digest).await {
             Ok(end) => end,
             Err(_) => handle.open(app).await?.progress.bytes,
         };

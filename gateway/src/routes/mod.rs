@@ -33,7 +33,6 @@ mod read;
 mod remove;
 mod rename;
 mod s3_settings;
-mod sequential;
 mod share_recipients;
 mod shared_with_me;
 mod shares;

@@ -5,32 +5,28 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hay_client::filer::{Intent, JoinUploads, Upload, UploadResult, UploadStatus};
+use hay_client::filer::{Intent, Upload, UploadResult, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::FILE_BYTES_MAX;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Body;
-use tokio_util::sync::CancellationToken;
 
-use super::sequential::{
-    UPLOAD_LENGTH, UPLOAD_OFFSET, UploadParams, append_body, check_offset, create, finish,
-};
 use super::table::{AccessLevel, Call, HttpRequest, Operation, Parameter, handler};
 use super::tree;
+use super::write_reply::{UPLOAD_LENGTH, UPLOAD_OFFSET};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::ingest::digest::Digest;
 use crate::meters::RouteLabel;
+use crate::operations::uploads::{self, UploadParams, append_body, check_offset, create, finish};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::attributes::parse_attributes;
 use crate::request::conditions::{Conditions, http_date};
 use crate::request::headers::{header_byte_count, header_text};
 use crate::request::path::{TreePath, directory_has_no_content};
 use crate::request::prefix::forwarded_prefix;
-use crate::resumable::{UploadHandle, UploadNote, complete};
-use crate::tasks::run_detached;
+use crate::resumable::{UploadHandle, UploadNote};
 
 const TUS_RESUMABLE: HeaderName = HeaderName::from_static("tus-resumable");
 const VERSION_HEADER: HeaderName = HeaderName::from_static("tus-version");
@@ -228,7 +224,7 @@ async fn parse_new_upload(
     };
     let requested_path = path.as_ref().map(|path| path.tree_prefix() + path.as_str()).unwrap_or_default();
     let params = UploadParams {
-        path,
+        path: path.map(TreePath::into_string).unwrap_or_default(),
         condition: conditions.to_write_condition(),
         attributes,
         size,
@@ -281,14 +277,15 @@ async fn post(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
         let digest = checksum(&head.headers)?;
         // Only this response gives the client the upload's URL, so report the offset reached instead of an
         // error.
-        let end = match append_body(app, handle, upload.clone(), &head, body, digest).await {
-            Ok(end) => end,
-            Err(http_error) if http_error.code() == ErrorCode::DigestMismatch => {
-                handle.abort(app).await?;
-                return Err(http_error);
-            }
-            Err(_) => handle.open(app).await?.progress.bytes,
-        };
+        let end =
+            match append_body(app, handle, upload.clone(), app.receive(body, head.version), digest).await {
+                Ok(end) => end,
+                Err(error) if error.failure.code == ErrorCode::DigestMismatch => {
+                    handle.abort(app).await?;
+                    return Err(error.into());
+                }
+                Err(_) => handle.open(app).await?.progress.bytes,
+            };
         reply.headers_mut().insert(UPLOAD_OFFSET, HeaderValue::from(end));
         upload.size == Some(end)
     } else {
@@ -318,33 +315,7 @@ async fn join(
     let name = |url: &str| url.trim_end_matches('/').rsplit('/').next().unwrap_or(url).to_owned();
     let parts = urls.split_whitespace().map(|url| UploadHandle::parse(caller, &name(url)));
     let parts: Vec<UploadHandle> = parts.collect::<Result<_, _>>()?;
-    // Detect a retry whose first response was lost. Reusing the parts for a different file is rejected below.
-    if let Some(first) = parts.first()
-        && let UploadStatus::Done { result: UploadResult::Joined(id), .. } = first.find(app).await?
-    {
-        let joined = UploadHandle { id, caller, started_by: None };
-        if let UploadStatus::Done { client_metadata: note, .. } = joined.find(app).await?
-            && UploadNote::parse(&note) == params.note
-        {
-            return Ok(created(prefix, &joined, None));
-        }
-    }
-    let id = UploadId::from_random(app.deps.random.u128());
-    let join = JoinUploads {
-        upload: id,
-        file: params.put(app),
-        client_metadata: params.note.to_text(),
-        parts: Vec::new(),
-        root: ContentHash([0; 32]),
-    };
-    let disconnected = CancellationToken::new();
-    let _cancel_on_drop = disconnected.clone().drop_guard();
-    let work = {
-        let app = Arc::clone(app);
-        async move { complete::join(&app, &parts, join, &disconnected).await }
-    };
-    run_detached(app, work).await??;
-    Ok(created(prefix, &UploadHandle { id, caller, started_by: None }, None))
+    Ok(created(prefix, &uploads::join(app, caller, parts, params).await?, None))
 }
 
 async fn head(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
@@ -439,7 +410,7 @@ async fn patch(
         upload = Upload { size: Some(size), ..upload };
     }
     let (path, size, expires_ms) = (upload.path.clone(), upload.size, upload.expires_ms);
-    let end = append_body(app, handle, upload, &head, body, digest).await?;
+    let end = append_body(app, handle, upload, app.receive(body, head.version), digest).await?;
     if size == Some(end) && !path.is_empty() {
         finish(app, handle, None).await?;
         return Ok(offset_reply(end, None));

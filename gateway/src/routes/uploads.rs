@@ -1,7 +1,4 @@
 //! Resumable uploads in numbered chunks, which may arrive in any order and in parallel.
-//!
-//! The code calls such a client-sized chunk a *piece*, because the server stores it as one or more storage
-//! chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +16,15 @@ use hay_common::limits::{
 };
 use hay_common::model::Chunk;
 use http::{HeaderValue, StatusCode};
-use hyper::body::Body;
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, handler};
-use super::write_reply::receive_error;
-use super::{sequential, tree};
+use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::fingerprint::Fingerprint;
-use crate::ingest::body::BodyReader;
-use crate::ingest::chunk::Chunker;
 use crate::limits::{UPLOAD_RANGES_MAX, UPLOAD_TTL_DEFAULT};
 use crate::meters::RouteLabel;
+use crate::operations::uploads;
 use crate::reply::entry::{entry_json, sent_etag_header, validators};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::attributes::metadata_pairs;
@@ -40,8 +34,7 @@ use crate::request::query::Query;
 use crate::request::{digest, idempotency, json};
 use crate::resumable::complete::{Completed, StatedDigests};
 use crate::resumable::ranges::received;
-use crate::resumable::{UploadHandle, UploadNote, begin, piece};
-use crate::tasks::run_detached;
+use crate::resumable::{UploadHandle, UploadNote, begin};
 
 /// With the value `?1`, tells the client that stating the file's MD5 at completion spares a reread.
 const WANT_MD5: &str = "x-haystore-want-md5";
@@ -75,7 +68,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 ErrorCode::StorageFull,
             ]),
         Operation::put("/api/nfs/upload/{id}/chunk/{number}", "writeChunk", AccessLevel::Editor)
-            .handler(handler!(call => chunk(call.app, call.caller, call.params, call.request)))
+            .handler(handler!(call => chunk(call.app, call.caller, call.params.0, call.params.1, call.request)))
             .binary_body("application/octet-stream")
             .empty_response(204)
             .summary("Stores one chunk of an upload. Numbers start at 0. Resending a chunk replaces it.")
@@ -107,7 +100,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .query([AFTER, LIMIT])
             .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
         Operation::post("/api/nfs/upload/{id}/complete", "completeUpload", AccessLevel::Editor)
-            .handler(handler!(call => finish(call.app, call.caller, (call.params.0, call.query()))))
+            .handler(handler!(call => finish(call.app, call.caller, call.params.0, call.query())))
             .json_response::<api::Entry>(200)
             .json_response::<api::Entry>(201)
             .summary("Completes an upload and publishes the file. A retry returns the same response.")
@@ -232,7 +225,8 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
 async fn chunk(
     app: &Arc<App>,
     caller: Authenticated,
-    (name, number): (&str, &str),
+    name: &str,
+    number: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let HttpRequest { head, body } = request;
@@ -240,19 +234,7 @@ async fn chunk(
     let number: u64 =
         number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
     let digest = digest::declared(&head.headers)?;
-    let upload = handle.open(app).await?;
-    let (offset, max_bytes) = piece::piece_bounds(&upload, number)?;
-    let length = body.size_hint().exact();
-    if let Some(length) = length {
-        piece::check_length(&upload, length, max_bytes)?;
-    }
-    let reader = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
-    let chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
-    let work = {
-        let app = Arc::clone(app);
-        async move { piece::store(&app, &handle, &upload, offset, max_bytes, digest, chunker).await }
-    };
-    run_detached(app, work).await?.map_err(|failure| receive_error(app, failure))?;
+    uploads::store_piece(app, handle, number, app.receive(body, head.version), digest).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -370,7 +352,8 @@ pub(super) fn done(Completed { put, fixed_chunk_hash }: Completed, path: String)
 async fn finish(
     app: &Arc<App>,
     caller: Authenticated,
-    (name, query): (&str, Option<&str>),
+    name: &str,
+    query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let query = Query::parse(query)?;
@@ -386,7 +369,7 @@ async fn finish(
         UploadStatus::Open(upload) => upload.client_metadata,
         UploadStatus::Done { client_metadata, .. } => client_metadata,
     };
-    Ok(done(sequential::finish(app, handle, stated).await?, UploadNote::parse(&client_metadata).path))
+    Ok(done(uploads::finish(app, handle, stated).await?, UploadNote::parse(&client_metadata).path))
 }
 
 async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {

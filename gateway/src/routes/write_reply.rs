@@ -1,14 +1,15 @@
 //! The responses common to all routes that write a file.
 
 use hay_client::filer::Put;
-use hay_common::error::Failure;
-use http::StatusCode;
+use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::app::App;
 use crate::operations::store::StoreError;
 use crate::reply::entry::{entry_json, validators};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::path::TreePath;
+
+pub(super) const UPLOAD_OFFSET: HeaderName = HeaderName::from_static("upload-offset");
+pub(super) const UPLOAD_LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
 /// Builds the success response. The entry has the requested path, even if a link was followed.
 pub(super) fn written_entry(mut put: Put, path: &TreePath) -> Reply {
@@ -22,13 +23,12 @@ pub(super) fn written_entry(mut put: Put, path: &TreePath) -> Reply {
     reply
 }
 
-/// Builds the error response for a failure while a body was being received.
-pub(super) fn receive_error(app: &App, failure: Failure) -> HttpError {
-    StoreError::while_receiving(app, failure).into()
-}
-
 impl From<StoreError> for HttpError {
-    fn from(StoreError { failure, stream_abandoned }: StoreError) -> Self {
-        if stream_abandoned { Self::from(failure).closing() } else { failure.into() }
+    fn from(StoreError { failure, stream_abandoned, upload_offset }: StoreError) -> Self {
+        let error = if stream_abandoned { Self::from(failure).closing() } else { failure.into() };
+        match upload_offset {
+            Some(offset) => error.with_header(UPLOAD_OFFSET, HeaderValue::from(offset)),
+            None => error,
+        }
     }
 }
