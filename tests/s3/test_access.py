@@ -1,6 +1,8 @@
 """Who may do what: native grants, policies, ACLs, unsigned requests, links and shared namespaces."""
 
+import io
 import json
+import zipfile
 
 import pytest
 
@@ -277,6 +279,19 @@ def test_link_is_a_bucket_until_its_grant_is_revoked(tenant, s3, bucket, other):
     with denied():
         other.get(name, "a")
     assert names(other) == []
+
+
+@pytest.mark.parametrize("below, names", [("", ["a", "in/b"]), ("/in", ["b"])])
+def test_archive_through_a_link_has_its_files(tenant, s3, bucket, other, below, names):
+    contents = {"a": b"small", "b": b"large" * 100_000}
+    for key, body in [("sub/a", contents["a"]), ("sub/in/b", contents["b"]), ("outside", b"private")]:
+        s3.put_object(Bucket=bucket, Key=key, Body=body)
+    name = link(tenant, f"/{bucket}/sub", other)
+    response = other.native("POST", "archive", json={"path": f"/{name}{below}", "format": "zip"})
+    archive = zipfile.ZipFile(io.BytesIO(response.content))
+    files = {path: archive.read(path) for path in archive.namelist() if not path.endswith("/")}
+    assert list(files) == names
+    assert all(body == contents[path[-1]] for path, body in files.items())
 
 
 def test_link_allows_writes_but_no_deletes_or_settings(tenant, s3, bucket, other):

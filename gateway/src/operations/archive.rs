@@ -16,7 +16,7 @@ use hay_common::model::{EntryInfo, EntryKind};
 use hay_common::name_clashes::{NAME_CLASH, NameClashes};
 use tokio::sync::mpsc;
 
-use super::read::{ChunkPage, FoundEntry, read_range, refuse_ciphertext};
+use super::read::{ChunkPage, FoundEntry, Lookup, look_up, read_range, refuse_ciphertext};
 use crate::app::{App, token};
 use crate::archive::{Archive, ArchiveEntry, entry_name, index_bytes};
 use crate::auth::Authenticated;
@@ -34,6 +34,9 @@ pub(crate) async fn archive_directory(
     report_omitted: impl FnOnce(u64) + Send + 'static,
 ) -> Result<PartStream, Failure> {
     let mut permit = app.archives.acquire()?;
+    // A link to the directory is followed here, once, because no file is opened through a link.
+    let found = look_up(app, Lookup::new(directory.clone(), caller), ChunkPage::at(0).limit(0)).await?;
+    let (caller, directory) = found.map_or((caller, directory), |found| (found.caller, found.path));
     let source = Arc::new(ArchiveSource { app: Arc::clone(app), caller, directory });
     let first_page = source.list(None, LIST_PAGE_INLINE_MAX).await?;
     if format == ArchiveFormat::Zip {

@@ -10,7 +10,6 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::record;
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::operations::read::{ChunkPage, Lookup, look_up};
 use crate::presigned::{Grant, Purpose};
 use crate::reply::{HttpError, Reply};
 use crate::request::attributes::USER_METADATA_PREFIX;
@@ -31,8 +30,6 @@ pub(super) async fn download(
     let name = grant.path.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty());
     let mut name = name.unwrap_or("files").to_owned();
     let mut reply = if path.is_directory() {
-        // Refuses a link that has replaced the directory.
-        look_up(app, Lookup::new(grant.path.clone(), caller), ChunkPage::at(0).limit(0)).await?;
         name.push_str(".zip");
         archive::stream(app, caller, path, ArchiveFormat::Zip).await?
     } else {
