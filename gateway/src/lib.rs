@@ -4,6 +4,8 @@
 //! and parsed and validated (`request`). A protocol-neutral operation (`operations`) then receives
 //! (`ingest`) or sends (`download`) data within the budgets of `memory`. The gateway asks the filer about
 //! files on every request, and caches no access decisions.
+//!
+//! `docs/ARCHITECTURE.md` defines the terms that all crates share. Each module defines its own.
 
 mod app;
 mod archive;

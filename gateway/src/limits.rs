@@ -28,6 +28,8 @@ pub const S3_HASH_FRAME_BYTES_MIN: usize = 16 * KIB;
 pub const UPLOAD_CHUNKS_IN_FLIGHT: usize = 4;
 /// Read-ahead per download.
 pub const DOWNLOAD_PREFETCH_BYTES: usize = 2 * MIB;
+/// ETags in one `If-Match` or `If-None-Match`.
+pub const CONDITION_ETAGS_MAX: usize = 64;
 /// Ranges per request. A `Range` header with more is ignored.
 pub const RANGES_MAX: usize = 64;
 /// Ranges at most this far apart are merged, since the framing of a part is about as long.
@@ -308,6 +310,8 @@ pub const SPACE_RECOUNT_EVERY: Duration = Duration::from_secs(60);
 /// How long the volumes and the metadata must be unchanged before their difference counts as orphans. It covers
 /// a heartbeat and an audit of the bucket.
 pub const SPACE_SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Longest retention of a backup: ten years.
+pub const BACKUP_RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
 /// Shortest interval between scheduled backups.
 pub const BACKUP_EVERY_MIN: Duration = Duration::from_secs(1);
 /// Number of intervals for which a scheduled backup is kept by default.

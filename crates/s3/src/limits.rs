@@ -62,6 +62,8 @@ pub const NEWER_VERSIONS_MAX: u32 = 100;
 pub const RETENTION_YEARS_MAX: u32 = 100;
 /// Maximum and default number of buckets in one page of ListBuckets.
 pub const LIST_BUCKETS_MAX: u32 = 10_000;
+/// Maximum and default number of parts in one page of ListParts.
+pub const LIST_PARTS_MAX: u32 = 1_000;
 /// Maximum size of the object or part that one request stores.
 pub const PUT_BYTES_MAX: u64 = 5 << 30;
 /// Maximum number of parts in a response to GetObjectAttributes.

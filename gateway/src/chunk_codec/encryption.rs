@@ -61,7 +61,8 @@ impl ChunkCodec {
     pub(crate) async fn decrypt(
         self: &Arc<Self>,
         key: ContentKey,
-        (params, span): (EncryptionParams, FrameSpan),
+        params: EncryptionParams,
+        span: FrameSpan,
         stored: Bytes,
     ) -> Result<Bytes, Failure> {
         let plaintext = if stored.len() <= INLINE_BYTES_MAX {

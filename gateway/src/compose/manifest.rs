@@ -83,7 +83,8 @@ impl ManifestBuilder {
         app: &Arc<App>,
         target: &Target,
         session: Arc<Session>,
-        (size, is_encrypted): (u64, bool),
+        size: u64,
+        is_encrypted: bool,
         md5: Option<Md5>,
     ) -> Self {
         let manifest = ManifestId::from_random(app.deps.random.u128());

@@ -134,7 +134,7 @@ async fn build_at(
         }
     }
     let md5 = md5::composed_md5(app, segments, versions).await?;
-    manifest::ManifestBuilder::new(app, target, session, (size, is_encrypted), md5)
+    manifest::ManifestBuilder::new(app, target, session, size, is_encrypted, md5)
         .build(segments, versions)
         .await
 }

@@ -38,7 +38,8 @@ impl FileTiers {
     pub(crate) async fn find(
         app: &App,
         caller: &Authenticated,
-        (size, manifest): (u64, Option<ManifestId>),
+        size: u64,
+        manifest: Option<ManifestId>,
         mut page: Vec<LocatedChunk>,
     ) -> Result<Self, Failure> {
         let mut file_tiers = Self::default();

@@ -99,7 +99,8 @@ impl Secrets {
     pub(crate) async fn content_key(
         &self,
         key_material: &KeyMaterial,
-        (hash, original_secret): (&ContentHash, DomainKeyId),
+        hash: &ContentHash,
+        original_secret: DomainKeyId,
     ) -> Result<ContentKey, Failure> {
         let secret = self.unwrap_cached(&key_material.key).await?;
         if key_material.content_key.is_empty() {

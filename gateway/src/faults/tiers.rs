@@ -132,7 +132,8 @@ async fn file_tier_is_the_coldest_chunk_tier() {
         fake_state.needle_tiers.extend([(0, "warm"), (last - 1, "hot"), (last, "cold")]);
     }
     let file = (u64::from((last + 1) * CHUNK_BYTES), Some(ManifestId::from_random(1)));
-    let find = async || FileTiers::find(&app, &caller(), file, chunks[..REFS_PER_ROW_MAX].to_vec()).await;
+    let find =
+        async || FileTiers::find(&app, &caller(), file.0, file.1, chunks[..REFS_PER_ROW_MAX].to_vec()).await;
     let tiers = find().await.unwrap();
     assert_eq!(tiers.coldest(), Tier::Cold);
     let bytes = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
@@ -148,6 +149,6 @@ async fn file_tier_is_the_coldest_chunk_tier() {
 
 #[tokio::test]
 async fn empty_file_is_hot() {
-    let tiers = FileTiers::find(&test_app(), &caller(), (0, None), Vec::new()).await.unwrap();
+    let tiers = FileTiers::find(&test_app(), &caller(), 0, None, Vec::new()).await.unwrap();
     assert_eq!((tiers.coldest(), tiers.bytes_in(Tier::Hot), tiers.volumes().count()), (Tier::Hot, 0, 0));
 }

@@ -9,10 +9,10 @@ use hay_common::ids::ContentHash;
 use http::HeaderMap;
 use http::header::{HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE};
 
+use crate::limits::CONDITION_ETAGS_MAX;
+
 /// Length of an ETag: 64 digits and two quotes.
 const ENTITY_TAG_BYTES: usize = 66;
-/// Maximum number of tags in one condition.
-const TAGS_MAX: usize = 64;
 
 /// `If-Match` or `If-None-Match`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -191,7 +191,7 @@ fn tags(headers: &HeaderMap, name: HeaderName, strength: Strength) -> Result<Tag
                 break;
             }
             count += 1;
-            if count > TAGS_MAX {
+            if count > CONDITION_ETAGS_MAX {
                 return Err(invalid_argument("it lists too many tags"));
             }
             if let Some(after) = rest.strip_prefix('*') {
@@ -288,7 +288,7 @@ mod tests {
         for text in ["", ",", "abc", "\"a", "a\"", "*, \"a\"", "\"a\" \"b\"", "**", "w/\"a\"", "W/abc"] {
             assert!(Conditions::parse(&headers(&[(IF_MATCH, text)])).is_err(), "{text:?}");
         }
-        let many = vec!["\"x\""; TAGS_MAX + 1].join(",");
+        let many = vec!["\"x\""; CONDITION_ETAGS_MAX + 1].join(",");
         assert!(Conditions::parse(&headers(&[(IF_MATCH, &many)])).is_err());
     }
 

@@ -95,7 +95,7 @@ pub(crate) async fn complete(
         if let Some(rechunking) = Rechunking::prepare(app, handle, &upload).await? {
             let tree = app.tree_of(&handle.caller).await?;
             let rechunked = Box::pin(rechunking.run(app, handle, &upload, hash));
-            match app.rereads.rechunk((tree, handle.id), disconnected, rechunked).await? {
+            match app.rereads.rechunk(tree, handle.id, disconnected, rechunked).await? {
                 // Another request has rechunked the upload, or data arrived meanwhile.
                 None => continue,
                 Some(Err(failure))

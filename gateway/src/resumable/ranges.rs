@@ -21,10 +21,10 @@ fn pieces(run: &Run, piece_bytes: u64) -> Range {
 }
 
 /// Appends a range, merging it with the last one if they touch.
-fn push(ranges: &mut Vec<Range>, (first, last): Range) {
+fn push(ranges: &mut Vec<Range>, range: Range) {
     match ranges.last_mut() {
-        Some(previous) if previous.1 + 1 >= first => previous.1 = last,
-        _ => ranges.push((first, last)),
+        Some(previous) if previous.1 + 1 >= range.0 => previous.1 = range.1,
+        _ => ranges.push(range),
     }
 }
 

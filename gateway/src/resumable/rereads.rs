@@ -85,7 +85,8 @@ impl Rereads {
     /// Like [`Rereads::run`], to rechunk an upload into `tree`. Few of those run at once.
     pub(super) async fn rechunk<T>(
         &self,
-        (tree, upload): (TenantId, UploadId),
+        tree: TenantId,
+        upload: UploadId,
         disconnected: &CancellationToken,
         work: impl Future<Output = T>,
     ) -> Result<Option<T>, Failure> {
@@ -172,10 +173,11 @@ mod tests {
         let (rereads, upload) = (Rereads::default(), (TenantId::from_random(1), UploadId::from_random(1)));
         let (connected, disconnected) = (CancellationToken::new(), CancellationToken::new());
         let (done, wait) = tokio::sync::oneshot::channel();
-        let mut first = Box::pin(rereads.rechunk(upload, &disconnected, wait));
+        let mut first = Box::pin(rereads.rechunk(upload.0, upload.1, &disconnected, wait));
         assert!(futures::poll!(&mut first).is_pending());
-        let again =
-            |client| Box::pin(rereads.rechunk(upload, client, async { panic!("it is being rechunked") }));
+        let again = |client| {
+            Box::pin(rereads.rechunk(upload.0, upload.1, client, async { panic!("it is being rechunked") }))
+        };
         let (mut second, mut third) = (again(&connected), again(&disconnected));
         assert!(futures::poll!(&mut second).is_pending() && futures::poll!(&mut third).is_pending());
         disconnected.cancel();
@@ -185,7 +187,7 @@ mod tests {
         assert_eq!(first.await.unwrap(), Some(Ok(7)));
         assert_eq!(second.await.unwrap(), None::<()>);
         assert_eq!(
-            rereads.rechunk(upload, &connected, async { 8 }).await.unwrap(),
+            rereads.rechunk(upload.0, upload.1, &connected, async { 8 }).await.unwrap(),
             Some(8),
             "the upload is unregistered"
         );
@@ -194,15 +196,17 @@ mod tests {
     #[tokio::test]
     async fn one_tenant_cannot_block_rechunking() {
         let (rereads, connected) = (Rereads::default(), CancellationToken::new());
-        let upload_of = |tenant, n| (TenantId::from_random(tenant), UploadId::from_random(n));
+        let (tenant, upload) = (TenantId::from_random, UploadId::from_random);
         let mut many: Vec<_> = (0..2 * RECHUNK_CONCURRENCY as u128)
-            .map(|n| Box::pin(rereads.rechunk(upload_of(1, n), &connected, std::future::pending::<()>())))
+            .map(|n| {
+                Box::pin(rereads.rechunk(tenant(1), upload(n), &connected, std::future::pending::<()>()))
+            })
             .collect();
         for rechunking in &mut many {
             assert!(futures::poll!(rechunking).is_pending());
         }
         let other = rereads
-            .rechunk(upload_of(2, 100), &connected, async { 7 })
+            .rechunk(tenant(2), upload(100), &connected, async { 7 })
             .now_or_never()
             .expect("a permit is left");
         assert_eq!(other.unwrap(), Some(7));

@@ -13,7 +13,7 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use super::table::{AccessLevel, Operation, Parameter, handler};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::limits::BACKUP_RETENTION_DEFAULT;
+use crate::limits::{BACKUP_RETENTION_DEFAULT, BACKUP_RETENTION_S_MAX};
 use crate::operations::backup::store_part;
 use crate::reply::{self, HttpError, Reply, ReplyBody};
 use crate::request::query::Query;
@@ -32,7 +32,12 @@ pub(super) fn operations() -> Vec<Operation> {
                  `listBackups`.",
             )
             .query([
-                Parameter::number("keep", 1, RETENTION_S_MAX, "Retention in seconds. Default: one week."),
+                Parameter::number(
+                    "keep",
+                    1,
+                    BACKUP_RETENTION_S_MAX,
+                    "Retention in seconds. Default: one week.",
+                ),
                 Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention."),
             ])
             .errors([ErrorCode::PreconditionFailed]),
@@ -56,9 +61,6 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound, ErrorCode::KeyUnavailable]),
     ]
 }
-
-/// Maximum retention of a backup in seconds: ten years.
-const RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
 
 fn backup_json(backup: &Backup) -> api::Backup {
     api::Backup {
@@ -90,7 +92,7 @@ pub(super) async fn backups(
     if *method == Method::POST {
         let query = Query::parse(query)?;
         let retention_s =
-            query.seconds("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, 1, RETENTION_S_MAX)?;
+            query.seconds("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, 1, BACKUP_RETENTION_S_MAX)?;
         let id = query.text("id").map(parse_backup_id).transpose()?;
         let id = id.unwrap_or_else(|| BackupId::from_random(app.deps.random.u128()));
         tracing::info!(by = %admin_id, %id, "metadata backup requested");

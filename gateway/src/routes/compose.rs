@@ -23,7 +23,7 @@ use crate::request::attributes::{metadata_pairs, parse_attributes};
 use crate::request::conditions::{Conditions, unsatisfiable_if_match};
 use crate::request::headers::header_text;
 use crate::request::path::{TreePath, directory_has_no_content};
-use crate::request::{idempotency, json};
+use crate::request::{idempotency, invalid_argument, json};
 
 /// Header with the source path of a copy.
 pub(super) const SOURCE: HeaderName = HeaderName::from_static("x-haystore-copy-source");
@@ -79,10 +79,6 @@ pub(super) fn operations() -> Vec<Operation> {
         )
         .summary("Creates a file by concatenating files or byte ranges. The sources are unchanged."),
     ]
-}
-
-pub(super) fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 /// Parses the preconditions and idempotency key of a write to `path`.

@@ -27,8 +27,8 @@ use crate::limits::UPLOAD_TTL_DEFAULT;
 use crate::meters::RouteLabel;
 use crate::operations::uploads::{append_body, check_offset, finish};
 use crate::reply::{self, HttpError, Reply};
-use crate::request::digest;
 use crate::request::headers::{header_byte_count, header_text};
+use crate::request::{digest, invalid_argument};
 use crate::resumable::complete::Completed;
 use crate::resumable::{UploadHandle, UploadNote};
 
@@ -79,10 +79,6 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Aborts an upload.")
             .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
     ]
-}
-
-fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpError> {

@@ -7,7 +7,7 @@ use http::header::{CONTENT_RANGE, CONTENT_TYPE};
 use http::request::Parts;
 use hyper::body::Body;
 
-use super::compose::{invalid_argument, parse_byte_range, parse_destination, with_write_responses};
+use super::compose::{parse_byte_range, parse_destination, with_write_responses};
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::write_reply::{UPLOAD_OFFSET, written_entry};
 use super::{ietf_start, tree};
@@ -16,9 +16,9 @@ use crate::auth::Authenticated;
 use crate::operations::copy::ByteRange;
 use crate::operations::patch::{Position, check_length, patch_file};
 use crate::reply::{HttpError, Reply};
-use crate::request::digest;
 use crate::request::headers::header_text;
 use crate::request::query::Query;
+use crate::request::{digest, invalid_argument};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![

@@ -18,10 +18,10 @@ use crate::auth::Authenticated;
 use crate::fingerprint::Fingerprint;
 use crate::reply::{self, HttpError, Reply};
 use crate::request::expiry::parse_expiry;
-use crate::request::idempotency;
 use crate::request::json;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
+use crate::request::{idempotency, invalid_argument};
 
 pub(super) fn operations() -> Vec<Operation> {
     let path = Parameter::text("path", "A file or directory, or `/` for the whole tree.");
@@ -61,10 +61,6 @@ pub(super) fn operations() -> Vec<Operation> {
 const EVERYBODY: &str = "everybody";
 const TENANT: &str = "tenant:";
 
-fn invalid(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
-}
-
 /// Parses a grantee. A tenant whose name is `everybody` or looks like a user or group needs the `tenant:`
 /// prefix.
 fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
@@ -79,13 +75,15 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
         (Some(tenant), None) => Ok(Grantee::Tenant { name: tenant.to_owned() }),
         (Some(tenant), Some(id)) => {
             let principal: PrincipalId = id.parse().map_err(|_| {
-                invalid(format!(
+                invalid_argument(format!(
                     "{id:?} is not a principal ID; the key's holder can get it from GET /api/nfs/whoami"
                 ))
             })?;
             Ok(Grantee::Key { tenant: tenant.to_owned(), principal })
         }
-        (None, _) => Err(invalid("`to` must be a tenant's name, or \"everybody\" without a principal")),
+        (None, _) => {
+            Err(invalid_argument("`to` must be a tenant's name, or \"everybody\" without a principal"))
+        }
     }
 }
 
@@ -98,7 +96,9 @@ pub(super) async fn grant(
     let idempotency_key = idempotency::key(&request.head.headers)?;
     let api::GrantRequest { path, permission, to, principal, expires_at } = json::read(request.body).await?;
     if principal.as_deref() == Some("") {
-        return Err(invalid("`principal` is empty; omit it to grant access to the whole tenant").into());
+        return Err(
+            invalid_argument("`principal` is empty; omit it to grant access to the whole tenant").into()
+        );
     }
     let grantee = grantee(&to, principal.as_deref())?;
     let expires_ms = expires_at.as_deref().map(parse_expiry).transpose()?;
@@ -173,7 +173,7 @@ pub(super) async fn list(
         }
         None => {
             let after = hex::decode(query.text("after").unwrap_or_default())
-                .map_err(|_| invalid("`after` must be the `next` of the previous page"))?;
+                .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
             (GrantSelector::All(after), String::new(), caller)
         }
     };

@@ -24,7 +24,7 @@ use crate::request::expiry::parse_expiry;
 use crate::request::idempotency;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::request::{invalid_argument, json, path};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -76,10 +76,6 @@ const TENANT: &str = "tenant:";
 /// The only permission a share can have. An imported file belongs to the importer, whose changes do not
 /// affect the source.
 const VIEWER: &str = "viewer";
-
-fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
-}
 
 /// Returns the names of the tenants that may import. An empty result means any tenant.
 fn allowed_importers(params: &api::CreateShareRequest) -> Result<Vec<String>, Failure> {

@@ -133,7 +133,7 @@ async fn file(call: Call<'_>) -> Result<Reply, HttpError> {
     else {
         return Err(HttpError::new(ErrorCode::IsDirectory, "a directory has no tier; name one of its files"));
     };
-    let tiers = FileTiers::find(app, &caller, (entry.size, entry.manifest), chunks).await?;
+    let tiers = FileTiers::find(app, &caller, entry.size, entry.manifest, chunks).await?;
     let [hot, warm, cold] = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     let file = api::FileTier {
         path: format!("/{}", requested_path.trim_start_matches('/')),

@@ -24,6 +24,7 @@ use crate::reply::{self, HttpError, Reply};
 use crate::request::attributes::parse_attributes;
 use crate::request::conditions::{Conditions, http_date};
 use crate::request::headers::{header_byte_count, header_text};
+use crate::request::invalid_argument;
 use crate::request::path::{TreePath, directory_has_no_content};
 use crate::request::prefix::forwarded_prefix;
 use crate::resumable::{UploadHandle, UploadNote};
@@ -108,10 +109,6 @@ pub(super) fn operations() -> Vec<Operation> {
             .headers(REQUIRED_HEADERS)
             .errors([ErrorCode::NotFound, ErrorCode::UploadConflict]),
     ]
-}
-
-fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpError> {

@@ -31,7 +31,7 @@ use crate::request::attributes::metadata_pairs;
 use crate::request::conditions::{Conditions, entity_tag};
 use crate::request::path::TreePath;
 use crate::request::query::Query;
-use crate::request::{digest, idempotency, json};
+use crate::request::{digest, idempotency, invalid_argument, json};
 use crate::resumable::complete::{Completed, StatedDigests};
 use crate::resumable::ranges::received;
 use crate::resumable::{UploadHandle, UploadNote, begin};
@@ -136,10 +136,6 @@ pub(super) fn operations() -> Vec<Operation> {
             ])
             .errors([ErrorCode::NotFound]),
     ]
-}
-
-fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 /// Validates the chunk size and returns it in bytes.

@@ -23,7 +23,7 @@ use crate::reply::{self, HttpError, Reply};
 use crate::request::expiry::parse_expiry;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
-use crate::request::{json, path};
+use crate::request::{invalid_argument, json, path};
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
@@ -76,10 +76,6 @@ pub(super) fn operations() -> Vec<Operation> {
             ])
             .errors([ErrorCode::NotFound]),
     ]
-}
-
-fn invalid_argument(text: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::InvalidArgument, text)
 }
 
 const MS_PER_HOUR: u128 = 3_600_000;

@@ -32,7 +32,7 @@ use crate::reply::Reply;
 pub(super) async fn post_object(
     post: &Arc<S3Request>,
     body: Payload,
-    (permit, mut share): Permits,
+    mut permits: Permits,
     signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
     let decoder = FormDecoder::new(post.header("content-type")?.unwrap_or_default())?;
@@ -56,10 +56,10 @@ pub(super) async fn post_object(
         policy.check(&form, &request.bucket, app.deps.clock.wall_ms())?;
         reader.sizes = policy.sizes;
         // The request was admitted before its tenant was known.
-        share = Arc::new(app.acquire_share(&app.fair_limits.bodies, &request.caller).await?);
+        permits.share = Arc::new(app.acquire_share(&app.fair_limits.bodies, &request.caller).await?);
     }
     check_anonymous(&request)?;
-    request.permits = Some((permit, share));
+    request.permits = Some(permits);
 
     // The POST's own headers are not covered by the policy, so they must not describe the object.
     request.headers = form.to_headers()?;

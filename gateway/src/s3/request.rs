@@ -21,7 +21,11 @@ use crate::auth::Authenticated;
 use crate::fair_share::SharePermit;
 
 /// A gateway-wide permit, and the caller's share of that limit.
-pub(super) type Permits = (Arc<OwnedSemaphorePermit>, Arc<SharePermit>);
+#[derive(Clone)]
+pub(super) struct Permits {
+    pub(super) permit: Arc<OwnedSemaphorePermit>,
+    pub(super) share: Arc<SharePermit>,
+}
 
 /// Headers that a policy condition can test.
 const CONDITION_HEADERS: [(&str, ConditionKey); 11] = [

@@ -86,7 +86,8 @@ async fn admit(
         }
         false => (request_permit, &app.fair_limits.requests),
     };
-    let permits = (Arc::new(permit), Arc::new(app.acquire_share(limit, &identity.caller).await?));
+    let share = Arc::new(app.acquire_share(limit, &identity.caller).await?);
+    let permits = Permits { permit: Arc::new(permit), share };
     // A form is the only holder of its permits, so that it can exchange its share for that of its signer.
     let (permits, form_permits) = match operation {
         Ok(Operation::PostObject) => (None, Some(permits)),
@@ -124,7 +125,7 @@ async fn admit(
     }
     app.charge_response(&request.caller, &request.method, &mut reply).await?;
     // Hold the permits until the last byte has been handed to the connection.
-    if let Some((permit, share)) = request.permits.clone() {
+    if let Some(Permits { permit, share }) = request.permits.clone() {
         reply.body_mut().keep(Some(permit));
         reply.body_mut().hold_tenant_permit(share);
     }

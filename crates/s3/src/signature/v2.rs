@@ -37,7 +37,7 @@ pub(super) fn from_header(
     check_skew(parse_http_date(amz_date.unwrap_or(date)), now_ms)?;
     // `x-amz-date` is signed with the other headers and replaces `Date`.
     let date = if amz_date.is_some() { "" } else { date };
-    request_claim(head, query, host_bucket, date, (access_key_id, signature))
+    request_claim(head, query, host_bucket, date, access_key_id, signature)
 }
 
 pub(super) fn from_url(
@@ -56,17 +56,18 @@ pub(super) fn from_url(
         0 => Err(expired(expires_ms, now_ms)),
         left_ms if left_ms > PRESIGNED_MS_MAX + CLOCK_SKEW_MS_MAX => Err(valid_too_long()),
         // A plus sign that the client did not escape was decoded as a space.
-        _ => request_claim(head, query, host_bucket, expires, (access_key_id, &signature.replace(' ', "+"))),
+        _ => request_claim(head, query, host_bucket, expires, access_key_id, &signature.replace(' ', "+")),
     }
 }
 
 pub(super) fn from_form(form: &Form) -> Result<Claim, Failure> {
-    let credentials = (form.require("awsaccesskeyid")?, form.require("signature")?);
-    Ok(claim(credentials, form.require("policy")?.into(), None))
+    let (access_key_id, signature) = (form.require("awsaccesskeyid")?, form.require("signature")?);
+    Ok(claim(access_key_id, signature, form.require("policy")?.into(), None))
 }
 
 fn claim(
-    (access_key_id, signature): (&str, &str),
+    access_key_id: &str,
+    signature: &str,
     string_to_sign: Vec<u8>,
     alternative: Option<Vec<u8>>,
 ) -> Claim {
@@ -85,7 +86,8 @@ fn request_claim(
     query: &Query,
     host_bucket: Option<&str>,
     date: &str,
-    credentials: (&str, &str),
+    access_key_id: &str,
+    signature: &str,
 ) -> Result<Claim, Failure> {
     let values = |name: &str| {
         let values = head.headers.get_all(name).iter().map(|value| value.as_bytes().trim_ascii());
@@ -119,7 +121,7 @@ fn request_claim(
 
     // boto3 signs `/bucket` as `/bucket/`.
     let alternative = (path.len() > 1 && path.rfind('/') == Some(0)).then(|| format!("{path}/"));
-    Ok(claim(credentials, string_to_sign(&path), alternative.as_deref().map(string_to_sign)))
+    Ok(claim(access_key_id, signature, string_to_sign(&path), alternative.as_deref().map(string_to_sign)))
 }
 
 fn is_signed(parameter: &str) -> bool {

@@ -83,10 +83,10 @@ impl<C: Downloader> Reader<'_, C> {
             let message = "the filer returned an encrypted copy without its key";
             return Err(Failure::new(ErrorCode::Internal, message));
         };
-        let key = self.app.secrets.content_key(key_material, (&chunk.hash, params.key)).await?;
+        let key = self.app.secrets.content_key(key_material, &chunk.hash, params.key).await?;
         let span = FrameSpan::new(stored, copy.stored_bytes);
         let raw = self.read_raw(span.stored.clone()).await?;
-        self.app.chunk_codec.decrypt(key, (params, span), raw).await
+        self.app.chunk_codec.decrypt(key, params, span, raw).await
     }
 
     /// Reads stored bytes without decoding. Large reads use the bulk connection, as for plain chunks, so that

@@ -12,6 +12,7 @@ use hay_client::filer::s3::{
 };
 use hay_common::error::Failure;
 use hay_common::ids::UploadId;
+use hay_s3::limits::LIST_PARTS_MAX;
 use hay_s3::xml::XmlWriter;
 use hay_s3::{checksum, headers, time};
 use http::StatusCode;
@@ -24,9 +25,6 @@ use super::response::{set_header, xml};
 use crate::reply::{Reply, empty};
 
 pub(super) use complete::complete_upload;
-
-/// The default and maximum number of parts in one response.
-const PARTS_LISTED_MAX: u32 = 1_000;
 
 /// Handles CreateMultipartUpload.
 pub(super) async fn create_upload(request: &S3Request) -> Result<Reply, Failure> {
@@ -90,7 +88,7 @@ pub(super) async fn abort_upload(request: &S3Request) -> Result<Reply, Failure> 
 pub(super) async fn list_parts(request: &S3Request) -> Result<Reply, Failure> {
     let upload = upload_ref(request)?;
     let marker: u32 = request.params.number("part-number-marker")?.unwrap_or(0);
-    let limit = request.params.number("max-parts")?.unwrap_or(PARTS_LISTED_MAX).min(PARTS_LISTED_MAX);
+    let limit = request.params.number("max-parts")?.unwrap_or(LIST_PARTS_MAX).min(LIST_PARTS_MAX);
     let (id, after) = (upload.id, u16::try_from(marker).unwrap_or(u16::MAX));
     let read = MultipartRead::ListParts { upload: upload.clone(), after, limit };
     let (mut page, class) = match query(request, read).await? {
