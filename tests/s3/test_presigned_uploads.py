@@ -35,7 +35,9 @@ def put_part(tenant, bucket, data):
 
 
 @pytest.mark.parametrize("send", [put, put_v2, post, put_part])
-@pytest.mark.parametrize("size, encrypted", [(20_000, False), (20_000, True), (300_000, True), (9 * MIB, False)])
+@pytest.mark.parametrize(
+    "size, encrypted", [(20_000, False), (20_000, True), (300_000, True), (9 * MIB, False)]
+)
 def test_known_content_is_stored_again(server, tenant, s3, bucket, send, size, encrypted):
     if encrypted:
         rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
