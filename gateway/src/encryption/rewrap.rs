@@ -94,8 +94,10 @@ async fn rewrap_content_key(
             generated
         }
     };
-    let content = (&dependency.hash, dependency.original_secret);
-    let key = app.secrets.content_key(&dependency.key_material, content).await?;
+    let key = app
+        .secrets
+        .content_key(&dependency.key_material, &dependency.hash, dependency.original_secret)
+        .await?;
     let failed = |_: CipherError| Failure::new(ErrorCode::Internal, "cannot wrap a content key");
     let content_key = app
         .secrets

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
-use hay_client::filer::{Attributes, Condition, NewIds};
+use hay_client::filer::{Attributes, Condition};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::clock::{ManualClock, SystemClock};
 use hay_common::disk::RealDisk;

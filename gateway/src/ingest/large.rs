@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
@@ -16,11 +15,11 @@ use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, Md5};
-use http_body::Body;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use super::body::ByteStream;
 use super::chunk::{BufferedChunk, Chunker};
 use super::digest::{Digest, StreamingDigest};
 use super::md5::FileMd5;
@@ -147,27 +146,21 @@ impl<C: Uploader> BodyIngest<C> {
     ///
     /// # Errors
     /// Returns any error from the body, the volume servers or the filer, after abandoning the manifest.
-    pub(crate) async fn run<B>(
+    pub(crate) async fn run(
         &self,
         manifest: ManifestId,
-        chunker: &mut Chunker<B>,
-    ) -> Result<IngestedBody, Failure>
-    where
-        B: Body<Data = Bytes> + Unpin,
-    {
+        chunker: &mut Chunker<impl ByteStream>,
+    ) -> Result<IngestedBody, Failure> {
         self.run_with_md5(manifest, chunker, FileMd5::OFF).await
     }
 
     /// Like [`BodyIngest::run`], and passes the body through `md5`.
-    pub(crate) async fn run_with_md5<B>(
+    pub(crate) async fn run_with_md5(
         &self,
         manifest: ManifestId,
-        chunker: &mut Chunker<B>,
+        chunker: &mut Chunker<impl ByteStream>,
         mut md5: FileMd5,
-    ) -> Result<IngestedBody, Failure>
-    where
-        B: Body<Data = Bytes> + Unpin,
-    {
+    ) -> Result<IngestedBody, Failure> {
         let (sender, receiver) = mpsc::channel(1);
         let failed = CancellationToken::new();
         let receive = async {
@@ -222,16 +215,13 @@ impl<C: Uploader> BodyIngest<C> {
         Err(failure)
     }
 
-    async fn receive<B>(
+    async fn receive(
         &self,
-        chunker: &mut Chunker<B>,
+        chunker: &mut Chunker<impl ByteStream>,
         sender: mpsc::Sender<ReceivedChunk>,
         failed: &CancellationToken,
         md5: &mut FileMd5,
-    ) -> Result<Option<ContentHash>, Failure>
-    where
-        B: Body<Data = Bytes> + Unpin,
-    {
+    ) -> Result<Option<ContentHash>, Failure> {
         let permits = Arc::new(Semaphore::new(UPLOAD_CHUNKS_IN_FLIGHT));
         let mut digest = self.digest.map(StreamingDigest::new);
         let (mut received, mut prefix_bytes) = (0, self.prefix_bytes);
@@ -463,10 +453,7 @@ impl<W: FileWrite> LargeUpload<W> {
 
     /// Receives and stores the body, then publishes the file. Must run in its own task, like
     /// [`BodyIngest::run`].
-    pub(crate) async fn run<B>(self, mut chunker: Chunker<B>) -> Result<Outcome<W>, Failure>
-    where
-        B: Body<Data = Bytes> + Unpin,
-    {
+    pub(crate) async fn run(self, mut chunker: Chunker<impl ByteStream>) -> Result<Outcome<W>, Failure> {
         let app = &self.ingest.app;
         let manifest = ManifestId::from_random(app.deps.random.u128());
         let mut body = self.ingest.run_with_md5(manifest, &mut chunker, FileMd5::for_write::<W>(app)).await?;

@@ -1,13 +1,12 @@
 //! Handles a retry whose `Idempotency-Key` has already been answered. The body is only hashed, to verify that
 //! it is the same, since there may no longer be space or quota to store it.
 
-use bytes::Bytes;
 use hay_client::filer::{BeginResult, Put, PutFile};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use hay_common::manifest::{RootBuilder, content_hash};
-use http_body::Body;
 
+use super::body::ByteStream;
 use super::chunk::Chunker;
 use super::digest::{Digest, StreamingDigest};
 use super::store::{chunk_of, hash_of};
@@ -27,13 +26,10 @@ pub(crate) struct HashedBody {
 ///
 /// # Errors
 /// Fails if the body cannot be read, or with `digest_mismatch`.
-pub(crate) async fn hash_body<B>(
-    chunker: &mut Chunker<B>,
+pub(crate) async fn hash_body(
+    chunker: &mut Chunker<impl ByteStream>,
     digest: Option<Digest>,
-) -> Result<HashedBody, Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-{
+) -> Result<HashedBody, Failure> {
     let (mut root, mut first, mut digest) = (RootBuilder::new(), None, digest.map(StreamingDigest::new));
     while let Some(buffered) = chunker.next().await? {
         let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;

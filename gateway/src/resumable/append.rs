@@ -6,16 +6,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hay_client::filer::{Session, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::REFS_PER_ROW_MAX;
-use http_body::Body;
 
 use super::data::{Target, add_to_upload, last_chunk};
 use super::piece::receive;
 use super::{FULL_CHUNK_BYTES, UploadHandle, path_of};
 use crate::app::App;
+use crate::ingest::body::ByteStream;
 use crate::ingest::chunk::{BufferedChunk, Chunker};
 use crate::ingest::digest::Digest;
 use crate::ingest::large::BodyIngest;
@@ -54,15 +53,12 @@ fn next_chunk_offset(upload: &Upload, body_bytes: Option<u64>) -> u64 {
 ///
 /// # Errors
 /// Fails only if the append cannot start. Later errors are returned in `Appended`.
-pub(crate) async fn append<B>(
+pub(crate) async fn append(
     app: &Arc<App>,
     handle: &UploadHandle,
     upload: &Upload,
-    mut chunker: Chunker<B>,
-) -> Result<Appended, Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-{
+    mut chunker: Chunker<impl ByteStream>,
+) -> Result<Appended, Failure> {
     let (received_bytes, offset) =
         (upload.progress.bytes, next_chunk_offset(upload, chunker.declared_length()));
     if offset < received_bytes {
@@ -126,16 +122,13 @@ impl AppendState<'_> {
 ///
 /// # Errors
 /// Returns `digest_mismatch`, or any error from the body, the volume servers or the filer.
-pub(crate) async fn append_atomically<B>(
+pub(crate) async fn append_atomically(
     app: &Arc<App>,
     handle: &UploadHandle,
     upload: &Upload,
     digest: Digest,
-    mut chunker: Chunker<B>,
-) -> Result<Appended, Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-{
+    mut chunker: Chunker<impl ByteStream>,
+) -> Result<Appended, Failure> {
     let (received_bytes, declared_length) = (upload.progress.bytes, chunker.declared_length());
     let offset = next_chunk_offset(upload, declared_length);
     // All the chunks must fit one filer command.

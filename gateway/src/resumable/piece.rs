@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hay_client::filer::{ChunkSource, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ManifestId;
 use hay_common::limits::FILE_BYTES_MAX;
-use http_body::Body;
 
 use super::data::{Target, add_to_upload};
 use super::{UploadHandle, path_of};
 use crate::app::{App, token};
+use crate::ingest::body::ByteStream;
 use crate::ingest::chunk::Chunker;
 use crate::ingest::digest::Digest;
 use crate::ingest::large::{BodyIngest, rejected_bytes};
@@ -53,14 +52,11 @@ pub(crate) fn check_length(upload: &Upload, length: u64, size_max: u64) -> Resul
 }
 
 /// Receives a body and adds it to an upload atomically. Must run in its own task, like [`BodyIngest::run`].
-pub(super) async fn receive<B>(
+pub(super) async fn receive(
     ingest: BodyIngest,
-    chunker: &mut Chunker<B>,
+    chunker: &mut Chunker<impl ByteStream>,
     target: Target,
-) -> Result<(), Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-{
+) -> Result<(), Failure> {
     let manifest = ManifestId::from_random(ingest.app.deps.random.u128());
     let outcome = ingest.run(manifest, chunker).await?;
     let BodyIngest { app, caller, session, .. } = &ingest;
@@ -83,18 +79,15 @@ where
 ///
 /// # Errors
 /// Returns any error from the body, the volume servers or the filer. The upload is then unchanged.
-pub(crate) async fn store<B>(
+pub(crate) async fn store(
     app: &Arc<App>,
     handle: &UploadHandle,
     upload: &Upload,
     offset: u64,
     size_max: u64,
     digest: Option<[u8; 32]>,
-    mut chunker: Chunker<B>,
-) -> Result<(), Failure>
-where
-    B: Body<Data = Bytes> + Unpin,
-{
+    mut chunker: Chunker<impl ByteStream>,
+) -> Result<(), Failure> {
     let ingest = BodyIngest {
         declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),
