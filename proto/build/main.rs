@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const FILES: [&str; 9] = [
     "haystore/v1/types.proto",
-    "haystore/v1/carried.proto",
+    "haystore/v1/multiplex.proto",
     "haystore/v1/scrub.proto",
     "haystore/v1/tiers.proto",
     "haystore/v1/maintenance.proto",

@@ -3,9 +3,6 @@
 //!
 //! Incoming messages are validated here, once: id lengths, required fields and enum values. Errors name the
 //! field.
-//!
-//! Released wire names cannot change, so some differ from the domain names. Each file explains those that it
-//! uses.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -177,10 +174,9 @@ impl From<model::Copy> for v1::Copy {
             id: copy.id.to_wire(),
             location: Some(copy.location.into()),
             codec: copy.codec.number().into(),
-            seal: copy.codec.encryption_params().map(Into::into),
+            encryption_params: copy.codec.encryption_params().map(Into::into),
             stored_bytes: copy.stored_bytes,
-            // On the wire, `condemned` means marked for deletion.
-            condemned: copy.state == model::CopyState::PendingDeletion,
+            pending_deletion: copy.state == model::CopyState::PendingDeletion,
             damaged: !matches!(copy.state, model::CopyState::Live | model::CopyState::PendingDeletion),
             abandoned: copy.state == model::CopyState::Abandoned,
         }
@@ -194,9 +190,9 @@ impl TryFrom<v1::Copy> for model::Copy {
         Ok(Self {
             id: CopyId::from_wire("copy.id", &copy.id)?,
             location: required("copy.location", copy.location)?.try_into()?,
-            codec: codec("copy.codec", copy.codec, copy.seal)?,
+            codec: codec("copy.codec", copy.codec, copy.encryption_params)?,
             stored_bytes: copy.stored_bytes,
-            state: match (copy.condemned, copy.damaged) {
+            state: match (copy.pending_deletion, copy.damaged) {
                 (true, _) => model::CopyState::PendingDeletion,
                 (false, true) if copy.abandoned => model::CopyState::Abandoned,
                 (false, true) => model::CopyState::Damaged,
@@ -241,7 +237,7 @@ impl From<model::LocatedChunk> for v1::LocatedChunk {
             chunk: Some(located.chunk.into()),
             copy: Some(located.copy.into()),
             staged: located.staged.map(Into::into),
-            lock: located.key_material.map(|material| (*material).into()),
+            key_material: located.key_material.map(|material| (*material).into()),
         }
     }
 }
@@ -256,7 +252,10 @@ impl TryFrom<v1::LocatedChunk> for model::LocatedChunk {
             chunk: required("located_chunk.chunk", located.chunk)?.try_into()?,
             copy: required("located_chunk.copy", located.copy)?.try_into()?,
             staged: located.staged.map(Into::into),
-            key_material: located.lock.map(|material| material.try_into().map(Box::new)).transpose()?,
+            key_material: located
+                .key_material
+                .map(|material| material.try_into().map(Box::new))
+                .transpose()?,
         })
     }
 }

@@ -1,9 +1,4 @@
 //! Conversions of the types in `hay_metadata::backups`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `rows` is the export, and `is_coming` means that it is being written.
-//! - `keep_ms` is the retention, and `left_ms` the time until the backup expires.
 
 use std::time::Duration;
 
@@ -22,7 +17,7 @@ impl From<(Option<Caller>, Option<BackupsChange>)> for v1::BackupsRequest {
         let change = change.map(|change| match change {
             BackupsChange::Begin(id, retention) => WireChange::Begin(v1::BeginBackup {
                 id: id.to_wire(),
-                keep_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX),
+                retention_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX),
             }),
             BackupsChange::Release(id) => WireChange::Release(id.to_wire()),
             BackupsChange::Stored(id, number, copy) => {
@@ -42,7 +37,7 @@ impl TryFrom<v1::BackupsRequest> for (Option<Caller>, Option<BackupsChange>) {
             None => return Ok((caller, None)),
             Some(WireChange::Begin(begin)) => BackupsChange::Begin(
                 BackupId::from_wire("begin_backup.id", &begin.id)?,
-                Duration::from_millis(begin.keep_ms),
+                Duration::from_millis(begin.retention_ms),
             ),
             Some(WireChange::Release(id)) => {
                 BackupsChange::Release(BackupId::from_wire("backups.release", &id)?)
@@ -76,13 +71,13 @@ impl From<Backup> for v1::BackupReport {
         Self {
             id: backup.id.to_wire(),
             taken_ms: backup.taken_ms,
-            left_ms: backup.remaining_ms,
+            remaining_ms: backup.remaining_ms,
             is_source: backup.is_source,
-            rows: backup
+            export: backup
                 .export
-                .map(|(bytes, digest)| v1::BackupRows { bytes, digest: Bytes::copy_from_slice(&digest) }),
+                .map(|(bytes, digest)| v1::BackupExport { bytes, digest: Bytes::copy_from_slice(&digest) }),
             problem: backup.problem,
-            is_coming: backup.is_exporting,
+            is_exporting: backup.is_exporting,
             in_volumes: backup.in_volumes,
         }
     }
@@ -92,17 +87,17 @@ impl TryFrom<v1::BackupReport> for Backup {
     type Error = ConvertError;
 
     fn try_from(backup: v1::BackupReport) -> Result<Self, ConvertError> {
-        let export = |rows: v1::BackupRows| {
-            array("backup_rows.digest", &rows.digest).map(|digest| (rows.bytes, digest))
+        let export = |export: v1::BackupExport| {
+            array("backup_export.digest", &export.digest).map(|digest| (export.bytes, digest))
         };
         Ok(Self {
             id: BackupId::from_wire("backup.id", &backup.id)?,
             taken_ms: backup.taken_ms,
-            remaining_ms: backup.left_ms,
+            remaining_ms: backup.remaining_ms,
             is_source: backup.is_source,
-            export: backup.rows.map(export).transpose()?,
+            export: backup.export.map(export).transpose()?,
             problem: backup.problem,
-            is_exporting: backup.is_coming,
+            is_exporting: backup.is_exporting,
             in_volumes: backup.in_volumes,
         })
     }

@@ -1,11 +1,4 @@
 //! Conversions of the types in `hay_metadata::files`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `seal` holds encryption parameters, and `opener` the secret needed to read an existing copy.
-//! - `was_asked` means that the idempotency key has been used.
-//! - `by_content` selects content-defined chunking.
-//! - `Original` is a source file, and `of` lists the sources of a composed file.
 
 use bytes::Bytes;
 use hay_common::chunking::Chunking;
@@ -190,7 +183,7 @@ impl From<PutStaged> for v1::PutFile {
             copy: put.copy.to_wire(),
             codec: put.codec.number().into(),
             data: Some(put.data.into()),
-            seal: put.codec.encryption_params().map(Into::into),
+            encryption_params: put.codec.encryption_params().map(Into::into),
         };
         Self { staged: Some(staged), ..put.file.into() }
     }
@@ -204,7 +197,7 @@ impl TryFrom<v1::PutFile> for PutStaged {
         Ok(Self {
             file: put.try_into()?,
             copy: CopyId::from_wire("staged_copy.copy", &staged.copy)?,
-            codec: codec("staged_copy.codec", staged.codec, staged.seal)?,
+            codec: codec("staged_copy.codec", staged.codec, staged.encryption_params)?,
             data: required("staged_copy.data", staged.data)?.into(),
             staged_bytes_max: 0,
         })
@@ -219,7 +212,7 @@ impl From<BeginPut> for v1::BeginRequest {
             session: encode_optional(begin.ticket.map(|(session, _)| session)),
             sequence: begin.ticket.map_or(0, |(_, sequence)| sequence),
             size: begin.size,
-            encrypts: begin.can_encrypt,
+            can_encrypt: begin.can_encrypt,
             md5: encode_optional_array(begin.md5),
         }
     }
@@ -233,7 +226,7 @@ impl TryFrom<v1::BeginRequest> for BeginPut {
         let (put, content) = decode_put(required("begin.put", request.put)?)?;
         let ticket = optional("begin.session", &request.session)?.map(|session| (session, request.sequence));
         let md5 = optional_array("begin.md5", &request.md5)?;
-        Ok(Self { caller, put, content, size: request.size, ticket, can_encrypt: request.encrypts, md5 })
+        Ok(Self { caller, put, content, size: request.size, ticket, can_encrypt: request.can_encrypt, md5 })
     }
 }
 
@@ -251,11 +244,11 @@ impl From<BeginResult> for v1::BeginReply {
             } => Self {
                 tenant: tenant.to_wire(),
                 finished: None,
-                seal: required_encryption.map(Into::into),
+                required_encryption: required_encryption.map(Into::into),
                 stage_bytes_max,
-                by_content: chunking == Chunking::Content,
-                was_asked: is_key_used,
-                opener: required_secret.map(Into::into),
+                is_content_defined: chunking == Chunking::Content,
+                is_key_used,
+                required_secret: required_secret.map(Into::into),
             },
         }
     }
@@ -270,18 +263,18 @@ impl TryFrom<v1::BeginReply> for BeginResult {
         }
         Ok(Self::Proceed {
             tenant: TenantId::from_wire("begin.tenant", &reply.tenant)?,
-            required_encryption: reply.seal.map(TryInto::try_into).transpose()?,
+            required_encryption: reply.required_encryption.map(TryInto::try_into).transpose()?,
             stage_bytes_max: reply.stage_bytes_max,
-            chunking: if reply.by_content { Chunking::Content } else { Chunking::Fixed },
-            is_key_used: reply.was_asked,
-            required_secret: reply.opener.map(TryInto::try_into).transpose()?,
+            chunking: if reply.is_content_defined { Chunking::Content } else { Chunking::Fixed },
+            is_key_used: reply.is_key_used,
+            required_secret: reply.required_secret.map(TryInto::try_into).transpose()?,
         })
     }
 }
 
 impl From<Compose> for v1::Compose {
     fn from(compose: Compose) -> Self {
-        Self { file: Some(compose.file.into()), of: encode_all(compose.sources) }
+        Self { file: Some(compose.file.into()), sources: encode_all(compose.sources) }
     }
 }
 
@@ -291,11 +284,11 @@ impl TryFrom<v1::Compose> for Compose {
     fn try_from(compose: v1::Compose) -> Result<Self, Failure> {
         let (file, content) = decode_put(required("compose.file", compose.file)?)?;
         required("compose.content", content)?;
-        Ok(Self { file, sources: decode_all(compose.of)? })
+        Ok(Self { file, sources: decode_all(compose.sources)? })
     }
 }
 
-impl From<SourceFile> for v1::Original {
+impl From<SourceFile> for v1::SourceFile {
     fn from(source: SourceFile) -> Self {
         Self {
             tree: encode_optional(source.tree),
@@ -307,15 +300,15 @@ impl From<SourceFile> for v1::Original {
     }
 }
 
-impl TryFrom<v1::Original> for SourceFile {
+impl TryFrom<v1::SourceFile> for SourceFile {
     type Error = Failure;
 
-    fn try_from(source: v1::Original) -> Result<Self, Failure> {
+    fn try_from(source: v1::SourceFile) -> Result<Self, Failure> {
         Ok(Self {
-            tree: optional("original.tree", &source.tree)?,
+            tree: optional("source_file.tree", &source.tree)?,
             path: decode_path(source.path)?,
-            entry: EntryId::from_wire("original.entry", &source.entry)?,
-            hash: ContentHash::from_wire("original.hash", &source.hash)?,
+            entry: EntryId::from_wire("source_file.entry", &source.entry)?,
+            hash: ContentHash::from_wire("source_file.hash", &source.hash)?,
             modified_ms: source.modified_ms,
         })
     }

@@ -1,8 +1,4 @@
 //! Conversions of the types in `hay_metadata::keys`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `sealed` is the encrypted secret of an API key.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -25,7 +21,7 @@ pub(super) fn decode_access(read_only: bool) -> Access {
 pub(super) fn encode_secret(secret: NewSecret) -> (Bytes, Option<v1::KeySecret>) {
     (
         secret.token.to_wire(),
-        Some(v1::KeySecret { id: secret.id.to_wire(), sealed: secret.encrypted.0.into() }),
+        Some(v1::KeySecret { id: secret.id.to_wire(), encrypted: secret.encrypted.0.into() }),
     )
 }
 
@@ -33,7 +29,7 @@ pub(super) fn decode_secret(token_hash: &[u8], secret: v1::KeySecret) -> Result<
     Ok(NewSecret {
         id: KeyId::from_wire("key_secret.id", &secret.id)?,
         token: TokenHash::from_wire("key.token_hash", token_hash)?,
-        encrypted: EncryptedSecret(secret.sealed.into()),
+        encrypted: EncryptedSecret(secret.encrypted.into()),
     })
 }
 

@@ -1,10 +1,4 @@
 //! Conversions of the types in `hay_metadata::lookup`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `FindOwn` finds the contents that a tenant already stores.
-//! - `Coming` describes the bytes that a gateway is about to store.
-//! - `seal` is the required encryption, and `openers` are the secrets needed to read the existing copies.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ManifestId, TenantId};
@@ -177,7 +171,9 @@ impl From<(Caller, OwnedQuery)> for v1::FindOwnRequest {
             caller: Some(caller.into()),
             hashes: encode_hashes(&query.hashes),
             path: query.path.unwrap_or_default().into(),
-            coming: query.incoming.map(|IncomingBytes { bytes, replaces }| v1::Coming { bytes, replaces }),
+            incoming: query
+                .incoming
+                .map(|IncomingBytes { bytes, replaces }| v1::IncomingBytes { bytes, replaces }),
         }
     }
 }
@@ -189,7 +185,9 @@ impl TryFrom<v1::FindOwnRequest> for (Caller, OwnedQuery) {
         let query = OwnedQuery {
             path: non_empty(decode_path(request.path)?),
             hashes: decode_hashes("find_own.hashes", &request.hashes)?,
-            incoming: request.coming.map(|v1::Coming { bytes, replaces }| IncomingBytes { bytes, replaces }),
+            incoming: request
+                .incoming
+                .map(|v1::IncomingBytes { bytes, replaces }| IncomingBytes { bytes, replaces }),
         };
         Ok((decode_caller(request.caller)?, query))
     }
@@ -199,8 +197,8 @@ impl From<OwnedContents> for v1::FindOwnReply {
     fn from(contents: OwnedContents) -> Self {
         Self {
             owned: contents.owned,
-            seal: contents.required_encryption.map(Into::into),
-            openers: encode_all(contents.required_secrets),
+            required_encryption: contents.required_encryption.map(Into::into),
+            required_secrets: encode_all(contents.required_secrets),
         }
     }
 }
@@ -211,8 +209,8 @@ impl TryFrom<v1::FindOwnReply> for OwnedContents {
     fn try_from(reply: v1::FindOwnReply) -> Result<Self, ConvertError> {
         Ok(Self {
             owned: reply.owned,
-            required_encryption: reply.seal.map(TryInto::try_into).transpose()?,
-            required_secrets: decode_all(reply.openers)?,
+            required_encryption: reply.required_encryption.map(TryInto::try_into).transpose()?,
+            required_secrets: decode_all(reply.required_secrets)?,
         })
     }
 }

@@ -1,9 +1,4 @@
 //! Conversions of the types in `hay_metadata::namespaces`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `deed` is the operation.
-//! - `ids` is the random base for the ids of new entries.
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
@@ -17,7 +12,7 @@ use super::permissions::encode_optional_relation;
 use super::tenants::{decode_name_page, encode_name_page};
 use super::{ConvertError, WireId, decode_all, encode_all, non_empty, required};
 use crate::v1;
-use crate::v1::change_namespace::Deed as WireOp;
+use crate::v1::change_namespace::Op as WireOp;
 
 impl From<u128> for v1::IdSeed {
     fn from(seed: u128) -> Self {
@@ -52,7 +47,7 @@ impl From<ChangeNamespace> for v1::ChangeNamespace {
             NamespaceOp::Create(create) => WireOp::Create(v1::CreateNamespace {
                 id: create.id.to_wire(),
                 root_id: create.root.to_wire(),
-                ids: Some(create.seed.into()),
+                seed: Some(create.seed.into()),
                 owner: create.owner.unwrap_or_default(),
                 members: encode_all(create.members),
                 default_relation: create.default.to_string(),
@@ -61,13 +56,13 @@ impl From<ChangeNamespace> for v1::ChangeNamespace {
             NamespaceOp::Delete => WireOp::Delete(v1::Empty {}),
             NamespaceOp::AddMember { member, seed } => WireOp::AddMember(v1::AddNamespaceMember {
                 member: Some(member.into()),
-                ids: Some(seed.into()),
+                seed: Some(seed.into()),
             }),
             NamespaceOp::RemoveMember { member } => WireOp::RemoveMember(member),
             NamespaceOp::Join { seed } => WireOp::Join(seed.into()),
             NamespaceOp::Leave => WireOp::Leave(v1::Empty {}),
         };
-        Self { name: change.name, deed: Some(op) }
+        Self { name: change.name, op: Some(op) }
     }
 }
 
@@ -75,20 +70,20 @@ impl TryFrom<v1::ChangeNamespace> for ChangeNamespace {
     type Error = Failure;
 
     fn try_from(change: v1::ChangeNamespace) -> Result<Self, Failure> {
-        let op = match required("change_namespace.deed", change.deed)? {
+        let op = match required("change_namespace.op", change.op)? {
             WireOp::Create(create) => NamespaceOp::Create(NewNamespace {
                 id: TenantId::from_wire("create_namespace.id", &create.id)?,
                 root: EntryId::from_wire("create_namespace.root_id", &create.root_id)?,
                 owner: non_empty(create.owner),
                 members: decode_all(create.members)?,
                 default: parse_relation(&create.default_relation)?,
-                seed: required("create_namespace.ids", create.ids)?.into(),
+                seed: required("create_namespace.seed", create.seed)?.into(),
                 key: create.key.map(TryInto::try_into).transpose()?,
             }),
             WireOp::Delete(_) => NamespaceOp::Delete,
             WireOp::AddMember(add) => NamespaceOp::AddMember {
                 member: required("add_namespace_member.member", add.member)?.try_into()?,
-                seed: required("add_namespace_member.ids", add.ids)?.into(),
+                seed: required("add_namespace_member.seed", add.seed)?.into(),
             },
             WireOp::RemoveMember(member) => NamespaceOp::RemoveMember { member },
             WireOp::Join(seed) => NamespaceOp::Join { seed: seed.into() },
@@ -98,7 +93,7 @@ impl TryFrom<v1::ChangeNamespace> for ChangeNamespace {
     }
 }
 
-impl From<NamespaceSelector> for v1::WhichNamespaces {
+impl From<NamespaceSelector> for v1::NamespaceSelector {
     fn from(selector: NamespaceSelector) -> Self {
         match selector {
             NamespaceSelector::Named(name) => Self { name, all: None },
@@ -109,10 +104,10 @@ impl From<NamespaceSelector> for v1::WhichNamespaces {
     }
 }
 
-impl TryFrom<v1::WhichNamespaces> for NamespaceSelector {
+impl TryFrom<v1::NamespaceSelector> for NamespaceSelector {
     type Error = Failure;
 
-    fn try_from(selector: v1::WhichNamespaces) -> Result<Self, Failure> {
+    fn try_from(selector: v1::NamespaceSelector) -> Result<Self, Failure> {
         if !selector.name.is_empty() {
             return Ok(Self::Named(selector.name));
         }

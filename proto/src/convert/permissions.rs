@@ -1,10 +1,4 @@
 //! Conversions of the types in `hay_metadata::permissions`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `Permit` grants or revokes a permission.
-//! - `ask` is the query, and `of` the subject to check.
-//! - `made_ms` and `by` tell when a grant was made and by which principal.
 
 use hay_common::error::Failure;
 use hay_common::ids::PrincipalId;
@@ -22,8 +16,8 @@ use super::{
     required, text,
 };
 use crate::v1;
-use crate::v1::permissions_request::Ask as WireQuery;
-use crate::v1::permit::Change as WireChange;
+use crate::v1::permissions_request::Query as WireQuery;
+use crate::v1::set_permission::Change as WireChange;
 
 /// Encodes `None` as an empty name.
 pub(super) fn encode_optional_relation(relation: Option<Relation>) -> String {
@@ -58,7 +52,7 @@ impl TryFrom<v1::Grantee> for Grantee {
     }
 }
 
-impl From<SetPermission> for v1::Permit {
+impl From<SetPermission> for v1::SetPermission {
     fn from(set: SetPermission) -> Self {
         let change = match set.change {
             PermissionChange::Grant { relation, expires_ms } => {
@@ -79,12 +73,12 @@ impl From<SetPermission> for v1::Permit {
     }
 }
 
-impl TryFrom<v1::Permit> for SetPermission {
+impl TryFrom<v1::SetPermission> for SetPermission {
     type Error = Failure;
 
-    fn try_from(set: v1::Permit) -> Result<Self, Failure> {
+    fn try_from(set: v1::SetPermission) -> Result<Self, Failure> {
         Ok(Self {
-            change: match required("permit.change", set.change)? {
+            change: match required("set_permission.change", set.change)? {
                 WireChange::Grant(grant) => PermissionChange::Grant {
                     relation: parse_relation(&grant.relation)?,
                     expires_ms: grant.expires_ms,
@@ -93,8 +87,8 @@ impl TryFrom<v1::Permit> for SetPermission {
                     PermissionChange::Revoke { relation: parse_optional_relation(&revoke.relation)? }
                 }
             },
-            path: text("permit.path", set.path)?,
-            to: required("permit.to", set.to)?.try_into()?,
+            path: text("set_permission.path", set.path)?,
+            to: required("set_permission.to", set.to)?.try_into()?,
             idempotency: decode_idempotency(set.idempotency_key, &set.idempotency_fingerprint)?,
         })
     }
@@ -135,16 +129,16 @@ impl From<(Caller, PermissionQuery)> for v1::PermissionsRequest {
             PermissionQuery::Check { path, relation, other } => WireQuery::Check(v1::CheckPermission {
                 path: path.into(),
                 relation: relation.to_string(),
-                of: other.map(Into::into),
+                other: other.map(Into::into),
             }),
             PermissionQuery::Grants(GrantSelector::At(path)) => WireQuery::At(path.into()),
             PermissionQuery::Grants(GrantSelector::All(after)) => WireQuery::AllAfter(after.into()),
-            PermissionQuery::FollowLink(path) => WireQuery::Follow(path.into()),
-            PermissionQuery::FollowMount(path, _) => WireQuery::Mounted(path.into()),
+            PermissionQuery::FollowLink(path) => WireQuery::FollowLink(path.into()),
+            PermissionQuery::FollowMount(path, _) => WireQuery::FollowMount(path.into()),
             PermissionQuery::Namespaces(selector) => WireQuery::Namespaces(selector.into()),
             PermissionQuery::SharedWithMe(query) => WireQuery::SharedWithMe(encode_postcard(&query)),
         };
-        Self { caller: Some(caller.into()), ask: Some(query), intent: v1::Intent::from(intent).into() }
+        Self { caller: Some(caller.into()), query: Some(query), intent: v1::Intent::from(intent).into() }
     }
 }
 
@@ -153,7 +147,7 @@ impl TryFrom<v1::PermissionsRequest> for (Caller, PermissionQuery) {
 
     fn try_from(request: v1::PermissionsRequest) -> Result<Self, Failure> {
         let intent = request.intent().into();
-        let query = match required("permissions.ask", request.ask)? {
+        let query = match required("permissions.query", request.query)? {
             WireQuery::Open(open) => PermissionQuery::OpenTree {
                 tenant: open.tenant,
                 path: text("open_tree.path", open.path)?,
@@ -162,13 +156,15 @@ impl TryFrom<v1::PermissionsRequest> for (Caller, PermissionQuery) {
             WireQuery::Check(check) => PermissionQuery::Check {
                 path: text("check_permission.path", check.path)?,
                 relation: parse_relation(&check.relation)?,
-                other: check.of.map(TryInto::try_into).transpose()?,
+                other: check.other.map(TryInto::try_into).transpose()?,
             },
             WireQuery::At(path) => PermissionQuery::Grants(GrantSelector::At(text("permissions.at", path)?)),
             WireQuery::AllAfter(after) => PermissionQuery::Grants(GrantSelector::All(after.into())),
-            WireQuery::Follow(path) => PermissionQuery::FollowLink(text("permissions.follow", path)?),
-            WireQuery::Mounted(path) => {
-                PermissionQuery::FollowMount(text("permissions.mounted", path)?, intent)
+            WireQuery::FollowLink(path) => {
+                PermissionQuery::FollowLink(text("permissions.follow_link", path)?)
+            }
+            WireQuery::FollowMount(path) => {
+                PermissionQuery::FollowMount(text("permissions.follow_mount", path)?, intent)
             }
             WireQuery::Namespaces(selector) => PermissionQuery::Namespaces(selector.try_into()?),
             WireQuery::SharedWithMe(query) => {
@@ -245,8 +241,8 @@ impl From<GrantInfo> for v1::PermissionReport {
             relation: grant.relation.to_string(),
             to: Some(grant.to.into()),
             expires_ms: grant.expires_ms,
-            made_ms: grant.created_ms,
-            by: grant.granted_by.to_wire(),
+            created_ms: grant.created_ms,
+            granted_by: grant.granted_by.to_wire(),
         }
     }
 }
@@ -260,8 +256,8 @@ impl TryFrom<v1::PermissionReport> for GrantInfo {
             relation: parse_relation(&grant.relation)?,
             to: required("permission.to", grant.to)?.try_into()?,
             expires_ms: grant.expires_ms,
-            created_ms: grant.made_ms,
-            granted_by: PrincipalId::from_wire("permission.by", &grant.by)?,
+            created_ms: grant.created_ms,
+            granted_by: PrincipalId::from_wire("permission.granted_by", &grant.granted_by)?,
         })
     }
 }

@@ -1,13 +1,4 @@
 //! Conversions of the types in `hay_metadata::policies`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `KeepKeys` is key maintenance, and `ask` the query.
-//! - `said_of` is the directory on which a policy is set.
-//! - `made` lists new tenant secrets, and `before` names the old master key.
-//! - `Reopened` is a rewrapped content key. `from` and `by` are the ids of its old and new secret.
-//! - `Borrowed` is a content that depends on a deleted tenant's secret. `sealed_with` is the secret that
-//!   encrypted it, and `lock` the key material that decrypts it.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, WrappedKey};
@@ -25,8 +16,8 @@ use super::{
     text,
 };
 use crate::v1;
-use crate::v1::encryption_request::Ask as WireQuery;
-use crate::v1::keep_keys_request::Ask as WireKeysQuery;
+use crate::v1::encryption_request::Query as WireQuery;
+use crate::v1::key_maintenance_request::Query as WireKeysQuery;
 
 impl From<SetEncryption> for v1::SetEncryption {
     fn from(set: SetEncryption) -> Self {
@@ -83,7 +74,7 @@ impl From<(Caller, PolicyQuery)> for v1::EncryptionRequest {
             PolicyQuery::Chunking(path) => WireQuery::Chunking(path.into()),
             PolicyQuery::Cluster => WireQuery::Cluster(v1::Empty {}),
         };
-        Self { caller: Some(caller.into()), ask: Some(query) }
+        Self { caller: Some(caller.into()), query: Some(query) }
     }
 }
 
@@ -91,7 +82,7 @@ impl TryFrom<v1::EncryptionRequest> for (Caller, PolicyQuery) {
     type Error = Failure;
 
     fn try_from(request: v1::EncryptionRequest) -> Result<Self, Failure> {
-        let query = match required("encryption.ask", request.ask)? {
+        let query = match required("encryption.query", request.query)? {
             WireQuery::Path(path) => PolicyQuery::Encryption(text("encryption.path", path)?),
             WireQuery::Chunking(path) => PolicyQuery::Chunking(text("encryption.chunking", path)?),
             WireQuery::Cluster(_) => PolicyQuery::Cluster,
@@ -100,12 +91,11 @@ impl TryFrom<v1::EncryptionRequest> for (Caller, PolicyQuery) {
     }
 }
 
-/// On the wire, `said_of` is the directory on which the policy is set.
 impl From<EffectiveEncryption> for v1::EncryptionReply {
     fn from(policy: EffectiveEncryption) -> Self {
         Self {
             encryption: policy.encryption.to_string(),
-            said_of: policy.set_on.map(Into::into),
+            set_on: policy.set_on.map(Into::into),
             trees: vec![policy.tree.into()],
             ..Self::default()
         }
@@ -118,7 +108,7 @@ impl TryFrom<v1::EncryptionReply> for EffectiveEncryption {
     fn try_from(mut reply: v1::EncryptionReply) -> Result<Self, ConvertError> {
         Ok(Self {
             encryption: encryption("encryption.encryption", &reply.encryption)?,
-            set_on: reply.said_of.map(|path| text("encryption.said_of", path)).transpose()?,
+            set_on: reply.set_on.map(|path| text("encryption.set_on", path)).transpose()?,
             tree: required("encryption.trees", reply.trees.pop())?.try_into()?,
         })
     }
@@ -128,7 +118,7 @@ impl From<EffectiveChunking> for v1::EncryptionReply {
     fn from(policy: EffectiveChunking) -> Self {
         let chunking = v1::ChunkingAtPath {
             chunking: policy.chunking.to_string(),
-            said_of: policy.set_on.map(Into::into),
+            set_on: policy.set_on.map(Into::into),
             directories: encode_all(policy.directories),
         };
         Self { chunking: Some(chunking), ..Self::default() }
@@ -142,7 +132,7 @@ impl TryFrom<v1::EncryptionReply> for EffectiveChunking {
         let policy = required("encryption.chunking", reply.chunking)?;
         Ok(Self {
             chunking: chunking("chunking_at_path.chunking", &policy.chunking)?,
-            set_on: policy.said_of.map(|path| text("chunking_at_path.said_of", path)).transpose()?,
+            set_on: policy.set_on.map(|path| text("chunking_at_path.set_on", path)).transpose()?,
             directories: decode_all(policy.directories)?,
         })
     }
@@ -154,8 +144,8 @@ impl From<ClusterEncryption> for v1::EncryptionReply {
         Self {
             trees: encode_all(cluster.trees),
             more: cluster.more,
-            masters: cluster.secrets_by_master_key.into_iter().map(usage).collect(),
-            retired: cluster.retired_secrets,
+            secrets_by_master_key: cluster.secrets_by_master_key.into_iter().map(usage).collect(),
+            retired_secrets: cluster.retired_secrets,
             ..Self::default()
         }
     }
@@ -169,11 +159,11 @@ impl TryFrom<v1::EncryptionReply> for ClusterEncryption {
             trees: decode_all(reply.trees)?,
             more: reply.more,
             secrets_by_master_key: reply
-                .masters
+                .secrets_by_master_key
                 .into_iter()
                 .map(|usage| (usage.master, usage.secrets))
                 .collect(),
-            retired_secrets: reply.retired,
+            retired_secrets: reply.retired_secrets,
         })
     }
 }
@@ -232,133 +222,132 @@ impl TryFrom<v1::ChunkedDirectory> for DirectoryPolicy<Chunking> {
     }
 }
 
-/// Encodes a key maintenance request. `made` carries the new secrets, `reopened` the rewrapped content keys,
-/// and `ask` the query.
-impl From<(KeyMaintenance, KeysQuery)> for v1::KeepKeysRequest {
+impl From<(KeyMaintenance, KeysQuery)> for v1::KeyMaintenanceRequest {
     fn from((changes, query): (KeyMaintenance, KeysQuery)) -> Self {
         let new_secret = |(tenant, key): (TenantId, WrappedKey)| v1::TenantKey {
             tenant: tenant.to_wire(),
             key: Some(key.into()),
         };
-        let rewrapped = |secret: RewrappedSecret| v1::Rewrapped {
-            before: secret.old_master_key,
+        let rewrapped = |secret: RewrappedSecret| v1::RewrappedSecret {
+            old_master_key: secret.old_master_key,
             key: Some(secret.key.into()),
         };
         Self {
-            made: changes.new_secrets.into_iter().map(new_secret).collect(),
-            reopened: encode_all(changes.content_keys),
+            new_secrets: changes.new_secrets.into_iter().map(new_secret).collect(),
+            content_keys: encode_all(changes.content_keys),
             rewrapped: changes.rewrapped.into_iter().map(rewrapped).collect(),
-            ask: match query {
+            query: match query {
                 KeysQuery::Nothing => None,
                 KeysQuery::All(after) => Some(WireKeysQuery::KeysAfter(after.into())),
-                KeysQuery::Dependencies(after) => Some(WireKeysQuery::BorrowedAfter(after.into())),
+                KeysQuery::Dependencies(after) => Some(WireKeysQuery::DependenciesAfter(after.into())),
             },
         }
     }
 }
 
-impl TryFrom<v1::KeepKeysRequest> for (KeyMaintenance, KeysQuery) {
+impl TryFrom<v1::KeyMaintenanceRequest> for (KeyMaintenance, KeysQuery) {
     type Error = Failure;
 
-    fn try_from(request: v1::KeepKeysRequest) -> Result<Self, Failure> {
+    fn try_from(request: v1::KeyMaintenanceRequest) -> Result<Self, Failure> {
         let new_secret = |secret: v1::TenantKey| -> Result<(TenantId, WrappedKey), ConvertError> {
             let tenant = TenantId::from_wire("tenant_key.tenant", &secret.tenant)?;
             Ok((tenant, required("tenant_key.key", secret.key)?.try_into()?))
         };
-        let rewrapped = |secret: v1::Rewrapped| -> Result<_, ConvertError> {
-            let key = required("rewrapped.key", secret.key)?.try_into()?;
-            Ok(RewrappedSecret { old_master_key: secret.before, key })
+        let rewrapped = |secret: v1::RewrappedSecret| -> Result<_, ConvertError> {
+            let key = required("rewrapped_secret.key", secret.key)?.try_into()?;
+            Ok(RewrappedSecret { old_master_key: secret.old_master_key, key })
         };
         let changes = KeyMaintenance {
-            new_secrets: request.made.into_iter().map(new_secret).collect::<Result<_, _>>()?,
-            content_keys: decode_all(request.reopened)?,
+            new_secrets: request.new_secrets.into_iter().map(new_secret).collect::<Result<_, _>>()?,
+            content_keys: decode_all(request.content_keys)?,
             rewrapped: request.rewrapped.into_iter().map(rewrapped).collect::<Result<_, _>>()?,
         };
-        let query = match request.ask {
+        let query = match request.query {
             None => KeysQuery::Nothing,
             Some(WireKeysQuery::KeysAfter(after)) => KeysQuery::All(after.into()),
-            Some(WireKeysQuery::BorrowedAfter(after)) => KeysQuery::Dependencies(after.into()),
+            Some(WireKeysQuery::DependenciesAfter(after)) => KeysQuery::Dependencies(after.into()),
         };
         Ok((changes, query))
     }
 }
 
-/// On the wire, a rewrapped content key is `Reopened`, and `from` and `by` are its old and new secret.
-impl From<RewrappedContentKey> for v1::Reopened {
+impl From<RewrappedContentKey> for v1::RewrappedContentKey {
     fn from(key: RewrappedContentKey) -> Self {
         Self {
             tenant: key.tenant.to_wire(),
             hash: key.hash.to_wire(),
             copy: key.copy.to_wire(),
-            from: key.old_secret.to_wire(),
-            by: key.new_secret.to_wire(),
+            old_secret: key.old_secret.to_wire(),
+            new_secret: key.new_secret.to_wire(),
             content_key: key.content_key.into(),
         }
     }
 }
 
-impl TryFrom<v1::Reopened> for RewrappedContentKey {
+impl TryFrom<v1::RewrappedContentKey> for RewrappedContentKey {
     type Error = ConvertError;
 
-    fn try_from(key: v1::Reopened) -> Result<Self, ConvertError> {
+    fn try_from(key: v1::RewrappedContentKey) -> Result<Self, ConvertError> {
         Ok(Self {
-            tenant: TenantId::from_wire("reopened.tenant", &key.tenant)?,
-            hash: ContentHash::from_wire("reopened.hash", &key.hash)?,
-            copy: CopyId::from_wire("reopened.copy", &key.copy)?,
-            old_secret: DomainKeyId::from_wire("reopened.from", &key.from)?,
-            new_secret: DomainKeyId::from_wire("reopened.by", &key.by)?,
+            tenant: TenantId::from_wire("rewrapped_content_key.tenant", &key.tenant)?,
+            hash: ContentHash::from_wire("rewrapped_content_key.hash", &key.hash)?,
+            copy: CopyId::from_wire("rewrapped_content_key.copy", &key.copy)?,
+            old_secret: DomainKeyId::from_wire("rewrapped_content_key.old_secret", &key.old_secret)?,
+            new_secret: DomainKeyId::from_wire("rewrapped_content_key.new_secret", &key.new_secret)?,
             content_key: key.content_key.into(),
         })
     }
 }
 
-impl From<KeysPage> for v1::KeepKeysReply {
+impl From<KeysPage> for v1::KeyMaintenanceReply {
     fn from(page: KeysPage) -> Self {
         Self {
             keys: encode_all(page.keys),
-            borrowed: encode_all(page.dependencies),
+            dependencies: encode_all(page.dependencies),
             next: page.next.unwrap_or_default().into(),
         }
     }
 }
 
-impl TryFrom<v1::KeepKeysReply> for KeysPage {
+impl TryFrom<v1::KeyMaintenanceReply> for KeysPage {
     type Error = ConvertError;
 
-    fn try_from(reply: v1::KeepKeysReply) -> Result<Self, ConvertError> {
+    fn try_from(reply: v1::KeyMaintenanceReply) -> Result<Self, ConvertError> {
         Ok(Self {
             keys: decode_all(reply.keys)?,
-            dependencies: decode_all(reply.borrowed)?,
+            dependencies: decode_all(reply.dependencies)?,
             next: non_empty(reply.next.into()),
         })
     }
 }
 
-/// On the wire, a content that depends on a deleted tenant's secret is `Borrowed`.
-impl From<SecretDependency> for v1::Borrowed {
+impl From<SecretDependency> for v1::SecretDependency {
     fn from(dependency: SecretDependency) -> Self {
         Self {
             tenant: dependency.tenant.to_wire(),
             hash: dependency.hash.to_wire(),
             copy: dependency.copy.to_wire(),
-            lock: Some(dependency.key_material.into()),
-            own: dependency.own_secret.map(Into::into),
-            sealed_with: dependency.original_secret.to_wire(),
+            key_material: Some(dependency.key_material.into()),
+            own_secret: dependency.own_secret.map(Into::into),
+            original_secret: dependency.original_secret.to_wire(),
         }
     }
 }
 
-impl TryFrom<v1::Borrowed> for SecretDependency {
+impl TryFrom<v1::SecretDependency> for SecretDependency {
     type Error = ConvertError;
 
-    fn try_from(dependency: v1::Borrowed) -> Result<Self, ConvertError> {
+    fn try_from(dependency: v1::SecretDependency) -> Result<Self, ConvertError> {
         Ok(Self {
-            tenant: TenantId::from_wire("borrowed.tenant", &dependency.tenant)?,
-            hash: ContentHash::from_wire("borrowed.hash", &dependency.hash)?,
-            copy: CopyId::from_wire("borrowed.copy", &dependency.copy)?,
-            original_secret: DomainKeyId::from_wire("borrowed.sealed_with", &dependency.sealed_with)?,
-            key_material: required("borrowed.lock", dependency.lock)?.try_into()?,
-            own_secret: dependency.own.map(TryInto::try_into).transpose()?,
+            tenant: TenantId::from_wire("secret_dependency.tenant", &dependency.tenant)?,
+            hash: ContentHash::from_wire("secret_dependency.hash", &dependency.hash)?,
+            copy: CopyId::from_wire("secret_dependency.copy", &dependency.copy)?,
+            original_secret: DomainKeyId::from_wire(
+                "secret_dependency.original_secret",
+                &dependency.original_secret,
+            )?,
+            key_material: required("secret_dependency.key_material", dependency.key_material)?.try_into()?,
+            own_secret: dependency.own_secret.map(TryInto::try_into).transpose()?,
         })
     }
 }

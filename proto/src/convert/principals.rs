@@ -1,9 +1,4 @@
 //! Conversions of the types in `hay_metadata::principals`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `People` are users and groups.
-//! - `named` is the name of a user or group, and `which` the selector of a listing.
 
 use hay_common::error::Failure;
 use hay_common::identity::Identity;
@@ -15,8 +10,8 @@ use hay_metadata::principals::{
 
 use super::{ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, non_empty, required};
 use crate::v1;
-use crate::v1::list_people_request::Which;
-use crate::v1::people::Change as WireChange;
+use crate::v1::change_principals::Change as WireChange;
+use crate::v1::list_principals_request::Selector;
 
 impl From<PrincipalRef> for v1::NamedPrincipal {
     fn from(principal: PrincipalRef) -> Self {
@@ -40,7 +35,7 @@ impl From<PrincipalChange> for WireChange {
         match change {
             PrincipalChange::Create { id, name, kind } => Self::Create(v1::CreatePrincipal {
                 id: id.to_wire(),
-                named: Some(v1::NamedPrincipal { name, is_group: kind == PrincipalKind::Group }),
+                name: Some(v1::NamedPrincipal { name, is_group: kind == PrincipalKind::Group }),
                 manager: kind == PrincipalKind::User(Role::Manager),
             }),
             PrincipalChange::Delete(principal) => Self::Delete(principal.into()),
@@ -64,7 +59,7 @@ impl TryFrom<WireChange> for PrincipalChange {
         let role = |is_manager| if is_manager { Role::Manager } else { Role::Member };
         Ok(match change {
             WireChange::Create(create) => {
-                let v1::NamedPrincipal { name, is_group } = required("create_principal.named", create.named)?;
+                let v1::NamedPrincipal { name, is_group } = required("create_principal.name", create.name)?;
                 Self::Create {
                     id: PrincipalId::from_wire("create_principal.id", &create.id)?,
                     name,
@@ -78,10 +73,10 @@ impl TryFrom<WireChange> for PrincipalChange {
             WireChange::Delete(principal) => Self::Delete(principal.into()),
             WireChange::SetRole(set) => Self::SetRole { user: set.user, role: role(set.manager) },
             WireChange::AddMember(v1::Membership { group, member }) => {
-                Self::AddMember { group, member: required("people.member", member)?.into() }
+                Self::AddMember { group, member: required("change_principals.member", member)?.into() }
             }
             WireChange::RemoveMember(v1::Membership { group, member }) => {
-                Self::RemoveMember { group, member: required("people.member", member)?.into() }
+                Self::RemoveMember { group, member: required("change_principals.member", member)?.into() }
             }
             WireChange::AddIdentity(v1::UserIdentity { user, issuer, subject }) => {
                 Self::AddIdentity { user, identity: Identity { issuer, subject } }
@@ -93,36 +88,36 @@ impl TryFrom<WireChange> for PrincipalChange {
     }
 }
 
-impl From<(Caller, PrincipalsQuery)> for v1::ListPeopleRequest {
+impl From<(Caller, PrincipalsQuery)> for v1::ListPrincipalsRequest {
     fn from((caller, query): (Caller, PrincipalsQuery)) -> Self {
-        let which = match query.selector {
-            PrincipalSelector::Users => Which::Users(v1::Empty {}),
-            PrincipalSelector::Groups => Which::Groups(v1::Empty {}),
-            PrincipalSelector::MembersOf(name) => Which::MembersOf(name),
-            PrincipalSelector::User(name) => Which::User(name),
+        let selector = match query.selector {
+            PrincipalSelector::Users => Selector::Users(v1::Empty {}),
+            PrincipalSelector::Groups => Selector::Groups(v1::Empty {}),
+            PrincipalSelector::MembersOf(name) => Selector::MembersOf(name),
+            PrincipalSelector::User(name) => Selector::User(name),
         };
         Self {
             caller: Some(caller.into()),
             tenant: query.tenant.to_wire(),
-            which: Some(which),
+            selector: Some(selector),
             after: query.after.into(),
             limit: encode_limit(query.limit),
         }
     }
 }
 
-impl TryFrom<v1::ListPeopleRequest> for (Caller, PrincipalsQuery) {
+impl TryFrom<v1::ListPrincipalsRequest> for (Caller, PrincipalsQuery) {
     type Error = Failure;
 
-    fn try_from(request: v1::ListPeopleRequest) -> Result<Self, Failure> {
+    fn try_from(request: v1::ListPrincipalsRequest) -> Result<Self, Failure> {
         let query = PrincipalsQuery {
-            selector: match required("list_people.which", request.which)? {
-                Which::Users(_) => PrincipalSelector::Users,
-                Which::Groups(_) => PrincipalSelector::Groups,
-                Which::MembersOf(name) => PrincipalSelector::MembersOf(name),
-                Which::User(name) => PrincipalSelector::User(name),
+            selector: match required("list_principals.selector", request.selector)? {
+                Selector::Users(_) => PrincipalSelector::Users,
+                Selector::Groups(_) => PrincipalSelector::Groups,
+                Selector::MembersOf(name) => PrincipalSelector::MembersOf(name),
+                Selector::User(name) => PrincipalSelector::User(name),
             },
-            tenant: TenantId::from_wire("list_people.tenant", &request.tenant)?,
+            tenant: TenantId::from_wire("list_principals.tenant", &request.tenant)?,
             after: request.after.into(),
             limit: request.limit as usize,
         };
@@ -130,17 +125,17 @@ impl TryFrom<v1::ListPeopleRequest> for (Caller, PrincipalsQuery) {
     }
 }
 
-impl From<(Vec<PrincipalSummary>, Option<Vec<u8>>)> for v1::ListPeopleReply {
+impl From<(Vec<PrincipalSummary>, Option<Vec<u8>>)> for v1::ListPrincipalsReply {
     fn from((principals, next): (Vec<PrincipalSummary>, Option<Vec<u8>>)) -> Self {
-        Self { people: encode_all(principals), next: next.unwrap_or_default().into() }
+        Self { principals: encode_all(principals), next: next.unwrap_or_default().into() }
     }
 }
 
-impl TryFrom<v1::ListPeopleReply> for (Vec<PrincipalSummary>, Option<Vec<u8>>) {
+impl TryFrom<v1::ListPrincipalsReply> for (Vec<PrincipalSummary>, Option<Vec<u8>>) {
     type Error = ConvertError;
 
-    fn try_from(reply: v1::ListPeopleReply) -> Result<Self, ConvertError> {
-        Ok((decode_all(reply.people)?, non_empty(reply.next.into())))
+    fn try_from(reply: v1::ListPrincipalsReply) -> Result<Self, ConvertError> {
+        Ok((decode_all(reply.principals)?, non_empty(reply.next.into())))
     }
 }
 
@@ -150,7 +145,7 @@ impl From<PrincipalSummary> for v1::PrincipalReport {
             |(Identity { issuer, subject }, created_ms)| v1::IdentityReport { issuer, subject, created_ms };
         Self {
             id: principal.id.to_wire(),
-            named: Some(principal.name.into()),
+            name: Some(principal.name.into()),
             manager: principal.is_manager,
             created_ms: principal.created_ms,
             identities: principal.identities.into_iter().map(identity).collect(),
@@ -166,7 +161,7 @@ impl TryFrom<v1::PrincipalReport> for PrincipalSummary {
             |v1::IdentityReport { issuer, subject, created_ms }| (Identity { issuer, subject }, created_ms);
         Ok(Self {
             id: PrincipalId::from_wire("principal.id", &report.id)?,
-            name: required("principal.named", report.named)?.into(),
+            name: required("principal.name", report.name)?.into(),
             is_manager: report.manager,
             created_ms: report.created_ms,
             identities: report.identities.into_iter().map(identity).collect(),

@@ -1,9 +1,4 @@
 //! Conversions of the types in `hay_metadata::shares`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `GoOn` continues an import.
-//! - `left_out` counts skipped files.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -54,7 +49,7 @@ impl From<Sharing> for v1::Sharing {
                 password_hash: encode_optional(import.password),
                 target: import.target.into(),
             }),
-            SharingChange::ContinueImport { import, .. } => WireChange::GoOn(import.to_wire()),
+            SharingChange::ContinueImport { import, .. } => WireChange::ContinueImport(import.to_wire()),
             SharingChange::Link(link) => {
                 let (directory_id_seed_high, directory_id_seed_low) = encode_seed(link.directory_seed);
                 WireChange::Link(v1::CreateLink {
@@ -96,8 +91,8 @@ impl TryFrom<v1::Sharing> for Sharing {
                 target: text("import_shared.target", import.target)?,
                 batch_size: 0,
             }),
-            WireChange::GoOn(import) => SharingChange::ContinueImport {
-                import: ImportId::from_wire("sharing.go_on", &import)?,
+            WireChange::ContinueImport(import) => SharingChange::ContinueImport {
+                import: ImportId::from_wire("sharing.continue_import", &import)?,
                 batch_size: 0,
             },
             WireChange::Link(link) => SharingChange::Link(CreateLink {
@@ -115,29 +110,29 @@ impl TryFrom<v1::Sharing> for Sharing {
 }
 
 /// Omits `more`, which is a field of the enclosing outcome.
-impl From<ImportProgress> for v1::Imported {
+impl From<ImportProgress> for v1::ImportProgress {
     fn from(import: ImportProgress) -> Self {
         Self {
             id: import.id.to_wire(),
             files: import.files,
             directories: import.directories,
             bytes: import.bytes,
-            left_out: import.skipped,
+            skipped: import.skipped,
             is_directory: import.is_directory,
         }
     }
 }
 
 pub(super) fn decode_import_progress(
-    import: &v1::Imported,
+    import: &v1::ImportProgress,
     more: bool,
 ) -> Result<ImportProgress, ConvertError> {
     Ok(ImportProgress {
-        id: ImportId::from_wire("imported.id", &import.id)?,
+        id: ImportId::from_wire("import_progress.id", &import.id)?,
         files: import.files,
         directories: import.directories,
         bytes: import.bytes,
-        skipped: import.left_out,
+        skipped: import.skipped,
         is_directory: import.is_directory,
         more,
     })

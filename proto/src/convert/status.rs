@@ -1,11 +1,4 @@
 //! Conversions of the types in `hay_metadata::status`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `strays` are orphan needles, and `young` counts those too recent to be orphans.
-//! - `unread` lists unreadable copies.
-//! - `condemned`, `gone` and `hindered` count copies that are marked for deletion, deleted and blocked.
-//! - `looked` and `joined` count copies that were scanned and merged.
 
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_metadata::status::{
@@ -33,9 +26,9 @@ impl From<VolumeCheck> for v1::CheckVolumeReply {
     fn from(check: VolumeCheck) -> Self {
         Self {
             needles: check.needles,
-            strays: check.orphans,
-            stray_bytes: check.orphan_bytes,
-            young: check.too_recent,
+            orphans: check.orphans,
+            orphan_bytes: check.orphan_bytes,
+            too_recent: check.too_recent,
             removed: check.removed,
             next: check.next.unwrap_or_default(),
             problem: check.problem,
@@ -47,9 +40,9 @@ impl From<v1::CheckVolumeReply> for VolumeCheck {
     fn from(reply: v1::CheckVolumeReply) -> Self {
         Self {
             needles: reply.needles,
-            orphans: reply.strays,
-            orphan_bytes: reply.stray_bytes,
-            too_recent: reply.young,
+            orphans: reply.orphans,
+            orphan_bytes: reply.orphan_bytes,
+            too_recent: reply.too_recent,
             removed: reply.removed,
             next: non_empty(reply.next),
             problem: reply.problem,
@@ -59,7 +52,11 @@ impl From<v1::CheckVolumeReply> for VolumeCheck {
 
 impl From<ContentsCheck> for v1::CheckContentsReply {
     fn from(check: ContentsCheck) -> Self {
-        Self { copies: check.copies, unread: encode_all(check.unreadable), next: encode_optional(check.next) }
+        Self {
+            copies: check.copies,
+            unreadable: encode_all(check.unreadable),
+            next: encode_optional(check.next),
+        }
     }
 }
 
@@ -69,23 +66,23 @@ impl TryFrom<v1::CheckContentsReply> for ContentsCheck {
     fn try_from(reply: v1::CheckContentsReply) -> Result<Self, ConvertError> {
         Ok(Self {
             copies: reply.copies,
-            unreadable: decode_all(reply.unread)?,
+            unreadable: decode_all(reply.unreadable)?,
             next: optional("check_contents.next", &reply.next)?,
         })
     }
 }
 
-impl From<UnreadableCopy> for v1::LostCopy {
+impl From<UnreadableCopy> for v1::UnreadableCopy {
     fn from(copy: UnreadableCopy) -> Self {
         Self { hash: copy.hash.to_wire(), volume: copy.volume.0, lost: copy.lost, problem: copy.problem }
     }
 }
 
-impl TryFrom<v1::LostCopy> for UnreadableCopy {
+impl TryFrom<v1::UnreadableCopy> for UnreadableCopy {
     type Error = ConvertError;
 
-    fn try_from(copy: v1::LostCopy) -> Result<Self, ConvertError> {
-        let hash = ContentHash::from_wire("lost_copy.hash", &copy.hash)?;
+    fn try_from(copy: v1::UnreadableCopy) -> Result<Self, ConvertError> {
+        let hash = ContentHash::from_wire("unreadable_copy.hash", &copy.hash)?;
         Ok(Self { hash, volume: VolumeId(copy.volume), lost: copy.lost, problem: copy.problem })
     }
 }
@@ -95,11 +92,11 @@ impl From<GarbageStatus> for v1::GarbageReport {
         Self {
             grace_ms: status.grace_ms,
             oldest_ms: status.oldest_ms,
-            condemned: status.marked,
-            condemned_bytes: status.marked_bytes,
-            gone: status.collected,
-            gone_bytes: status.collected_bytes,
-            hindered: status.blocked,
+            marked: status.marked,
+            marked_bytes: status.marked_bytes,
+            collected: status.collected,
+            collected_bytes: status.collected_bytes,
+            blocked: status.blocked,
             problem: status.problem,
         }
     }
@@ -110,11 +107,11 @@ impl From<v1::GarbageReport> for GarbageStatus {
         Self {
             grace_ms: report.grace_ms,
             oldest_ms: report.oldest_ms,
-            marked: report.condemned,
-            marked_bytes: report.condemned_bytes,
-            collected: report.gone,
-            collected_bytes: report.gone_bytes,
-            blocked: report.hindered,
+            marked: report.marked,
+            marked_bytes: report.marked_bytes,
+            collected: report.collected,
+            collected_bytes: report.collected_bytes,
+            blocked: report.blocked,
             problem: report.problem,
         }
     }
@@ -136,9 +133,9 @@ impl From<MergerStatus> for v1::MergerReport {
     fn from(status: MergerStatus) -> Self {
         Self {
             running: status.running,
-            looked: status.scanned,
-            joined: status.merged,
-            joined_bytes: status.merged_bytes,
+            scanned: status.scanned,
+            merged: status.merged,
+            merged_bytes: status.merged_bytes,
             ended_ms: status.ended_ms,
             problem: status.problem,
         }
@@ -149,9 +146,9 @@ impl From<v1::MergerReport> for MergerStatus {
     fn from(report: v1::MergerReport) -> Self {
         Self {
             running: report.running,
-            scanned: report.looked,
-            merged: report.joined,
-            merged_bytes: report.joined_bytes,
+            scanned: report.scanned,
+            merged: report.merged,
+            merged_bytes: report.merged_bytes,
             ended_ms: report.ended_ms,
             problem: report.problem,
         }
@@ -160,13 +157,13 @@ impl From<v1::MergerReport> for MergerStatus {
 
 impl From<ReconcilerTotals> for v1::ReconcilerReport {
     fn from(ReconcilerTotals { needles, orphans, removed, copies, lost, last_ms }: ReconcilerTotals) -> Self {
-        Self { needles, strays: orphans, removed, copies, lost, last_ms }
+        Self { needles, orphans, removed, copies, lost, last_ms }
     }
 }
 
 impl From<v1::ReconcilerReport> for ReconcilerTotals {
     fn from(report: v1::ReconcilerReport) -> Self {
-        let v1::ReconcilerReport { needles, strays: orphans, removed, copies, lost, last_ms } = report;
+        let v1::ReconcilerReport { needles, orphans, removed, copies, lost, last_ms } = report;
         Self { needles, orphans, removed, copies, lost, last_ms }
     }
 }

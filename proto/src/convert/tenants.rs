@@ -1,9 +1,4 @@
 //! Conversions of the types in `hay_metadata::tenants`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `People` changes users and groups.
-//! - `which` is the selector of a listing.
 
 use hay_common::charging::UnknownCharging;
 use hay_common::error::{ErrorCode, Failure};
@@ -18,7 +13,7 @@ use super::keys::{decode_access, decode_secret, encode_secret};
 use super::{ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, required};
 use crate::v1;
 use crate::v1::administer::Change as WireChange;
-use crate::v1::list_tenants_request::Which;
+use crate::v1::list_tenants_request::Selector;
 
 impl From<Administer> for v1::Administer {
     fn from(administer: Administer) -> Self {
@@ -83,9 +78,10 @@ impl From<Change> for WireChange {
             Change::RevokeKey { tenant, name } => {
                 Self::RevokeKey(v1::RevokeKey { tenant: tenant.to_wire(), name })
             }
-            Change::Principals { tenant, change } => {
-                Self::People(v1::People { tenant: tenant.to_wire(), change: Some(change.into()) })
-            }
+            Change::Principals { tenant, change } => Self::Principals(v1::ChangePrincipals {
+                tenant: tenant.to_wire(),
+                change: Some(change.into()),
+            }),
             Change::Namespace(change) => Self::Namespace(change.into()),
             Change::SetCharging { mode } => Self::SetCharging(v1::SetCharging { mode: mode.to_string() }),
             Change::Encryption(set) => Self::Encryption(set.into()),
@@ -141,9 +137,9 @@ impl TryFrom<WireChange> for Change {
                 tenant: TenantId::from_wire("revoke_key.tenant", &revoke.tenant)?,
                 name: revoke.name,
             },
-            WireChange::People(principals) => Self::Principals {
-                change: required("people.change", principals.change)?.try_into()?,
-                tenant: TenantId::from_wire("people.tenant", &principals.tenant)?,
+            WireChange::Principals(principals) => Self::Principals {
+                change: required("change_principals.change", principals.change)?.try_into()?,
+                tenant: TenantId::from_wire("change_principals.tenant", &principals.tenant)?,
             },
             WireChange::Namespace(change) => Self::Namespace(change.try_into()?),
             WireChange::SetCharging(set) => {
@@ -185,13 +181,13 @@ pub(super) fn decode_name_page(page: v1::NamePage) -> Result<(String, usize), Fa
 
 impl From<(Caller, TenantSelector)> for v1::ListTenantsRequest {
     fn from((caller, selector): (Caller, TenantSelector)) -> Self {
-        let which = match selector {
-            TenantSelector::Own => Which::Own(v1::Empty {}),
-            TenantSelector::Named(name) => Which::Named(name),
-            TenantSelector::All { after, limit } => Which::All(encode_name_page(after, limit)),
-            TenantSelector::Deleted => Which::Deleted(v1::Empty {}),
+        let selector = match selector {
+            TenantSelector::Own => Selector::Own(v1::Empty {}),
+            TenantSelector::Named(name) => Selector::Named(name),
+            TenantSelector::All { after, limit } => Selector::All(encode_name_page(after, limit)),
+            TenantSelector::Deleted => Selector::Deleted(v1::Empty {}),
         };
-        Self { caller: Some(caller.into()), which: Some(which) }
+        Self { caller: Some(caller.into()), selector: Some(selector) }
     }
 }
 
@@ -199,14 +195,14 @@ impl TryFrom<v1::ListTenantsRequest> for (Caller, TenantSelector) {
     type Error = Failure;
 
     fn try_from(request: v1::ListTenantsRequest) -> Result<Self, Failure> {
-        let selector = match required("list_tenants.which", request.which)? {
-            Which::Own(_) => TenantSelector::Own,
-            Which::Named(name) => TenantSelector::Named(name),
-            Which::All(page) => {
+        let selector = match required("list_tenants.selector", request.selector)? {
+            Selector::Own(_) => TenantSelector::Own,
+            Selector::Named(name) => TenantSelector::Named(name),
+            Selector::All(page) => {
                 let (after, limit) = decode_name_page(page)?;
                 TenantSelector::All { after, limit }
             }
-            Which::Deleted(_) => TenantSelector::Deleted,
+            Selector::Deleted(_) => TenantSelector::Deleted,
         };
         Ok((decode_caller(request.caller)?, selector))
     }

@@ -1,11 +1,4 @@
 //! Conversions of the types in `hay_metadata::uploads`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `Take` adds chunks, and `behind` is the number of bytes expected to precede them.
-//! - `seen` is the progress of an upload, `note` its client metadata, and `life_ms` its time to live.
-//! - `CompleteCut` completes a rechunked upload.
-//! - `came_of_it` is the result of a completed upload, and `ask` the query.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -23,22 +16,22 @@ use super::{
     encode_optional_array, optional, optional_array, required, text,
 };
 use crate::v1;
-use crate::v1::complete_cut::Content as RechunkedContent;
+use crate::v1::complete_rechunked::Content as RechunkedContent;
 use crate::v1::put_file::Content;
-use crate::v1::upload_done::CameOfIt as WireResult;
-use crate::v1::uploading::Change as WireOp;
-use crate::v1::uploads_request::Ask as WireQuery;
+use crate::v1::upload_done::Result as WireResult;
+use crate::v1::upload_op::Op as WireOp;
+use crate::v1::uploads_request::Query as WireQuery;
 
-fn encode_progress(UploadProgress { chunks, bytes, replaced }: UploadProgress) -> Option<v1::UploadSeen> {
-    Some(v1::UploadSeen { chunks, bytes, replaced })
+fn encode_progress(UploadProgress { chunks, bytes, replaced }: UploadProgress) -> Option<v1::UploadProgress> {
+    Some(v1::UploadProgress { chunks, bytes, replaced })
 }
 
-fn decode_progress(progress: Option<v1::UploadSeen>) -> Result<UploadProgress, ConvertError> {
-    let v1::UploadSeen { chunks, bytes, replaced } = required("uploading.seen", progress)?;
+fn decode_progress(progress: Option<v1::UploadProgress>) -> Result<UploadProgress, ConvertError> {
+    let v1::UploadProgress { chunks, bytes, replaced } = required("upload_op.progress", progress)?;
     Ok(UploadProgress { chunks, bytes, replaced })
 }
 
-impl From<UploadOp> for v1::Uploading {
+impl From<UploadOp> for v1::UploadOp {
     fn from(op: UploadOp) -> Self {
         let op = match op {
             UploadOp::Begin(begin) => WireOp::Begin(v1::BeginUpload {
@@ -47,18 +40,18 @@ impl From<UploadOp> for v1::Uploading {
                 size: begin.size,
                 piece_bytes: begin.mode.piece_bytes().unwrap_or(0),
                 digest: encode_optional_array(begin.digest),
-                note: begin.client_metadata,
-                life_ms: begin.ttl_ms,
+                client_metadata: begin.client_metadata,
+                ttl_ms: begin.ttl_ms,
             }),
             UploadOp::AddChunks(add) => {
                 let (chunks, manifest) = match add.chunks {
                     ChunkSource::Inline(chunks) => (encode_all(chunks), Bytes::new()),
                     ChunkSource::Manifest(manifest) => (Vec::new(), manifest.to_wire()),
                 };
-                WireOp::Take(v1::TakeChunks {
+                WireOp::AddChunks(v1::AddChunks {
                     upload: add.upload.to_wire(),
                     offset: add.offset,
-                    behind: add.expected_bytes,
+                    expected_bytes: add.expected_bytes,
                     chunks,
                     manifest,
                 })
@@ -69,41 +62,41 @@ impl From<UploadOp> for v1::Uploading {
             UploadOp::Complete(complete) => WireOp::Complete(v1::CompleteUpload {
                 upload: complete.upload.to_wire(),
                 path: complete.path.into(),
-                seen: encode_progress(complete.progress),
+                progress: encode_progress(complete.progress),
                 root_hash: complete.root.to_wire(),
             }),
             UploadOp::Abort { upload, started_by } => WireOp::Abort(v1::AbortUpload {
                 upload: upload.to_wire(),
-                begun_by: encode_optional(started_by),
+                started_by: encode_optional(started_by),
             }),
             UploadOp::Join(join) => WireOp::Join(v1::JoinUploads {
                 id: join.upload.to_wire(),
                 file: Some(encode_put(join.file, None)),
-                note: join.client_metadata,
+                client_metadata: join.client_metadata,
                 parts: encode_all(join.parts),
                 root_hash: join.root.to_wire(),
             }),
-            UploadOp::CompleteRechunked(complete) => WireOp::CompleteCut(v1::CompleteCut {
+            UploadOp::CompleteRechunked(complete) => WireOp::CompleteRechunked(v1::CompleteRechunked {
                 upload: complete.upload.to_wire(),
                 path: complete.path.into(),
-                seen: encode_progress(complete.progress),
+                progress: encode_progress(complete.progress),
                 content: match Content::from(complete.content) {
                     Content::Empty(_) => None,
                     Content::Chunk(chunk) => Some(RechunkedContent::Chunk(chunk)),
                     Content::Manifest(manifest) => Some(RechunkedContent::Manifest(manifest)),
                 },
-                note: complete.client_metadata,
+                client_metadata: complete.client_metadata,
             }),
         };
-        Self { change: Some(op) }
+        Self { op: Some(op) }
     }
 }
 
-impl TryFrom<v1::Uploading> for UploadOp {
+impl TryFrom<v1::UploadOp> for UploadOp {
     type Error = Failure;
 
-    fn try_from(op: v1::Uploading) -> Result<Self, Failure> {
-        Ok(match required("uploading.change", op.change)? {
+    fn try_from(op: v1::UploadOp) -> Result<Self, Failure> {
+        Ok(match required("upload_op.op", op.op)? {
             WireOp::Begin(begin) => Self::Begin(BeginUpload {
                 upload: UploadId::from_wire("begin_upload.id", &begin.id)?,
                 file: decode_put(required("begin_upload.file", begin.file)?)?.0,
@@ -113,14 +106,14 @@ impl TryFrom<v1::Uploading> for UploadOp {
                     bytes => UploadMode::Pieces { bytes },
                 },
                 digest: optional_array("begin_upload.digest", &begin.digest)?,
-                client_metadata: begin.note,
-                ttl_ms: begin.life_ms,
+                client_metadata: begin.client_metadata,
+                ttl_ms: begin.ttl_ms,
             }),
-            WireOp::Take(add) => Self::AddChunks(AddChunks {
-                upload: UploadId::from_wire("take_chunks.upload", &add.upload)?,
+            WireOp::AddChunks(add) => Self::AddChunks(AddChunks {
+                upload: UploadId::from_wire("add_chunks.upload", &add.upload)?,
                 offset: add.offset,
-                expected_bytes: add.behind,
-                chunks: match optional("take_chunks.manifest", &add.manifest)? {
+                expected_bytes: add.expected_bytes,
+                chunks: match optional("add_chunks.manifest", &add.manifest)? {
                     Some(manifest) => ChunkSource::Manifest(manifest),
                     None => ChunkSource::Inline(decode_all(add.chunks)?),
                 },
@@ -132,46 +125,48 @@ impl TryFrom<v1::Uploading> for UploadOp {
             WireOp::Complete(complete) => Self::Complete(CompleteUpload {
                 upload: UploadId::from_wire("complete_upload.upload", &complete.upload)?,
                 path: text("complete_upload.path", complete.path)?,
-                progress: decode_progress(complete.seen)?,
+                progress: decode_progress(complete.progress)?,
                 root: ContentHash::from_wire("complete_upload.root_hash", &complete.root_hash)?,
             }),
             WireOp::Abort(abort) => Self::Abort {
                 upload: UploadId::from_wire("abort_upload.upload", &abort.upload)?,
-                started_by: optional("abort_upload.begun_by", &abort.begun_by)?,
+                started_by: optional("abort_upload.started_by", &abort.started_by)?,
             },
             WireOp::Join(join) => Self::Join(JoinUploads {
                 upload: UploadId::from_wire("join_uploads.id", &join.id)?,
                 file: decode_put(required("join_uploads.file", join.file)?)?.0,
-                client_metadata: join.note,
+                client_metadata: join.client_metadata,
                 parts: decode_all(join.parts)?,
                 root: ContentHash::from_wire("join_uploads.root_hash", &join.root_hash)?,
             }),
-            WireOp::CompleteCut(complete) => Self::CompleteRechunked(CompleteRechunked {
-                upload: UploadId::from_wire("complete_cut.upload", &complete.upload)?,
-                path: text("complete_cut.path", complete.path)?,
-                progress: decode_progress(complete.seen)?,
-                content: NewContent::try_from(match required("complete_cut.content", complete.content)? {
-                    RechunkedContent::Chunk(chunk) => Content::Chunk(chunk),
-                    RechunkedContent::Manifest(manifest) => Content::Manifest(manifest),
-                })?,
-                client_metadata: complete.note,
+            WireOp::CompleteRechunked(complete) => Self::CompleteRechunked(CompleteRechunked {
+                upload: UploadId::from_wire("complete_rechunked.upload", &complete.upload)?,
+                path: text("complete_rechunked.path", complete.path)?,
+                progress: decode_progress(complete.progress)?,
+                content: NewContent::try_from(
+                    match required("complete_rechunked.content", complete.content)? {
+                        RechunkedContent::Chunk(chunk) => Content::Chunk(chunk),
+                        RechunkedContent::Manifest(manifest) => Content::Manifest(manifest),
+                    },
+                )?,
+                client_metadata: complete.client_metadata,
             }),
         })
     }
 }
 
-impl From<ConcatPart> for v1::JoinedPart {
+impl From<ConcatPart> for v1::ConcatPart {
     fn from(part: ConcatPart) -> Self {
-        Self { upload: part.upload.to_wire(), seen: encode_progress(part.progress) }
+        Self { upload: part.upload.to_wire(), progress: encode_progress(part.progress) }
     }
 }
 
-impl TryFrom<v1::JoinedPart> for ConcatPart {
+impl TryFrom<v1::ConcatPart> for ConcatPart {
     type Error = ConvertError;
 
-    fn try_from(part: v1::JoinedPart) -> Result<Self, ConvertError> {
-        let upload = UploadId::from_wire("joined_part.upload", &part.upload)?;
-        Ok(Self { upload, progress: decode_progress(part.seen)? })
+    fn try_from(part: v1::ConcatPart) -> Result<Self, ConvertError> {
+        let upload = UploadId::from_wire("concat_part.upload", &part.upload)?;
+        Ok(Self { upload, progress: decode_progress(part.progress)? })
     }
 }
 
@@ -185,7 +180,7 @@ impl From<(Caller, UploadQuery)> for v1::UploadsRequest {
             UploadQuery::All { after, limit } => {
                 let (started_by, after) = after.unzip();
                 WireQuery::All(v1::ListAllUploads {
-                    begun_by: encode_optional(started_by),
+                    started_by: encode_optional(started_by),
                     after: encode_optional(after),
                     limit: encode_limit(limit),
                 })
@@ -194,7 +189,7 @@ impl From<(Caller, UploadQuery)> for v1::UploadsRequest {
                 WireQuery::Chunks(v1::UploadChunks { upload: upload.to_wire(), from, with_chunks })
             }
         };
-        Self { caller: Some(caller.into()), ask: Some(query) }
+        Self { caller: Some(caller.into()), query: Some(query) }
     }
 }
 
@@ -202,14 +197,14 @@ impl TryFrom<v1::UploadsRequest> for (Caller, UploadQuery) {
     type Error = Failure;
 
     fn try_from(request: v1::UploadsRequest) -> Result<Self, Failure> {
-        let query = match required("uploads.ask", request.ask)? {
+        let query = match required("uploads.query", request.query)? {
             WireQuery::One(id) => UploadQuery::One(UploadId::from_wire("uploads.one", &id)?),
             WireQuery::List(list) => UploadQuery::List {
                 after: optional("list_uploads.after", &list.after)?,
                 limit: list.limit as usize,
             },
             WireQuery::All(list) => {
-                let started_by = optional::<PrincipalId>("list_all_uploads.begun_by", &list.begun_by)?;
+                let started_by = optional::<PrincipalId>("list_all_uploads.started_by", &list.started_by)?;
                 let after = optional::<UploadId>("list_all_uploads.after", &list.after)?;
                 UploadQuery::All { after: started_by.zip(after), limit: list.limit as usize }
             }
@@ -223,7 +218,6 @@ impl TryFrom<v1::UploadsRequest> for (Caller, UploadQuery) {
     }
 }
 
-/// On the wire, `came_of_it` is the result of a completed upload, and `note` its client metadata.
 impl From<UploadStatus> for v1::UploadsReply {
     fn from(status: UploadStatus) -> Self {
         match status {
@@ -233,7 +227,7 @@ impl From<UploadStatus> for v1::UploadsReply {
                     UploadResult::Put(put) => WireResult::Put(put.into()),
                     UploadResult::Joined(id) => WireResult::Joined(id.to_wire()),
                 };
-                let done = v1::UploadDone { came_of_it: Some(result), note: client_metadata, expires_ms };
+                let done = v1::UploadDone { result: Some(result), client_metadata, expires_ms };
                 Self { done: Some(done), ..Self::default() }
             }
         }
@@ -245,13 +239,17 @@ impl TryFrom<v1::UploadsReply> for UploadStatus {
 
     fn try_from(reply: v1::UploadsReply) -> Result<Self, Failure> {
         if let Some(done) = reply.done {
-            let result = match required("upload_done.came_of_it", done.came_of_it)? {
+            let result = match required("upload_done.result", done.result)? {
                 WireResult::Put(outcome) => UploadResult::Put(outcome.try_into()?),
                 WireResult::Joined(id) => {
                     UploadResult::Joined(UploadId::from_wire("upload_done.joined", &id)?)
                 }
             };
-            return Ok(Self::Done { result, client_metadata: done.note, expires_ms: done.expires_ms });
+            return Ok(Self::Done {
+                result,
+                client_metadata: done.client_metadata,
+                expires_ms: done.expires_ms,
+            });
         }
         let missing = || Failure::new(ErrorCode::Internal, "the filer's reply contains no upload");
         Ok(Self::Open(reply.uploads.into_iter().next().ok_or_else(missing)?.try_into()?))
@@ -281,11 +279,11 @@ impl From<Upload> for v1::Upload {
             size: upload.size,
             piece_bytes: upload.piece_bytes.unwrap_or(0),
             digest: encode_optional_array(upload.digest),
-            note: upload.client_metadata,
-            begun_ms: upload.started_ms,
+            client_metadata: upload.client_metadata,
+            started_ms: upload.started_ms,
             expires_ms: upload.expires_ms,
-            seen: encode_progress(upload.progress),
-            begun_by: upload.started_by.to_wire(),
+            progress: encode_progress(upload.progress),
+            started_by: upload.started_by.to_wire(),
         }
     }
 }
@@ -301,11 +299,11 @@ impl TryFrom<v1::Upload> for Upload {
             size: upload.size,
             piece_bytes: Some(upload.piece_bytes).filter(|bytes| *bytes > 0),
             digest: optional_array("upload.digest", &upload.digest)?,
-            client_metadata: upload.note,
-            started_ms: upload.begun_ms,
+            client_metadata: upload.client_metadata,
+            started_ms: upload.started_ms,
             expires_ms: upload.expires_ms,
-            progress: decode_progress(upload.seen)?,
-            started_by: PrincipalId::from_wire("upload.begun_by", &upload.begun_by)?,
+            progress: decode_progress(upload.progress)?,
+            started_by: PrincipalId::from_wire("upload.started_by", &upload.started_by)?,
         })
     }
 }

@@ -1,10 +1,4 @@
 //! Conversions of the types in `hay_metadata::usage`.
-//!
-//! Wire names that differ from the domain names:
-//!
-//! - `ask` is the query.
-//! - `in_force` is the effective charging mode, and `is_reckoning` means that charges are being computed.
-//! - `pays` is the number of bytes charged to a tenant.
 
 use bytes::Bytes;
 use hay_common::charging::Charging;
@@ -21,7 +15,7 @@ use super::{
     non_empty, optional, required,
 };
 use crate::v1;
-use crate::v1::usage_request::Ask as WireQuery;
+use crate::v1::usage_request::Query as WireQuery;
 
 fn decode_charging(name: &str) -> Result<Charging, Failure> {
     name.parse().map_err(|_| {
@@ -45,7 +39,7 @@ impl From<(Caller, UsageQuery)> for v1::UsageRequest {
                 limit: encode_limit(query.limit),
             }),
         };
-        Self { caller: Some(caller.into()), ask: Some(query) }
+        Self { caller: Some(caller.into()), query: Some(query) }
     }
 }
 
@@ -54,7 +48,7 @@ impl TryFrom<v1::UsageRequest> for (Caller, UsageQuery) {
 
     fn try_from(request: v1::UsageRequest) -> Result<Self, Failure> {
         let caller = decode_caller(request.caller)?;
-        let query = match required("usage.ask", request.ask)? {
+        let query = match required("usage.query", request.query)? {
             WireQuery::Report(v1::UsagePeriod { tenant, from_ms, to_ms }) => {
                 UsageQuery::Report(Period { tenant: optional("usage.tenant", &tenant)?, from_ms, to_ms })
             }
@@ -129,9 +123,9 @@ impl TryFrom<v1::UsageDay> for (u64, DailyUsage) {
 impl From<ChargingState> for v1::UsageReply {
     fn from(charging: ChargingState) -> Self {
         let state = v1::ChargingState {
-            in_force: charging.effective_mode.to_string(),
+            effective_mode: charging.effective_mode.to_string(),
             since_ms: charging.since_ms.unwrap_or(0),
-            is_reckoning: charging.is_computing,
+            is_computing: charging.is_computing,
         };
         Self { charging: charging.mode.to_string(), state: Some(state), ..Self::default() }
     }
@@ -144,9 +138,9 @@ impl TryFrom<v1::UsageReply> for ChargingState {
         let state = required("usage.state", reply.state)?;
         Ok(Self {
             mode: decode_charging(&reply.charging)?,
-            effective_mode: decode_charging(&state.in_force)?,
+            effective_mode: decode_charging(&state.effective_mode)?,
             since_ms: Some(state.since_ms).filter(|ms| *ms > 0),
-            is_computing: state.is_reckoning,
+            is_computing: state.is_computing,
         })
     }
 }
@@ -183,7 +177,7 @@ impl From<ReferencingTenant> for v1::ContentTenant {
             name: holder.name.unwrap_or_default(),
             references: holder.references,
             copy: holder.copy.to_wire(),
-            pays: holder.charged_bytes,
+            charged_bytes: holder.charged_bytes,
         }
     }
 }
@@ -197,7 +191,7 @@ impl TryFrom<v1::ContentTenant> for ReferencingTenant {
             name: non_empty(holder.name),
             references: holder.references,
             copy: CopyId::from_wire("content_tenant.copy", &holder.copy)?,
-            charged_bytes: holder.pays,
+            charged_bytes: holder.charged_bytes,
         })
     }
 }

@@ -18,7 +18,7 @@ use super::tls::CertifiedRoles;
 use super::{Guard, Peer};
 
 /// The multiplexing method, which every service has and the gate handles itself
-/// (`haystore/v1/carried.proto`).
+/// (`haystore/v1/multiplex.proto`).
 const MULTIPLEX_PATH: &str = "/Carry";
 
 /// Request extension that holds the authenticated caller.

@@ -228,10 +228,10 @@ impl Filer for FakeService {
 
     async fn keep_keys(
         &self,
-        request: Request<crate::v1::KeepKeysRequest>,
-    ) -> Result<Response<crate::v1::KeepKeysReply>, Status> {
+        request: Request<crate::v1::KeyMaintenanceRequest>,
+    ) -> Result<Response<crate::v1::KeyMaintenanceReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::KeepKeysReply::default()))
+        Ok(Response::new(crate::v1::KeyMaintenanceReply::default()))
     }
 
     async fn list_keys(&self, request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
@@ -241,10 +241,10 @@ impl Filer for FakeService {
 
     async fn list_people(
         &self,
-        request: Request<crate::v1::ListPeopleRequest>,
-    ) -> Result<Response<crate::v1::ListPeopleReply>, Status> {
+        request: Request<crate::v1::ListPrincipalsRequest>,
+    ) -> Result<Response<crate::v1::ListPrincipalsReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(crate::v1::ListPeopleReply::default()))
+        Ok(Response::new(crate::v1::ListPrincipalsReply::default()))
     }
 
     async fn permissions(
@@ -275,7 +275,7 @@ impl Filer for FakeService {
         request: Request<BootstrapRequest>,
     ) -> Result<Response<BootstrapReply>, Status> {
         self.control.enter(&request).await?;
-        Ok(Response::new(BootstrapReply { known: true }))
+        Ok(Response::new(BootstrapReply { is_administrator: true }))
     }
 }
 

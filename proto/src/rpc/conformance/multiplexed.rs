@@ -1,5 +1,4 @@
-//! Tests of multiplexed calls: how they differ from plain calls, and where they must not. On the wire, the
-//! multiplexing method is named `Carry` and its messages `Carried…`.
+//! Tests of multiplexed calls: how they differ from plain calls, and where they must not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +33,7 @@ use crate::rpc::{
     Credentials, DynVolume, Layer, Layered, Payload, Role, Rpc, remote_volume, serve_volume, to_failure,
 };
 use crate::v1::{
-    AppendBatchRequest, AppendItem, CarriedAnswer, CarriedCall, ReadBatchRequest, VolumeStatusReply,
+    AppendBatchRequest, AppendItem, MultiplexedCall, MultiplexedReply, ReadBatchRequest, VolumeStatusReply,
     VolumeStatusRequest,
 };
 
@@ -73,7 +72,7 @@ impl Server {
     }
 
     /// Opens the `Carry` stream with a plain gRPC client whose flow-control window is `window` bytes.
-    async fn open_stream(&self, window: u32) -> (mpsc::Sender<CarriedCall>, Streaming<CarriedAnswer>) {
+    async fn open_stream(&self, window: u32) -> (mpsc::Sender<MultiplexedCall>, Streaming<MultiplexedReply>) {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
         let mut grpc = tonic::client::Grpc::new(endpoint.initial_stream_window_size(window).connect_lazy());
         grpc.ready().await.unwrap();
@@ -82,13 +81,13 @@ impl Server {
         let token = self.cluster.key.mint(Cluster::peer(Role::Gateway), NOW_MS);
         request.metadata_mut().insert_bin(CREDENTIAL_KEY, MetadataValue::from_bytes(&token));
         let path = PathAndQuery::from_static("/haystore.v1.Volume/Carry");
-        let codec = ProstCodec::<CarriedCall, CarriedAnswer>::default();
+        let codec = ProstCodec::<MultiplexedCall, MultiplexedReply>::default();
         (calls, grpc.streaming(request, path, codec).await.unwrap().into_inner())
     }
 }
 
-fn status_call(id: u64) -> CarriedCall {
-    CarriedCall { id, method: Bytes::from_static(b"VolumeStatus"), ..CarriedCall::default() }
+fn status_call(id: u64) -> MultiplexedCall {
+    MultiplexedCall { id, method: Bytes::from_static(b"VolumeStatus"), ..MultiplexedCall::default() }
 }
 
 async fn ping(client: &DynVolume, timeout: Option<Duration>) -> Result<(), ErrorCode> {
@@ -251,36 +250,36 @@ async fn credential_is_checked_for_each_call() {
     let (calls, mut answers) = server.open_stream(1 << 20).await;
     calls.send(status_call(7)).await.unwrap();
     let answer = answers.message().await.unwrap().unwrap();
-    assert_eq!((answer.id, answer.left, answer.trailers.len()), (7, 0, 0));
+    assert_eq!((answer.id, answer.remaining_bytes, answer.trailers.len()), (7, 0, 0));
     assert!(VolumeStatusReply::decode(answer.message).unwrap().ready);
 
     // A large reply arrives in pieces, interleaved with other replies.
     let bytes = 10 * RPC_MULTIPLEXED_BYTES_MAX;
     server.core.control.reply_bytes.store(bytes, Ordering::SeqCst);
     calls.send(status_call(8)).await.unwrap();
-    calls.send(CarriedCall { method: Bytes::from_static(b"ReadBatch"), ..status_call(9) }).await.unwrap();
+    calls.send(MultiplexedCall { method: Bytes::from_static(b"ReadBatch"), ..status_call(9) }).await.unwrap();
     let mut seen = BTreeMap::<u64, (BytesMut, u64)>::new();
     while seen.len() < 2 || seen.values().any(|(_, remaining_bytes)| *remaining_bytes > 0) {
         let answer = answers.message().await.unwrap().unwrap();
         let (body, remaining_bytes) = seen.entry(answer.id).or_default();
         body.extend_from_slice(&answer.message);
-        *remaining_bytes = answer.left;
+        *remaining_bytes = answer.remaining_bytes;
     }
     let large = VolumeStatusReply::decode(seen.remove(&8).unwrap().0).unwrap();
     assert_eq!(large.node.len(), bytes);
     server.core.control.reply_bytes.store(0, Ordering::SeqCst);
 
-    let mut refused = async |call: CarriedCall| {
+    let mut refused = async |call: MultiplexedCall| {
         calls.send(call).await.unwrap();
         let trailers = answers.message().await.unwrap().unwrap().trailers;
         let trailer = |name| trailers.iter().find(|t| t.name == name).map(|t| t.value.clone());
         (trailer("grpc-status").unwrap(), trailer("hay-code").unwrap_or_default())
     };
-    let unknown = CarriedCall { method: Bytes::from_static(b"Nothing"), ..status_call(10) };
+    let unknown = MultiplexedCall { method: Bytes::from_static(b"Nothing"), ..status_call(10) };
     assert_eq!(refused(unknown).await, ("12".into(), "".into()));
-    let forbidden = CarriedCall { method: Bytes::from_static(b"DeleteBatch"), ..status_call(11) };
+    let forbidden = MultiplexedCall { method: Bytes::from_static(b"DeleteBatch"), ..status_call(11) };
     assert_eq!(refused(forbidden).await, ("7".into(), "forbidden".into()));
-    let malformed = CarriedCall { message: Bytes::from_static(b"\xff"), ..status_call(12) };
+    let malformed = MultiplexedCall { message: Bytes::from_static(b"\xff"), ..status_call(12) };
     assert_eq!(refused(malformed).await.0, "13");
     // The credential expires while the stream stays open.
     server.cluster.clock.advance(CREDENTIAL_TTL + CLOCK_SKEW_MAX);

@@ -155,8 +155,8 @@ impl Volume for FakeService {
 
     async fn chore(
         &self,
-        _: Request<crate::v1::ChoreRequest>,
-    ) -> Result<Response<crate::v1::ChoreReply>, Status> {
+        _: Request<crate::v1::VolumeJobRequest>,
+    ) -> Result<Response<crate::v1::VolumeJobReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 

@@ -116,7 +116,7 @@ impl StreamDriver {
 
     /// Delivers a reply to its caller. Replies to cancelled calls are discarded.
     fn deliver(&self, reply: MultiplexedReply) {
-        let MultiplexedReply { id, message, left: remaining_bytes, trailers } = reply;
+        let MultiplexedReply { id, message, remaining_bytes, trailers } = reply;
         let mut state = self.state.lock();
         let Some(caller) = state.callers.get_mut(&id) else { return };
         let outcome = if !trailers.is_empty() {

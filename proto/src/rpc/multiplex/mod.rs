@@ -1,5 +1,5 @@
-//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/carried.proto`. On the wire,
-//! the multiplexing method is named `Carry` and its messages `Carried…`.
+//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/multiplex.proto`. The
+//! multiplexing method is named `Carry`.
 //!
 //! On its own stream, a small call spends several times its actual work on headers, tasks and serial
 //! wake-ups. Concurrent multiplexed calls share that overhead, including the system calls.
@@ -11,9 +11,7 @@ mod server;
 
 use hay_common::limits::KIB;
 
-use crate::v1::{
-    CarriedAnswer as MultiplexedReply, CarriedCall as MultiplexedCall, CarriedTrailer as ReplyTrailer,
-};
+use crate::v1::{MultiplexedCall, MultiplexedReply, ReplyTrailer};
 
 pub use client::use_own_stream;
 pub(super) use client::{Dispatch, Multiplexer};

@@ -257,10 +257,7 @@ impl ReplyBody {
         if let Some((id, mut remainder)) = self.remainder.take() {
             let message = remainder.split_to(remainder.len().min(RPC_MULTIPLEXED_BYTES_MAX));
             let remaining_bytes = remainder.len() as u64;
-            put(
-                &mut self.out,
-                &MultiplexedReply { id, message, left: remaining_bytes, trailers: Vec::new() },
-            );
+            put(&mut self.out, &MultiplexedReply { id, message, remaining_bytes, trailers: Vec::new() });
             self.remainder = (remaining_bytes > 0).then_some((id, remainder));
         }
     }
