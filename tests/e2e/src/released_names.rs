@@ -3,6 +3,8 @@
 //! The tests of `hay-cli` check the other public names: commands, flags, routes and the fields of the HTTP
 //! API.
 
+mod wire_format;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -11,18 +13,28 @@ use serde_json::Value;
 use crate::harness::{Server, StartOptions, hay, root};
 use crate::rules::product_code;
 
-/// Checks `current_names` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
-fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
+/// Returns the list `file` of every release. If `HAY_FIXTURE` is set, writes `current_names` there instead,
+/// and returns no lists.
+fn released_lists(file: &str, current_names: &BTreeSet<String>) -> Vec<String> {
     if let Some(dir) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
         let text: String = current_names.iter().map(|name| format!("{name}\n")).collect();
-        return std::fs::write(dir.join(file), text).unwrap();
+        std::fs::write(dir.join(file), text).unwrap();
+        return Vec::new();
     }
     let releases = root().join("tests/fixtures/names");
-    let lists = releases.read_dir().unwrap().map(|release| release.unwrap().path().join(file));
-    let released: String = lists.map(|list| std::fs::read_to_string(list).unwrap()).collect();
-    assert!(!released.is_empty(), "no release has a list {file}");
-    let missing: Vec<&str> = released.lines().filter(|name| !current_names.contains(*name)).collect();
+    let paths = releases.read_dir().unwrap().map(|release| release.unwrap().path().join(file));
+    let lists: Vec<String> = paths.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+    assert!(lists.iter().any(|list| !list.is_empty()), "no release has a list {file}");
+    lists
+}
+
+fn assert_names_exist<'a>(released: impl Iterator<Item = &'a str>, current_names: &BTreeSet<String>) {
+    let missing: Vec<&str> = released.filter(|name| !current_names.contains(*name)).collect();
     assert!(missing.is_empty(), "released names are gone; keep them as aliases:\n{}", missing.join("\n"));
+}
+
+fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
+    assert_names_exist(released_lists(file, current_names).concat().lines(), current_names);
 }
 
 /// Many metrics appear only after a fault, so their names are read from the source.
@@ -60,7 +72,11 @@ fn proto_names(path: &Path, names: &mut BTreeSet<String>) {
 fn released_names_of_grpc_exist() {
     let mut names = BTreeSet::new();
     proto_names(&root().join("proto/proto"), &mut names);
-    assert_released_names_exist("grpc.txt", &names);
+    for released in released_lists("grpc.txt", &names) {
+        assert_names_exist(released.lines().filter(|line| !wire_format::is_internal(line)), &names);
+        let changed = Vec::from_iter(wire_format::changed(&released, &names));
+        assert!(changed.is_empty(), "released binaries rely on these declarations:\n{}", changed.join("\n"));
+    }
 }
 
 /// Commands that are run in this order against one server. `TMP` is a scratch directory.
