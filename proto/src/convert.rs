@@ -72,6 +72,14 @@ impl From<ConvertError> for tonic::Status {
     }
 }
 
+/// One page of a listing, to be encoded as a reply.
+#[derive(Debug)]
+pub struct Paged<T, Next> {
+    pub items: Vec<T>,
+    /// The cursor of the next page, or whether there is one.
+    pub next: Next,
+}
+
 /// Converts `field` to an array of exactly `N` bytes.
 pub fn array<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N], ConvertError> {
     bytes.try_into().map_err(|_| ConvertError::Length { field, expected: N, actual: bytes.len() })

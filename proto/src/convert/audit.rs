@@ -17,8 +17,8 @@ use super::{
 };
 use crate::v1;
 
-impl From<(Caller, AuditQuery)> for v1::AuditRequest {
-    fn from((caller, query): (Caller, AuditQuery)) -> Self {
+impl v1::AuditRequest {
+    pub fn new(caller: Caller, query: AuditQuery) -> Self {
         Self {
             caller: Some(caller.into()),
             tenant: encode_optional(query.tenant),

@@ -12,8 +12,8 @@ use super::{ConvertError, WireId, array, decode_all, encode_all, required};
 use crate::v1;
 use crate::v1::backups_request::Change as WireChange;
 
-impl From<(Option<Caller>, Option<BackupsChange>)> for v1::BackupsRequest {
-    fn from((caller, change): (Option<Caller>, Option<BackupsChange>)) -> Self {
+impl v1::BackupsRequest {
+    pub fn new(caller: Option<Caller>, change: Option<BackupsChange>) -> Self {
         let change = change.map(|change| match change {
             BackupsChange::Begin(id, retention) => WireChange::Begin(v1::BeginBackup {
                 id: id.to_wire(),

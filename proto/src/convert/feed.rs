@@ -25,9 +25,9 @@ impl WireId for ChangeCursor {
     }
 }
 
-/// The duration is the maximum time to wait if there are no changes yet.
-impl From<(Caller, ChangesQuery, Duration)> for v1::ChangesRequest {
-    fn from((caller, query, wait): (Caller, ChangesQuery, Duration)) -> Self {
+impl v1::ChangesRequest {
+    /// `wait` is the maximum time to wait if there are no changes yet.
+    pub fn new(caller: Caller, query: ChangesQuery, wait: Duration) -> Self {
         Self {
             caller: Some(caller.into()),
             prefix: query.prefix.into(),

@@ -8,7 +8,7 @@ use hay_metadata::keys::{Access, EncryptedSecret, KeyInfo, KeyQuery, NewKey, New
 
 use super::tenants::{decode_name_page, encode_name_page};
 use super::{
-    ConvertError, WireId, decode_all, decode_caller, encode_all, encode_optional, non_empty, optional,
+    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_optional, non_empty, optional,
     required,
 };
 use crate::v1;
@@ -65,8 +65,8 @@ impl TryFrom<v1::CreateKey> for NewKey {
     }
 }
 
-impl From<(Caller, KeyQuery)> for v1::ListKeysRequest {
-    fn from((caller, query): (Caller, KeyQuery)) -> Self {
+impl v1::ListKeysRequest {
+    pub fn new(caller: Caller, query: KeyQuery) -> Self {
         Self {
             caller: Some(caller.into()),
             tenant: query.tenant.to_wire(),
@@ -85,9 +85,9 @@ impl TryFrom<v1::ListKeysRequest> for (Caller, KeyQuery) {
     }
 }
 
-impl From<(Vec<KeyInfo>, bool)> for v1::ListKeysReply {
-    fn from((keys, more): (Vec<KeyInfo>, bool)) -> Self {
-        Self { keys: encode_all(keys), more }
+impl From<Paged<KeyInfo, bool>> for v1::ListKeysReply {
+    fn from(Paged { items, next: more }: Paged<KeyInfo, bool>) -> Self {
+        Self { keys: encode_all(items), more }
     }
 }
 

@@ -92,8 +92,9 @@ impl TryFrom<v1::Resolved> for (Resolved, Option<TenantId>) {
     }
 }
 
-impl From<(Caller, ManifestQuery)> for v1::ReadManifestRequest {
-    fn from((caller, ManifestQuery { manifest, first_number, count }): (Caller, ManifestQuery)) -> Self {
+impl v1::ReadManifestRequest {
+    pub fn new(caller: Caller, query: ManifestQuery) -> Self {
+        let ManifestQuery { manifest, first_number, count } = query;
         Self { caller: Some(caller.into()), manifest: manifest.to_wire(), first_number, count }
     }
 }
@@ -123,8 +124,8 @@ impl TryFrom<v1::ReadManifestReply> for Vec<LocatedChunk> {
     }
 }
 
-impl From<(Caller, ListQuery)> for v1::ListRequest {
-    fn from((caller, query): (Caller, ListQuery)) -> Self {
+impl v1::ListRequest {
+    pub fn new(caller: Caller, query: ListQuery) -> Self {
         Self {
             caller: Some(caller.into()),
             directory: query.directory.into(),
@@ -165,8 +166,8 @@ impl TryFrom<v1::ListReply> for Page {
     }
 }
 
-impl From<(Caller, OwnedQuery)> for v1::FindOwnRequest {
-    fn from((caller, query): (Caller, OwnedQuery)) -> Self {
+impl v1::FindOwnRequest {
+    pub fn new(caller: Caller, query: OwnedQuery) -> Self {
         Self {
             caller: Some(caller.into()),
             hashes: encode_hashes(&query.hashes),

@@ -10,7 +10,7 @@ use hay_metadata::permissions::{parse_optional_relation, parse_relation};
 use super::files::{decode_seed, encode_seed};
 use super::permissions::encode_optional_relation;
 use super::tenants::{decode_name_page, encode_name_page};
-use super::{ConvertError, WireId, decode_all, encode_all, non_empty, required};
+use super::{ConvertError, Paged, WireId, decode_all, encode_all, non_empty, required};
 use crate::v1;
 use crate::v1::change_namespace::Op as WireOp;
 
@@ -116,9 +116,9 @@ impl TryFrom<v1::NamespaceSelector> for NamespaceSelector {
     }
 }
 
-impl From<(Vec<Namespace>, bool)> for v1::PermissionsReply {
-    fn from((namespaces, more): (Vec<Namespace>, bool)) -> Self {
-        Self { namespaces: encode_all(namespaces), more, ..Self::default() }
+impl From<Paged<Namespace, bool>> for v1::PermissionsReply {
+    fn from(Paged { items, next: more }: Paged<Namespace, bool>) -> Self {
+        Self { namespaces: encode_all(items), more, ..Self::default() }
     }
 }
 

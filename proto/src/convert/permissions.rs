@@ -12,7 +12,7 @@ use hay_metadata::shared_with_me::SharedWithMePage;
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::s3::{decode as decode_postcard, encode as encode_postcard};
 use super::{
-    ConvertError, WireId, decode_all, decode_caller, encode_all, encode_optional, non_empty, optional,
+    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_optional, non_empty, optional,
     required, text,
 };
 use crate::v1;
@@ -116,8 +116,8 @@ impl From<v1::Intent> for Intent {
     }
 }
 
-impl From<(Caller, PermissionQuery)> for v1::PermissionsRequest {
-    fn from((caller, query): (Caller, PermissionQuery)) -> Self {
+impl v1::PermissionsRequest {
+    pub fn new(caller: Caller, query: PermissionQuery) -> Self {
         let intent = match query {
             PermissionQuery::OpenTree { intent, .. } | PermissionQuery::FollowMount(_, intent) => intent,
             _ => Intent::Read,
@@ -220,9 +220,9 @@ impl TryFrom<v1::PermissionsReply> for CheckResult {
     }
 }
 
-impl From<(Vec<GrantInfo>, Option<Vec<u8>>)> for v1::PermissionsReply {
-    fn from((grants, next): (Vec<GrantInfo>, Option<Vec<u8>>)) -> Self {
-        Self { permissions: encode_all(grants), next: next.unwrap_or_default().into(), ..Self::default() }
+impl From<Paged<GrantInfo, Option<Vec<u8>>>> for v1::PermissionsReply {
+    fn from(Paged { items, next }: Paged<GrantInfo, Option<Vec<u8>>>) -> Self {
+        Self { permissions: encode_all(items), next: next.unwrap_or_default().into(), ..Self::default() }
     }
 }
 

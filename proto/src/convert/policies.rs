@@ -67,8 +67,8 @@ impl TryFrom<v1::SetChunking> for SetChunking {
     }
 }
 
-impl From<(Caller, PolicyQuery)> for v1::EncryptionRequest {
-    fn from((caller, query): (Caller, PolicyQuery)) -> Self {
+impl v1::EncryptionRequest {
+    pub fn new(caller: Caller, query: PolicyQuery) -> Self {
         let query = match query {
             PolicyQuery::Encryption(path) => WireQuery::Path(path.into()),
             PolicyQuery::Chunking(path) => WireQuery::Chunking(path.into()),
@@ -222,8 +222,8 @@ impl TryFrom<v1::ChunkedDirectory> for DirectoryPolicy<Chunking> {
     }
 }
 
-impl From<(KeyMaintenance, KeysQuery)> for v1::KeyMaintenanceRequest {
-    fn from((changes, query): (KeyMaintenance, KeysQuery)) -> Self {
+impl v1::KeyMaintenanceRequest {
+    pub fn new(changes: KeyMaintenance, query: KeysQuery) -> Self {
         let new_secret = |(tenant, key): (TenantId, WrappedKey)| v1::TenantKey {
             tenant: tenant.to_wire(),
             key: Some(key.into()),

@@ -8,7 +8,9 @@ use hay_metadata::principals::{
     PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary, PrincipalsQuery, Role,
 };
 
-use super::{ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, non_empty, required};
+use super::{
+    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, non_empty, required,
+};
 use crate::v1;
 use crate::v1::change_principals::Change as WireChange;
 use crate::v1::list_principals_request::Selector;
@@ -88,8 +90,8 @@ impl TryFrom<WireChange> for PrincipalChange {
     }
 }
 
-impl From<(Caller, PrincipalsQuery)> for v1::ListPrincipalsRequest {
-    fn from((caller, query): (Caller, PrincipalsQuery)) -> Self {
+impl v1::ListPrincipalsRequest {
+    pub fn new(caller: Caller, query: PrincipalsQuery) -> Self {
         let selector = match query.selector {
             PrincipalSelector::Users => Selector::Users(v1::Empty {}),
             PrincipalSelector::Groups => Selector::Groups(v1::Empty {}),
@@ -125,9 +127,9 @@ impl TryFrom<v1::ListPrincipalsRequest> for (Caller, PrincipalsQuery) {
     }
 }
 
-impl From<(Vec<PrincipalSummary>, Option<Vec<u8>>)> for v1::ListPrincipalsReply {
-    fn from((principals, next): (Vec<PrincipalSummary>, Option<Vec<u8>>)) -> Self {
-        Self { principals: encode_all(principals), next: next.unwrap_or_default().into() }
+impl From<Paged<PrincipalSummary, Option<Vec<u8>>>> for v1::ListPrincipalsReply {
+    fn from(Paged { items, next }: Paged<PrincipalSummary, Option<Vec<u8>>>) -> Self {
+        Self { principals: encode_all(items), next: next.unwrap_or_default().into() }
     }
 }
 

@@ -13,7 +13,7 @@ use hay_metadata::shares::{
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::files::{decode_seed, encode_seed};
 use super::{
-    ConvertError, WireId, array, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
+    ConvertError, Paged, WireId, array, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
     optional, required, text,
 };
 use crate::v1;
@@ -138,8 +138,8 @@ pub(super) fn decode_import_progress(
     })
 }
 
-impl From<(Caller, ShareQuery)> for v1::ListSharesRequest {
-    fn from((caller, query): (Caller, ShareQuery)) -> Self {
+impl v1::ListSharesRequest {
+    pub fn new(caller: Caller, query: ShareQuery) -> Self {
         Self {
             caller: Some(caller.into()),
             after: encode_optional(query.after),
@@ -157,9 +157,9 @@ impl TryFrom<v1::ListSharesRequest> for (Caller, ShareQuery) {
     }
 }
 
-impl From<(Vec<Share>, bool)> for v1::ListSharesReply {
-    fn from((shares, more): (Vec<Share>, bool)) -> Self {
-        Self { shares: encode_all(shares), more }
+impl From<Paged<Share, bool>> for v1::ListSharesReply {
+    fn from(Paged { items, next: more }: Paged<Share, bool>) -> Self {
+        Self { shares: encode_all(items), more }
     }
 }
 

@@ -10,7 +10,7 @@ use hay_metadata::tenants::{Administer, Change, Quota, Tenant, TenantSelector, U
 
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::keys::{decode_access, decode_secret, encode_secret};
-use super::{ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, required};
+use super::{ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, required};
 use crate::v1;
 use crate::v1::administer::Change as WireChange;
 use crate::v1::list_tenants_request::Selector;
@@ -179,8 +179,8 @@ pub(super) fn decode_name_page(page: v1::NamePage) -> Result<(String, usize), Fa
     Ok((page.after, page.limit as usize))
 }
 
-impl From<(Caller, TenantSelector)> for v1::ListTenantsRequest {
-    fn from((caller, selector): (Caller, TenantSelector)) -> Self {
+impl v1::ListTenantsRequest {
+    pub fn new(caller: Caller, selector: TenantSelector) -> Self {
         let selector = match selector {
             TenantSelector::Own => Selector::Own(v1::Empty {}),
             TenantSelector::Named(name) => Selector::Named(name),
@@ -208,9 +208,9 @@ impl TryFrom<v1::ListTenantsRequest> for (Caller, TenantSelector) {
     }
 }
 
-impl From<(Vec<Tenant>, bool)> for v1::ListTenantsReply {
-    fn from((tenants, more): (Vec<Tenant>, bool)) -> Self {
-        Self { tenants: encode_all(tenants), more }
+impl From<Paged<Tenant, bool>> for v1::ListTenantsReply {
+    fn from(Paged { items, next: more }: Paged<Tenant, bool>) -> Self {
+        Self { tenants: encode_all(items), more }
     }
 }
 

@@ -12,7 +12,7 @@ use hay_metadata::uploads::{
 
 use super::files::{decode_put, encode_put};
 use super::{
-    ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
+    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
     encode_optional_array, optional, optional_array, required, text,
 };
 use crate::v1;
@@ -170,8 +170,8 @@ impl TryFrom<v1::ConcatPart> for ConcatPart {
     }
 }
 
-impl From<(Caller, UploadQuery)> for v1::UploadsRequest {
-    fn from((caller, query): (Caller, UploadQuery)) -> Self {
+impl v1::UploadsRequest {
+    pub fn new(caller: Caller, query: UploadQuery) -> Self {
         let query = match query {
             UploadQuery::One(id) => WireQuery::One(id.to_wire()),
             UploadQuery::List { after, limit } => {
@@ -256,9 +256,9 @@ impl TryFrom<v1::UploadsReply> for UploadStatus {
     }
 }
 
-impl From<(Vec<Upload>, bool)> for v1::UploadsReply {
-    fn from((uploads, more): (Vec<Upload>, bool)) -> Self {
-        Self { uploads: encode_all(uploads), more, ..Self::default() }
+impl From<Paged<Upload, bool>> for v1::UploadsReply {
+    fn from(Paged { items, next: more }: Paged<Upload, bool>) -> Self {
+        Self { uploads: encode_all(items), more, ..Self::default() }
     }
 }
 

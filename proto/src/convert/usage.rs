@@ -11,7 +11,7 @@ use hay_metadata::usage::{
 };
 
 use super::{
-    ConvertError, WireId, array, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
+    ConvertError, Paged, WireId, array, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
     non_empty, optional, required,
 };
 use crate::v1;
@@ -24,8 +24,8 @@ fn decode_charging(name: &str) -> Result<Charging, Failure> {
     })
 }
 
-impl From<(Caller, UsageQuery)> for v1::UsageRequest {
-    fn from((caller, query): (Caller, UsageQuery)) -> Self {
+impl v1::UsageRequest {
+    pub fn new(caller: Caller, query: UsageQuery) -> Self {
         let query = match query {
             UsageQuery::Report(Period { tenant, from_ms, to_ms }) => {
                 WireQuery::Report(v1::UsagePeriod { tenant: encode_optional(tenant), from_ms, to_ms })
@@ -70,7 +70,7 @@ impl From<UsageReport> for v1::UsageReply {
         let history = v1::UsageHistory {
             tenant: report.tenant.to_wire(),
             name: report.name.unwrap_or_default(),
-            days: encode_all(report.days),
+            days: report.days.iter().map(|(begin_ms, day)| encode_day(*begin_ms, day)).collect(),
         };
         Self { charging: report.charging.to_string(), report: Some(history), ..Self::default() }
     }
@@ -90,17 +90,15 @@ impl TryFrom<v1::UsageReply> for UsageReport {
     }
 }
 
-impl From<(u64, DailyUsage)> for v1::UsageDay {
-    fn from((begin_ms, day): (u64, DailyUsage)) -> Self {
-        Self {
-            begin_ms,
-            stored: Bytes::copy_from_slice(&day.stored.to_be_bytes()),
-            charged: Bytes::copy_from_slice(&day.charged.to_be_bytes()),
-            bytes: day.bytes,
-            files: day.files,
-            shared_in: day.shared_in,
-            shared_out: day.shared_out,
-        }
+fn encode_day(begin_ms: u64, day: &DailyUsage) -> v1::UsageDay {
+    v1::UsageDay {
+        begin_ms,
+        stored: Bytes::copy_from_slice(&day.stored.to_be_bytes()),
+        charged: Bytes::copy_from_slice(&day.charged.to_be_bytes()),
+        bytes: day.bytes,
+        files: day.files,
+        shared_in: day.shared_in,
+        shared_out: day.shared_out,
     }
 }
 
@@ -196,9 +194,9 @@ impl TryFrom<v1::ContentTenant> for ReferencingTenant {
     }
 }
 
-impl From<(Vec<SharedContent>, Option<Vec<u8>>)> for v1::UsageReply {
-    fn from((contents, next): (Vec<SharedContent>, Option<Vec<u8>>)) -> Self {
-        Self { shared: encode_all(contents), next: next.unwrap_or_default().into(), ..Self::default() }
+impl From<Paged<SharedContent, Option<Vec<u8>>>> for v1::UsageReply {
+    fn from(Paged { items, next }: Paged<SharedContent, Option<Vec<u8>>>) -> Self {
+        Self { shared: encode_all(items), next: next.unwrap_or_default().into(), ..Self::default() }
     }
 }
 
