@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{KIB, MIB};
+use hay_common::limits::{KIB, MIB, RPC_MESSAGE_BYTES_MAX};
 
 /// Maximum internal calls in flight per service. Further calls are rejected as overloaded.
 pub const RPC_CALLS_MAX: usize = 8_192;
@@ -11,6 +11,8 @@ pub const CREDENTIAL_TTL: Duration = Duration::from_secs(300);
 
 /// Allowance for ids, paths and text in an internal message, in addition to its payload.
 pub const RPC_ENVELOPE_BYTES: usize = 256 * KIB;
+/// Maximum size of an encoded message: the payload plus its envelope.
+pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX + RPC_ENVELOPE_BYTES;
 /// How long a client waits for a silent server beyond the server's own deadline.
 pub const RPC_CLIENT_GRACE: Duration = Duration::from_secs(2);
 /// Timeout for connecting to another process, including the handshakes that the process must answer.

@@ -12,11 +12,12 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::gate::Gate;
-use super::layer::{Layer, Layered, MESSAGE_BYTES_MAX, Payload, Stack};
+use super::layer::{Layer, Layered, Payload, Stack};
 use super::multiplex::{Dispatch, Dispatcher, Multiplexer};
 use super::sign::{ClientLayer, Credentials, attach_request_id};
 use super::transport::Channels;
 use super::{BoxStream, DynFiler, DynMaster, DynRaft, DynVolume, Guard, Peer, UnaryChannel};
+use crate::limits::MESSAGE_BYTES_MAX;
 use crate::v1;
 
 include!(concat!(env!("OUT_DIR"), "/bindings.rs"));

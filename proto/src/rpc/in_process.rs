@@ -16,8 +16,8 @@ use prost::Message;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
-use super::layer::MESSAGE_BYTES_MAX;
 use super::to_status;
+use crate::limits::MESSAGE_BYTES_MAX;
 
 /// An uncompressed message of length 0.
 const EMPTY_FRAME: &[u8] = &[0; 5];

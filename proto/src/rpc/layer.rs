@@ -9,16 +9,12 @@ use std::time::Duration;
 
 use futures::Stream;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::RPC_MESSAGE_BYTES_MAX;
 use prost::Message;
 use tokio::time::Sleep;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{BoxStream, Rpc, to_status};
-use crate::limits::RPC_ENVELOPE_BYTES;
-
-/// Maximum size of an encoded message: the payload plus its envelope.
-pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX + RPC_ENVELOPE_BYTES;
+use crate::limits::MESSAGE_BYTES_MAX;
 
 /// Middleware that wraps calls to any method.
 pub trait Layer: Send + Sync + 'static {

@@ -46,6 +46,7 @@ use crate::v1::raft_server::Raft;
 use crate::v1::volume_server::Volume;
 use crate::v1::{HeartbeatCommand, RaftSnapshotAck, ReadPart, VolumeMapReply};
 
+pub use crate::limits::MESSAGE_BYTES_MAX;
 pub use bindings::{
     RemoteFiler, RemoteMaster, RemoteRaft, RemoteVolume, Rpc, direct_filer, direct_master, direct_raft,
     direct_volume, remote_filer, remote_master, remote_raft, remote_volume, serve_filer, serve_master,
@@ -56,7 +57,7 @@ pub use context::{RequestContext, RequestId, request_id, with_request_id};
 pub use gate::Gate;
 pub use guard::Guard;
 pub use in_process::in_process;
-pub use layer::{CallScope, Layer, Layered, MESSAGE_BYTES_MAX, Payload};
+pub use layer::{CallScope, Layer, Layered, Payload};
 pub use multiplex::use_own_stream;
 pub use read_only::ReadOnly;
 pub use sign::{ClientLayer, Credentials, set_timeout};

@@ -19,7 +19,7 @@ use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 use super::client::StreamState;
 use super::frames::Frames;
 use super::{MultiplexedReply, ReplyTrailer};
-use crate::rpc::MESSAGE_BYTES_MAX;
+use crate::limits::MESSAGE_BYTES_MAX;
 use crate::rpc::unary::connection_error;
 
 /// Drives a connection and its multiplexed streams.
