@@ -4,10 +4,7 @@
 //! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its
 //! messages.
 //!
-//! Terms used throughout:
-//! - A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of it.
-//! - A *tree* is the directory tree of a tenant or of a shared namespace, identified by a tenant id.
-//! - *Log time* is the state machine's clock. Only commands advance it, so all members agree on it.
+//! `docs/ARCHITECTURE.md` defines the terms.
 
 mod grpc;
 mod limits;

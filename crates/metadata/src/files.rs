@@ -118,8 +118,7 @@ impl NewIds {
     }
 }
 
-/// Creates or replaces a single-chunk file whose bytes are included in the command. The bytes are *staged*:
-/// kept in the metadata until the filer moves them to a volume.
+/// Creates or replaces a single-chunk file whose bytes are included in the command, to be staged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStaged {
     /// The file to create. Its content must be a chunk without a new copy.

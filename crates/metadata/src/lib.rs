@@ -1,9 +1,8 @@
 //! The requests and replies of the filer's metadata operations, shared by the gateway, the filer client, the
-//! filer and its state machine. This crate does no I/O. `hay_proto::convert` converts its types to and from gRPC
-//! messages.
+//! filer and its state machine. This crate does no I/O. `docs/ARCHITECTURE.md` defines the terms.
 //!
-//! Types that derive `Serialize` are also stored, in the Raft log or in rows. Their encoding is postcard, which
-//! is positional: never reorder or remove a field or a variant, and add variants only at the end.
+//! Types that derive `Serialize` travel to the filer, or are stored in the Raft log or in rows. Their encoding is
+//! postcard, which is positional: never reorder or remove a field or a variant, and add variants only at the end.
 
 pub mod action;
 pub mod audit;
@@ -12,6 +11,7 @@ pub mod caller;
 pub mod feed;
 pub mod files;
 pub mod keys;
+mod limits;
 pub mod lookup;
 pub mod losses;
 pub mod namespaces;
@@ -19,6 +19,7 @@ pub mod permissions;
 pub mod policies;
 pub mod presigned;
 pub mod principals;
+pub mod query;
 pub mod s3;
 pub mod shared_with_me;
 pub mod shares;

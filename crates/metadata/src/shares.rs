@@ -1,7 +1,6 @@
 //! Shares, imports and links between tenants.
 //!
-//! A *share* offers a file or directory to other tenants, who present its secret token, the *share
-//! reference*. An *import* adds the offered files to the recipient's tree without copying their data.
+//! A *share reference* is the secret token that a tenant presents to import a share.
 
 use std::fmt;
 

@@ -7,6 +7,7 @@
 mod check;
 mod expand;
 mod goals;
+mod limits;
 mod list;
 pub mod model;
 pub mod s3;

@@ -45,7 +45,21 @@ pub struct Object {
 
 /// A relation between a subject and an object. The numbers appear in stored keys and must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "u8")]
 pub struct Relation(pub u8);
+
+/// Accepts only the relations that have a name.
+impl TryFrom<u8> for Relation {
+    type Error = &'static str;
+
+    fn try_from(number: u8) -> Result<Self, Self::Error> {
+        Self::NAMES
+            .into_iter()
+            .map(|(known, _)| known)
+            .find(|known| known.0 == number)
+            .ok_or("unknown relation")
+    }
+}
 
 impl Relation {
     /// An entry's parent directory. The subject is an object.

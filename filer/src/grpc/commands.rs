@@ -12,8 +12,7 @@ use hay_metadata::shares::{ImportProgress, Sharing, SharingChange};
 use hay_metadata::tenants::Change;
 use hay_metadata::uploads::{BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, UploadOp};
 use hay_namespace::audit::Attempt;
-use hay_namespace::command::ClientCommand;
-use hay_namespace::command::Details;
+use hay_namespace::command::{ClientCommand, Details};
 use hay_namespace::limits::IMPORT_BATCH_MAX;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, Content, EntryRow};
@@ -44,7 +43,7 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
         Action::Sharing(sharing) => match &mut sharing.change {
             SharingChange::Import(import) => import.batch_size = IMPORT_BATCH_MAX,
             SharingChange::ContinueImport { batch_size, .. } => *batch_size = IMPORT_STEP_ITEMS_MAX,
-            SharingChange::Create(_) | SharingChange::Revoke(_) | SharingChange::Link(_) => {}
+            _ => {}
         },
         Action::Administer(administer) => {
             if let Change::MakeKey(NewKey { secret, .. }) | Change::RotateKey { secret, .. } =
@@ -104,8 +103,8 @@ impl ReplyContext {
                 }
                 SharingChange::Link(link) => other(Attempt::Action(AuditAction::CreateLink), &link.target),
                 SharingChange::Create(share) => other(Attempt::ADMINISTER, &share.path),
-                SharingChange::Revoke(_) => other(Attempt::ADMINISTER, ""),
                 SharingChange::ContinueImport { .. } => other(Attempt::WRITE, ""),
+                _ => other(Attempt::ADMINISTER, ""),
             },
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
                 other(Attempt::Delete, &delete.path)
@@ -115,10 +114,8 @@ impl ReplyContext {
             Action::Presigned(event) if action.changes_tree() => other(Attempt::WRITE, &event.path),
             Action::Presigned(event) => other(Attempt::READ, &event.path),
             Action::Administer(_) => other(Attempt::ADMINISTER, ""),
-            Action::AddReferences(_) | Action::ReportDamaged { .. } | Action::Upload(_) => {
-                other(Attempt::WRITE, "")
-            }
             Action::AbandonManifest { .. } | Action::Discard(_) | Action::S3(_) => Self::Unaudited,
+            _ => other(Attempt::WRITE, ""),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Builds replies from query results that contain stored rows. A reply shows only the part of a row that a caller
 //! may see.
 
+use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
 use hay_common::error::Failure;
-use hay_common::ids::{ShareId, TenantId};
+use hay_common::ids::{PrincipalId, ShareId, TenantId};
 use hay_common::model::Principal;
 use hay_metadata::backups::Backup;
 use hay_metadata::caller::Whoami;
@@ -20,13 +21,12 @@ use hay_metadata::uploads::{Upload, UploadProgress, UploadResult, UploadStatus};
 use hay_metadata::usage::{ChargingState, SharedContent};
 use hay_namespace::backup::RetainedBackup;
 use hay_namespace::charging::shared;
-use hay_namespace::chunking::ChunkingAtPath;
 use hay_namespace::feed::query::{ChangesPage, FeedRecord};
 use hay_namespace::gc::Garbage;
 use hay_namespace::limits::SHARE_WRONG_PASSWORDS_MAX;
-use hay_namespace::principals::query::PrincipalInfo;
 use hay_namespace::query::TokenInfo;
 use hay_namespace::schema::charging::ChargingRow;
+use hay_namespace::schema::principals::{IdentityRow, PrincipalRow};
 use hay_namespace::schema::shared_namespaces::MemberRow;
 use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::schema::values::{Answer, StagingRow, TreeChange, UsageRow};
@@ -39,7 +39,7 @@ use crate::server::backup_export::{BackupExport, ExportState};
 use crate::server::{GcStatus, Staging};
 
 /// Converts the items of a page, and keeps its cursor or `more` flag.
-pub(super) fn page<T, U, Next>((items, next): (Vec<T>, Next), convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
+pub(super) fn page<T, U, Next>(items: Vec<T>, next: Next, convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
     (items.into_iter().map(convert).collect(), next)
 }
 
@@ -75,7 +75,11 @@ pub(super) fn tenant(info: TenantInfo) -> Tenant {
     }
 }
 
-pub(super) fn principal((id, row, identities): PrincipalInfo) -> PrincipalSummary {
+pub(super) fn principal(
+    id: PrincipalId,
+    row: PrincipalRow,
+    identities: Vec<IdentityRow>,
+) -> PrincipalSummary {
     PrincipalSummary {
         id,
         is_manager: row.kind == PrincipalKind::User(Role::Manager),
@@ -101,7 +105,7 @@ pub(super) fn namespace(info: NamespaceInfo) -> Namespace {
     }
 }
 
-pub(super) fn share((id, row): (ShareId, ShareRow)) -> Share {
+pub(super) fn share(id: ShareId, row: ShareRow) -> Share {
     Share {
         id,
         path: row.path,
@@ -181,13 +185,17 @@ fn feed_change(FeedRecord { cursor, row }: FeedRecord) -> FeedChange {
 }
 
 pub(super) fn encryption(
-    (policy, tree): (Option<DirectoryPolicy<Encryption>>, TreeEncryption),
+    policy: Option<DirectoryPolicy<Encryption>>,
+    tree: TreeEncryption,
 ) -> EffectiveEncryption {
     let (set_on, mode) = policy.map(|policy| (policy.path, policy.value)).unzip();
     EffectiveEncryption { encryption: mode.unwrap_or_default(), set_on, tree }
 }
 
-pub(super) fn chunking((policy, directories): ChunkingAtPath) -> EffectiveChunking {
+pub(super) fn chunking(
+    policy: Option<DirectoryPolicy<Chunking>>,
+    directories: Vec<DirectoryPolicy<Chunking>>,
+) -> EffectiveChunking {
     let (set_on, mode) = policy.map(|policy| (policy.path, policy.value)).unzip();
     EffectiveChunking { chunking: mode.unwrap_or_default(), set_on, directories }
 }

@@ -12,7 +12,6 @@ use hay_metadata::files::{BeginPut, BeginResult};
 use hay_metadata::lookup::{ManifestQuery, Page, Resolved};
 use hay_metadata::losses::LossRequest;
 use hay_metadata::policies::PolicyQuery;
-use hay_metadata::shares::ShareQuery;
 use hay_metadata::uploads::UploadQuery;
 use hay_metadata::usage::UsageQuery;
 use hay_namespace::query::ClusterTotals;
@@ -20,8 +19,7 @@ use hay_namespace::schema::values::Answer;
 use hay_proto::convert::{WireId, array, decode_caller, from_postcard, optional, to_postcard};
 use hay_proto::rpc::{to_status, with_leader};
 use hay_proto::v1;
-use tonic::Request;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::commands::{ReplyContext, decode_command};
 use super::replies;
@@ -30,22 +28,21 @@ use crate::server::core::{AddressedCommand, BeginOutcome, check_batch_size};
 use crate::server::permissions::PermissionReply;
 use crate::server::uploads::UploadReply;
 
+type Reply<T> = Result<Response<T>, Status>;
+
 #[tonic::async_trait]
 impl v1::filer_server::Filer for Filer {
-    async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Result<Response<v1::WhoamiReply>, Status> {
+    async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Reply<v1::WhoamiReply> {
         let v1::WhoamiRequest { caller, wants: action, managers: allow_managers } = request.into_inner();
         let token = decode_caller(caller).map_err(to_status)?.token;
         self.reply(self.core.whoami(token, action.as_deref(), allow_managers).await.map(replies::whoami))
     }
 
-    async fn begin(&self, request: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
+    async fn begin(&self, request: Request<v1::BeginRequest>) -> Reply<v1::BeginReply> {
         self.reply(self.begin_put(decode(request)?).await)
     }
 
-    async fn commit_batch(
-        &self,
-        request: Request<v1::CommitBatchRequest>,
-    ) -> Result<Response<v1::CommitBatchReply>, Status> {
+    async fn commit_batch(&self, request: Request<v1::CommitBatchRequest>) -> Reply<v1::CommitBatchReply> {
         let commands = request.into_inner().commands;
         check_batch_size(commands.len()).map_err(to_status)?;
         let commands: Vec<_> = commands.into_iter().map(decode_command).collect();
@@ -61,8 +58,8 @@ impl v1::filer_server::Filer for Filer {
         let outcome = |(context, answer): (Option<(Caller, ReplyContext)>, Result<Answer, Failure>)| {
             // Without a context, the command could not be decoded and `answer` is that error.
             let Some((caller, context)) = context else { return answer.map(|_| Outcome::default()) };
-            if let Some(attempt) = context.attempt() {
-                self.core.audit_state.count_denial_in(caller, attempt, &answer);
+            if let Some((attempt, path)) = context.attempt() {
+                self.core.audit_state.count_denial_in(caller, attempt, path, &answer);
             }
             answer.map(|answer| context.outcome(answer))
         };
@@ -71,10 +68,7 @@ impl v1::filer_server::Filer for Filer {
         Ok(Response::new(v1::CommitBatchReply { outcomes, stage_bytes_max }))
     }
 
-    async fn resolve_batch(
-        &self,
-        request: Request<v1::ResolveBatchRequest>,
-    ) -> Result<Response<v1::ResolveBatchReply>, Status> {
+    async fn resolve_batch(&self, request: Request<v1::ResolveBatchRequest>) -> Reply<v1::ResolveBatchReply> {
         let items = request.into_inner().items.into_iter().map(TryInto::try_into).collect();
         let results = self.core.resolve_all(items).await.map_err(|failure| self.error_status(failure))?;
         let resolved = |(entry, chunks, tree)| (Resolved { entry, chunks }, tree);
@@ -82,50 +76,42 @@ impl v1::filer_server::Filer for Filer {
         Ok(Response::new(v1::ResolveBatchReply { items }))
     }
 
-    async fn read_manifest(
-        &self,
-        request: Request<v1::ReadManifestRequest>,
-    ) -> Result<Response<v1::ReadManifestReply>, Status> {
+    async fn read_manifest(&self, request: Request<v1::ReadManifestRequest>) -> Reply<v1::ReadManifestReply> {
         let (caller, ManifestQuery { manifest, first_number, count }) = decode(request)?;
         self.reply(self.core.read_manifest(caller, manifest, first_number, count).await)
     }
 
     /// Reports which of the given contents the tenant already stores.
-    async fn find_own(
-        &self,
-        request: Request<v1::FindOwnRequest>,
-    ) -> Result<Response<v1::FindOwnReply>, Status> {
+    async fn find_own(&self, request: Request<v1::FindOwnRequest>) -> Reply<v1::FindOwnReply> {
         let (caller, query) = decode(request)?;
         self.reply(self.core.find_owned_contents(caller, query).await)
     }
 
-    async fn query_s3(
-        &self,
-        request: Request<v1::QueryS3Request>,
-    ) -> Result<Response<v1::QueryS3Reply>, Status> {
+    async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<v1::QueryReply> {
+        let v1::QueryRequest { caller, query } = request.into_inner();
+        let caller = decode_caller(caller).map_err(to_status)?;
+        let reply = self.core.query(caller, from_postcard("query.query", &query).map_err(to_status)?).await;
+        self.reply(reply.map(|reply| v1::QueryReply { reply: to_postcard(&reply) }))
+    }
+
+    async fn query_s3(&self, request: Request<v1::QueryS3Request>) -> Reply<v1::QueryS3Reply> {
         let is_older = !request.get_ref().reads_is_native;
         let (token, query) = decode(request)?;
         let reply = self.core.query_s3(token, query).await;
         self.reply(if is_older { reply.map(replies::for_older_gateway) } else { reply })
     }
 
-    async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> Reply<v1::ListReply> {
         let (caller, query) = decode(request)?;
         self.reply(self.core.list(caller, query).await.map(|(entries, more)| Page { entries, more }))
     }
 
-    async fn changes(
-        &self,
-        request: Request<v1::ChangesRequest>,
-    ) -> Result<Response<v1::ChangesReply>, Status> {
+    async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesReply> {
         let (caller, query, wait) = decode(request)?;
         self.reply(self.core.changes(caller, query, wait).await.map(replies::feed_page))
     }
 
-    async fn open_sessions(
-        &self,
-        request: Request<v1::OpenSessionsRequest>,
-    ) -> Result<Response<v1::OpenSessionsReply>, Status> {
+    async fn open_sessions(&self, request: Request<v1::OpenSessionsRequest>) -> Reply<v1::OpenSessionsReply> {
         let session = |id: &Bytes| SessionId::from_wire("open_sessions.sessions", id);
         let sessions = request.get_ref().sessions.iter().map(session).collect::<Result<_, _>>()?;
         let opened = self.core.open_sessions(sessions).await;
@@ -133,10 +119,7 @@ impl v1::filer_server::Filer for Filer {
         self.reply(opened.map(|ttl_ms| v1::OpenSessionsReply { ttl_ms, stage_bytes_max }))
     }
 
-    async fn check_volume(
-        &self,
-        request: Request<v1::CheckVolumeRequest>,
-    ) -> Result<Response<v1::CheckVolumeReply>, Status> {
+    async fn check_volume(&self, request: Request<v1::CheckVolumeRequest>) -> Reply<v1::CheckVolumeReply> {
         let v1::CheckVolumeRequest { volume, from, remove } = request.into_inner();
         self.reply(Filer::check_volume(self, VolumeId(volume), &from, remove).await)
     }
@@ -144,12 +127,12 @@ impl v1::filer_server::Filer for Filer {
     async fn check_contents(
         &self,
         request: Request<v1::CheckContentsRequest>,
-    ) -> Result<Response<v1::CheckContentsReply>, Status> {
+    ) -> Reply<v1::CheckContentsReply> {
         let after = optional("check_contents.after", &request.get_ref().after)?;
         self.reply(Filer::check_contents(self, after).await)
     }
 
-    async fn losses(&self, request: Request<v1::LossesRequest>) -> Result<Response<v1::LossesReply>, Status> {
+    async fn losses(&self, request: Request<v1::LossesRequest>) -> Reply<v1::LossesReply> {
         let reply = match from_postcard("losses.request", &request.get_ref().request).map_err(to_status)? {
             LossRequest::Report(volume) => self.loss_report(volume).await.map(|report| to_postcard(&report)),
             LossRequest::Files(query) => self.lost_files(query).await.map(|files| to_postcard(&files)),
@@ -158,27 +141,18 @@ impl v1::filer_server::Filer for Filer {
         self.reply(reply.map(|reply| v1::LossesReply { reply }))
     }
 
-    async fn backups(
-        &self,
-        request: Request<v1::BackupsRequest>,
-    ) -> Result<Response<v1::BackupsReply>, Status> {
+    async fn backups(&self, request: Request<v1::BackupsRequest>) -> Reply<v1::BackupsReply> {
         let (caller, change) = decode(request)?;
         self.reply(self.change_backups(caller, change).await)
     }
 
-    async fn read_backup(
-        &self,
-        request: Request<v1::ReadBackupRequest>,
-    ) -> Result<Response<v1::ReadBackupReply>, Status> {
+    async fn read_backup(&self, request: Request<v1::ReadBackupRequest>) -> Reply<v1::ReadBackupReply> {
         let v1::ReadBackupRequest { id, offset } = request.into_inner();
         let piece = self.read_backup_piece(BackupId::from_wire("read_backup.id", &id)?, offset).await;
         self.reply(piece.map(|data| v1::ReadBackupReply { data: data.into() }))
     }
 
-    async fn filer_status(
-        &self,
-        request: Request<v1::FilerStatusRequest>,
-    ) -> Result<Response<v1::FilerStatusReply>, Status> {
+    async fn filer_status(&self, request: Request<v1::FilerStatusRequest>) -> Reply<v1::FilerStatusReply> {
         if self.core.backend.redirects_status() {
             let text = "this filer is not the leader; only the leader reports the status";
             return Err(self.error_status(Failure::new(ErrorCode::NotLeader, text)));
@@ -193,10 +167,7 @@ impl v1::filer_server::Filer for Filer {
         self.reply(status.await)
     }
 
-    async fn scrub_filers(
-        &self,
-        request: Request<v1::ScrubMembersRequest>,
-    ) -> Result<Response<v1::ScrubMembersReply>, Status> {
+    async fn scrub_filers(&self, request: Request<v1::ScrubMembersRequest>) -> Reply<v1::ScrubMembersReply> {
         let Some(group) = self.group() else { return Ok(Response::new(v1::ScrubMembersReply::default())) };
         self.reply(scrub_members(group, request.into_inner()).await)
     }
@@ -204,7 +175,7 @@ impl v1::filer_server::Filer for Filer {
     async fn change_filers(
         &self,
         request: Request<v1::ChangeMembersRequest>,
-    ) -> Result<Response<v1::ChangeMembersReply>, Status> {
+    ) -> Reply<v1::ChangeMembersReply> {
         let request = request.into_inner();
         let change = decode_members_change(&request)?;
         let Some(group) = self.group() else {
@@ -216,101 +187,77 @@ impl v1::filer_server::Filer for Filer {
         self.reply(changed.map(encode_members_changed).map_err(Failure::from))
     }
 
-    async fn bootstrap(
-        &self,
-        request: Request<v1::BootstrapRequest>,
-    ) -> Result<Response<v1::BootstrapReply>, Status> {
+    async fn bootstrap(&self, request: Request<v1::BootstrapRequest>) -> Reply<v1::BootstrapReply> {
         let v1::BootstrapRequest { tenant_name, token_hash, renew } = request.into_inner();
         let token = array("bootstrap.token_hash", &token_hash).map_err(Failure::from).map_err(to_status)?;
         let registered = self.bootstrap_once(&tenant_name, TokenHash(token), renew).await;
         self.reply(registered.map(|is_administrator| v1::BootstrapReply { known: is_administrator }))
     }
 
-    async fn list_tenants(
-        &self,
-        request: Request<v1::ListTenantsRequest>,
-    ) -> Result<Response<v1::ListTenantsReply>, Status> {
+    async fn list_tenants(&self, request: Request<v1::ListTenantsRequest>) -> Reply<v1::ListTenantsReply> {
         let (caller, selector): (Caller, _) = decode(request)?;
-        self.reply(
-            self.core.tenants(caller.token, selector).await.map(|page| replies::page(page, replies::tenant)),
-        )
+        let page = self.core.tenants(caller.token, selector).await;
+        self.reply(page.map(|(tenants, more)| replies::page(tenants, more, replies::tenant)))
     }
 
-    async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditReply>, Status> {
+    async fn audit(&self, request: Request<v1::AuditRequest>) -> Reply<v1::AuditReply> {
         let (caller, query): (Caller, _) = decode(request)?;
         self.reply(self.core.audit(caller.token, query).await)
     }
 
-    async fn list_shares(
-        &self,
-        request: Request<v1::ListSharesRequest>,
-    ) -> Result<Response<v1::ListSharesReply>, Status> {
-        let (caller, ShareQuery { after, limit }) = decode(request)?;
+    async fn list_shares(&self, request: Request<v1::ListSharesRequest>) -> Reply<v1::ListSharesReply> {
+        let (caller, query) = decode(request)?;
+        let page = self.core.shares(caller, query).await;
         self.reply(
-            self.core.shares(caller, after, limit).await.map(|page| replies::page(page, replies::share)),
+            page.map(|(shares, more)| replies::page(shares, more, |(id, row)| replies::share(id, row))),
         )
     }
 
-    async fn uploads(
-        &self,
-        request: Request<v1::UploadsRequest>,
-    ) -> Result<Response<v1::UploadsReply>, Status> {
+    async fn uploads(&self, request: Request<v1::UploadsRequest>) -> Reply<v1::UploadsReply> {
         let (caller, query) = decode(request)?;
         self.reply(self.query_uploads(caller, query).await)
     }
 
-    async fn usage(&self, request: Request<v1::UsageRequest>) -> Result<Response<v1::UsageReply>, Status> {
+    async fn usage(&self, request: Request<v1::UsageRequest>) -> Reply<v1::UsageReply> {
         let (caller, query) = decode(request)?;
         self.reply(self.query_usage(caller, query).await)
     }
 
-    async fn encryption(
-        &self,
-        request: Request<v1::EncryptionRequest>,
-    ) -> Result<Response<v1::EncryptionReply>, Status> {
+    async fn encryption(&self, request: Request<v1::EncryptionRequest>) -> Reply<v1::EncryptionReply> {
         let (caller, query): (Caller, _) = decode(request)?;
         match query {
             PolicyQuery::Encryption(path) => {
-                self.reply(self.core.encryption(caller, path).await.map(replies::encryption))
+                let found = self.core.encryption(caller, path).await;
+                self.reply(found.map(|(policy, tree)| replies::encryption(policy, tree)))
             }
             PolicyQuery::Chunking(path) => {
-                self.reply(self.core.chunking(caller, path).await.map(replies::chunking))
+                let found = self.core.chunking(caller, path).await;
+                self.reply(found.map(|(policy, directories)| replies::chunking(policy, directories)))
             }
             PolicyQuery::Cluster => self.reply(self.core.cluster_encryption(caller.token).await),
         }
     }
 
     /// Stores the results of encryption key maintenance, and returns the next page of work.
-    async fn keep_keys(
-        &self,
-        request: Request<v1::KeepKeysRequest>,
-    ) -> Result<Response<v1::KeepKeysReply>, Status> {
+    async fn keep_keys(&self, request: Request<v1::KeepKeysRequest>) -> Reply<v1::KeepKeysReply> {
         let (changes, query) = decode(request)?;
         self.reply(self.core.maintain_keys(changes, query).await)
     }
 
-    async fn list_keys(
-        &self,
-        request: Request<v1::ListKeysRequest>,
-    ) -> Result<Response<v1::ListKeysReply>, Status> {
+    async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysReply> {
         let (caller, query): (Caller, _) = decode(request)?;
-        self.reply(self.core.tenant_keys(caller.token, query).await)
+        self.reply(self.core.keys(caller.token, query).await)
     }
 
     /// Lists users and groups.
-    async fn list_people(
-        &self,
-        request: Request<v1::ListPeopleRequest>,
-    ) -> Result<Response<v1::ListPeopleReply>, Status> {
+    async fn list_people(&self, request: Request<v1::ListPeopleRequest>) -> Reply<v1::ListPeopleReply> {
         let (caller, query): (Caller, _) = decode(request)?;
         let page = self.core.principals(caller.token, query).await;
-        self.reply(page.map(|page| replies::page(page, replies::principal)))
+        let summary = |(id, row, identities)| replies::principal(id, row, identities);
+        self.reply(page.map(|(principals, next)| replies::page(principals, next, summary)))
     }
 
-    async fn permissions(
-        &self,
-        request: Request<v1::PermissionsRequest>,
-    ) -> Result<Response<v1::PermissionsReply>, Status> {
+    async fn permissions(&self, request: Request<v1::PermissionsRequest>) -> Reply<v1::PermissionsReply> {
         let (caller, query) = decode(request)?;
         let reply =
             self.core.permissions(caller, query).await.map_err(|failure| self.error_status(failure))?;
@@ -319,7 +266,9 @@ impl v1::filer_server::Filer for Filer {
             PermissionReply::Check(result) => result.into(),
             PermissionReply::Grants(page) => page.into(),
             PermissionReply::SharedWithMe(page) => page.into(),
-            PermissionReply::Namespaces(page) => replies::page(page, replies::namespace).into(),
+            PermissionReply::Namespaces(namespaces, more) => {
+                replies::page(namespaces, more, replies::namespace).into()
+            }
         }))
     }
 }
@@ -337,7 +286,7 @@ fn failover_cause<T>(answers: &[Result<T, Failure>]) -> Option<Failure> {
 }
 
 impl Filer {
-    fn reply<T>(&self, result: Result<impl Into<T>, Failure>) -> Result<Response<T>, Status> {
+    fn reply<T>(&self, result: Result<impl Into<T>, Failure>) -> Reply<T> {
         result.map(|reply| Response::new(reply.into())).map_err(|failure| self.error_status(failure))
     }
 
@@ -354,9 +303,9 @@ impl Filer {
 
     async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {
         let context = ReplyContext::for_put(&begin.put);
-        let content = (begin.content, begin.size);
-        match self.core.begin(begin.caller, begin.put, content, begin.ticket, begin.md5).await? {
-            BeginOutcome::SendBytes(check, _) if check.seal.is_some() && !begin.can_encrypt => {
+        let can_encrypt = begin.can_encrypt;
+        match self.core.begin(begin).await? {
+            BeginOutcome::SendBytes(check, _) if check.seal.is_some() && !can_encrypt => {
                 let text =
                     "the path requires encryption, which this gateway does not support; upgrade the gateway";
                 Err(Failure::new(ErrorCode::KeyUnavailable, text))
@@ -381,7 +330,7 @@ impl Filer {
     async fn query_uploads(&self, caller: Caller, query: UploadQuery) -> Result<v1::UploadsReply, Failure> {
         Ok(match self.core.uploads(caller, query).await? {
             UploadReply::One(state) => replies::upload_status(state)?.into(),
-            UploadReply::List(uploads, more) => replies::page((uploads, more), replies::upload).into(),
+            UploadReply::List(uploads, more) => replies::page(uploads, more, replies::upload).into(),
             UploadReply::Chunks(page) => page.into(),
         })
     }
@@ -392,7 +341,8 @@ impl Filer {
             UsageQuery::Charging => replies::charging(&self.core.charging(caller.token).await?).into(),
             UsageQuery::Content(hash) => self.core.content(caller.token, hash).await?.into(),
             UsageQuery::Shared(query) => {
-                replies::page(self.core.shared_contents(caller, query).await?, replies::shared_content).into()
+                let (contents, next) = self.core.shared_contents(caller, query).await?;
+                replies::page(contents, next, replies::shared_content).into()
             }
         })
     }

@@ -145,13 +145,14 @@ impl Postgres {
         cluster: ClusterId,
         durability: Durability,
         address: &str,
-        (clock, random): (SharedClock, SharedRandom),
+        clock: SharedClock,
+        random: SharedRandom,
     ) -> Result<Arc<Self>, OpenError> {
         let client = database.connect().await?;
         let is_distributed = migrations::is_distributed(&client).await?;
         migrations::migrate(&client, cluster, is_distributed).await?;
         drop(client);
-        Self::with_pool(database, durability, address, Isolation { is_distributed }, (clock, random))
+        Self::with_pool(database, durability, address, Isolation { is_distributed }, clock, random)
     }
 
     fn with_pool(
@@ -159,7 +160,8 @@ impl Postgres {
         durability: Durability,
         address: &str,
         isolation: Isolation,
-        (clock, random): (SharedClock, SharedRandom),
+        clock: SharedClock,
+        random: SharedRandom,
     ) -> Result<Arc<Self>, OpenError> {
         let pool = database.pool(durability).map_err(|error| OpenError::Database(error.to_string()))?;
         Ok(Arc::new(Self {

@@ -217,7 +217,9 @@ impl Transaction {
         if view.has_missed() {
             return None;
         }
-        Some(outcome.and_then(|outcome| self.write_changes(connection, begun, outcome, view.into_cache())))
+        Some(outcome.and_then(|(replies, changes)| {
+            self.write_changes(connection, begun, replies, changes, view.into_cache())
+        }))
     }
 
     fn apply_blocking(&self, connection: &ClientWrapper, begun: &Begun) -> Result<Applied, TransactionError> {
@@ -225,8 +227,8 @@ impl Transaction {
         if self.isolation.is_distributed {
             view.prefetch(self.predicted_keys().into_iter().collect())?;
         }
-        let outcome = self.apply_commands(&view)?;
-        self.write_changes(connection, begun, outcome, view.into_cache())
+        let (replies, changes) = self.apply_commands(&view)?;
+        self.write_changes(connection, begun, replies, changes, view.into_cache())
     }
 
     fn view<'v>(
@@ -299,7 +301,8 @@ impl Transaction {
         &self,
         connection: &ClientWrapper,
         begun: &Begun,
-        (replies, mut changes): (Replies, Changes),
+        replies: Replies,
+        mut changes: Changes,
         mut cache: ReadCache,
     ) -> Result<Applied, TransactionError> {
         let expired_replies = if self.is_exclusive() { None } else { take_expired_replies(&mut changes) };

@@ -2,7 +2,7 @@
 //! old records and logs the chain heads.
 
 use futures::future::try_join_all;
-use hay_common::audit::{Action, Chain};
+use hay_common::audit::Chain;
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::model::EntryKind;
@@ -92,10 +92,7 @@ impl Core {
 
     /// Returns a page of the audit log.
     pub async fn audit(&self, token: TokenHash, request: AuditQuery) -> Result<AuditPage, Failure> {
-        self.backend.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| audit(rows, &token, &request)).await;
-        self.audit_state.count_denial(token, Action::Administer, "", &found);
-        found
+        self.admin_read(token, Effort::Large, move |rows| audit(rows, &token, &request)).await
     }
 
     /// Writes the pending denials at shutdown. It has a timeout because another filer may be the leader, or

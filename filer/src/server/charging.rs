@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hay_common::audit::Action as AuditAction;
 use hay_common::charging::Charging;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, TenantId};
 use hay_jobs::Progress;
+use hay_namespace::audit::Attempt;
 use hay_namespace::charging::apportion::{Page, page};
 use hay_namespace::charging::contents::{ContentReport, content};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
@@ -171,26 +171,17 @@ impl Core {
 
     /// Returns a tenant's usage report.
     pub async fn usage_report(&self, token: TokenHash, request: Period) -> Result<UsageReport, Failure> {
-        self.backend.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| report(rows, &token, request)).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
+        self.admin_read(token, Effort::Large, move |rows| report(rows, &token, request)).await
     }
 
     /// Returns the charging mode and the state of the charging job.
     pub async fn charging(&self, token: TokenHash) -> Result<ChargingRow, Failure> {
-        self.backend.read_barrier().await?;
-        let found = self.reader.query(Effort::Small, move |rows| charging(rows, &token)).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
+        self.admin_read(token, Effort::Small, move |rows| charging(rows, &token)).await
     }
 
     /// Returns the tenants that reference a content, and its copies.
     pub async fn content(&self, token: TokenHash, hash: ContentHash) -> Result<ContentReport, Failure> {
-        self.backend.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| content(rows, &token, &hash)).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
+        self.admin_read(token, Effort::Large, move |rows| content(rows, &token, &hash)).await
     }
 
     /// Returns a page of the contents that a tenant has in common with others through shares, and the cursor
@@ -200,9 +191,7 @@ impl Core {
         caller: Caller,
         request: SharedQuery,
     ) -> Result<(Vec<SharedContent>, Option<Vec<u8>>), Failure> {
-        self.backend.read_barrier().await?;
-        let found = self.reader.query(Effort::Large, move |rows| contents(rows, caller, &request)).await;
-        self.audit_state.count_denial(caller.token, AuditAction::Read, "", &found);
-        found
+        let list = move |rows: &dyn Rows| contents(rows, caller, &request);
+        self.read_as(Caller::from(&caller.token), Attempt::READ, Effort::Large, list).await
     }
 }

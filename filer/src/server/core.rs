@@ -5,21 +5,19 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
 use futures::future::join_all;
-use hay_common::audit::Action as AuditAction;
 use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
-use hay_common::model::{EntryInfo, LocatedChunk, Md5};
+use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
-use hay_metadata::keys::KeyQuery;
+use hay_metadata::files::BeginPut;
 use hay_metadata::lookup::ResolveItem;
-use hay_metadata::status::StorageSizes;
-use hay_metadata::status::{MergerStatus, ReconcilerTotals};
+use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
-    Action, Caller, Change, ClientCommand, Details, NewContent, Op, Proposal, PutFile, Reply, TokenHash,
+    Action, Caller, Change, ClientCommand, Details, Op, Proposal, PutFile, Reply, TokenHash,
 };
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
@@ -34,7 +32,6 @@ use hay_namespace::s3::AGREEMENT_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::staging::authorize_put;
-use hay_namespace::tenants::query::{KeyInfo, TenantInfo, TenantSelector, tenant_keys, tenants};
 use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -154,7 +151,8 @@ pub(super) fn unexpected_reply() -> Failure {
     Failure::new(ErrorCode::Internal, "the state machine returned a reply of an unexpected type")
 }
 
-/// Returns the state-machine version that introduced `action`, or `None` if it has always existed.
+/// Returns the state-machine version that introduced `action`, or `None` if it has always existed or
+/// has a check of its own.
 fn required_version(action: &Action) -> Option<u8> {
     match action {
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
@@ -165,7 +163,15 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Discard(_) => Some(REFUSED_SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
-        _ => None,
+        Action::PutFile(_)
+        | Action::PutStaged(_)
+        | Action::AddReferences(_)
+        | Action::AbandonManifest { .. }
+        | Action::MakeDirectory(_)
+        | Action::Delete(_)
+        | Action::Rename(_)
+        | Action::ReportDamaged { .. }
+        | Action::S3(_) => None,
     }
 }
 
@@ -287,34 +293,19 @@ impl Core {
     }
 
     /// Checks a put before its bytes are transferred, and commits it if it needs no bytes.
-    pub async fn begin(
-        &self,
-        caller: Caller,
-        request: PutFile,
-        (content, size): (Option<NewContent>, Option<u64>),
-        command_id: Option<(SessionId, u64)>,
-        md5: Option<Md5>,
-    ) -> Result<BeginOutcome, Failure> {
+    pub async fn begin(&self, request: BeginPut) -> Result<BeginOutcome, Failure> {
+        let BeginPut { caller, put, content, size, ticket: command_id, md5, .. } = request;
         self.backend.read_barrier().await?;
-        let put = Arc::new(request);
+        let put = Arc::new(put);
         let checked = {
             let (path, put) = (put.path.as_str(), put.clone());
-            self.reader
-                .lookup(
-                    |rows| rows.check_put(caller, path, content, command_id),
-                    move |rows| {
-                        query::check_put(
-                            rows,
-                            caller,
-                            &put,
-                            ContentHint { known: content.as_ref(), size },
-                            command_id,
-                        )
-                    },
-                )
-                .await
+            let check = move |rows: &dyn Rows| {
+                let hint = ContentHint { known: content.as_ref(), size };
+                query::check_put(rows, caller, &put, hint, command_id)
+            };
+            self.reader.lookup(|rows| rows.check_put(caller, path, content, command_id), check).await
         };
-        self.audit_state.count_denial_in(caller, (Attempt::WRITE, &put.path), &checked);
+        self.audit_state.count_denial_in(caller, Attempt::WRITE, &put.path, &checked);
         let checked = checked?;
         if let Some(answer) = checked.stored_answer {
             self.backend.wait_durable().await?;
@@ -365,8 +356,8 @@ impl Core {
             .await?;
         for (item, resolved) in requests.iter().zip(&resolved) {
             if let (Ok(item), Err(failure)) = (item, resolved) {
-                let target = (item.tenant.as_deref(), item.path.as_str());
-                Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, target, failure)).await;
+                let (tenant, path) = (item.tenant.as_deref(), &item.path);
+                Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, tenant, path, failure)).await;
             }
         }
         self.record_reads(&requests, &resolved).await?;
@@ -395,35 +386,9 @@ impl Core {
             }
             _ => Ok(info),
         });
-        let action = if operation.is_some() { AuditAction::Administer } else { AuditAction::Read };
-        self.audit_state.count_denial(token, action, operation.unwrap_or_default(), &info);
+        let attempt = if operation.is_some() { Attempt::ADMINISTER } else { Attempt::READ };
+        self.audit_state.count_denial_in(Caller::from(&token), attempt, operation.unwrap_or_default(), &info);
         info
-    }
-
-    /// Returns a page of tenants, and whether there are more.
-    pub async fn tenants(
-        &self,
-        token: TokenHash,
-        selector: TenantSelector,
-    ) -> Result<(Vec<TenantInfo>, bool), Failure> {
-        self.backend.read_barrier().await?;
-        let effort = if selector == TenantSelector::Own { Effort::Small } else { Effort::Large };
-        let found = self.reader.query(effort, move |rows| tenants(rows, &token, &selector)).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
-    }
-
-    /// Returns a page of a tenant's API keys, and whether there are more.
-    pub async fn tenant_keys(
-        &self,
-        token: TokenHash,
-        KeyQuery { tenant, after, limit }: KeyQuery,
-    ) -> Result<(Vec<KeyInfo>, bool), Failure> {
-        self.backend.read_barrier().await?;
-        let keys = move |rows: &dyn Rows| tenant_keys(rows, &token, tenant, &after, limit);
-        let found = self.reader.query(Effort::Large, keys).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
     }
 
     /// Returns a range of a manifest's chunks.
@@ -447,7 +412,7 @@ impl Core {
         let path = request.directory.clone();
         let found = self.reader.query(effort, move |rows| query::list(rows, caller, &request)).await;
         if let Err(failure) = &found {
-            self.count_denied_lookup(caller, Attempt::READ, (None, &path), failure).await;
+            self.count_denied_lookup(caller, Attempt::READ, None, &path, failure).await;
         }
         found
     }

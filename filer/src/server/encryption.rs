@@ -1,6 +1,5 @@
 //! Queries about encryption at rest, and the key maintenance that gateways perform.
 
-use hay_common::audit::Action as AuditAction;
 use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::lookup::{OwnedContents, OwnedQuery};
@@ -84,29 +83,19 @@ impl Core {
         caller: Caller,
         path: String,
     ) -> Result<(Option<EncryptionPolicy>, TreeEncryption), Failure> {
-        self.backend.read_barrier().await?;
         let query = move |rows: &dyn Rows| query::at_path(rows, caller, &path);
-        let found = self.reader.query(Effort::Small, query).await;
-        self.audit_state.count_denial_in(caller, (Attempt::ADMINISTER, ""), &found);
-        found
+        self.read_as(caller, Attempt::ADMINISTER, Effort::Small, query).await
     }
 
     /// Returns the chunking policy in effect at `path`, and all such policies of its tree.
     pub async fn chunking(&self, caller: Caller, path: String) -> Result<ChunkingAtPath, Failure> {
-        self.backend.read_barrier().await?;
         let query = move |rows: &dyn Rows| chunking::at_path(rows, caller, &path);
-        let found = self.reader.query(Effort::Small, query).await;
-        self.audit_state.count_denial_in(caller, (Attempt::ADMINISTER, ""), &found);
-        found
+        self.read_as(caller, Attempt::ADMINISTER, Effort::Small, query).await
     }
 
     /// Returns the encryption status of the cluster.
     pub async fn cluster_encryption(&self, token: TokenHash) -> Result<ClusterEncryption, Failure> {
-        self.backend.read_barrier().await?;
-        let found =
-            self.reader.query(Effort::Large, move |rows| query::cluster_encryption(rows, &token)).await;
-        self.audit_state.count_denial(token, AuditAction::Administer, "", &found);
-        found
+        self.admin_read(token, Effort::Large, move |rows| query::cluster_encryption(rows, &token)).await
     }
 
     /// Commits a gateway's changes to encryption keys and returns the next page of keys to maintain.

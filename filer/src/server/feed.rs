@@ -103,7 +103,7 @@ impl Core {
             Ok((page, observed))
         };
         let found = self.reader.query(effort, query).await;
-        self.audit_state.count_denial_in(caller, (Attempt::READ, ""), &found);
+        self.audit_state.count_denial_in(caller, Attempt::READ, "", &found);
         found
     }
 

@@ -141,9 +141,9 @@ impl Filer {
             let (dir, disk) = (config.dir.clone(), deps.disk.clone());
             let marked = tokio::task::spawn_blocking(move || mark_in_postgres(&dir, disk.as_ref())).await;
             marked.map_err(|error| StartError::Interrupted(error.to_string()))??;
-            let sources = (deps.clock.clone(), deps.random.clone());
+            let (clock, random) = (deps.clock.clone(), deps.random.clone());
             let postgres =
-                Postgres::open(&database, config.cluster, config.durability, &config.address, sources)
+                Postgres::open(&database, config.cluster, config.durability, &config.address, clock, random)
                     .await?;
             postgres.set_supported_version(config.state_version);
             let version = postgres.query(query_version(config.state_version)).await;

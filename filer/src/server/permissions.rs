@@ -1,7 +1,6 @@
 //! Queries about permissions, links and shared namespaces.
 
 use hay_common::error::Failure;
-use hay_common::ids::TenantId;
 use hay_metadata::permissions::{CheckResult, Intent, PermissionQuery, TreeLocation};
 use hay_metadata::shared_with_me::SharedWithMePage;
 use hay_namespace::audit::Attempt;
@@ -22,7 +21,7 @@ pub enum PermissionReply {
     Check(CheckResult),
     Grants(GrantsPage),
     /// A page, and whether there are more.
-    Namespaces((Vec<NamespaceInfo>, bool)),
+    Namespaces(Vec<NamespaceInfo>, bool),
     SharedWithMe(SharedWithMePage),
 }
 
@@ -34,10 +33,6 @@ fn attempt_for(intent: Intent) -> Attempt {
         Intent::Delete => Attempt::Delete,
         Intent::Administer => Attempt::ADMINISTER,
     }
-}
-
-fn location((tree, path): (TenantId, String)) -> TreeLocation {
-    TreeLocation { tree: Some(tree), path }
 }
 
 impl Core {
@@ -69,6 +64,7 @@ impl Core {
                 (Attempt::READ, None, String::new())
             }
         };
+        let location = |(tree, path)| TreeLocation { tree: Some(tree), path };
         let reply = self
             .reader
             .query(effort, move |rows| match &query {
@@ -83,9 +79,8 @@ impl Core {
                 }
                 PermissionQuery::FollowMount(path, _) => mounted(rows, caller, path)
                     .map(|target| PermissionReply::Location(target.map(location).unwrap_or_default())),
-                PermissionQuery::Namespaces(selector) => {
-                    list_namespaces(rows, caller, selector).map(PermissionReply::Namespaces)
-                }
+                PermissionQuery::Namespaces(selector) => list_namespaces(rows, caller, selector)
+                    .map(|(page, more)| PermissionReply::Namespaces(page, more)),
                 PermissionQuery::SharedWithMe(query) => {
                     shared_with_me::list(rows, &caller.token, query).map(PermissionReply::SharedWithMe)
                 }
@@ -94,7 +89,7 @@ impl Core {
             })
             .await;
         if let Err(failure) = &reply {
-            self.count_denied_lookup(caller, attempt, (tenant.as_deref(), &path), failure).await;
+            self.count_denied_lookup(caller, attempt, tenant.as_deref(), &path, failure).await;
         }
         reply
     }

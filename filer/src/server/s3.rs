@@ -76,8 +76,8 @@ impl Core {
         let (mut reply, foreign_read) = match result {
             Ok(found) => found,
             Err(failure) => {
-                let object = (query.bucket.as_str(), query.op.key().unwrap_or_default());
-                Box::pin(self.count_denied_s3(token, read_attempt(&query.op), object, &failure)).await;
+                let (attempt, key) = (read_attempt(&query.op), query.op.key().unwrap_or_default());
+                Box::pin(self.count_denied_s3(token, attempt, &query.bucket, key, &failure)).await;
                 return Err(failure);
             }
         };
@@ -134,8 +134,8 @@ impl Core {
             self.staging.disable_if_declined(&answer);
         }
         if let (Err(failure), Some(attempt)) = (&answer, attempt) {
-            let object = object.split_at_checked(bucket_bytes).unwrap_or_default();
-            Box::pin(self.count_denied_s3(token, attempt, object, failure)).await;
+            let (bucket, key) = object.split_at_checked(bucket_bytes).unwrap_or_default();
+            Box::pin(self.count_denied_s3(token, attempt, bucket, key, failure)).await;
         }
         answer
     }

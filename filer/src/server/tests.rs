@@ -28,6 +28,7 @@ mod backups;
 mod charging;
 mod collecting;
 mod conversion;
+mod encoded;
 mod feed;
 mod hints;
 mod merging;

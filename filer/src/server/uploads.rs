@@ -4,6 +4,7 @@ use hay_common::error::Failure;
 use hay_metadata::uploads::UploadQuery;
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
+use hay_namespace::rows::Rows;
 use hay_namespace::uploads::query::{ChunksPage, Upload, UploadState, chunks, find, list, list_all};
 
 use super::core::Core;
@@ -23,22 +24,17 @@ pub enum UploadReply {
 impl Core {
     /// Runs an upload query on one snapshot.
     pub async fn uploads(&self, caller: Caller, query: UploadQuery) -> Result<UploadReply, Failure> {
-        self.backend.read_barrier().await?;
         let effort = if matches!(query, UploadQuery::One(_)) { Effort::Small } else { Effort::Large };
-        let reply =
-            self.reader
-                .query(effort, move |rows| match query {
-                    UploadQuery::One(id) => find(rows, caller, id).map(UploadReply::One),
-                    UploadQuery::List { after, limit } => list(rows, caller, after, limit)
-                        .map(|(uploads, more)| UploadReply::List(uploads, more)),
-                    UploadQuery::All { after, limit } => list_all(rows, caller, after, limit)
-                        .map(|(uploads, more)| UploadReply::List(uploads, more)),
-                    UploadQuery::Chunks { upload, from, with_chunks } => {
-                        chunks(rows, caller, upload, from, with_chunks).map(UploadReply::Chunks)
-                    }
-                })
-                .await;
-        self.audit_state.count_denial_in(caller, (Attempt::READ, ""), &reply);
+        let page = |(uploads, more)| UploadReply::List(uploads, more);
+        let run = move |rows: &dyn Rows| match query {
+            UploadQuery::One(id) => find(rows, caller, id).map(UploadReply::One),
+            UploadQuery::List { after, limit } => list(rows, caller, after, limit).map(page),
+            UploadQuery::All { after, limit } => list_all(rows, caller, after, limit).map(page),
+            UploadQuery::Chunks { upload, from, with_chunks } => {
+                chunks(rows, caller, upload, from, with_chunks).map(UploadReply::Chunks)
+            }
+        };
+        let reply = self.read_as(caller, Attempt::READ, effort, run).await;
         if let Ok(UploadReply::One(UploadState::Done(_))) = &reply {
             // The completion must be durable first, because the client may then delete its source data.
             self.backend.wait_durable().await?;

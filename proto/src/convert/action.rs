@@ -1,9 +1,7 @@
 //! Conversions of the types in `hay_metadata::action`.
 //!
-//! Wire names that differ from the domain names:
-//!
-//! - `Permit` grants or revokes a permission.
-//! - `made` is the id of the object that a command created.
+//! A new action, or a new variant of an enum inside one, travels in the postcard encoding and needs no code
+//! here. Only the actions of earlier releases have messages of their own, which older filers require.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, ManifestId, SessionId};
@@ -12,7 +10,8 @@ use hay_metadata::files::Put;
 
 use super::shares::decode_import_progress;
 use super::{
-    WireId, decode_caller, encode_optional, encode_optional_array, optional, optional_array, required, s3,
+    WireId, decode_caller, encode_optional, encode_optional_array, from_postcard, optional, optional_array,
+    required, to_postcard,
 };
 use crate::v1;
 use crate::v1::command::Op;
@@ -43,6 +42,18 @@ impl TryFrom<v1::Command> for Command {
     }
 }
 
+/// A variant has no message of its own.
+#[derive(Debug)]
+pub struct NoMessage;
+
+/// Encodes `action` as the message of its `request`, if there is one.
+fn message_or_postcard<T: Clone, M>(action: &Action, request: &T, op: fn(M) -> Op) -> Op
+where
+    M: TryFrom<T, Error = NoMessage>,
+{
+    M::try_from(request.clone()).map_or_else(|NoMessage| Op::Action(to_postcard(action)), op)
+}
+
 impl From<Action> for Op {
     fn from(action: Action) -> Self {
         match action {
@@ -63,12 +74,14 @@ impl From<Action> for Op {
             Action::ReportDamaged { hash, copy } => {
                 Self::ReportDamaged(v1::ReportDamaged { hash: hash.to_wire(), copy: copy.to_wire() })
             }
-            Action::Administer(administer) => Self::Administer(administer.into()),
-            Action::SetPermission(set) => Self::Permit(set.into()),
-            Action::Sharing(sharing) => Self::Sharing(sharing.into()),
-            Action::Upload(op) => Self::Upload(op.into()),
+            Action::Administer(ref administer) => message_or_postcard(&action, administer, Self::Administer),
+            Action::SetPermission(ref set) => message_or_postcard(&action, set, Self::Permit),
+            Action::Sharing(ref sharing) => message_or_postcard(&action, sharing, Self::Sharing),
+            Action::Upload(ref op) => message_or_postcard(&action, op, Self::Upload),
             Action::Presigned(event) => Self::Presigned(event.into()),
-            Action::S3(command) => Self::S3(s3::encode(&command)),
+            Action::S3(command) => Self::S3(to_postcard(&command)),
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => Self::Action(to_postcard(&action)),
         }
     }
 }
@@ -101,7 +114,15 @@ impl TryFrom<Op> for Action {
             Op::Sharing(sharing) => Self::Sharing(sharing.try_into()?),
             Op::Upload(op) => Self::Upload(op.try_into()?),
             Op::Presigned(event) => Self::Presigned(event.try_into()?),
-            Op::S3(command) => Self::S3(s3::decode("command.s3", &command)?),
+            Op::S3(command) => Self::S3(from_postcard("command.s3", &command)?),
+            Op::Action(bytes) => {
+                let action: Self = from_postcard("command.action", &bytes)?;
+                match Op::from(action.clone()) {
+                    Op::Action(_) => action,
+                    // The choice of encoding must not bypass the checks of an action's own message.
+                    message => message.try_into()?,
+                }
+            }
         })
     }
 }
@@ -122,7 +143,7 @@ impl From<Result<Outcome, Failure>> for v1::Outcome {
             replaced: outcome.replaced,
             imported: outcome.import.map(Into::into),
             directory: encode_optional(outcome.directory),
-            s3: outcome.s3.as_ref().map(s3::encode).unwrap_or_default(),
+            s3: outcome.s3.as_ref().map(to_postcard).unwrap_or_default(),
         }
     }
 }
@@ -147,7 +168,7 @@ impl TryFrom<v1::Outcome> for Outcome {
                 .imported
                 .map(|import| decode_import_progress(&import, outcome.more))
                 .transpose()?,
-            s3: (!outcome.s3.is_empty()).then(|| s3::decode("outcome.s3", &outcome.s3)).transpose()?,
+            s3: (!outcome.s3.is_empty()).then(|| from_postcard("outcome.s3", &outcome.s3)).transpose()?,
         })
     }
 }

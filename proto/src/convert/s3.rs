@@ -1,37 +1,15 @@
 //! Conversions of the types in `hay_metadata::s3`, which travel in the postcard encoding.
 
-use bytes::Bytes;
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_metadata::caller::TokenHash;
 use hay_metadata::s3::{ObjectLookup, S3Query, S3Reply};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::WireId;
-use crate::limits::S3_MESSAGE_BYTES_TYPICAL;
+use super::{WireId, from_postcard, to_postcard};
 use crate::v1;
 
-/// Encodes a value for a field that holds postcard.
-pub fn encode(value: &impl Serialize) -> Bytes {
-    // These types always serialize. If one did not, the receiver would reject the empty field.
-    postcard::to_extend(value, Vec::with_capacity(S3_MESSAGE_BYTES_TYPICAL)).unwrap_or_default().into()
-}
-
-/// An unknown variant comes from a newer release, so the request may succeed once the upgrade is complete.
-pub fn decode<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Result<T, Failure> {
-    let (code, cause) = match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => return Ok(value),
-        Err(postcard::Error::SerdeDeCustom) => {
-            (ErrorCode::Overloaded, "is from a newer release; retry after upgrading all servers")
-        }
-        Ok(_) | Err(_) => (ErrorCode::InvalidArgument, "is malformed"),
-    };
-    Err(Failure::new(code, format!("{field} {cause}")))
-}
-
-impl From<(TokenHash, &S3Query)> for v1::QueryS3Request {
-    fn from((token, query): (TokenHash, &S3Query)) -> Self {
-        Self { token_hash: token.to_wire(), query: encode(query), reads_is_native: true }
+impl v1::QueryS3Request {
+    pub fn new(token: TokenHash, query: &S3Query) -> Self {
+        Self { token_hash: token.to_wire(), query: to_postcard(query), reads_is_native: true }
     }
 }
 
@@ -40,14 +18,14 @@ impl TryFrom<v1::QueryS3Request> for (TokenHash, S3Query) {
 
     fn try_from(request: v1::QueryS3Request) -> Result<Self, Failure> {
         let token = TokenHash::from_wire("query_s3.token_hash", &request.token_hash)?;
-        Ok((token, decode("query_s3.query", &request.query)?))
+        Ok((token, from_postcard("query_s3.query", &request.query)?))
     }
 }
 
 impl From<S3Reply> for v1::QueryS3Reply {
     fn from(reply: S3Reply) -> Self {
         let is_native = matches!(&reply, S3Reply::Object(ObjectLookup::Found(found)) if found.is_native);
-        Self { reply: encode(&reply), is_native }
+        Self { reply: to_postcard(&reply), is_native }
     }
 }
 
@@ -55,7 +33,7 @@ impl TryFrom<v1::QueryS3Reply> for S3Reply {
     type Error = Failure;
 
     fn try_from(reply: v1::QueryS3Reply) -> Result<Self, Failure> {
-        let mut decoded = decode("query_s3.reply", &reply.reply)?;
+        let mut decoded = from_postcard("query_s3.reply", &reply.reply)?;
         if let Self::Object(ObjectLookup::Found(found)) = &mut decoded {
             found.is_native = reply.is_native;
         }
@@ -65,6 +43,7 @@ impl TryFrom<v1::QueryS3Reply> for S3Reply {
 
 #[cfg(test)]
 mod tests {
+    use hay_common::error::ErrorCode;
     use hay_metadata::action::{Action, Outcome};
     use hay_metadata::s3::{BucketRequest, RequestContext, S3Read, S3Write, Written};
 
@@ -85,7 +64,7 @@ mod tests {
     #[test]
     fn query_must_be_complete_and_known() {
         let (token, query) = (TokenHash([7; 32]), request(S3Read::HeadBucket));
-        let message = v1::QueryS3Request::from((token, &query));
+        let message = v1::QueryS3Request::new(token, &query);
         let decode = |query: Vec<u8>| {
             let message = v1::QueryS3Request { query: query.into(), ..message.clone() };
             <(TokenHash, S3Query)>::try_from(message).map_err(|failure| failure.code)

@@ -25,7 +25,7 @@ use hay_proto::convert::required;
 use hay_proto::v1;
 use tonic::Request;
 
-use super::{FilerClient, Session, Ticket, is_unanswered};
+use super::{FilerClient, Session, Ticket, filer_is_older, is_unanswered, is_unknown_action};
 use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
@@ -86,12 +86,20 @@ impl FilerClient {
     }
 
     /// Sends a command once, and updates [`FilerClient::stage_bytes_max`] from the reply.
-    async fn send(&self, command: v1::Command) -> Result<Outcome, Failure> {
+    pub(super) async fn send(&self, command: v1::Command) -> Result<Outcome, Failure> {
+        let feature = match command.op {
+            Some(v1::command::Op::S3(_)) => Some("the S3 API"),
+            Some(v1::command::Op::Action(_)) => Some("this operation"),
+            _ => None,
+        };
         let request = Request::new(v1::CommitBatchRequest { commands: vec![command] });
         let reply = into_reply(self.0.filer.commit_batch(request).await)?;
         let outcome = single_result(reply.outcomes, "commit_batch")?;
         self.0.stage_bytes_max.store(reply.stage_bytes_max, Ordering::Relaxed);
-        outcome.try_into()
+        Outcome::try_from(outcome).map_err(|failure| match feature {
+            Some(feature) if is_unknown_action(&failure) => filer_is_older(feature),
+            _ => failure,
+        })
     }
 
     fn retire_if_expired<T>(&self, session: SessionId, result: Result<T, Failure>) -> Result<T, Failure> {
@@ -163,7 +171,8 @@ impl FilerClient {
         &self,
         caller: Caller,
         ticket: &Ticket,
-        (put, content): (PutFile, NewContent),
+        put: PutFile,
+        content: NewContent,
         sources: Vec<SourceFile>,
         md5: Option<Md5>,
     ) -> Result<Put, Failure> {

@@ -18,9 +18,10 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_proto::rpc::DynFiler;
+use hay_proto::convert::ConvertError;
+use hay_proto::rpc::{CODE_KEY, DynFiler};
 use hay_proto::v1::filer_server::Filer;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::into_reply;
 use session::SessionPool;
@@ -39,6 +40,7 @@ pub use hay_metadata::permissions::*;
 pub use hay_metadata::policies::*;
 pub use hay_metadata::presigned::*;
 pub use hay_metadata::principals::*;
+pub use hay_metadata::query::*;
 pub use hay_metadata::s3;
 pub use hay_metadata::shared_with_me::*;
 pub use hay_metadata::shares::*;
@@ -77,6 +79,28 @@ struct Inner {
 /// Whether `failure` allows an idempotent or read-only call to be resent unchanged.
 fn is_unanswered(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::Unavailable | ErrorCode::DeadlineExceeded | ErrorCode::NotLeader)
+}
+
+fn filer_is_older(feature: &str) -> Failure {
+    let text =
+        format!("{feature} requires all filers to run the current release; retry after upgrading them");
+    Failure::new(ErrorCode::Overloaded, text)
+}
+
+/// Like [`into_reply`], for a method that an older filer does not have.
+fn reply_if_supported<R>(result: Result<Response<R>, Status>, feature: &str) -> Result<R, Failure> {
+    match result {
+        // A handler's `method_not_allowed` has the same gRPC code, but also a stable one.
+        Err(status) if status.code() == Code::Unimplemented && !status.metadata().contains_key(CODE_KEY) => {
+            Err(filer_is_older(feature))
+        }
+        result => into_reply(result),
+    }
+}
+
+/// An older filer skips the field that it does not know, and finds a command without an action.
+fn is_unknown_action(failure: &Failure) -> bool {
+    *failure == ConvertError::Missing { field: "command.op" }.into()
 }
 
 impl FilerClient {

@@ -19,6 +19,7 @@ use hay_metadata::permissions::{
 };
 use hay_metadata::policies::{ClusterEncryption, EffectiveChunking, EffectiveEncryption, PolicyQuery};
 use hay_metadata::principals::{PrincipalSummary, PrincipalsQuery};
+use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use hay_metadata::shares::{Share, ShareQuery};
 use hay_metadata::tenants::{Tenant, TenantSelector};
@@ -26,14 +27,23 @@ use hay_metadata::uploads::{ChunksPage, Upload, UploadQuery, UploadStatus};
 use hay_metadata::usage::{
     ChargingState, ContentReport, Period, SharedContent, SharedQuery, UsageQuery, UsageReport,
 };
-use hay_proto::convert::required;
+use hay_proto::convert::{from_postcard, required, to_postcard};
 use hay_proto::v1;
 use tonic::Request;
 
-use super::FilerClient;
+use super::{FilerClient, reply_if_supported};
 use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
+    /// Answers `query` from one snapshot. Fails with `overloaded` if the filer is too old to know it.
+    pub async fn query(&self, caller: Caller, query: &MetadataQuery) -> Result<MetadataReply, Failure> {
+        let request = v1::QueryRequest { caller: Some(caller.into()), query: to_postcard(query) };
+        let send = |request| async move {
+            reply_if_supported(self.0.filer.query(Request::new(request)).await, "this operation")
+        };
+        from_postcard("query.reply", &self.with_retries(request, send).await?.reply)
+    }
+
     /// Returns the principal that the caller's token authenticates.
     pub async fn whoami(&self, caller: Caller) -> Result<Whoami, Failure> {
         self.identify(caller, None, false).await
@@ -102,7 +112,8 @@ impl FilerClient {
         &self,
         caller: Caller,
         hashes: &[ContentHash],
-        (path, incoming): (Option<&str>, Option<IncomingBytes>),
+        path: Option<&str>,
+        incoming: Option<IncomingBytes>,
     ) -> Result<OwnedContents, Failure> {
         let query = OwnedQuery { hashes: hashes.to_vec(), path: path.map(str::to_owned), incoming };
         let reply: OwnedContents =

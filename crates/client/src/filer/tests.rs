@@ -175,9 +175,9 @@ async fn reads_are_retried_and_replies_validated() {
     let (filer, _, client) = fixture();
     assert!(client.whoami(TOKEN).await.unwrap().principal.administrator);
     let hash = ContentHash([1; 32]);
-    assert_eq!(client.find_owned(TOKEN, &[hash], (None, None)).await.unwrap().owned, [true]);
+    assert_eq!(client.find_owned(TOKEN, &[hash], None, None).await.unwrap().owned, [true]);
     assert_eq!(
-        client.find_owned(TOKEN, &[hash, hash], (None, None)).await.unwrap_err().code,
+        client.find_owned(TOKEN, &[hash, hash], None, None).await.unwrap_err().code,
         ErrorCode::Internal
     );
     let range = ChunkRange { count: 1, ..ChunkRange::default() };
@@ -219,7 +219,7 @@ fn futures_are_send(client: &FilerClient, ticket: &Ticket, put: &PutFile, range:
     assert_send(&client.whoami(TOKEN));
     assert_send(&client.begin(TOKEN, ticket, put, None, None));
     assert_send(&client.put(TOKEN, ticket, put.clone(), NewContent::Empty, None));
-    assert_send(&client.find_owned(TOKEN, &[], (None, None)));
+    assert_send(&client.find_owned(TOKEN, &[], None, None));
     assert_send(&client.read_manifest(TOKEN, ManifestId::from_random(1), 0, 1));
     assert_send(&client.resolve(TOKEN, "a".into(), range));
 }
@@ -248,4 +248,32 @@ async fn staging_limit_follows_every_reply() {
     let refused = client.put_staged(TOKEN, &session.ticket(), staged("b"), None).await;
     assert_eq!(refused.unwrap_err().code, ErrorCode::CopyGone);
     assert_eq!(client.stage_bytes_max(), 0);
+}
+
+#[tokio::test]
+async fn older_filer_makes_new_commands_and_queries_retryable() {
+    let (_, _, client) = fixture();
+    let op =
+        hay_proto::v1::command::Op::Action(hay_proto::convert::to_postcard(&Action::Delete(delete("a"))));
+    let session = client.session().await.unwrap().id().to_wire();
+    let command = hay_proto::v1::Command { session, sequence: 1, op: Some(op), ..Default::default() };
+    assert_eq!(client.send(command).await, Err(filer_is_older("this operation")));
+
+    let query = MetadataQuery::SharedWithMe(SharedWithMeQuery { kinds: Vec::new(), after: None, limit: 1 });
+    assert_eq!(client.query(TOKEN, &query).await, Err(filer_is_older("this operation")));
+}
+
+#[tokio::test]
+async fn oversized_commands_and_queries_are_refused() {
+    let (filer, _, client) = fixture();
+    let huge = "x".repeat(hay_proto::rpc::MESSAGE_BYTES_MAX);
+    let op =
+        hay_proto::v1::command::Op::Action(hay_proto::convert::to_postcard(&Action::Delete(delete(&huge))));
+    let command = hay_proto::v1::Command { op: Some(op), ..Default::default() };
+    assert_eq!(client.send(command).await.unwrap_err().code, ErrorCode::TooLarge);
+    assert_eq!(filer.calls.load(Ordering::SeqCst), 0);
+
+    let query = SharedWithMeQuery { kinds: Vec::new(), after: Some(huge.into_bytes()), limit: 1 };
+    let failure = client.query(TOKEN, &MetadataQuery::SharedWithMe(query)).await.unwrap_err();
+    assert_eq!(failure.code, ErrorCode::TooLarge);
 }

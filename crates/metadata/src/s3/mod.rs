@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caller::TokenHash;
 
+pub use crate::limits::{BATCH_CHUNKS_MAX, PART_BYTES_MAX, PART_BYTES_MIN, PART_NUMBER_MAX};
 pub use bucket::*;
 pub use command::*;
 pub use error::{ErrorFields, S3Code};

@@ -18,15 +18,6 @@ use super::{
 };
 use crate::files::{AddReferences, NewContent};
 
-/// The highest part number.
-pub const PART_NUMBER_MAX: u16 = 10_000;
-/// Bytes in each part of an object but the last.
-pub const PART_BYTES_MIN: u64 = 5 << 20;
-/// Bytes in a part.
-pub const PART_BYTES_MAX: u64 = 5 << 30;
-/// Chunks in a [`ChunkBatch`]. Changing this value needs a new state-machine version.
-pub const BATCH_CHUNKS_MAX: usize = 1_024;
-
 /// An upload in the request's bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRef {

@@ -4,8 +4,7 @@ use std::cell::Cell;
 
 use serde::{Deserialize, Serialize};
 
-/// The matching steps that one evaluation of a policy may take. A request that needs more is denied.
-const MATCH_STEPS_MAX: u32 = 200_000;
+use crate::limits::MATCH_STEPS_MAX;
 
 /// The only variable that a pattern can contain.
 pub const USER_NAME_VARIABLE: &str = "${aws:username}";

@@ -112,7 +112,7 @@ impl Hosts {
                     Ok(Err(error)) => errors.add_error(host, error),
                     Err(_) => {
                         // Record the hang now, because the caller may give up before the next host answers.
-                        self.avoid((index, address));
+                        self.avoid(index, address);
                         errors.add(
                             host,
                             &format!("no answer within {} s (connect_timeout)", connect_timeout.as_secs()),
@@ -128,7 +128,7 @@ impl Hosts {
         self.preferred_host.store(index % self.settings.hosts.len(), Ordering::Relaxed);
     }
 
-    fn avoid(&self, (index, address): Endpoint) {
+    fn avoid(&self, index: usize, address: Option<IpAddr>) {
         self.prefer(index + 1);
         *self.hung_address.lock() = address;
     }
@@ -215,7 +215,7 @@ impl Hosts {
             let half = self.settings.timeout / 2;
             if timeout(half, &mut check).await.is_err() && timeout(half, &mut check).await.is_err() {
                 tracing::warn!(%host, "database host does not answer; closing its connections");
-                self.avoid(endpoint);
+                self.avoid(endpoint.0, endpoint.1);
                 self.monitored.lock().remove(&endpoint);
                 return;
             }

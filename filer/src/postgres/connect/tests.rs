@@ -111,8 +111,8 @@ async fn proxy(target: u16) -> (u16, watch::Sender<bool>) {
 
 async fn open(text: &str) -> Result<Arc<Postgres>, String> {
     let (address, cluster) = (parse(text), ClusterId(uuid::Uuid::from_u128(5)));
-    let deps = (SystemClock::shared(), SystemRandom::shared().unwrap());
-    let opening = Postgres::open(&address, cluster, Durability::Sync, "here:1", deps);
+    let (clock, random) = (SystemClock::shared(), SystemRandom::shared().unwrap());
+    let opening = Postgres::open(&address, cluster, Durability::Sync, "here:1", clock, random);
     tokio::time::timeout(TEST_TIMEOUT, opening).await.unwrap().map_err(|error| error.to_string())
 }
 

@@ -39,7 +39,9 @@ async fn open_filer(url: &str, is_distributed: bool) -> Arc<Postgres> {
     let address = Address::parse(url, None).unwrap();
     let client = address.connect().await.unwrap();
     migrations::migrate(&client, CLUSTER, is_distributed).await.unwrap();
-    Postgres::with_pool(&address, Durability::Sync, "here:1", Isolation { is_distributed }, deps()).unwrap()
+    let (clock, random) = deps();
+    Postgres::with_pool(&address, Durability::Sync, "here:1", Isolation { is_distributed }, clock, random)
+        .unwrap()
 }
 
 /// How the commands of a history are applied.
@@ -296,8 +298,10 @@ fn migrations_run_once_and_newer_schema_is_refused() {
     let database = url.rsplit('=').next().unwrap();
     let address = Address::parse(&url, None).unwrap();
     runtime().block_on(async {
-        let open_as_cluster =
-            |cluster| Postgres::open(&address, cluster, Durability::Async, "here:1", deps());
+        let open_as_cluster = |cluster| {
+            let (clock, random) = deps();
+            Postgres::open(&address, cluster, Durability::Async, "here:1", clock, random)
+        };
         let open_database = || open_as_cluster(CLUSTER);
         // Filers that start together take turns migrating.
         let (one, other) = futures::join!(open_database(), open_database());

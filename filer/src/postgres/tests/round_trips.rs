@@ -75,9 +75,10 @@ impl Fixture {
             Address::parse(&format!("host={} {settings}", proxy_dir.path().display()), None).unwrap();
         migrations::migrate(&address.connect().await.unwrap(), CLUSTER, false).await.unwrap();
         // The clock stands still, so that no remembered bucket expires during a count.
-        let deps = (hay_common::clock::ManualClock::at(START_MS) as SharedClock, deps().1);
+        let (clock, random) = (hay_common::clock::ManualClock::at(START_MS) as SharedClock, deps().1);
         let isolation = Isolation { is_distributed: false };
-        let filer = Postgres::with_pool(&address, Durability::Sync, "here:1", isolation, deps).unwrap();
+        let filer =
+            Postgres::with_pool(&address, Durability::Sync, "here:1", isolation, clock, random).unwrap();
         let activate = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };
         for proposal in commands(0).into_iter().chain([activate]) {
             let request = [TenantProposal { proposal, tenant: None, bucket: None }].into();

@@ -19,7 +19,8 @@ impl Core {
         &self,
         caller: Caller,
         attempt: Attempt,
-        (tenant, path): (Option<&str>, &str),
+        tenant: Option<&str>,
+        path: &str,
         failure: &Failure,
     ) {
         let Some(outcome) = outcome(attempt, failure) else { return };
@@ -46,13 +47,14 @@ impl Core {
         &self,
         token: TokenHash,
         attempt: Attempt,
-        (bucket, key): (&str, &str),
+        bucket: &str,
+        key: &str,
         failure: &Failure,
     ) {
         let Some(outcome) = outcome(attempt, failure) else { return };
         let path = if bucket.is_empty() { String::new() } else { format!("{bucket}/{key}") };
         if failure.code != ErrorCode::Forbidden {
-            return self.count_denied_lookup(Caller::from(&token), attempt, (None, &path), failure).await;
+            return self.count_denied_lookup(Caller::from(&token), attempt, None, &path, failure).await;
         }
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
         let query = move |rows: &dyn Rows| s3::prefetch::denied_owner(rows, &token, &bucket, &key);

@@ -51,22 +51,12 @@ impl AuditState {
         reads.insert(read, now);
     }
 
-    /// Counts `result` if it is a denial, for a request that addresses no other tree.
-    pub fn count_denial<T>(
-        &self,
-        token: TokenHash,
-        action: Action,
-        object: &str,
-        result: &Result<T, Failure>,
-    ) {
-        self.count_denial_in(Caller::from(&token), (Attempt::Action(action), object), result);
-    }
-
     /// Counts `result` if it is a denial, for a request in the tree that `caller` addresses.
     pub fn count_denial_in<T>(
         &self,
         caller: Caller,
-        (attempt, path): (Attempt, &str),
+        attempt: Attempt,
+        path: &str,
         result: &Result<T, Failure>,
     ) {
         if let Some(outcome) = result.as_ref().err().and_then(|failure| outcome(attempt, failure)) {

@@ -1,6 +1,5 @@
-//! The packer, which moves staged contents to volumes. A *staged* content is a small one that was stored
-//! in the metadata by the command that created its file. The packer also enables staging, but only while the
-//! Raft group tolerates as many lost disks as a volume.
+//! The packer, which moves staged contents to volumes. It also enables staging, but only while the Raft group
+//! tolerates as many lost disks as a volume.
 //!
 //! Only the leader packs. It stores the oldest staged contents in one call, then records their locations with
 //! one command. After a crash in between, the next leader stores them again, and the first needles become

@@ -99,7 +99,7 @@ impl Filer {
         let (caller, scope) = (query.caller, query.scope.clone());
         let found = self.core.reader.query(Effort::Large, move |rows| lost_files(rows, &query)).await;
         if let (Err(failure), LossScope::Path(path)) = (&found, &scope) {
-            self.core.count_denied_lookup(caller, Attempt::READ, (None, path), failure).await;
+            self.core.count_denied_lookup(caller, Attempt::READ, None, path, failure).await;
         }
         found
     }

@@ -22,6 +22,7 @@ use hay_metadata::tenants::{Administer, Change, Quota};
 use hay_metadata::uploads::*;
 
 use super::id;
+use crate::convert::to_postcard;
 use crate::v1;
 
 /// An id seed whose high and low halves differ, so that swapping them fails the round trip.
@@ -39,10 +40,24 @@ fn command(action: Action) -> Command {
     }
 }
 
+fn decode_postcard(bytes: &[u8]) -> Result<Action, ErrorCode> {
+    Action::try_from(v1::command::Op::Action(bytes.to_vec().into())).map_err(|failure| failure.code)
+}
+
+/// Checks a released action in its own message, which older filers require, and in the postcard encoding.
 #[track_caller]
 fn assert_round_trip(action: Action) {
+    let bytes = to_postcard(&action);
+    assert_eq!(decode_postcard(&bytes), Ok(action.clone()));
+    for length in 0..bytes.len() {
+        assert_eq!(decode_postcard(&bytes[..length]), Err(ErrorCode::InvalidArgument), "{length} bytes");
+    }
+    assert_eq!(decode_postcard(&[&bytes[..], &[0]].concat()), Err(ErrorCode::InvalidArgument));
+
     let command = command(action);
-    assert_eq!(Command::try_from(v1::Command::from(command.clone())), Ok(command));
+    let message = v1::Command::from(command.clone());
+    assert!(!matches!(message.op, Some(v1::command::Op::Action(_))));
+    assert_eq!(Command::try_from(message), Ok(command));
 }
 
 fn idempotency() -> Option<Idempotency> {
@@ -315,4 +330,47 @@ fn malformed_commands_are_rejected() {
     let other_group = valid.caller.clone().map(|caller| v1::Caller { group: 1, ..caller });
     assert_eq!(code(v1::Command { caller: other_group, ..valid.clone() }), ErrorCode::InvalidArgument);
     assert_eq!(code(v1::Command { op: None, ..valid }), ErrorCode::InvalidArgument);
+}
+
+#[test]
+fn postcard_commands_are_validated() {
+    let change = Change::RenameTenant { tenant: id(1), name: "a".into() };
+    let valid = to_postcard(&Action::Administer(Administer { change, idempotency: None }));
+    // Two variant numbers and the id come first. The name and the absent idempotency key follow.
+    let (head, tail) = valid.split_at(valid.len() - 3);
+    assert_eq!(tail, [1, b'a', 0]);
+    assert_eq!(decode_postcard(&[head, &[1, 0xff, 0]].concat()), Err(ErrorCode::InvalidArgument));
+    let huge_name = [head, &to_postcard(&(1_u64 << 60))].concat();
+    assert_eq!(decode_postcard(&huge_name), Err(ErrorCode::InvalidArgument));
+
+    let valid = to_postcard(&Action::Discard(Discard { manifest: None, stored_bytes: 0, chunks: vec![] }));
+    let huge_list = [&valid[..valid.len() - 1], &to_postcard(&(1_u64 << 60))].concat();
+    assert_eq!(decode_postcard(&huge_list), Err(ErrorCode::InvalidArgument));
+
+    let begin = |mode| {
+        Action::Upload(UploadOp::Begin(BeginUpload {
+            upload: id(1),
+            file: put(NewContent::Empty),
+            size: None,
+            mode,
+            digest: None,
+            client_metadata: String::new(),
+            ttl_ms: 1,
+        }))
+    };
+    // The released message cannot express pieces of no bytes, so they do not reach the state machine.
+    let empty_pieces = to_postcard(&begin(UploadMode::Pieces { bytes: 0 }));
+    assert_eq!(decode_postcard(&empty_pieces), Ok(begin(UploadMode::Sequential)));
+}
+
+#[test]
+fn postcard_command_of_newer_release_is_retryable() {
+    assert_eq!(decode_postcard(&[127]), Err(ErrorCode::Overloaded));
+    let change = Change::SuspendTenant { tenant: id(1) };
+    let administer = to_postcard(&Action::Administer(Administer { change, idempotency: None }))[0];
+    assert_eq!(decode_postcard(&[administer, 127]), Err(ErrorCode::Overloaded));
+
+    let change = PermissionChange::Grant { relation: Relation(99), expires_ms: None };
+    let set = SetPermission { path: "a".into(), to: Grantee::Everybody, change, idempotency: None };
+    assert_eq!(decode_postcard(&to_postcard(&Action::SetPermission(set))), Err(ErrorCode::Overloaded));
 }

@@ -1,0 +1,96 @@
+//! Runs queries on behalf of a caller, and audits their denials.
+
+use hay_common::error::Failure;
+use hay_common::ids::ShareId;
+use hay_metadata::caller::{Caller, TokenHash};
+use hay_metadata::keys::{KeyInfo, KeyQuery};
+use hay_metadata::principals::PrincipalsQuery;
+use hay_metadata::query::{MetadataQuery, MetadataReply};
+use hay_metadata::shares::ShareQuery;
+use hay_metadata::tenants::TenantSelector;
+use hay_namespace::audit::Attempt;
+use hay_namespace::principals::query::{PrincipalPage, list_principals};
+use hay_namespace::refusal::OpResult;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::shares::ShareRow;
+use hay_namespace::shared_with_me;
+use hay_namespace::shares::query::list as list_shares;
+use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
+
+use super::core::Core;
+use crate::store::Effort;
+
+impl Core {
+    /// Runs `query` on a snapshot that includes every acknowledged write. A denial is audited as `attempt`.
+    pub(super) async fn read_as<T: Send + 'static>(
+        &self,
+        caller: Caller,
+        attempt: Attempt,
+        effort: Effort,
+        query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.backend.read_barrier().await?;
+        let found = self.reader.query(effort, query).await;
+        self.audit_state.count_denial_in(caller, attempt, "", &found);
+        found
+    }
+
+    /// Like [`Core::read_as`], for an administrative query that addresses no tree.
+    pub(super) async fn admin_read<T: Send + 'static>(
+        &self,
+        token: TokenHash,
+        effort: Effort,
+        query: impl Fn(&dyn Rows) -> OpResult<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.read_as(Caller::from(&token), Attempt::ADMINISTER, effort, query).await
+    }
+
+    /// Answers a query. The function that each arm calls checks the caller's access and the query's values.
+    pub async fn query(&self, caller: Caller, query: MetadataQuery) -> Result<MetadataReply, Failure> {
+        match query {
+            MetadataQuery::SharedWithMe(query) => {
+                let list = move |rows: &dyn Rows| shared_with_me::list(rows, &caller.token, &query);
+                self.read_as(caller, Attempt::READ, Effort::Large, list)
+                    .await
+                    .map(MetadataReply::SharedWithMe)
+            }
+        }
+    }
+
+    /// Returns a page of tenants, and whether there are more.
+    pub async fn tenants(
+        &self,
+        token: TokenHash,
+        selector: TenantSelector,
+    ) -> Result<(Vec<TenantInfo>, bool), Failure> {
+        let effort = if selector == TenantSelector::Own { Effort::Small } else { Effort::Large };
+        self.admin_read(token, effort, move |rows| tenants(rows, &token, &selector)).await
+    }
+
+    /// Returns a page of a tenant's API keys, and whether there are more.
+    pub async fn keys(&self, token: TokenHash, query: KeyQuery) -> Result<(Vec<KeyInfo>, bool), Failure> {
+        let list = move |rows: &dyn Rows| tenant_keys(rows, &token, query.tenant, &query.after, query.limit);
+        self.admin_read(token, Effort::Large, list).await
+    }
+
+    /// Returns a page of users or groups, and the cursor of the next page.
+    pub async fn principals(
+        &self,
+        token: TokenHash,
+        query: PrincipalsQuery,
+    ) -> Result<PrincipalPage, Failure> {
+        let PrincipalsQuery { tenant, selector, after, limit } = query;
+        let list = move |rows: &dyn Rows| list_principals(rows, &token, tenant, &selector, &after, limit);
+        self.admin_read(token, Effort::Large, list).await
+    }
+
+    /// Returns a page of the shares of the caller's tenant, and whether there are more.
+    pub async fn shares(
+        &self,
+        caller: Caller,
+        query: ShareQuery,
+    ) -> Result<(Vec<(ShareId, ShareRow)>, bool), Failure> {
+        let list = move |rows: &dyn Rows| list_shares(rows, caller, query.after, query.limit);
+        self.read_as(caller, Attempt::READ, Effort::Large, list).await
+    }
+}
