@@ -9,12 +9,12 @@ use hay_common::model::EntryKind;
 use hay_metadata::lookup::ResolveItem;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::audit::{AuditedRead, CROSS_TENANT_SINCE, CrossTenantRead, SINCE, is_due};
-use hay_namespace::command::{Audited, Op, Reply, TokenHash};
+use hay_namespace::command::{Audited, Op, TokenHash};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_proto::rpc::request_id;
 
-use super::core::{Core, Resolved, unexpected_reply};
+use super::core::{Core, Resolved};
 use crate::limits::{
     AUDIT_CHAINS_PAGE_MAX, AUDIT_DENIALS_SHUTDOWN_TIMEOUT, AUDIT_EXPIRE_BATCH_MAX, AUDIT_HEADS_INTERVAL,
     EXPIRE_COMMANDS_MAX,
@@ -114,7 +114,7 @@ impl Core {
                 break;
             }
             let op = Op::ExpireAudit { kept_ms, max: AUDIT_EXPIRE_BATCH_MAX as u32 };
-            let Reply::Progress { .. } = self.propose(op).await? else { return Err(unexpected_reply()) };
+            self.propose_step(op).await?;
         }
         Ok(())
     }

@@ -14,13 +14,13 @@ use hay_namespace::charging::contents::{ContentReport, content};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
 use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
 use hay_namespace::charging::{ChargeBatch, Metering, Next, SINCE, is_due, stale_meters, state};
-use hay_namespace::command::{Caller, Op, Reply, TokenHash};
+use hay_namespace::command::{Caller, Op, TokenHash};
 use hay_namespace::log_state::log_time;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 
-use super::core::{Core, unexpected_reply};
+use super::core::Core;
 use super::state_version::query_version;
 use crate::limits::{
     CHARGING_CHECKPOINT_INTERVAL, CHARGING_INTERVAL, CHARGING_PAGE_ROWS_MAX, CHARGING_THROTTLE_FACTOR,
@@ -66,13 +66,6 @@ impl Core {
         self.reader.query(Effort::Small, query).await
     }
 
-    async fn meter(&self, request: Metering) -> Result<(u64, bool), Failure> {
-        match self.propose(Op::Meter(request)).await? {
-            Reply::Progress { done, more } => Ok((done, more)),
-            _ => Err(unexpected_reply()),
-        }
-    }
-
     /// Updates the meters that have not run today or do not reflect the latest charging run.
     async fn run_meters(&self) -> Result<(), Failure> {
         let mut after = None;
@@ -81,7 +74,7 @@ impl Core {
                 move |rows: &dyn Rows| stale_meters(rows, after, METER_BATCH_MAX).map_err(Refusal::from);
             let (tenants, next) = self.reader.query(Effort::Large, query).await?;
             if !tenants.is_empty() {
-                self.meter(Metering::Run { tenants }).await?;
+                self.propose_step(Op::Meter(Metering::Run { tenants })).await?;
             }
             if next.is_none() {
                 return Ok(());
@@ -98,7 +91,7 @@ impl Core {
             if !self.reader.query(Effort::Small, is_due).await? {
                 break;
             }
-            self.meter(Metering::Expire { kept_ms, max: USAGE_EXPIRE_BATCH_MAX }).await?;
+            self.propose_step(Op::Meter(Metering::Expire { kept_ms, max: USAGE_EXPIRE_BATCH_MAX })).await?;
         }
         Ok(())
     }
@@ -111,7 +104,7 @@ impl Core {
             // The previous run saved its last results for only some tenants. Resuming would charge those
             // twice, so start over.
             let restart = ChargeBatch { mode, cursor, charges: Vec::new(), next: Next::Restart };
-            if self.meter(Metering::Apportion(restart)).await?.0 == 0 {
+            if self.propose_step(Op::Meter(Metering::Apportion(restart))).await?.done == 0 {
                 return Ok(());
             }
             cursor = self.charging_state().await?.0.cursor;
@@ -155,7 +148,8 @@ impl Core {
             let charges = parts.next().unwrap_or_default().to_vec();
             let is_last = parts.peek().is_none();
             let next = if is_last { end } else { Next::Same };
-            if self.meter(Metering::Apportion(ChargeBatch { mode, cursor, charges, next })).await?.0 == 0 {
+            let batch = ChargeBatch { mode, cursor, charges, next };
+            if self.propose_step(Op::Meter(Metering::Apportion(batch))).await?.done == 0 {
                 return Ok(None);
             }
             // A run that was restarted in the meantime is back at the first content.

@@ -147,6 +147,12 @@ pub enum BeginOutcome {
     Done(PutCheck, Answer),
 }
 
+/// The result of one step of background work. See [`Reply::Progress`].
+pub(crate) struct StepResult {
+    pub done: u64,
+    pub more: bool,
+}
+
 pub(super) fn unexpected_reply() -> Failure {
     Failure::new(ErrorCode::Internal, "the state machine returned a reply of an unexpected type")
 }
@@ -179,6 +185,14 @@ impl Core {
     /// Applies a command durably.
     pub async fn propose(&self, op: Op) -> Result<Reply, Failure> {
         self.backend.propose(Proposal { wall_ms: self.clock.wall_ms(), op }).await
+    }
+
+    /// Applies a command that does one step of background work.
+    pub async fn propose_step(&self, op: Op) -> Result<StepResult, Failure> {
+        match self.propose(op).await? {
+            Reply::Progress { done, more } => Ok(StepResult { done, more }),
+            _ => Err(unexpected_reply()),
+        }
     }
 
     /// Applies a client command to the caller's own tree or to the one that it names.

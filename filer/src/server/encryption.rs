@@ -6,7 +6,7 @@ use hay_metadata::lookup::{OwnedContents, OwnedQuery};
 use hay_metadata::policies::{KeysPage, KeysQuery};
 use hay_namespace::audit::Attempt;
 use hay_namespace::chunking::{self, ChunkingAtPath};
-use hay_namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
+use hay_namespace::command::{Caller, NewContent, Op, TokenHash};
 use hay_namespace::cross_tenant::contents_exist;
 use hay_namespace::encryption::query::{
     self, ClusterEncryption, TreeEncryption, all_keys, retired_secret_dependencies,
@@ -20,7 +20,7 @@ use hay_namespace::rows::Rows;
 use hay_namespace::schema::encryption::EncryptionPolicy;
 use hay_namespace::staging::PutStaged;
 
-use super::core::{Core, check_batch_size, unexpected_reply};
+use super::core::{Core, check_batch_size};
 use crate::store::Effort;
 
 impl Core {
@@ -111,9 +111,7 @@ impl Core {
         }
         if count > 0 {
             self.require_version(SINCE).await?;
-            let Reply::Progress { .. } = self.propose(Op::KeyMaintenance(changes)).await? else {
-                return Err(unexpected_reply());
-            };
+            self.propose_step(Op::KeyMaintenance(changes)).await?;
         }
         if request == KeysQuery::Nothing {
             return Ok(KeysPage::default());

@@ -5,14 +5,14 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_POLL_INTERVAL;
 use hay_namespace::audit::Attempt;
-use hay_namespace::command::{Caller, Op, Reply};
+use hay_namespace::command::{Caller, Op};
 use hay_namespace::feed::is_due;
 use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, dependencies};
 use hay_namespace::limits::RETENTION_BATCH_MAX;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
-use super::core::{Core, unexpected_reply};
+use super::core::Core;
 use crate::limits::{CHANGES_BATCH_DELAY, CHANGES_DATABASE_POLL_INTERVAL, EXPIRE_COMMANDS_MAX};
 use crate::row_watch::{ObservedRows, RowNotifier};
 use crate::store::Effort;
@@ -117,9 +117,7 @@ impl Core {
                 break;
             }
             let op = Op::ExpireChanges { kept_ms, max: RETENTION_BATCH_MAX as u32 };
-            let Reply::Progress { done, .. } = self.propose(op).await? else {
-                return Err(unexpected_reply());
-            };
+            let done = self.propose_step(op).await?.done;
             metrics::counter!("hay_filer_changes_expired_total").increment(done);
         }
         Ok(())

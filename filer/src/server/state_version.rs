@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::log_state::active_version;
 use hay_namespace::refusal::{OpResult, Refusal};
 use hay_namespace::rows::Rows;
 
-use super::core::{Core, unexpected_reply};
+use super::core::Core;
 use crate::store::Effort;
 
 /// Returns a query for the active version, for a filer that supports versions up to `supported`.
@@ -45,9 +45,7 @@ impl Core {
         if version <= active {
             return Ok(active);
         }
-        let Reply::Progress { .. } = self.propose(Op::ActivateVersion { version }).await? else {
-            return Err(unexpected_reply());
-        };
+        self.propose_step(Op::ActivateVersion { version }).await?;
         tracing::info!(version, before = active, "state-machine version activated");
         Ok(version)
     }

@@ -12,7 +12,7 @@ use hay_common::limits::{GC_GRACE, RPC_BATCH_ITEMS_MAX};
 use hay_common::retry::RetryPolicy;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::backup::{backups, has_unpinnable};
-use hay_namespace::command::{MarkedCopy, Op, Reply};
+use hay_namespace::command::{MarkedCopy, Op};
 use hay_namespace::gc::{Cursor, is_due, marked_copies, needles};
 use hay_namespace::losses::is_abandoned;
 use hay_namespace::refusal::Refusal;
@@ -20,7 +20,7 @@ use hay_namespace::refusal::Refusal;
 use crate::limits::{
     GC_BACKOFF_MAX, GC_BATCH_MAX, GC_INTERVAL, GC_INTERVAL_MIN, GC_MARK_COMMANDS_MAX, GC_THROTTLE_FACTOR,
 };
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::{Core, StepResult};
 use crate::server::volume_clients::RemoveNeedles;
 use crate::store::Effort;
 
@@ -171,7 +171,7 @@ async fn mark(
             return Ok(false);
         }
         let op = Op::MarkGarbage { grace_ms, max: GC_BATCH_MAX as u32 };
-        let Reply::Progress { done, more } = core.propose(op).await? else { return Err(unexpected_reply()) };
+        let StepResult { done, more } = core.propose_step(op).await?;
         round.done += done;
         metrics::counter!("hay_filer_gc_marked_copies_total").increment(done);
         throttle(core, started, progress).await;
@@ -227,10 +227,7 @@ async fn delete(
             }
         }
         if !deleted.is_empty() {
-            let Reply::Progress { done, .. } = core.propose(Op::RemoveCopies { copies: deleted }).await?
-            else {
-                return Err(unexpected_reply());
-            };
+            let done = core.propose_step(Op::RemoveCopies { copies: deleted }).await?.done;
             round.done += done;
             metrics::counter!("hay_filer_copies_collected_total").increment(done);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
@@ -16,7 +16,7 @@ use hay_namespace::schema::values::Counters;
 use hay_namespace::tenants::query::is_any_deleted;
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::{Core, StepResult};
 use crate::store::Effort;
 
 /// After a wakeup, the drainer waits this long to batch further commands.
@@ -66,9 +66,7 @@ async fn step(core: &Core) -> Result<Next, Failure> {
         return Ok(Next::Idle(Duration::MAX));
     }
     let started = core.clock.monotonic();
-    let Reply::Progress { done, .. } = core.propose(Op::ClearTenants).await? else {
-        return Err(unexpected_reply());
-    };
+    let done = core.propose_step(Op::ClearTenants).await?.done;
     if done == 0 {
         // A deleted tenant remains, but none of its references or rows could be removed.
         tracing::error!("cannot finish removing the data of a deleted tenant");
@@ -86,9 +84,7 @@ pub(in crate::server) async fn drain_all(core: &Core) -> Result<(), Failure> {
         if draining == 0 {
             return Ok(());
         }
-        let Reply::Progress { done, more } = core.propose(Op::Drain).await? else {
-            return Err(unexpected_reply());
-        };
+        let StepResult { done, more } = core.propose_step(Op::Drain).await?;
         if done == 0 && !more {
             // Continuing would propose useless commands forever.
             tracing::error!(draining, "draining-manifest counter is not zero, but the drain queue is empty");

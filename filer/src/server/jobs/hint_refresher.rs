@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::hints::{SINCE, next_scan_step};
 use hay_namespace::limits::HINT_BATCH_MAX;
 use hay_namespace::refusal::Refusal;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::leadership::{Leadership, standby_if_deposed};
 use crate::limits::{HINT_POLL_INTERVAL, HINT_QUEUE_MAX, HINT_RETRY_DELAY};
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::Core;
 use crate::store::Effort;
 
 /// The files whose hint this filer's reads found missing or stale. Cheap to clone.
@@ -92,8 +92,7 @@ impl HintRefresher {
 async fn propose(core: &Core, op: Op) -> Result<bool, Failure> {
     // Hints enlarge the metadata.
     core.reserve.check()?;
-    let Reply::Progress { more, .. } = core.propose(op).await? else { return Err(unexpected_reply()) };
-    Ok(more)
+    Ok(core.propose_step(op).await?.more)
 }
 
 impl Job for HintRefresher {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::lifecycle::{Cursor, Expiry, Step, scan};
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::{LIFECYCLE_PASSES_PER_DAY, LIFECYCLE_PAUSE_MIN, LIFECYCLE_RETRY_DELAY};
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::{Core, StepResult};
 use crate::store::Effort;
 
 /// The cursor is not stored, so that a pass that finds nothing writes nothing. A new leader starts a new
@@ -58,9 +58,7 @@ impl Lifecycle {
 
 /// Returns false if the command was refused as a whole.
 async fn propose(core: &Core, expiry: Expiry) -> Result<bool, Failure> {
-    let Reply::Progress { done, more } = core.propose(Op::Lifecycle(expiry)).await? else {
-        return Err(unexpected_reply());
-    };
+    let StepResult { done, more } = core.propose_step(Op::Lifecycle(expiry)).await?;
     metrics::counter!("hay_filer_s3_lifecycle_expired_total").increment(done);
     core.drain_wakeup.notify_one();
     Ok(!more)

@@ -7,13 +7,13 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_common::ids::{ManifestId, TenantId};
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::leaves::next_to_dedup;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::leadership::{Leadership, STANDBY, standby_if_deposed};
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::{Core, StepResult};
 use crate::store::Effort;
 
 /// Poll interval. Each poll costs one seek, and no client waits for this job.
@@ -61,9 +61,7 @@ async fn step(core: &Core, last_file: &mut Option<(TenantId, ManifestId)>) -> Re
         return Ok(Next::Idle(POLL_INTERVAL));
     };
     let started = core.clock.monotonic();
-    let Reply::Progress { done, more } = core.propose(Op::DedupLeaf { tenant, manifest }).await? else {
-        return Err(unexpected_reply());
-    };
+    let StepResult { done, more } = core.propose_step(Op::DedupLeaf { tenant, manifest }).await?;
     if done == 0 && more {
         // The file has to wait until the chunk references of a deleted manifest have been released.
         return Ok(Next::Idle(POLL_INTERVAL));

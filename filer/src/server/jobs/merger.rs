@@ -15,7 +15,7 @@ use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
 use hay_jobs::{Job, Next, Progress};
 use hay_metadata::status::MergerStatus;
-use hay_namespace::command::{Merge, Op, Reply};
+use hay_namespace::command::{Merge, Op};
 use hay_namespace::merge::{Duplicates, duplicates};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -27,7 +27,7 @@ use super::merge_backoff::MergeBackoff;
 use crate::limits::{
     MERGE_HOLDERS_MAX, MERGE_INTERVAL_WHEN_FULL, MERGE_SCAN_COPIES_MAX, MERGE_THROTTLE_FACTOR,
 };
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::{Core, StepResult};
 use crate::server::volume_clients::ReadReplicas;
 use crate::store::Effort;
 
@@ -279,9 +279,7 @@ async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) ->
     let merge = Merge { hash: chunk.hash, winner: winner.id, loser: loser.id, max: MERGE_HOLDERS_MAX };
     let mut tenants = 0;
     loop {
-        let Reply::Progress { done, more } = core.propose(Op::Merge(merge)).await? else {
-            return Err(unexpected_reply());
-        };
+        let StepResult { done, more } = core.propose_step(Op::Merge(merge)).await?;
         tenants += done;
         if !more || done == 0 {
             break;

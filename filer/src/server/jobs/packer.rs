@@ -15,7 +15,7 @@ use hay_common::ids::CopyId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, STAGE_BYTES_MAX};
 use hay_common::model::{Copy, CopyState, Location};
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::encryption::is_used;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -27,7 +27,7 @@ use crate::limits::{
     PACK_BYTES, PACK_CONTENTS_MAX, PACK_INTERVAL, PACK_RETRY_DELAY, STAGE_BYTES_DEFAULT, STAGED_BYTES_MAX,
 };
 use crate::server::backend::Backend;
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::Core;
 use crate::server::volume_clients::StoreNeedles;
 use crate::store::Effort;
 
@@ -228,9 +228,7 @@ async fn pack(
             true => Op::PackFiles { packed },
             false => Op::Pack { packed: packed.into_iter().map(|(packed, _)| packed).collect() },
         };
-        let Reply::Progress { done, .. } = core.propose(op).await? else {
-            return Err(unexpected_reply());
-        };
+        let done = core.propose_step(op).await?.done;
         metrics::counter!("hay_filer_contents_packed_total").increment(done);
     }
     match first_failed {

@@ -6,14 +6,14 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::{Op, Reply};
+use hay_namespace::command::Op;
 use hay_namespace::pending_renames::next_pending_tenant;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::RENAME_STEP_ENTRIES_MAX;
-use crate::server::core::{Core, unexpected_reply};
+use crate::server::core::Core;
 use crate::store::Effort;
 
 /// Poll interval. Each poll costs one seek.
@@ -66,9 +66,7 @@ async fn step(core: &Core, last_tenant: &mut Option<TenantId>) -> Result<Next, F
     };
     let started = core.clock.monotonic();
     let op = Op::MoveEntries { tenant, entries: RENAME_STEP_ENTRIES_MAX };
-    let Reply::Progress { done, .. } = core.propose(op).await? else {
-        return Err(unexpected_reply());
-    };
+    let done = core.propose_step(op).await?.done;
     metrics::counter!("hay_filer_rename_entries_moved_total").increment(done);
     *last_tenant = Some(tenant);
     // Pause for as long as the command took, so that client commands get at least half of the log's capacity.
