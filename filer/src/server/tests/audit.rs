@@ -3,6 +3,7 @@
 use hay_common::audit::{Action as AuditAction, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
 use hay_metadata::permissions::{Intent, PermissionQuery};
+use hay_metadata::shares::ShareQuery;
 use hay_metadata::uploads::UploadQuery;
 use hay_namespace::audit::AuditedRead;
 use hay_namespace::audit::query::AuditQuery;
@@ -158,7 +159,7 @@ async fn each_denied_query_is_counted_once() {
         core.usage_report(token, period).await.err(),
         core.charging(token).await.err(),
         core.content(token, ContentHash([1; 32])).await.err(),
-        core.shares(unknown_caller, None, 0).await.err(),
+        core.shares(unknown_caller, ShareQuery { after: None, limit: 0 }).await.err(),
         core.shared_contents(unknown_caller, shared).await.err(),
         core.changes(unknown_caller, changes, Duration::ZERO).await.err(),
         core.uploads(unknown_caller, UploadQuery::One(UploadId::from_random(1))).await.err(),
