@@ -1,9 +1,11 @@
 //! The `hay` command line: flags, and the file, administration and offline commands.
 //!
-//! `flags` parses the arguments, and `run` calls the command. A command returns an exit code or an error;
-//! nothing else ends the process. Servers are started by `hay-server`, and benchmarks by `hay-bench`.
+//! `flags` parses the arguments, and `run` calls the command, or its group in `admin`. A command returns an
+//! exit code or an error; nothing else ends the process. Servers are started by `hay-server`, and benchmarks
+//! by `hay-bench`.
 
 mod admin;
+mod environment;
 mod files;
 mod flags;
 mod limits;

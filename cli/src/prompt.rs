@@ -2,7 +2,25 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+use clap::{Arg, Args};
 use hay_command::CommandError;
+
+/// The flags of a command that asks before it acts.
+#[derive(Debug, Clone, Copy, Args)]
+#[group(skip)]
+pub struct Confirmation {
+    /// Only show what would be done
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// Gives `--dry-run` a command's own help text. For `mut_args`, because `mut_arg` would reorder the flags.
+pub fn dry_run_help(help: &'static str) -> impl Fn(Arg) -> Arg {
+    move |flag| if flag.get_id() == "dry_run" { flag.help(help) } else { flag }
+}
 
 /// Asks `question`, unless `yes` is already set.
 ///

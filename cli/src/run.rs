@@ -1,29 +1,24 @@
 //! Dispatches the parsed command line to a command, and converts its result to an exit code.
 
 use std::ffi::OsString;
-use std::future::Future;
-use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
-use hay_api::{Access, CreateKeyRequest};
 use hay_bench::flags::{BenchArgs, BenchPart};
 use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::clock::SystemClock;
-use hay_common::random::{SharedRandom, SystemRandom};
 use hay_common::units::resolve_expiry;
-use hay_http_client::config::{self, Profiles, Sources, Target, Token};
-use hay_http_client::{Client, Maintenance, MemberKind};
+use hay_http_client::config;
 use hay_server::roles::SettingsError;
 use hay_server::{roles, standalone};
 
-use crate::flags::{
-    AuditCommand, Cli, ClusterCommand, Command, EncryptionCommand, FilerCommand, Global, KeyCommand,
-    PermissionCommand, ShareArgs, ShareCommand, TenantCommand, UploadCommand, UsageArgs, UsageCommand,
-    VolumeCommand, with_tidy_help,
-};
+use crate::admin::keys::KeyCommand;
+use crate::admin::permissions::PermissionCommand;
+use crate::admin::shares::{ShareArgs, ShareCommand};
+use crate::environment::{Global, block_on, connect, random, server_exit};
+use crate::flags::{Cli, Command, UploadCommand, with_tidy_help};
 use crate::{admin, files, offline, profiles};
 
 /// Runs the command given in the process's arguments.
@@ -35,7 +30,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(Exit::Usage as u8);
         }
     };
-    let out = Output::new(cli.global.json);
+    let out = cli.global.output();
     let exit = match run(cli, out) {
         Ok(exit) => exit,
         Err(error) => {
@@ -106,26 +101,13 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Server(args) => server_exit(standalone::run(args)),
         Command::Master(args) => server_exit(roles::run_master(args)),
         Command::VolumeServer(args) => server_exit(roles::run_volume_server(args)),
-        Command::Filer(FilerCommand::Run(args)) => server_exit(roles::run_filer(*args)),
-        Command::Filer(FilerCommand::Convert(args)) => offline::convert(&args, out),
-        Command::Filer(FilerCommand::Backup(args)) => block_on(admin::backup(args, context(&global, out)?)),
-        Command::Filer(FilerCommand::Compact) => block_on(admin::compact_filers(context(&global, out)?)),
-        Command::Filer(FilerCommand::Restore(args)) => {
-            offline::restore(&args, out, &random()?, &SystemClock::shared())
-        }
-        Command::Filer(FilerCommand::FindBackup(args)) => {
-            block_on(offline::find_backup(*args, out, random()?))
-        }
-        Command::Filer(FilerCommand::Restored(args)) => {
-            offline::restored(&args, out, random()?, SystemClock::shared())
-        }
-        Command::Filer(FilerCommand::SharedContent(args)) => offline::shared_content(&args, out),
+        Command::Filer(command) => admin::filer::run(command, &global),
         Command::Gateway(args) => server_exit(roles::run_gateway(args)),
         Command::Login(args) => {
-            block_on(profiles::login(args, sources(&global), |target| connect(target, out)))
+            block_on(profiles::login(args, global.sources(), |target| connect(target, out)))
         }
-        Command::Logout(args) => profiles::logout(&args, &sources(&global), out),
-        Command::Profile(command) => profiles::profile(command, &sources(&global), out),
+        Command::Logout(args) => profiles::logout(&args, &global.sources(), out),
+        Command::Profile(command) => profiles::profile(command, &global.sources(), out),
         Command::Completions(args) => completions(args.shell),
         Command::ManPages { dir } => man_pages(&dir),
         Command::Openapi => {
@@ -133,174 +115,71 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
             Ok(Exit::Ok)
         }
         Command::Inspect(args) => offline::inspect(&args, out),
-        Command::Fsck(args) if args.cluster => block_on(admin::fsck_cluster(args, context(&global, out)?)),
+        Command::Fsck(args) if args.cluster => block_on(admin::fsck::fsck_cluster(args, global.context()?)),
         Command::Fsck(args) => block_on(offline::fsck(args, out, random()?, SystemClock::shared())),
         Command::BenchBaseline(args) => hay_bench::run_baseline(args, SystemClock::shared()),
         Command::Wait(args) => {
-            let sources = profiles::sources_for_wait(sources(&global), out);
-            block_on(admin::wait(args, sources, random()?, out, SystemClock::shared()))
+            let sources = profiles::sources_for_wait(global.sources(), out);
+            block_on(admin::wait::wait(args, sources, random()?, out, SystemClock::shared()))
         }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Store(args)), .. }) => {
-            hay_bench::run_store(&args, out, &SystemClock::shared(), &random()?)
+        Command::Bench(args) => bench(args, &global),
+        Command::Put(args) => block_on(files::put(args, global.context()?)),
+        Command::Upload(command) => upload(command, global.context()?),
+        Command::Sync(args) => block_on(files::sync(args, global.context()?)),
+        Command::Get(args) => block_on(files::get(args, global.context()?)),
+        Command::Archive(args) => block_on(files::archive(args, global.context()?)),
+        Command::Cat(args) => block_on(files::cat(args, global.context()?)),
+        Command::Ls(args) => {
+            block_on(admin::shared_with_me::suggest_shared(global.context()?, async |context| {
+                files::list(args, context).await
+            }))
         }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Paths(args)), .. }) => {
-            hay_bench::run_paths(&args, out, &SystemClock::shared(), &random()?)
-        }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Auth(args)), .. }) => {
-            hay_bench::run_auth(&args, out, &SystemClock::shared(), &random()?)
-        }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Tiers(args)), .. }) => {
-            hay_bench::tiers::run(&args, out, &SystemClock::shared())
-        }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Sharing(args)), .. }) => {
-            hay_bench::run_sharing(&args, &context(&global, out)?)
-        }
-        Command::Bench(BenchArgs { part: Some(BenchPart::Large(args)), .. }) => {
-            hay_bench::run_large(&args, &context(&global, out)?)
-        }
-        Command::Bench(args) => hay_bench::run(args, context(&global, out)?),
-        Command::Put(args) => block_on(files::put(args, context(&global, out)?)),
-        Command::Upload(command) => upload(command, context(&global, out)?),
-        Command::Sync(args) => block_on(files::sync(args, context(&global, out)?)),
-        Command::Get(args) => block_on(files::get(args, context(&global, out)?)),
-        Command::Archive(args) => block_on(files::archive(args, context(&global, out)?)),
-        Command::Cat(args) => block_on(files::cat(args, context(&global, out)?)),
-        Command::Ls(args) => block_on(admin::suggest_shared(context(&global, out)?, async |context| {
-            files::list(args, context).await
-        })),
-        Command::Tree(args) => block_on(files::tree(args, context(&global, out)?)),
-        Command::Find(args) => block_on(files::find(args, context(&global, out)?)),
-        Command::Lost(args) => block_on(files::lost::lost(args, context(&global, out)?)),
-        Command::Du(args) => block_on(files::disk_usage(args, context(&global, out)?)),
-        Command::Stat(args) => block_on(files::stat(args, context(&global, out)?)),
-        Command::Rm(args) => block_on(files::remove(args, context(&global, out)?)),
-        Command::Mv(args) => block_on(files::rename(args, context(&global, out)?)),
-        Command::Cp(args) => block_on(files::copy(args, context(&global, out)?)),
-        Command::Concat(args) => block_on(files::concat(args, context(&global, out)?)),
-        Command::Mkdir(args) => block_on(files::make_directory(args, context(&global, out)?)),
-        Command::Diff(args) => block_on(files::diff(args, context(&global, out)?)),
-        Command::Watch(args) => block_on(files::watch(args, context(&global, out)?)),
-        Command::Whoami => block_on(admin::whoami(context(&global, out)?)),
-        Command::Usage(args) => usage(args, context(&global, out)?),
-        Command::Tenant(command) => tenant(command, context(&global, out)?),
-        Command::Key(command) => key(command, context(&global, out)?),
-        Command::User(command) => block_on(admin::user(command, context(&global, out)?)),
-        Command::Group(command) => block_on(admin::group(command, context(&global, out)?)),
-        Command::Share(command) => share(command, context(&global, out)?),
-        Command::Import(args) => block_on(admin::import(args, context(&global, out)?)),
-        Command::Shared(args) => block_on(admin::shared(args, context(&global, out)?)),
-        Command::Link(args) => block_on(admin::link(args, context(&global, out)?)),
-        Command::Namespace(command) => block_on(admin::namespace(command, context(&global, out)?)),
-        Command::Audit(AuditCommand::List(args)) => block_on(admin::audit_list(args, context(&global, out)?)),
-        Command::Audit(AuditCommand::Verify { tenant, heads }) => {
-            block_on(admin::audit_verify(tenant, heads, context(&global, out)?))
-        }
-        Command::Permission(command) => block_on(admin::permission(command, context(&global, out)?)),
-        Command::Encryption(EncryptionCommand::NewMasterKey { file }) => admin::new_master_key(&file, out),
-        Command::Encryption(command) => block_on(admin::encryption(command, context(&global, out)?)),
-        Command::Presign(args) => block_on(files::presign(args, context(&global, out)?)),
-        Command::S3(command) => block_on(admin::s3(command, context(&global, out)?)),
-        Command::Chunking(command) => block_on(admin::chunking(command, context(&global, out)?)),
-        Command::Cluster(ClusterCommand::Status) => block_on(admin::cluster_status(context(&global, out)?)),
-        Command::Cluster(ClusterCommand::Members) => block_on(admin::cluster_members(context(&global, out)?)),
-        Command::Cluster(ClusterCommand::AddMaster { master, dry_run }) => {
-            block_on(admin::add_member(MemberKind::Master, &master, dry_run, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::RemoveMaster { master, dry_run, yes }) => {
-            block_on(admin::remove_member(MemberKind::Master, &master, dry_run, yes, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::AddFiler { filer, dry_run }) => {
-            block_on(admin::add_member(MemberKind::Filer, &filer, dry_run, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::RemoveFiler { filer, dry_run, yes }) => {
-            block_on(admin::remove_member(MemberKind::Filer, &filer, dry_run, yes, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::Drain(args)) => block_on(admin::drain(args, context(&global, out)?)),
-        Command::Cluster(ClusterCommand::Maintenance(args)) => {
-            block_on(admin::maintenance_window(args, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::ForgetServer { volume_server, dry_run, yes }) => {
-            block_on(admin::forget_server(&volume_server, dry_run, yes, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::AdoptVolumes { dry_run, merge, yes }) => {
-            block_on(admin::adopt_volumes((dry_run, merge), yes, context(&global, out)?))
-        }
-        Command::Cluster(ClusterCommand::ForceRecover(args)) => {
-            block_on(offline::force_recover(args, out, random()?, SystemClock::shared()))
-        }
-        Command::Cluster(ClusterCommand::NewKey { file }) => admin::new_cluster_key(&file, out),
-        Command::Cluster(ClusterCommand::FirstToken { file }) => admin::first_token(&file, out),
-        Command::Tier(command) => block_on(admin::tier(command, context(&global, out)?)),
-        Command::Job(command) => block_on(admin::job(command, context(&global, out)?)),
-        Command::Volume(VolumeCommand::Move(args)) => {
-            block_on(admin::volume_move(args, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Balance(args)) => {
-            block_on(admin::balance(args, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::SetReplicas(args)) => {
-            block_on(admin::set_replicas(args, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::List { unhealthy }) => {
-            block_on(admin::volume_list(unhealthy, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Show { id }) => {
-            block_on(admin::volume_show(id, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Create { class, count }) => {
-            block_on(admin::volume_create(class, count, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Abandon { ids, all: _, dry_run, yes }) => {
-            block_on(admin::volume_abandon(&ids, dry_run, yes, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Seal { ids, dry_run, yes }) => {
-            block_on(admin::volume_seal(&ids, dry_run, yes, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Verify(args)) => {
-            block_on(admin::volume_maintenance(Maintenance::Verify, args, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Compact(args)) => {
-            block_on(admin::volume_maintenance(Maintenance::Compact, args, context(&global, out)?))
-        }
-        Command::Volume(VolumeCommand::Repair { id, after, dry_run, yes, cancel, lost_server, .. }) => {
-            let (context, lost) = (context(&global, out)?, lost_server.as_deref());
-            match id {
-                Some(id) => block_on(admin::volume_repair(id, dry_run, cancel, yes, lost, context)),
-                None => block_on(admin::repair_all(after, dry_run, yes, lost, context)),
-            }
-        }
+        Command::Tree(args) => block_on(files::tree(args, global.context()?)),
+        Command::Find(args) => block_on(files::find(args, global.context()?)),
+        Command::Lost(args) => block_on(files::lost::lost(args, global.context()?)),
+        Command::Du(args) => block_on(files::disk_usage(args, global.context()?)),
+        Command::Stat(args) => block_on(files::stat(args, global.context()?)),
+        Command::Rm(args) => block_on(files::remove(args, global.context()?)),
+        Command::Mv(args) => block_on(files::rename(args, global.context()?)),
+        Command::Cp(args) => block_on(files::copy(args, global.context()?)),
+        Command::Concat(args) => block_on(files::concat(args, global.context()?)),
+        Command::Mkdir(args) => block_on(files::make_directory(args, global.context()?)),
+        Command::Diff(args) => block_on(files::diff(args, global.context()?)),
+        Command::Watch(args) => block_on(files::watch(args, global.context()?)),
+        Command::Presign(args) => block_on(files::presign(args, global.context()?)),
+        Command::Whoami => block_on(admin::whoami::whoami(global.context()?)),
+        Command::Usage(args) => block_on(admin::usage::run(args.command, global.context()?)),
+        Command::Tenant(command) => block_on(admin::tenants::run(command, global.context()?)),
+        Command::Key(command) => block_on(admin::keys::run(command, global.context()?)),
+        Command::User(command) => block_on(admin::users::run_user(command, global.context()?)),
+        Command::Group(command) => block_on(admin::users::run_group(command, global.context()?)),
+        Command::Share(command) => block_on(admin::shares::run(command, global.context()?)),
+        Command::Import(args) => block_on(admin::shares::import(args, global.context()?)),
+        Command::Shared(args) => block_on(admin::shared_with_me::shared(args, global.context()?)),
+        Command::Link(args) => block_on(admin::links::link(args, global.context()?)),
+        Command::Namespace(command) => block_on(admin::namespaces::run(command, global.context()?)),
+        Command::Audit(command) => block_on(admin::audit::run(command, global.context()?)),
+        Command::Permission(command) => block_on(admin::permissions::run(command, global.context()?)),
+        Command::Encryption(command) => block_on(admin::encryption::run(command, &global)),
+        Command::S3(command) => block_on(admin::s3::run(command, global.context()?)),
+        Command::Chunking(command) => block_on(admin::chunking::run(command, global.context()?)),
+        Command::Cluster(command) => block_on(admin::cluster::run(command, &global)),
+        Command::Tier(command) => block_on(admin::tiers::run(command, global.context()?)),
+        Command::Job(command) => block_on(admin::jobs::run(command, global.context()?)),
+        Command::Volume(command) => block_on(admin::volume::run(command, global.context()?)),
     }
 }
 
-fn tenant(command: TenantCommand, context: Context) -> Result<Exit, CommandError> {
-    match command {
-        TenantCommand::List { deleted } => block_on(admin::tenant_list(deleted, context)),
-        TenantCommand::Create { name } => block_on(admin::tenant_create(&name, context)),
-        TenantCommand::Quota { name, limits } => block_on(admin::tenant_quota(&name, limits, context)),
-        TenantCommand::Suspend { name } => block_on(admin::tenant_suspend(&name, context)),
-        TenantCommand::Resume { name } => block_on(admin::tenant_resume(&name, context)),
-        TenantCommand::Rename { name, to } => block_on(admin::tenant_rename(&name, &to, context)),
-        TenantCommand::Delete { name, dry_run, yes, no_wait } => {
-            block_on(admin::tenant_delete(&name, dry_run, yes, no_wait, context))
-        }
-    }
-}
-
-fn key(command: KeyCommand, context: Context) -> Result<Exit, CommandError> {
-    match command {
-        KeyCommand::List { tenant } => block_on(admin::key_list(&tenant, context)),
-        KeyCommand::Create { tenant, name, user, read_only, expires, save } => {
-            let access = if read_only { Access::Read } else { Access::Write };
-            let request = CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires };
-            block_on(admin::key_create(&request, save.as_deref(), context))
-        }
-        KeyCommand::Rotate { tenant, name, overlap, save } => {
-            block_on(admin::key_rotate(&tenant, &name, overlap, save.as_deref(), context))
-        }
-        KeyCommand::Token { ttl } => block_on(admin::key_token(ttl, context)),
-        KeyCommand::Revoke { tenant, name, dry_run, yes } => {
-            block_on(admin::key_revoke(&tenant, &name, (dry_run, yes), context))
-        }
+fn bench(args: BenchArgs, global: &Global) -> Result<Exit, CommandError> {
+    let (out, clock) = (global.output(), SystemClock::shared());
+    match &args.part {
+        Some(BenchPart::Store(args)) => hay_bench::run_store(args, out, &clock, &random()?),
+        Some(BenchPart::Paths(args)) => hay_bench::run_paths(args, out, &clock, &random()?),
+        Some(BenchPart::Auth(args)) => hay_bench::run_auth(args, out, &clock, &random()?),
+        Some(BenchPart::Tiers(args)) => hay_bench::tiers::run(args, out, &clock),
+        Some(BenchPart::Sharing(args)) => hay_bench::run_sharing(args, &global.context()?),
+        Some(BenchPart::Large(args)) => hay_bench::run_large(args, &global.context()?),
+        None => hay_bench::run(args, global.context()?),
     }
 }
 
@@ -310,33 +189,6 @@ fn upload(command: UploadCommand, context: Context) -> Result<Exit, CommandError
         UploadCommand::Resume { id, file } => block_on(files::resume(&id, &file, context)),
         UploadCommand::Abort { ids } => block_on(files::abort(&ids, context)),
     }
-}
-
-fn usage(args: UsageArgs, context: Context) -> Result<Exit, CommandError> {
-    match args.command {
-        None => block_on(admin::usage(context)),
-        Some(UsageCommand::Report(args)) => block_on(admin::usage_report(args, context)),
-        Some(UsageCommand::Charging { mode }) => block_on(admin::usage_charging(mode, context)),
-        Some(UsageCommand::Content { content }) => block_on(admin::usage_content(&content, context)),
-    }
-}
-
-fn share(command: ShareCommand, context: Context) -> Result<Exit, CommandError> {
-    match command {
-        ShareCommand::Create(args) => block_on(admin::share_create(args, context)),
-        ShareCommand::List { tenant } => {
-            block_on(admin::share_list(tenant.as_deref().unwrap_or_default(), context))
-        }
-        ShareCommand::Contents(args) => block_on(admin::share_contents(args, context)),
-        ShareCommand::Revoke { id, tenant, dry_run, yes } => {
-            let tenant = tenant.as_deref().unwrap_or_default();
-            block_on(admin::share_revoke(id, tenant, (dry_run, yes), context))
-        }
-    }
-}
-
-fn server_exit(result: anyhow::Result<()>) -> Result<Exit, CommandError> {
-    result.map(|()| Exit::Ok).map_err(|error| CommandError::local(format!("{error:#}")))
 }
 
 fn completions(shell: clap_complete::Shell) -> Result<Exit, CommandError> {
@@ -353,49 +205,4 @@ fn man_pages(dir: &Path) -> Result<Exit, CommandError> {
         CommandError::local(format!("cannot write man pages to {}: {error}", dir.display()))
     })?;
     Ok(Exit::Ok)
-}
-
-fn random() -> Result<SharedRandom, CommandError> {
-    SystemRandom::shared()
-        .map_err(|error| CommandError::local(format!("cannot read random bytes from the system: {error}")))
-}
-
-fn sources(global: &Global) -> Sources {
-    Sources {
-        server: global.server.clone(),
-        token: global.token.as_deref().map(Token::new),
-        credentials: global.credentials.clone(),
-        ca_file: global.ca_file.clone(),
-        profile: global.profile.clone(),
-        profiles: Profiles::locate(|name| std::env::var_os(name)),
-    }
-}
-
-fn context(global: &Global, out: Output) -> Result<Context, CommandError> {
-    connect(config::resolve(&sources(global), Path::new("."))?, out)
-}
-
-fn connect(target: Target, out: Output) -> Result<Context, CommandError> {
-    for server in target.servers.iter().filter(|server| config::is_exposed(server)) {
-        out.note(format_args!("hay: warning: the token is sent to {server} without TLS"));
-    }
-    if let Some(problem) = &target.ca_file_problem {
-        out.note(format_args!("hay: warning: ignoring ca_file in the credentials file: {problem}"));
-    }
-    // On a terminal, the note replaces a progress bar, which is then redrawn below it.
-    let clear_line = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
-    let client = Client::new(target, random()?)?
-        .with_retry_reporter(move |cause| out.note(format_args!("{clear_line}hay: {cause}; retrying")));
-    Ok(Context { client, out, clock: SystemClock::shared() })
-}
-
-fn block_on(action: impl Future<Output = Result<Exit, CommandError>>) -> Result<Exit, CommandError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
-    let result = runtime.block_on(action);
-    // Abandoned blocking readers must not delay the exit.
-    runtime.shutdown_background();
-    result
 }

@@ -275,8 +275,9 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::admin::filer::FilerCommand;
     use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, merged, parse, parse_command, uuid};
-    use crate::flags::{Command, FilerCommand};
+    use crate::flags::Command;
 
     const ID: &str = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 

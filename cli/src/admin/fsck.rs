@@ -9,10 +9,10 @@ use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 use serde_json::json;
 
-use super::abandon::LostFiles;
 use super::display::{print, text};
 use super::metadata_scrub::{Scrubbed, scrub_metadata};
 use super::paging::select_volumes;
+use super::volume::abandon::LostFiles;
 use crate::flags::FsckArgs;
 use crate::prompt::is_confirmed;
 

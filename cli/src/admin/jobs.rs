@@ -1,5 +1,6 @@
 //! `hay job list`, `pause`, `resume` and `cancel`.
 
+use clap::{Args, Subcommand};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobAction, JobList, JobState};
@@ -7,10 +8,51 @@ use hay_common::units::format_bytes;
 
 use super::background_jobs;
 use super::display::{print_unsorted, table};
-use crate::flags::{JobArgs, JobCommand};
+
+/// `hay job …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum JobCommand {
+    /// List the servers' background jobs and the volume moves in progress
+    #[command(after_help = "\
+Examples:
+  hay job list
+  hay job list --json | jq '.jobs[] | select(.problem)'
+  hay job list --json | jq '.background[].jobs[] | select(.error)'
+
+A move is listed until its old replicas are released, and can have one row for each of them.")]
+    List,
+    /// Pause a move
+    #[command(after_help = "\
+Example:
+  hay job pause 12
+
+The partial copy is discarded, and starts again after `hay job resume`.")]
+    Pause(JobArgs),
+    /// Resume a paused move
+    #[command(after_help = "Example:\n  hay job resume 12")]
+    Resume(JobArgs),
+    /// Cancel a move
+    #[command(after_help = "\
+Examples:
+  hay job cancel 12 --dry-run
+  hay job cancel 12
+
+The partial copy is discarded. The volume stays sealed, and is not moved automatically for an hour.")]
+    Cancel(JobArgs),
+}
+
+/// `hay job pause`, `resume` and `cancel`.
+#[derive(Debug, Clone, Args)]
+pub struct JobArgs {
+    /// Job id, as shown by `hay job list`
+    pub id: u64,
+    /// Only check whether the job can be changed
+    #[arg(long)]
+    pub dry_run: bool,
+}
 
 /// Runs a `hay job` command. Only the jobs that move volumes can be paused, resumed or cancelled.
-pub async fn job(command: JobCommand, context: Context) -> Result<Exit, CommandError> {
+pub async fn run(command: JobCommand, context: Context) -> Result<Exit, CommandError> {
     let (action, past_tense, JobArgs { id, dry_run }) = match command {
         JobCommand::List => return list(&context).await,
         JobCommand::Pause(args) => (JobAction::Pause, "paused", args),
@@ -111,7 +153,7 @@ mod tests {
             (JobCommand::Cancel(args(true)), "cancel?dry_run=true"),
         ] {
             let gateway = MockGateway::start([serde_json::json!(sample_job(JobState::Paused))]).await;
-            assert_eq!(job(command, gateway.context()).await, Ok(Exit::Ok));
+            assert_eq!(run(command, gateway.context()).await, Ok(Exit::Ok));
             assert_eq!(gateway.requests(), [format!("POST /api/nfs/jobs/12/{route}")]);
         }
     }

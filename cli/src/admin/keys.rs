@@ -1,12 +1,15 @@
 //! `hay key …`.
 
 use std::io::{ErrorKind, IoSlice};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::disk::{OpenMode, RealDisk};
+use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
+use hay_common::units::parse_duration;
 use hay_http_client::ApiError;
 use hay_server::directory::Credentials;
 use serde::Serialize;
@@ -14,7 +17,123 @@ use serde_json::json;
 
 use super::display::{optional, print, table_of, text, variant_name};
 use super::paging::all_pages;
-use crate::prompt::confirm;
+use crate::prompt::{Confirmation, confirm, dry_run_help};
+
+/// `hay key …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum KeyCommand {
+    /// List a tenant's keys
+    #[command(after_help = "Example:\n  hay key list acme")]
+    List {
+        /// Tenant name
+        tenant: String,
+    },
+    /// Create a key and print its token, which is shown only once
+    #[command(after_help = "\
+Examples:
+  hay key create acme laptop --save acme.toml
+  hay --credentials acme.toml ls /
+  hay key create acme backup --read-only --expires 2026-12-31
+  hay key create acme ann-laptop --user ann --save ann.toml
+  HAY_TOKEN=$(hay key create acme job-17) hay put result.csv /results/17.csv
+
+If the token is lost, `hay key rotate` issues a new one. A tenant key has access to the tenant's tree and
+to whatever other tenants grant it. A user's key has that user's access.")]
+    Create {
+        /// Tenant name
+        tenant: String,
+        /// Key name
+        name: String,
+        /// User who owns the key; by default it is a tenant key, with access to the entire tree
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
+        /// Allow only reading and listing
+        #[arg(long)]
+        read_only: bool,
+        /// Expiry: a duration such as 7d, a date (valid to the end of that day in UTC) or a time such as
+        /// 2026-12-31T18:00:00Z
+        #[arg(long, value_name = "WHEN")]
+        expires: Option<String>,
+        /// Write the server URL and token to a new credentials file instead of printing the token
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
+    },
+    /// Generate and print a new secret for a key; the old one stays valid for an overlap period
+    #[command(after_help = "\
+Examples:
+  hay key rotate acme backup --save new.toml
+  hay key rotate acme backup --overlap 0s
+
+Clients must switch to the new secret before the overlap ends. After a leak, use --overlap 0s to
+invalidate all older secrets immediately.")]
+    Rotate {
+        /// Tenant name
+        tenant: String,
+        /// Key name
+        name: String,
+        /// How long older secrets stay valid, e.g. 12h; defaults to one day
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        overlap: Option<Duration>,
+        /// Write the server URL and token to a new credentials file instead of printing the token
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
+    },
+    /// Print a temporary token with your key's access
+    #[command(after_help = "\
+Examples:
+  hay key token --ttl 15m
+  HAY_TOKEN=$(hay key token) ./report.sh
+
+Give the token to a one-off job instead of your key. It becomes invalid as soon as the key is revoked. It
+cannot be used to create keys or issue further tokens.")]
+    Token {
+        /// Lifetime of the token, up to 12h; defaults to 1h
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+        ttl: Option<Duration>,
+    },
+    /// Revoke a key, invalidating its token immediately
+    #[command(after_help = "\
+Examples:
+  hay key revoke acme laptop --dry-run
+  hay key revoke acme laptop --yes")]
+    #[command(mut_args = dry_run_help("Only show the key that would be revoked"))]
+    Revoke {
+        /// Tenant name
+        tenant: String,
+        /// Key name
+        name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+fn parse_ttl(text: &str) -> Result<Duration, String> {
+    let ttl = parse_duration(text).map_err(|error| error.to_string())?;
+    if ttl.as_secs() == 0 || ttl > ISSUED_TOKEN_TTL_MAX {
+        return Err("the lifetime must be between 1s and 12h; create a key for longer access".to_owned());
+    }
+    Ok(ttl)
+}
+
+/// Runs a subcommand of `hay key`.
+pub async fn run(command: KeyCommand, context: Context) -> Result<Exit, CommandError> {
+    match command {
+        KeyCommand::List { tenant } => list(&tenant, context).await,
+        KeyCommand::Create { tenant, name, user, read_only, expires, save } => {
+            let access = if read_only { api::Access::Read } else { api::Access::Write };
+            let request =
+                api::CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires };
+            create(&request, save.as_deref(), context).await
+        }
+        KeyCommand::Rotate { tenant, name, overlap, save } => {
+            rotate(&tenant, &name, overlap, save.as_deref(), context).await
+        }
+        KeyCommand::Token { ttl } => issue_token(ttl, context).await,
+        KeyCommand::Revoke { tenant, name, confirmation } => {
+            revoke(&tenant, &name, confirmation, context).await
+        }
+    }
+}
 
 async fn all_keys(tenant: &str, context: &Context) -> Result<Vec<api::Key>, ApiError> {
     all_pages(async |after| context.client.keys(tenant, after).await.map(|page| (page.keys, page.next))).await
@@ -25,7 +144,7 @@ fn access_level(key: &api::Key) -> String {
 }
 
 /// Lists a tenant's keys.
-pub async fn key_list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
+async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
     print(context.out, &json!({ "keys": keys }), |_| {
         table_of(["NAME", "USER", "ACCESS", "CREATED", "EXPIRES", "ID", "S3 ACCESS KEY ID"], &keys, |key| {
@@ -45,7 +164,7 @@ pub async fn key_list(tenant: &str, context: Context) -> Result<Exit, CommandErr
 }
 
 /// Creates a key and prints its token or saves it to a file.
-pub async fn key_create(
+async fn create(
     request: &api::CreateKeyRequest,
     save: Option<&Path>,
     context: Context,
@@ -60,7 +179,7 @@ pub async fn key_create(
 }
 
 /// Rotates a key and prints the new token or saves it to a file.
-pub async fn key_rotate(
+async fn rotate(
     tenant: &str,
     name: &str,
     overlap: Option<Duration>,
@@ -77,7 +196,7 @@ pub async fn key_rotate(
 }
 
 /// Prints a temporary token for the caller's key.
-pub async fn key_token(ttl: Option<Duration>, context: Context) -> Result<Exit, CommandError> {
+async fn issue_token(ttl: Option<Duration>, context: Context) -> Result<Exit, CommandError> {
     let issued = context.client.issue_token(ttl.map(|time| time.as_secs())).await?;
     print(context.out, &issued, |issued| issued.token.clone())?;
     if !context.out.json() {
@@ -146,10 +265,10 @@ fn deliver_token(
 }
 
 /// Revokes a key. Looks it up before asking for confirmation, so a wrong name changes nothing.
-pub async fn key_revoke(
+async fn revoke(
     tenant: &str,
     name: &str,
-    (dry_run, yes): (bool, bool),
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let keys = all_keys(tenant, &context).await?;
@@ -183,7 +302,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, parse, uuid};
+    use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, YES, parse, uuid};
 
     fn new_secret() -> Value {
         json!({ "tenant": uuid(1), "name": "ci", "access": "read", "access_key_id": "0a", "token": "hay_secret" })
@@ -196,12 +315,12 @@ mod tests {
         let gateway = MockGateway::start([new_secret()]).await;
         let body = json!({ "tenant": "acme", "name": "ci", "access": "read" });
         let request = parse(body.clone());
-        assert_eq!(key_create(&request, Some(&file), gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(create(&request, Some(&file), gateway.context()).await, Ok(Exit::Ok));
         let saved = Credentials::load(RealDisk::shared().as_ref(), &file).unwrap().unwrap();
         assert_eq!((saved.server.as_str(), saved.token.as_str()), (gateway.client.server(), "hay_secret"));
         assert_eq!(gateway.body(0), body);
         // The second call sends no request and leaves the file unchanged.
-        assert!(key_create(&request, Some(&file), gateway.context()).await.is_err());
+        assert!(create(&request, Some(&file), gateway.context()).await.is_err());
         assert_eq!(gateway.requests().len(), 1);
     }
 
@@ -210,10 +329,10 @@ mod tests {
         let key = json!({ "id": uuid(2), "name": "ci", "access": "read", "administrator": false, "created": TIME, "replaced": [] });
         let page = json!({ "tenant": uuid(1), "keys": [key] });
         let gateway = MockGateway::start([page.clone(), page.clone(), page, NO_CONTENT]).await;
-        let revoke = async |name: &str, flags| key_revoke("acme", name, flags, gateway.context()).await;
-        assert_eq!(revoke("c", (false, true)).await.unwrap_err().exit, Exit::NotFound);
-        assert_eq!(revoke("ci", (true, true)).await, Ok(Exit::Ok));
-        assert_eq!(revoke("ci", (false, true)).await, Ok(Exit::Ok));
+        let revoke = async |name: &str, flags| revoke("acme", name, flags, gateway.context()).await;
+        assert_eq!(revoke("c", YES).await.unwrap_err().exit, Exit::NotFound);
+        assert_eq!(revoke("ci", Confirmation { dry_run: true, ..YES }).await, Ok(Exit::Ok));
+        assert_eq!(revoke("ci", YES).await, Ok(Exit::Ok));
         let list = "GET /api/nfs/keys?tenant=acme&after=";
         assert_eq!(gateway.requests(), [list, list, list, "DELETE /api/nfs/keys/ci?tenant=acme"]);
     }
@@ -226,9 +345,8 @@ mod tests {
         let servers = vec![gateway.client.server().to_owned(), "http://127.0.0.1:1".to_owned()];
         let target = Target { servers, ..gateway.client.target().clone() };
         gateway.client = Client::new(target, gateway.client.random().clone()).unwrap();
-        let rotate = async |file: &Path, overlap| {
-            key_rotate("acme", "ci", overlap, Some(file), gateway.context()).await
-        };
+        let rotate =
+            async |file: &Path, overlap| rotate("acme", "ci", overlap, Some(file), gateway.context()).await;
         assert!(rotate(&dir.path().join("missing/acme.toml"), None).await.is_err());
         assert_eq!(gateway.requests().len(), 0, "the key is unchanged");
 

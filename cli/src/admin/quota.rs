@@ -1,23 +1,36 @@
-//! `hay tenant quota`.
+//! The limits of `hay tenant quota` and `hay namespace quota`.
 
+use clap::Args;
 use hay_api as api;
-use hay_command::{CommandError, Context, Exit};
-use serde_json::json;
+use hay_common::units::{UnitError, parse_size};
 
-use super::usage::print_usage;
-use crate::flags::{Limit, QuotaArgs};
+/// A quota limit. `None` means unlimited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limit(pub Option<u64>);
 
-/// Prints a tenant's quota, after applying any given limits.
-pub async fn tenant_quota(name: &str, limits: QuotaArgs, context: Context) -> Result<Exit, CommandError> {
-    let mut tenant = context.client.tenant(name).await?;
-    if let Some(quota) = with_limits(tenant.usage.quota, limits) {
-        tenant = context.client.set_quota(name, &quota).await?;
-    }
-    match context.out.json() {
-        true => context.out.value(&json!(tenant))?,
-        false => print_usage("tenant", &tenant.usage, context.out)?,
-    }
-    Ok(Exit::Ok)
+fn parse_byte_limit(text: &str) -> Result<Limit, UnitError> {
+    if text == "none" { Ok(Limit(None)) } else { parse_size(text).map(|bytes| Limit(Some(bytes))) }
+}
+
+fn parse_object_limit(text: &str) -> Result<Limit, std::num::ParseIntError> {
+    if text == "none" { Ok(Limit(None)) } else { text.parse().map(|objects| Limit(Some(objects))) }
+}
+
+/// The limits to set. Omitted limits are left unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
+pub struct QuotaArgs {
+    /// Hard limit on stored bytes, e.g. 500GB or 2TiB; `none` removes the limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_limit)]
+    pub bytes: Option<Limit>,
+    /// Soft limit on stored bytes; exceeding it causes a warning in `hay usage` and `hay cluster status`
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_limit)]
+    pub soft_bytes: Option<Limit>,
+    /// Hard limit on the number of files and directories
+    #[arg(long, value_name = "N", value_parser = parse_object_limit)]
+    pub objects: Option<Limit>,
+    /// Soft limit on the number of files and directories; exceeding it causes a warning
+    #[arg(long, value_name = "N", value_parser = parse_object_limit)]
+    pub soft_objects: Option<Limit>,
 }
 
 /// Returns the quota `current` with `limits` applied, or `None` if no limit was given.
@@ -30,29 +43,4 @@ pub(super) fn with_limits(current: api::Quota, limits: QuotaArgs) -> Option<api:
         hard_objects: apply(objects, current.hard_objects),
         soft_objects: apply(soft_objects, current.soft_objects),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::admin::testing::{MockGateway, TIME, sample_usage, uuid};
-
-    #[tokio::test]
-    async fn omitted_limits_keep_their_values() {
-        let tenant = sample_usage(
-            json!({ "tenant": uuid(1), "created": TIME, "quota": { "hard_bytes": 9, "soft_bytes": 7 } }),
-        );
-        let gateway = MockGateway::start(vec![tenant; 2]).await;
-        let limits = QuotaArgs {
-            bytes: None,
-            soft_bytes: Some(Limit(None)),
-            objects: Some(Limit(Some(3))),
-            soft_objects: None,
-        };
-        assert_eq!(tenant_quota("a", limits, gateway.context()).await, Ok(Exit::Ok));
-        assert_eq!(
-            gateway.body(1),
-            json!({ "hard_bytes": 9, "soft_bytes": null, "hard_objects": 3, "soft_objects": null })
-        );
-    }
 }

@@ -1,13 +1,34 @@
 //! `hay s3 …`.
 
+use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 
 use super::display::print;
-use crate::flags::S3Command;
+
+/// `hay s3 …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum S3Command {
+    /// Show or change the S3 settings for all tenants
+    #[command(after_help = "\
+Examples:
+  hay s3 settings
+  hay s3 settings --native-denials true
+  hay s3 settings --retention-days-max 3660
+
+Administrators only. A limit on retention does not shorten the periods that versions already have.")]
+    Settings {
+        /// Whether the denials of bucket policies also bind the native API
+        #[arg(long, value_name = "BOOL")]
+        native_denials: Option<bool>,
+        /// Longest retention period that tenants can set; 0 removes the limit
+        #[arg(long, value_name = "DAYS")]
+        retention_days_max: Option<u32>,
+    },
+}
 
 /// Shows the S3 settings, after changing those that are given.
-pub async fn s3(command: S3Command, context: Context) -> Result<Exit, CommandError> {
+pub async fn run(command: S3Command, context: Context) -> Result<Exit, CommandError> {
     let S3Command::Settings { native_denials, retention_days_max } = command;
     let change = api::SetS3SettingsRequest { native_denials, retention_days_max };
     let settings = match change == api::SetS3SettingsRequest::default() {

@@ -1,5 +1,6 @@
 //! `hay shared`, and the hint that leads a refused user to it.
 
+use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
@@ -8,7 +9,21 @@ use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
 use super::paging::all_pages;
-use crate::flags::SharedArgs;
+
+/// `hay shared`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay shared
+  hay shared --kind grant,namespace
+
+Each item comes with the command that uses it. Finding links reads the metadata of your entire tree; if
+the tree is very large, leave them out with --kind.")]
+pub struct SharedArgs {
+    /// List only these kinds of item
+    #[arg(long, value_delimiter = ',', value_parser = ["invitation", "namespace", "grant", "share", "link"])]
+    pub kind: Vec<String>,
+}
 
 /// Lists everything that is shared with the caller.
 pub async fn shared(args: SharedArgs, context: Context) -> Result<Exit, CommandError> {

@@ -1,8 +1,9 @@
 //! `hay share …` and `hay import`.
 
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::{Args, Subcommand};
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::ShareId;
@@ -16,13 +17,136 @@ use serde_json::json;
 
 use super::display::{comma_separated, optional, print, table_of, text, variant_name};
 use super::paging::all_pages;
-use crate::flags::{ImportArgs, ShareArgs};
 use crate::limits::SECRET_FILE_BYTES_MAX;
 use crate::lookup::stat_file_or_directory;
-use crate::prompt::confirm;
+use crate::prompt::{Confirmation, confirm, dry_run_help};
+
+/// `hay share …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum ShareCommand {
+    /// Share a file or directory and print its secret reference, which is shown only once
+    #[command(after_help = "\
+Examples:
+  hay share create /reports/2026.pdf --to acme
+  hay share create /photos --to acme --to initech --expires 2026-12-31
+  hay share create /plans --password-file secret.txt --json | jq -r .share_ref
+
+Give the reference to the recipients, who pass it to `hay import`. Importing copies no data. Imported
+files belong to the importer, and your later changes do not affect them. `hay share revoke` makes them
+unreadable, unless the share was created with --keep.
+
+Without --to, any tenant that has the reference can import it.")]
+    Create(ShareArgs),
+    /// List a tenant's shares
+    #[command(after_help = "\
+Examples:
+  hay share list
+  hay share list --tenant acme
+  hay share list --json | jq -r '.shares[] | select(.expired) | .id'")]
+    List {
+        /// Tenant to list (administrators only); defaults to your own
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<String>,
+    },
+    /// List the contents that a tenant imported, or that others imported from it
+    #[command(after_help = "\
+Examples:
+  hay share contents
+  hay share contents --to-others
+  hay share contents --json | jq -r '.contents[].content_hash'
+
+A content is listed from its import until the importer has no file that uses it.")]
+    Contents(SharedContentsArgs),
+    /// Revoke a share, immediately blocking new imports and reads of imported files
+    #[command(after_help = "\
+Examples:
+  hay share revoke 5b0c6f0e-6f57-4c5e-9d7e-2f1f0f3a8d11 --dry-run
+  hay share revoke 5b0c6f0e-6f57-4c5e-9d7e-2f1f0f3a8d11 --yes
+
+`hay share list` shows the ids. Files imported from a share created with --keep stay readable.")]
+    #[command(mut_args = dry_run_help("Only show the share and the effect on imported files"))]
+    Revoke {
+        /// Share id
+        id: ShareId,
+        /// Tenant that owns the share (administrators only); defaults to your own
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+/// `hay share contents`.
+#[derive(Debug, Clone, Args)]
+pub struct SharedContentsArgs {
+    /// Tenant to list (administrators only); defaults to your own
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+    /// List the contents that others imported from the tenant
+    #[arg(long)]
+    pub to_others: bool,
+    /// List only the content with this hash
+    #[arg(long, value_name = "SHA-256")]
+    pub hash: Option<String>,
+}
+
+/// `hay share create`.
+#[derive(Debug, Clone, Args)]
+pub struct ShareArgs {
+    /// File or directory to share
+    pub path: String,
+    /// Tenant that may import the share, e.g. acme or tenant:acme; can be repeated
+    #[arg(long = "to", value_name = "TENANT")]
+    pub tenants: Vec<String>,
+    /// Deadline for imports: a duration such as 7d, a date (to the end of that day in UTC) or a time such as
+    /// 2026-12-31T12:00:00Z
+    #[arg(long, value_name = "TIME")]
+    pub expires: Option<String>,
+    /// Maximum number of imports
+    #[arg(long, value_name = "N")]
+    pub max_imports: Option<u64>,
+    /// File with a password that importers must provide, or `-` for stdin
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Keep imported files readable after the share is revoked
+    #[arg(long)]
+    pub keep: bool,
+}
+
+/// `hay import`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay import hays_0f3c… /from-acme/report.pdf
+  hay import hays_0f3c… /from-acme/photos --password-file secret.txt
+
+PATH must not exist. The imported files belong to your tenant and count against its quota; no data is
+copied. If the owner revokes the share, reads fail with `share_withdrawn`, and the files can only be
+renamed, replaced or removed.")]
+pub struct ImportArgs {
+    /// Share reference received from another tenant
+    pub reference: String,
+    /// Destination path
+    pub path: String,
+    /// File with the share's password, or `-` for stdin
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+}
+
+/// Runs a subcommand of `hay share`.
+pub async fn run(command: ShareCommand, context: Context) -> Result<Exit, CommandError> {
+    match command {
+        ShareCommand::Create(args) => create(args, context).await,
+        ShareCommand::List { tenant } => list(&tenant.unwrap_or_default(), context).await,
+        ShareCommand::Contents(args) => list_contents(args, context).await,
+        ShareCommand::Revoke { id, tenant, confirmation } => {
+            revoke(id, &tenant.unwrap_or_default(), confirmation, context).await
+        }
+    }
+}
 
 /// Creates a share and prints its reference, the secret token with which other tenants import it.
-pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, CommandError> {
+async fn create(args: ShareArgs, context: Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse_argument(&args.path)?;
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let stat = stat_file_or_directory(&context, &path).await.map_err(|error| error.about(&path.display()))?;
@@ -86,7 +210,7 @@ async fn all_shares(tenant: &str, context: &Context) -> Result<Vec<api::Share>, 
 }
 
 /// Lists a tenant's shares. An empty name means the caller's tenant.
-pub async fn share_list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
+async fn list(tenant: &str, context: Context) -> Result<Exit, CommandError> {
     let shares = all_shares(tenant, &context).await?;
     let header = ["PATH", "TO", "IMPORTS", "EXPIRES", "ON REVOKE", "ID"];
     print(context.out, &json!({ "shares": shares }), |_| table_of(header, &shares, row))
@@ -109,12 +233,36 @@ fn row(share: &api::Share) -> [String; 6] {
     [text(&share.path), importers, imports, expires, variant_name(share.on_revoke), text(share.id)]
 }
 
+/// Lists the contents that a tenant imported, or that others imported from it.
+async fn list_contents(args: SharedContentsArgs, context: Context) -> Result<Exit, CommandError> {
+    let (tenant, hash) =
+        (args.tenant.as_deref().unwrap_or_default(), args.hash.as_deref().unwrap_or_default());
+    let contents = all_pages(async |after| {
+        let page = context.client.shared_contents(tenant, args.to_others, hash, after).await?;
+        Ok((page.contents, page.next))
+    })
+    .await?;
+    let direction = if args.to_others { "TO TENANT" } else { "FROM TENANT" };
+    print(context.out, &json!({ "contents": contents }), |_| {
+        table_of(["CONTENT", "SIZE", direction, "SHARE", "SINCE"], &contents, |content| {
+            let size = format_bytes(content.size.into());
+            [
+                text(&content.content_hash),
+                size,
+                text(content.tenant),
+                text(&content.share_type),
+                text(&content.since),
+            ]
+        })
+    })
+}
+
 /// Revokes a share. An empty tenant name means the caller's tenant. Looks the share up before asking for
 /// confirmation, so a wrong id changes nothing.
-pub async fn share_revoke(
+async fn revoke(
     id: ShareId,
     tenant: &str,
-    (dry_run, yes): (bool, bool),
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let shares = all_shares(tenant, &context).await?;
@@ -203,7 +351,7 @@ mod tests {
             password_file: Some(file),
             keep: false,
         };
-        assert_eq!(share_create(args, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(create(args, gateway.context()).await, Ok(Exit::Ok));
         let expected = json!({
             "path": "photos/", "allowed_tenants": ["acme"], "expires_at": null, "max_imports": 2,
             "password": "secret word", "on_revoke": "withdraw",
@@ -215,9 +363,8 @@ mod tests {
     async fn revoke_looks_up_the_share_first() {
         let page = json!({ "shares": [sample_share(json!({}))] });
         let gateway = MockGateway::start([page.clone(), page.clone(), page, NO_CONTENT]).await;
-        let revoke = async |id: u8, flags| {
-            share_revoke(uuid(id).parse().unwrap(), "acme", flags, gateway.context()).await
-        };
+        let revoke =
+            async |id: u8, flags| revoke(uuid(id).parse().unwrap(), "acme", flags, gateway.context()).await;
         assert_eq!(revoke(2, (false, true)).await.unwrap_err().exit, Exit::NotFound);
         assert_eq!(revoke(1, (true, true)).await, Ok(Exit::Ok));
         assert_eq!(revoke(1, (false, true)).await, Ok(Exit::Ok));

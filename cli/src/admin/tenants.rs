@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::units::{format_bytes, pluralize};
@@ -9,13 +10,129 @@ use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
 use super::paging::all_pages;
-use crate::prompt::confirm;
+use super::quota::{QuotaArgs, with_limits};
+use super::usage::print_usage;
+use crate::prompt::{Confirmation, confirm, dry_run_help};
 
 /// Polling interval while a deleted tenant's files are removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// `hay tenant …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum TenantCommand {
+    /// List tenants and their usage
+    #[command(after_help = "\
+Examples:
+  hay tenant list
+  hay tenant list --json | jq -r '.tenants[] | select(.files > 100000) | .name'
+  hay tenant list --deleted
+
+--deleted lists deleted tenants whose data is still being removed.")]
+    List {
+        /// List only deleted tenants whose data is still being removed
+        #[arg(long)]
+        deleted: bool,
+    },
+    /// Create a tenant with an empty tree
+    #[command(after_help = "\
+Example:
+  hay tenant create acme
+  hay key create acme laptop --save acme.toml
+  hay --credentials acme.toml put report.pdf /reports/2026.pdf
+  hay ls /tenant:acme/reports
+
+Until the tenant has a key, only administrators can use its tree, by prefixing paths with /tenant:NAME.")]
+    Create {
+        /// Tenant name
+        name: String,
+    },
+    /// Show or set a tenant's quota
+    #[command(after_help = "\
+Examples:
+  hay tenant quota acme
+  hay tenant quota acme --bytes 500GB --soft-bytes 400GB
+  hay tenant quota acme --objects 10000000 --soft-bytes none
+
+Bytes are logical file sizes, not disk usage, and include unfinished uploads. A file that is being
+replaced by one larger than 8 MiB counts until the new file is complete. Objects are files and
+directories. Lowering a limit deletes nothing.")]
+    Quota {
+        /// Tenant name
+        name: String,
+        /// The limits to set.
+        #[command(flatten)]
+        limits: QuotaArgs,
+    },
+    /// Suspend a tenant: reject its keys but keep its data
+    #[command(after_help = "\
+Example:
+  hay tenant suspend acme
+  hay ls /tenant:acme/                    # administrators still have access
+  hay tenant resume acme
+
+All keys of the tenant and its users are rejected immediately. Other tenants cannot use its grants or
+import its shares. Files that they already imported stay readable; revoke those with `hay share revoke ID
+--tenant acme`.")]
+    Suspend {
+        /// Tenant name
+        name: String,
+    },
+    /// Resume a suspended tenant, restoring all access
+    #[command(after_help = "Example:\n  hay tenant resume acme")]
+    Resume {
+        /// Tenant name
+        name: String,
+    },
+    /// Rename a tenant
+    #[command(after_help = "\
+Example:
+  hay tenant rename acme umbrella
+
+The tenant keeps its keys, users, files, shares and grants. A new tenant with the old name inherits none
+of them.")]
+    Rename {
+        /// Current name
+        name: String,
+        /// New name
+        to: String,
+    },
+    /// Permanently delete a tenant with all its keys and files
+    #[command(after_help = "\
+Examples:
+  hay tenant delete acme --dry-run
+  hay tenant delete acme --yes
+
+The tenant's keys are revoked and its name is released immediately. Its files are removed in the
+background, which can take a while and continues if this command is interrupted.")]
+    #[command(mut_args = dry_run_help("Only show what would be deleted"))]
+    Delete {
+        /// Tenant name
+        name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        /// Do not wait for the files to be removed
+        #[arg(long)]
+        no_wait: bool,
+    },
+}
+
+/// Runs a subcommand of `hay tenant`.
+pub async fn run(command: TenantCommand, context: Context) -> Result<Exit, CommandError> {
+    match command {
+        TenantCommand::List { deleted } => list(deleted, context).await,
+        TenantCommand::Create { name } => create(&name, context).await,
+        TenantCommand::Quota { name, limits } => quota(&name, limits, context).await,
+        TenantCommand::Suspend { name } => suspend(&name, context).await,
+        TenantCommand::Resume { name } => resume(&name, context).await,
+        TenantCommand::Rename { name, to } => rename(&name, &to, context).await,
+        TenantCommand::Delete { name, confirmation, no_wait } => {
+            delete(&name, confirmation, no_wait, context).await
+        }
+    }
+}
+
 /// Lists all tenants, or the deleted ones whose data is still being removed.
-pub async fn tenant_list(deleted: bool, context: Context) -> Result<Exit, CommandError> {
+async fn list(deleted: bool, context: Context) -> Result<Exit, CommandError> {
     let tenants = match deleted {
         true => context.client.deleted_tenants().await?.tenants,
         false => {
@@ -38,17 +155,30 @@ pub async fn tenant_list(deleted: bool, context: Context) -> Result<Exit, Comman
     })
 }
 
-pub async fn tenant_create(name: &str, context: Context) -> Result<Exit, CommandError> {
+async fn create(name: &str, context: Context) -> Result<Exit, CommandError> {
     print(context.out, &context.client.create_tenant(name).await?, |tenant| {
         format!("created tenant {}; create a key for it with `hay key create`", text(&tenant.usage.name))
     })
 }
 
-pub async fn tenant_suspend(name: &str, context: Context) -> Result<Exit, CommandError> {
+/// Prints a tenant's quota, after applying any given limits.
+async fn quota(name: &str, limits: QuotaArgs, context: Context) -> Result<Exit, CommandError> {
+    let mut tenant = context.client.tenant(name).await?;
+    if let Some(quota) = with_limits(tenant.usage.quota, limits) {
+        tenant = context.client.set_quota(name, &quota).await?;
+    }
+    match context.out.json() {
+        true => context.out.value(&json!(tenant))?,
+        false => print_usage("tenant", &tenant.usage, context.out)?,
+    }
+    Ok(Exit::Ok)
+}
+
+async fn suspend(name: &str, context: Context) -> Result<Exit, CommandError> {
     print(context.out, &context.client.suspend_tenant(name).await?, state_line)
 }
 
-pub async fn tenant_resume(name: &str, context: Context) -> Result<Exit, CommandError> {
+async fn resume(name: &str, context: Context) -> Result<Exit, CommandError> {
     print(context.out, &context.client.resume_tenant(name).await?, state_line)
 }
 
@@ -60,16 +190,15 @@ fn state_line(tenant: &api::Tenant) -> String {
     }
 }
 
-pub async fn tenant_rename(name: &str, new_name: &str, context: Context) -> Result<Exit, CommandError> {
+async fn rename(name: &str, new_name: &str, context: Context) -> Result<Exit, CommandError> {
     let tenant = context.client.rename_tenant(name, new_name).await?;
     print(context.out, &tenant, |tenant| format!("renamed tenant {name} to {}", text(&tenant.usage.name)))
 }
 
 /// Deletes a tenant and waits for its files to be removed, unless `no_wait` is set.
-pub async fn tenant_delete(
+async fn delete(
     name: &str,
-    dry_run: bool,
-    yes: bool,
+    Confirmation { dry_run, yes }: Confirmation,
     no_wait: bool,
     context: Context,
 ) -> Result<Exit, CommandError> {
@@ -122,7 +251,8 @@ async fn wait_for_removal(tenant: &api::Tenant, context: &Context) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::testing::{MockGateway, TIME, sample_usage, uuid};
+    use crate::admin::quota::Limit;
+    use crate::admin::testing::{MockGateway, TIME, YES, sample_usage, uuid};
 
     #[tokio::test]
     async fn delete_uses_the_confirmed_id_and_waits() {
@@ -132,10 +262,29 @@ mod tests {
         let deleted = |id| json!({ "tenants": [tenant(id, 4)] });
         let gateway =
             MockGateway::start([tenant(1, 9), json!({ "id": uuid(1) }), deleted(1), deleted(2)]).await;
-        assert_eq!(tenant_delete("a", false, true, false, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(delete("a", YES, false, gateway.context()).await, Ok(Exit::Ok));
         let (delete, poll) =
             (format!("DELETE /api/nfs/tenants/{}", uuid(1)), "GET /api/nfs/tenants?deleted=true");
         assert_eq!(gateway.requests(), ["DELETE /api/nfs/tenants/a?dry_run=true", &delete, poll, poll]);
         assert!(!gateway.has_idempotency_key(0) && gateway.has_idempotency_key(1));
+    }
+
+    #[tokio::test]
+    async fn omitted_limits_keep_their_values() {
+        let tenant = sample_usage(
+            json!({ "tenant": uuid(1), "created": TIME, "quota": { "hard_bytes": 9, "soft_bytes": 7 } }),
+        );
+        let gateway = MockGateway::start(vec![tenant; 2]).await;
+        let limits = QuotaArgs {
+            bytes: None,
+            soft_bytes: Some(Limit(None)),
+            objects: Some(Limit(Some(3))),
+            soft_objects: None,
+        };
+        assert_eq!(quota("a", limits, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(
+            gateway.body(1),
+            json!({ "hard_bytes": 9, "soft_bytes": null, "hard_objects": 3, "soft_objects": null })
+        );
     }
 }

@@ -12,10 +12,12 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::flags::{Cli, Command};
+use crate::prompt::Confirmation;
 
 /// Stands for a 204 response in [`MockGateway::start`].
 pub const NO_CONTENT: Value = Value::Null;
 pub const TIME: &str = "2026-01-31T08:15:30.123Z";
+pub const YES: Confirmation = Confirmation { dry_run: false, yes: true };
 
 /// A server that sends prepared responses and records the requests.
 pub struct MockGateway {

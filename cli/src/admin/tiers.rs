@@ -1,5 +1,6 @@
 //! `hay tier status`, `show` and `plan`.
 
+use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
@@ -8,13 +9,46 @@ use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 
 use super::display::{comma_separated, print, print_unsorted, table, text};
-use crate::flags::TierCommand;
+
+/// `hay tier …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum TierCommand {
+    /// Show each tier's capacity, use and share of reads, and any problems
+    #[command(after_help = "\
+Examples:
+  hay tier status
+  hay tier status --json | jq .tiers
+
+Promoted copies are part of the hot tier's use, and their reads count as hot. Counters run from each
+server's start. Administrators only. See docs/tiering.md for the settings.")]
+    Status,
+    /// Show the coldest tier that a read of a file would touch now
+    #[command(after_help = "\
+Examples:
+  hay tier show /photos/cat.jpg
+  hay tier show /tenant:acme/backup.tar --json | jq -r .tier
+
+The chunks of a large file can be in different tiers. A chunk with a promoted copy is hot, whichever tier
+its volume is in. This command does not count as a read. Administrators only.")]
+    Show {
+        /// Path of a stored file
+        path: String,
+    },
+    /// List the volumes that would move now, and why
+    #[command(after_help = "\
+Examples:
+  hay tier plan
+  hay tier plan --json | jq '.jobs[].volume'
+
+This changes nothing. `hay job list` shows the moves that have already started.")]
+    Plan,
+}
 
 const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
                            To turn it on, configure storage.tiers; see docs/tiering.md.";
 
 /// Runs a `hay tier` command.
-pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, CommandError> {
+pub async fn run(command: TierCommand, context: Context) -> Result<Exit, CommandError> {
     let Context { client, out, .. } = context;
     match command {
         TierCommand::Status => print_unsorted(out, &client.tier_status().await?, status_text),

@@ -3,14 +3,34 @@
 use std::path::Path;
 use std::time::Duration;
 
+use clap::Args;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
+use hay_common::units::parse_duration;
 use hay_http_client::config::{self, Sources, Target};
 use hay_http_client::{ApiError, Client};
 
-use crate::flags::WaitArgs;
+/// `hay wait`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Example:
+  hay server --dir ./data & hay wait --timeout 60s --pid $!
+
+On the server's first start, this also waits for the credentials file.")]
+pub struct WaitArgs {
+    /// Maximum time to wait
+    #[arg(long, default_value = "60s", value_parser = parse_duration, value_name = "TIME")]
+    pub timeout: Duration,
+    /// Fail immediately if this process exits
+    #[arg(long, value_name = "PID")]
+    pub pid: Option<u32>,
+    /// Also wait until `hay cluster status` says healthy, as between the restarts of an upgrade. Needs an
+    /// administrator's token
+    #[arg(long)]
+    pub healthy: bool,
+}
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -1,28 +1,14 @@
-//! Command-line syntax and help text. This module only parses; it runs no commands.
+//! Command-line syntax and help text. This module only parses; it runs no commands. The subcommands of the
+//! administrative groups are defined beside their code, in [`crate::admin`].
 
-mod admin;
-mod audit;
-mod chunking;
 mod copies;
-mod encryption;
 mod files;
-mod links;
 mod listing;
-mod maintenance;
-mod namespaces;
 mod offline;
-mod permissions;
 mod presign;
 mod profiles;
-mod s3;
-mod shared_with_me;
-mod shares;
 mod sync;
-mod tenants;
-mod tiers;
 mod uploads;
-mod usage;
-mod users;
 
 use std::path::PathBuf;
 
@@ -30,38 +16,23 @@ use clap::{Arg, Args, Parser, Subcommand};
 use hay_bench::flags::{BaselineArgs, BenchArgs};
 use hay_server::{roles, standalone};
 
-pub use admin::{
-    ClusterCommand, CompletionsArgs, ForceRecoverArgs, MaintenanceArgs, SizeClassFlag, VolumeCommand,
-    WaitArgs,
-};
-pub use audit::{AuditCommand, AuditListArgs};
-pub use chunking::ChunkingCommand;
+use crate::admin;
+use crate::environment::Global;
+
 pub use copies::{ConcatArgs, CpArgs};
-pub use encryption::EncryptionCommand;
 pub use files::{
     ArchiveArgs, ArchiveFormat, CatArgs, DiffArgs, GetArgs, LsArgs, MkdirArgs, MvArgs, PutArgs, RmArgs,
     StatArgs, WatchArgs,
 };
-pub use links::LinkArgs;
 pub use listing::{DuArgs, FindArgs, FindType, LostArgs, TreeArgs};
-pub use maintenance::{BalanceArgs, DrainArgs, SetReplicasArgs, WindowArgs};
-pub use namespaces::NamespaceCommand;
 pub use offline::{
-    BackupArgs, ConvertArgs, DatabaseArgs, FilerCommand, FindBackupArgs, FsckArgs, InspectArgs, NeedleName,
-    RestoreArgs, RestoredArgs, SharedContentArgs, SharedContentStep, SourceEngine,
+    BackupArgs, ConvertArgs, DatabaseArgs, FindBackupArgs, FsckArgs, InspectArgs, NeedleName, RestoreArgs,
+    RestoredArgs, SharedContentArgs, SharedContentStep, SourceEngine,
 };
-pub use permissions::{GranteeArgs, PermissionCommand};
 pub use presign::PresignArgs;
 pub use profiles::{LoginArgs, LogoutArgs, ProfileCommand};
-pub use s3::S3Command;
-pub use shared_with_me::SharedArgs;
-pub use shares::{ImportArgs, ShareArgs, ShareCommand, SharedContentsArgs};
 pub use sync::SyncArgs;
-pub use tenants::{KeyCommand, Limit, QuotaArgs, TenantCommand};
-pub use tiers::{JobArgs, JobCommand, MoveArgs, TierCommand};
 pub use uploads::UploadCommand;
-pub use usage::{UsageArgs, UsageCommand, UsageReportArgs};
-pub use users::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HAY_COMMIT"), ")");
 
@@ -106,47 +77,6 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Flags accepted by every command.
-#[derive(Clone, Args)]
-pub struct Global {
-    /// Server URL, e.g. http://127.0.0.1:8080; separate several gateways of one cluster with commas for
-    /// failover
-    #[arg(long, global = true, env = "HAY_SERVER", value_name = "URL", help_heading = "Connection")]
-    pub server: Option<String>,
-    /// Bearer token. Prefer HAY_TOKEN or a credentials file, because other users can see command lines
-    #[arg(
-        long,
-        global = true,
-        env = "HAY_TOKEN",
-        hide_env_values = true,
-        value_name = "TOKEN",
-        help_heading = "Connection"
-    )]
-    pub token: Option<String>,
-    /// File with the server URL and token, as written by the first start of `hay server`
-    #[arg(long, global = true, env = "HAY_CREDENTIALS", value_name = "FILE", help_heading = "Connection")]
-    pub credentials: Option<PathBuf>,
-    /// Profile saved by `hay login`; defaults to the current one
-    #[arg(long, global = true, env = "HAY_PROFILE", value_name = "NAME", help_heading = "Connection")]
-    pub profile: Option<String>,
-    /// PEM certificates to trust for HTTPS besides the system's: a CA's, or the server's own
-    #[arg(long, global = true, env = "HAY_CA_FILE", value_name = "FILE", help_heading = "Connection")]
-    pub ca_file: Option<PathBuf>,
-    /// Print only JSON on stdout
-    #[arg(long, global = true)]
-    pub json: bool,
-}
-
-impl std::fmt::Debug for Global {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The token is omitted because it is a secret.
-        f.debug_struct("Global")
-            .field("server", &self.server)
-            .field("json", &self.json)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -157,7 +87,7 @@ pub enum Command {
     /// Run a volume server, which stores file contents
     VolumeServer(roles::VolumeServerArgs),
     /// Run a filer, which stores metadata; or back up, restore or convert that metadata
-    Filer(FilerCommand),
+    Filer(admin::filer::FilerCommand),
     /// Run a gateway, which serves the HTTP API
     Gateway(roles::GatewayArgs),
     /// Save a server and token, for use from any directory
@@ -221,60 +151,60 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     #[command(
         after_help = "Examples:\n  hay usage\n  hay usage --json\n  hay usage report --from 2026-12-01"
     )]
-    Usage(UsageArgs),
+    Usage(admin::usage::UsageArgs),
     /// Manage tenants, each with its own directory tree and keys
     #[command(subcommand)]
-    Tenant(TenantCommand),
+    Tenant(admin::tenants::TenantCommand),
     /// Manage keys (bearer tokens)
     #[command(subcommand)]
-    Key(KeyCommand),
+    Key(admin::keys::KeyCommand),
     /// Manage a tenant's users
     #[command(subcommand)]
-    User(UserCommand),
+    User(admin::users::UserCommand),
     /// Manage groups of users
     #[command(subcommand)]
-    Group(GroupCommand),
+    Group(admin::users::GroupCommand),
     /// Share files for other tenants to import, and revoke shares
     #[command(subcommand)]
-    Share(ShareCommand),
+    Share(admin::shares::ShareCommand),
     /// Import another tenant's share without copying data
-    Import(ImportArgs),
+    Import(admin::shares::ImportArgs),
     /// List what is shared with you: grants, shares, links, namespaces and invitations
-    Shared(SharedArgs),
+    Shared(admin::shared_with_me::SharedArgs),
     /// Create a link from one tenant's tree into another's
-    Link(LinkArgs),
+    Link(admin::links::LinkArgs),
     /// Manage shared namespaces: trees that several tenants use together
     #[command(subcommand)]
-    Namespace(NamespaceCommand),
+    Namespace(admin::namespaces::NamespaceCommand),
     /// List and verify the tamper-evident audit log
     #[command(subcommand)]
-    Audit(AuditCommand),
+    Audit(admin::audit::AuditCommand),
     /// Grant, revoke and check permissions
     #[command(subcommand)]
-    Permission(PermissionCommand),
+    Permission(admin::permissions::PermissionCommand),
     /// Manage encryption at rest
     #[command(subcommand)]
-    Encryption(EncryptionCommand),
+    Encryption(admin::encryption::EncryptionCommand),
     /// Choose fixed-size or content-defined chunking
     #[command(subcommand)]
-    Chunking(ChunkingCommand),
+    Chunking(admin::chunking::ChunkingCommand),
     /// Manage the S3 settings for all tenants
     #[command(subcommand)]
-    S3(S3Command),
+    S3(admin::s3::S3Command),
     /// Show cluster status and manage masters, filers and volume servers
     #[command(subcommand)]
-    Cluster(ClusterCommand),
+    Cluster(admin::cluster::ClusterCommand),
     /// List, create, seal, verify, compact, repair and move volumes
     #[command(subcommand)]
-    Volume(VolumeCommand),
+    Volume(admin::volume::VolumeCommand),
     /// Show the hot, warm and cold storage tiers, and what will move between them
     #[command(subcommand)]
-    Tier(TierCommand),
+    Tier(admin::tiers::TierCommand),
     /// List background jobs, and pause, resume or cancel volume moves
     #[command(subcommand)]
-    Job(JobCommand),
+    Job(admin::jobs::JobCommand),
     /// Wait until the server is ready
-    Wait(WaitArgs),
+    Wait(admin::wait::WaitArgs),
     /// Benchmark the server against the machine's raw performance
     Bench(BenchArgs),
     /// Examine a volume server's file offline
@@ -295,6 +225,16 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     /// Run a benchmark's baseline as a child process
     #[command(hide = true, alias = "bench-floor")]
     BenchBaseline(BaselineArgs),
+}
+
+/// `hay completions`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Example:
+  hay completions bash > ~/.local/share/bash-completion/completions/hay")]
+pub struct CompletionsArgs {
+    /// Shell to generate the script for
+    pub shell: clap_complete::Shell,
 }
 
 /// Whether a command connects to a gateway. `path` holds the command and subcommand names.

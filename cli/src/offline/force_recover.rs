@@ -1,8 +1,9 @@
 //! `hay cluster force-recover`: forced single-member recovery after a permanent loss of quorum.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use clap::Args;
 use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
@@ -15,9 +16,25 @@ use serde_json::json;
 use tokio::net::TcpStream;
 
 use super::errors::local_error;
-use crate::flags::ForceRecoverArgs;
 use crate::limits::LOST_MEMBER_PROBE_TIMEOUT;
 use crate::prompt::confirm;
+
+/// `hay cluster force-recover`.
+#[derive(Debug, Clone, Args)]
+pub struct ForceRecoverArgs {
+    /// Directory of a stopped master or filer
+    #[arg(long, value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Only show the member's state, the members that would be removed, and whether any responds
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Proceed even if an unrelated process responds at a lost member's address
+    #[arg(long, alias = "although-others-answer")]
+    pub ignore_reachable_members: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
 
 /// The role that a data directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,7 +18,7 @@ mod source;
 pub use backup_directory::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
 pub use convert::convert;
 pub use find_backup::find_backup;
-pub use force_recover::force_recover;
+pub use force_recover::{ForceRecoverArgs, force_recover};
 pub use fsck::fsck;
 pub use inspect::inspect;
 pub use restore::restore;

@@ -27,6 +27,7 @@ use sha2::{Digest, Sha256};
 use tar::{Archive, Builder, EntryType, Header};
 
 use super::in_process::{InProcess, parse_flags};
+use crate::admin::audit::AuditCommand;
 use crate::flags::{BackupArgs, RestoreArgs};
 use crate::{admin, offline};
 
@@ -373,7 +374,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = dir.join("backup");
     let backup: BackupArgs = parse_flags(&["--to", backup.to_str().unwrap(), "--keep", "3650d"]);
-    admin::backup(backup, store.server.context()).await.unwrap();
+    admin::backup::backup(backup, store.server.context()).await.unwrap();
     store.server.roles.snapshots().await.unwrap();
     store.write("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
     store.write("acme", "PUT nfs/files/reports/table.csv", compressible(200_000)).await;
@@ -609,7 +610,8 @@ async fn open(packed: &Path, engine: &str) {
             assert_eq!(response.status, if now_ms < CREATED_MS + DAY_MS { 200 } else { 401 });
         }
         continue_using(&store).await;
-        let verified = admin::audit_verify(None, Vec::new(), store.server.context()).await.unwrap();
+        let verify = AuditCommand::Verify { tenant: None, heads: Vec::new() };
+        let verified = admin::audit::run(verify, store.server.context()).await.unwrap();
         assert_eq!(verified, Exit::Ok);
         store.server.stop().await;
         let store = Store::start(dir.path(), engine, now_ms + DAY_MS, load_expected(dir.path())).await;

@@ -9,7 +9,8 @@ use hay_server::flags::{CompressFlag, EngineFlag, LayoutFlag};
 use hay_server::roles::{GatewayArgs, with_settings};
 use hay_server::standalone::Args;
 
-use crate::flags::{Cli, Command, FilerCommand};
+use crate::admin::filer::FilerCommand;
+use crate::flags::{Cli, Command};
 
 fn parse_role(role: &str, file: &str, flags: &[&str]) -> Result<Command, String> {
     parse_file("settings.toml", role, file, flags)

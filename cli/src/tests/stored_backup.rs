@@ -18,7 +18,7 @@ async fn metadata_is_restored_from_backup_in_volumes() {
     let server = InProcess::start(&dir, &[], SystemClock::shared()).await;
     server.client.make_directory(&before_backup).await.unwrap();
     let backup: BackupArgs = parse_flags(&["--into-volumes", "--keep", "1h"]);
-    admin::backup(backup, server.context()).await.unwrap();
+    admin::backup::backup(backup, server.context()).await.unwrap();
     server.client.make_directory(&after_backup).await.unwrap();
     server.stop().await;
     std::fs::remove_dir_all(dir.join("filer")).unwrap();

@@ -9,7 +9,7 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::tiers::{Job, JobState, Tier};
 
-use super::volume_move::problem_of;
+use super::moves::problem_of;
 use crate::limits::{COMPACTION_STALL_MAX, MOVE_POLL_INTERVAL};
 
 /// Waits for the moves of the `moved` volumes, and for the pending releases of the `selected` ones, or of all.

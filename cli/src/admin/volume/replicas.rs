@@ -1,15 +1,48 @@
 //! `hay volume set-replicas`.
 
+use clap::Args;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
+use hay_common::limits::{REPLICA_CHANGE_VOLUMES_MAX, REPLICAS_MAX};
 use hay_common::maintenance::{MaintenanceStatus, ReplicaChange};
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::ApiError;
 
-use super::display::print_unsorted;
-use super::follow::{Poll, Remaining, Work, follow};
-use crate::flags::SetReplicasArgs;
+use crate::admin::display::print_unsorted;
+use crate::admin::follow::{Poll, Remaining, Work, follow};
 use crate::prompt::confirm;
+
+/// `hay volume set-replicas`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay volume set-replicas 2 --all --dry-run
+  hay volume set-replicas 2 --all --wait
+  hay volume set-replicas 3 17 18
+
+Writable volumes are sealed first. The masters then add or delete replicas in the background. Each replica
+needs its own volume server. Lowering the count deletes replicas, and asks for confirmation.")]
+pub struct SetReplicasArgs {
+    /// The new replica count
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=REPLICAS_MAX as i64))]
+    pub replicas: u8,
+    /// Volume ids, up to 1,000
+    #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
+    #[arg(num_args = 1..=REPLICA_CHANGE_VOLUMES_MAX)]
+    pub ids: Vec<u32>,
+    /// Change all volumes, and the count for new ones
+    #[arg(long)]
+    pub all: bool,
+    /// Wait until every volume has that many replicas, and show progress
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
+    /// Only show what would be done
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
 
 /// Changes the replica count of volumes, and with `--wait` follows the change to its end.
 pub async fn set_replicas(args: SetReplicasArgs, context: Context) -> Result<Exit, CommandError> {

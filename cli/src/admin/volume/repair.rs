@@ -1,5 +1,6 @@
 //! `hay volume repair`.
 
+use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
@@ -7,9 +8,9 @@ use hay_common::units::pluralize;
 use hay_http_client::RepairOptions;
 use serde_json::json;
 
-use super::display::{print, text};
-use super::paging::select_volumes;
-use super::volume::problem_suffix;
+use super::list::problem_suffix;
+use crate::admin::display::{print, text};
+use crate::admin::paging::select_volumes;
 use crate::prompt::confirm;
 
 /// Error for `--lost-server` when confirmation is impossible.
@@ -22,16 +23,45 @@ const ALL_INCOMPLETE_WARNING: &str = "No available replica is known to be comple
                               lost cannot be detected, so they stay marked as incomplete. An offline server may still have \
                               those needles, so its replica is not replaced.";
 
-/// Starts or cancels the repair of a sealed volume. `lost_server` names a permanently lost volume server.
-pub async fn volume_repair(
-    id: u32,
-    dry_run: bool,
-    cancel: bool,
-    yes: bool,
-    lost_server: Option<&str>,
-    context: Context,
-) -> Result<Exit, CommandError> {
-    let id = VolumeId(id);
+/// `hay volume repair`.
+#[derive(Debug, Clone, Default, Args)]
+pub struct RepairArgs {
+    /// Volume id
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    pub id: Option<u32>,
+    /// Repair all volumes that are under-replicated or have divergent replicas
+    #[arg(long)]
+    pub all: bool,
+    /// With --all: start after this volume id
+    #[arg(long, value_name = "ID", requires = "all", default_value_t = 0)]
+    pub after: u32,
+    /// Cancel the repair in progress. Existing replicas are kept; a partial new replica stays on disk,
+    /// unused
+    #[arg(long, alias = "give-up", conflicts_with = "all")]
+    pub cancel: bool,
+    /// Id or address of a permanently lost volume server; data that only it held is abandoned
+    #[arg(long, alias = "without", value_name = "SERVER", conflicts_with = "cancel")]
+    pub lost_server: Option<String>,
+    /// Only show what would be done
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// Repairs one volume, or all that need it.
+pub async fn repair(args: &RepairArgs, context: Context) -> Result<Exit, CommandError> {
+    match args.id {
+        Some(id) => repair_one(VolumeId(id), args, context).await,
+        None => repair_all(args, context).await,
+    }
+}
+
+/// Starts or cancels the repair of a sealed volume.
+async fn repair_one(id: VolumeId, args: &RepairArgs, context: Context) -> Result<Exit, CommandError> {
+    let RepairArgs { dry_run, cancel, yes, .. } = *args;
+    let lost_server = args.lost_server.as_deref();
     if let Some(server) = lost_server.filter(|_| !dry_run && !yes) {
         let preview = context
             .client
@@ -53,13 +83,9 @@ fn is_stuck(plan: &api::RepairPlan) -> bool {
 
 /// Repairs all under-replicated volumes, up to a limit: each server copies one volume at a time, so more
 /// would only queue. One volume's failure does not stop the others.
-pub async fn repair_all(
-    after: u32,
-    dry_run: bool,
-    yes: bool,
-    lost_server: Option<&str>,
-    context: Context,
-) -> Result<Exit, CommandError> {
+async fn repair_all(args: &RepairArgs, context: Context) -> Result<Exit, CommandError> {
+    let RepairArgs { after, dry_run, yes, .. } = *args;
+    let lost_server = args.lost_server.as_deref();
     let (volumes, has_more) = select_volumes(VolumeId(after), true, |_| true, &context).await?;
     if !dry_run && !volumes.is_empty() {
         let count = pluralize(volumes.len() as u64, "under-replicated volume", "under-replicated volumes");
@@ -195,8 +221,10 @@ mod tests {
     #[tokio::test]
     async fn impossible_repair_fails() {
         let gateway = MockGateway::start([empty_plan(true), page(&[5], None), empty_plan(true)]).await;
-        assert_eq!(volume_repair(5, false, false, true, None, gateway.context()).await, Ok(Exit::Failed));
-        assert_eq!(repair_all(0, false, true, None, gateway.context()).await, Ok(Exit::Failed));
+        let all = RepairArgs { yes: true, ..RepairArgs::default() };
+        let one = RepairArgs { id: Some(5), ..all.clone() };
+        assert_eq!(repair(&one, gateway.context()).await, Ok(Exit::Failed));
+        assert_eq!(repair(&all, gateway.context()).await, Ok(Exit::Failed));
     }
 
     #[tokio::test]
@@ -205,7 +233,8 @@ mod tests {
         let responses =
             [page(&[3, 5], Some(5)), page(&[9], None), rejected, empty_plan(false), empty_plan(false)];
         let gateway = MockGateway::start(responses).await;
-        assert_eq!(repair_all(0, false, true, Some("a:1"), gateway.context()).await, Ok(Exit::Partial));
+        let all = RepairArgs { yes: true, lost_server: Some("a:1".into()), ..RepairArgs::default() };
+        assert_eq!(repair(&all, gateway.context()).await, Ok(Exit::Partial));
         // Released parameter names: `lacking` selects volumes that need repair, `give_up` cancels, and
         // `without` names a lost server.
         let list = |after| format!("GET /api/nfs/volumes?after={after}&limit=1000&lacking=true");

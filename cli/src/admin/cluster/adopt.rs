@@ -1,20 +1,32 @@
 //! `hay cluster adopt-volumes`.
 
+use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_bytes, pluralize};
 
-use super::display::{comma_separated, print, text};
+use crate::admin::display::{comma_separated, print, text};
 use crate::prompt::confirm;
+
+/// `hay cluster adopt-volumes`.
+#[derive(Debug, Clone, Default, Args)]
+pub struct AdoptArgs {
+    /// Only list the volumes that would be adopted
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Merge left-over volumes into the volumes that reused their ids
+    #[arg(long)]
+    pub merge: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
 
 /// Registers volumes that exist on volume servers but are unknown to the masters. With `merge`, handles those
 /// whose ID has since been reused, by merging each into the registered volume with that ID. Shows a dry run
 /// before asking for confirmation.
-pub async fn adopt_volumes(
-    (dry_run, merge): (bool, bool),
-    yes: bool,
-    context: Context,
-) -> Result<Exit, CommandError> {
+pub async fn adopt_volumes(args: AdoptArgs, context: Context) -> Result<Exit, CommandError> {
+    let AdoptArgs { dry_run, merge, yes } = args;
     let plan = context.client.adopt_volumes(true, merge).await?;
     if dry_run || plan.volumes == 0 {
         let exit = if dry_run { Exit::Ok } else { exit_code(&plan, Exit::Failed) };
@@ -117,9 +129,12 @@ mod tests {
         json!(api::AdoptionResult { volumes, skipped, more, ..Default::default() })
     }
 
-    async fn requests(responses: &[&Value], flags: (bool, bool)) -> Vec<String> {
+    async fn requests(responses: &[&Value], dry_run: bool, merge: bool) -> Vec<String> {
         let gateway = MockGateway::start(responses.iter().copied().cloned()).await;
-        assert_eq!(adopt_volumes(flags, true, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(
+            adopt_volumes(AdoptArgs { dry_run, merge, yes: true }, gateway.context()).await,
+            Ok(Exit::Ok)
+        );
         gateway.requests()
     }
 
@@ -128,10 +143,10 @@ mod tests {
         let (first, last) = (&batch(2, 0, true), &batch(1, 0, false));
         let preview = "POST /api/nfs/volumes/adopt?dry_run=true";
         let adopt = "POST /api/nfs/volumes/adopt?dry_run=false";
-        assert_eq!(requests(&[first, first, last], (false, false)).await, [preview, adopt, adopt]);
-        assert_eq!(requests(&[first], (true, false)).await, [preview]);
-        assert_eq!(requests(&[&batch(0, 0, false)], (false, false)).await, [preview], "nothing to adopt");
-        assert_eq!(requests(&[first], (true, true)).await, [format!("{preview}&merge=true")]);
+        assert_eq!(requests(&[first, first, last], false, false).await, [preview, adopt, adopt]);
+        assert_eq!(requests(&[first], true, false).await, [preview]);
+        assert_eq!(requests(&[&batch(0, 0, false)], false, false).await, [preview], "nothing to adopt");
+        assert_eq!(requests(&[first], true, true).await, [format!("{preview}&merge=true")]);
     }
 
     #[tokio::test]
@@ -140,7 +155,10 @@ mod tests {
             [(0, false, Exit::Failed), (1, false, Exit::Partial), (1, true, Exit::Ok)]
         {
             let gateway = MockGateway::start(vec![batch(volumes, 1, false); 2]).await;
-            assert_eq!(adopt_volumes((dry_run, false), true, gateway.context()).await, Ok(exit));
+            assert_eq!(
+                adopt_volumes(AdoptArgs { dry_run, merge: false, yes: true }, gateway.context()).await,
+                Ok(exit)
+            );
         }
     }
 

@@ -7,10 +7,10 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
-use super::display::{comma_separated, optional, optional_size, print, table_of, text};
 use super::health::{backup_line, maintenance_lines, state_lines};
 use super::members::lag;
 use super::space::space_lines;
+use crate::admin::display::{comma_separated, optional, optional_size, print, table_of, text};
 use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is critical.

@@ -1,13 +1,36 @@
 //! `hay volume balance`.
 
+use clap::Args;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::maintenance::Balance;
 use hay_common::tiers::{Job, JobState, MoveReason};
 use hay_common::units::{format_bytes, pluralize};
 
-use super::display::{optional, print_unsorted, table_of, text};
-use super::follow::{Poll, Remaining, Work, follow};
-use crate::flags::BalanceArgs;
+use crate::admin::display::{optional, print_unsorted, table_of, text};
+use crate::admin::follow::{Poll, Remaining, Work, follow};
+
+/// `hay volume balance`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay volume balance --dry-run
+  hay volume balance --wait
+  hay volume balance --cancel
+
+Moves replicas from the fullest servers of each tier to the emptiest, and separates replicas that share a
+zone or rack. No move makes a volume's placement worse. The masters also do this by themselves, unless they
+run with --balance off. `hay job list` shows the moves in progress.")]
+pub struct BalanceArgs {
+    /// Wait until balancing has finished, and show progress
+    #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]
+    pub wait: bool,
+    /// Stop balancing, and pause automatic balancing for an hour
+    #[arg(long)]
+    pub cancel: bool,
+    /// Only show what would be done
+    #[arg(long)]
+    pub dry_run: bool,
+}
 
 /// Starts or cancels balancing, and with `--wait` follows it to its end.
 pub async fn balance(args: BalanceArgs, context: Context) -> Result<Exit, CommandError> {

@@ -1,11 +1,43 @@
 //! `hay cluster maintenance`.
 
-use hay_command::{CommandError, Context, Exit};
-use hay_common::units::format_duration;
+use std::time::Duration;
 
-use super::display::print_unsorted;
+use clap::Args;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::limits::MAINTENANCE_WINDOW_MAX;
+use hay_common::units::{format_duration, parse_duration};
+
 use super::health::maintenance_lines;
-use crate::flags::WindowArgs;
+use crate::admin::display::print_unsorted;
+
+/// `hay cluster maintenance`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay cluster maintenance
+  hay cluster maintenance --for 2h
+  hay cluster maintenance --end
+
+Open a window before you stop a volume server for longer than the masters' --heal-after. Until the window
+ends, the masters neither replace the replicas of absent servers nor balance automatically. Corrupt
+replicas are still repaired, and drains continue. Another --for replaces the window's end.")]
+pub struct WindowArgs {
+    /// Open a maintenance window that ends after this time, at most 24h
+    #[arg(long = "for", value_name = "TIME", value_parser = window_length, group = "change")]
+    pub length: Option<Duration>,
+    /// End the maintenance window now
+    #[arg(long, group = "change")]
+    pub end: bool,
+    /// Only show what would be done
+    #[arg(long, requires = "change")]
+    pub dry_run: bool,
+}
+
+fn window_length(text: &str) -> Result<Duration, String> {
+    let length = parse_duration(text).map_err(|error| error.to_string())?;
+    let is_valid = (Duration::from_secs(1)..=MAINTENANCE_WINDOW_MAX).contains(&length);
+    is_valid.then_some(length).ok_or_else(|| "a maintenance window lasts from 1s to 24h".to_owned())
+}
 
 /// Opens or ends the maintenance window, or shows it with the work in progress.
 pub async fn maintenance_window(args: WindowArgs, context: Context) -> Result<Exit, CommandError> {

@@ -1,5 +1,6 @@
 //! `hay volume move`: starts a move and optionally follows it to its end.
 
+use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
@@ -8,9 +9,36 @@ use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobState, Tier};
 use hay_common::units::format_bytes;
 
-use super::display::print_unsorted;
-use crate::flags::MoveArgs;
+use crate::admin::display::print_unsorted;
 use crate::limits::MOVE_POLL_INTERVAL;
+
+/// `hay volume move`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay volume move 3 --to cold --dry-run
+  hay volume move 3 --to warm --wait
+  hay volume move 3 --to 10.0.0.12:7002
+
+The move seals the volume and runs in the background; see `hay job list`. The volume stays readable, and an
+old replica is deleted only after its copy has been verified. Afterwards the usual tiering rules apply to
+the volume again.
+
+With --wait, the exit code is 1 if the move ends without the volume arriving, for example because it was
+cancelled. Interrupting the command does not stop the move. --json prints the job as it was started.")]
+pub struct MoveArgs {
+    /// Volume id
+    pub id: u32,
+    /// hot, warm or cold; or the id or address of the volume server that receives one replica
+    #[arg(long, value_name = "TIER|SERVER")]
+    pub to: String,
+    /// Wait for the result and show progress
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
+    /// Only check whether the volume can be moved
+    #[arg(long)]
+    pub dry_run: bool,
+}
 
 /// Starts the move and, with `--wait`, reports whether the volume arrived.
 pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, CommandError> {

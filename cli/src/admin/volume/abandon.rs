@@ -10,15 +10,15 @@ use hay_http_client::LostFilter;
 use serde::Serialize;
 use serde_json::json;
 
-use super::display::{comma_separated, print};
-use super::paging::select_volumes;
+use crate::admin::display::{comma_separated, print};
+use crate::admin::paging::select_volumes;
 use crate::files::lost;
 use crate::limits::{LOSS_AUDIT_POLL, LOSS_AUDIT_WAIT, LOST_FILES_SHOWN_MAX};
-use crate::prompt::confirm;
+use crate::prompt::{Confirmation, confirm};
 
 /// The files that cannot be read.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct LostFiles {
+pub struct LostFiles {
     /// Files whose data may still return.
     pub unreadable: u64,
     pub abandoned: u64,
@@ -116,8 +116,7 @@ async fn lost_volumes(context: &Context) -> Result<Vec<VolumeId>, CommandError> 
 /// so that a refusal changes nothing.
 pub async fn volume_abandon(
     ids: &[u32],
-    dry_run: bool,
-    yes: bool,
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let ids = match ids {

@@ -7,14 +7,13 @@ use hay_common::model::VolumeState;
 use hay_common::units::format_bytes;
 use serde_json::json;
 
-use super::display::comma_separated;
-use crate::prompt::confirm;
+use crate::admin::display::comma_separated;
+use crate::prompt::{Confirmation, confirm};
 
 /// Seals volumes. Checks all of them before asking for confirmation, so a wrong id changes nothing.
 pub async fn volume_seal(
     ids: &[u32],
-    dry_run: bool,
-    yes: bool,
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let mut checked = Vec::new();
@@ -82,16 +81,13 @@ mod tests {
     use hay_common::error::ErrorCode;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, error_body, parse, sample_volume};
+    use crate::admin::testing::{MockGateway, YES, error_body, parse, sample_volume};
 
     #[tokio::test]
     async fn one_unknown_id_seals_nothing() {
         let missing = error_body(ErrorCode::NotFound, "volume 9 does not exist");
         let gateway = MockGateway::start([sample_volume(json!({})), missing]).await;
-        assert_eq!(
-            volume_seal(&[3, 9], false, true, gateway.context()).await.unwrap_err().exit,
-            Exit::NotFound
-        );
+        assert_eq!(volume_seal(&[3, 9], YES, gateway.context()).await.unwrap_err().exit, Exit::NotFound);
         assert_eq!(
             gateway.requests(),
             [3, 9].map(|id| format!("POST /api/nfs/volumes/{id}/seal?dry_run=true"))

@@ -2,14 +2,13 @@
 
 use hay_command::{CommandError, Context, Exit};
 
-use super::display::{print, text};
-use crate::prompt::confirm;
+use crate::admin::display::{print, text};
+use crate::prompt::{Confirmation, confirm};
 
 /// Unregisters a volume server that is permanently gone and holds no replicas.
 pub async fn forget_server(
     name: &str,
-    dry_run: bool,
-    yes: bool,
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let mut server = context.client.forget_server(name, true).await?;
@@ -30,13 +29,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, uuid};
+    use crate::admin::testing::{MockGateway, YES, uuid};
 
     #[tokio::test]
     async fn forget_uses_the_confirmed_id() {
         let gateway =
             MockGateway::start(vec![json!({ "dry_run": true, "node": uuid(1), "address": "a:1" }); 2]).await;
-        assert_eq!(forget_server("a:1", false, true, gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(forget_server("a:1", YES, gateway.context()).await, Ok(Exit::Ok));
         let expected = ["a%3A1&dry_run=true".to_owned(), format!("{}&dry_run=false", uuid(1))];
         assert_eq!(
             gateway.requests(),

@@ -8,9 +8,9 @@ use hay_common::ids::VolumeId;
 use hay_common::units::{format_bytes, format_time};
 use serde_json::json;
 
-use super::display::{optional, print, table, text, variant_name};
 use super::maintenance::{recent_jobs, status_lines};
-use super::paging::next_volume_cursor;
+use crate::admin::display::{optional, print, table, text, variant_name};
+use crate::admin::paging::next_volume_cursor;
 
 /// Lists all volumes, or only the sealed ones that need repair.
 pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit, CommandError> {

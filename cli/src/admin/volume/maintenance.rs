@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clap::Args;
 use hay_api as api;
 use hay_api::MaintenanceState::{Done, Failed, Running, Unknown, Waiting};
 use hay_command::{CommandError, Context, Exit, Progress};
@@ -16,9 +17,25 @@ use hay_http_client::Maintenance;
 use serde_json::json;
 
 use super::compaction_moves;
-use super::display::{optional, text};
-use super::paging::select_volumes;
-use crate::flags::MaintenanceArgs;
+use crate::admin::display::{optional, text};
+use crate::admin::paging::select_volumes;
+
+/// `hay volume verify` and `hay volume compact`.
+#[derive(Debug, Clone, Args)]
+pub struct MaintenanceArgs {
+    /// Volume ids
+    #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
+    pub ids: Vec<u32>,
+    /// Process all eligible volumes, up to 1,000 per call
+    #[arg(long)]
+    pub all: bool,
+    /// With --all: start after this volume id
+    #[arg(long, value_name = "ID", requires = "all", default_value_t = 0)]
+    pub after: u32,
+    /// Wait for the result and show progress
+    #[arg(long)]
+    pub wait: bool,
+}
 
 /// Initial polling interval. It doubles after each poll.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);

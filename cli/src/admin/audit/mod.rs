@@ -1,11 +1,13 @@
-//! Flags of `hay audit`.
+//! `hay audit …`.
 
-use std::num::NonZeroUsize;
+mod list;
+mod verify;
 
-use clap::{Args, Subcommand};
-use hay_api::AuditOrder;
+use clap::Subcommand;
+use hay_command::{CommandError, Context, Exit};
 use hay_common::audit::Head;
-use hay_common::units::parse_timestamp;
+
+use self::list::AuditListArgs;
 
 /// `hay audit …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -46,32 +48,10 @@ the end of a chain. To detect that, filers write the chain heads to their server
     },
 }
 
-/// `hay audit list`.
-#[derive(Debug, Clone, Default, Args)]
-pub struct AuditListArgs {
-    /// List only this tenant's records, or `cluster` for the cluster's own
-    #[arg(long, value_name = "NAME")]
-    pub tenant: Option<String>,
-    /// List only actions by this principal id
-    #[arg(long, value_name = "ID")]
-    pub principal: Option<String>,
-    /// Start of the time range, e.g. 2026-01-31 or 2026-01-31T08:15:30Z
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    pub since: Option<u64>,
-    /// End of the time range
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    pub until: Option<u64>,
-    /// List only records whose path or object name starts with this prefix
-    #[arg(long, value_name = "PREFIX")]
-    pub path: Option<String>,
-    /// `oldest` first (the default), `newest` first, or `chain` to group by tenant and stream
-    #[arg(long, value_name = "ORDER", value_parser = parse_order)]
-    pub order: Option<AuditOrder>,
-    /// Stop after this many records
-    #[arg(long, value_name = "N")]
-    pub limit: Option<NonZeroUsize>,
-}
-
-fn parse_order(name: &str) -> Result<AuditOrder, &'static str> {
-    AuditOrder::from_name(name).ok_or("use oldest, newest or chain")
+/// Runs a subcommand of `hay audit`.
+pub async fn run(command: AuditCommand, context: Context) -> Result<Exit, CommandError> {
+    match command {
+        AuditCommand::List(args) => list::audit_list(args, context).await,
+        AuditCommand::Verify { tenant, heads } => verify::audit_verify(tenant, heads, context).await,
+    }
 }

@@ -1,12 +1,21 @@
 //! `hay volume create`.
 
+use clap::ValueEnum;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::model::{SizeClass, VolumeState};
 use serde_json::json;
 
-use super::display::{comma_separated, variant_name};
-use crate::flags::SizeClassFlag;
+use crate::admin::display::{comma_separated, variant_name};
+
+/// Size class of the contents that a volume stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SizeClassFlag {
+    /// Contents of up to 256 KiB
+    Small,
+    /// Contents larger than 256 KiB
+    Large,
+}
 
 /// Creates `count` writable volumes of one size class, or of each class.
 pub async fn volume_create(

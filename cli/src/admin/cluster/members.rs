@@ -6,8 +6,8 @@ use hay_common::units::format_duration;
 use hay_http_client::MemberKind;
 use serde_json::json;
 
-use super::display::{optional, print, table, text};
-use crate::prompt::is_confirmed;
+use crate::admin::display::{optional, print, table, text};
+use crate::prompt::{Confirmation, is_confirmed};
 
 /// Lists the masters and filers, one per line.
 pub async fn cluster_members(context: Context) -> Result<Exit, CommandError> {
@@ -62,8 +62,7 @@ pub async fn add_member(
 pub async fn remove_member(
     kind: MemberKind,
     name: &str,
-    dry_run: bool,
-    yes: bool,
+    Confirmation { dry_run, yes }: Confirmation,
     context: Context,
 ) -> Result<Exit, CommandError> {
     let plan = context.client.remove_raft_member(kind, name, true).await?;
@@ -116,7 +115,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, parse};
+    use crate::admin::testing::{MockGateway, YES, parse};
 
     fn member(leader: bool, voter: bool) -> Value {
         json!({ "id": u64::MAX.to_string(), "address": "a:1", "leader": leader, "voter": voter, "last_heard_ms_ago": 1500 })
@@ -129,10 +128,7 @@ mod tests {
     #[tokio::test]
     async fn removal_uses_the_confirmed_id() {
         let gateway = MockGateway::start([change("master"), change("master")]).await;
-        assert_eq!(
-            remove_member(MemberKind::Master, "a:1", false, true, gateway.context()).await,
-            Ok(Exit::Ok)
-        );
+        assert_eq!(remove_member(MemberKind::Master, "a:1", YES, gateway.context()).await, Ok(Exit::Ok));
         let expected = ["a%3A1&dry_run=true", "18446744073709551615&dry_run=false"];
         assert_eq!(
             gateway.requests(),

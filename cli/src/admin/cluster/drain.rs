@@ -1,14 +1,43 @@
 //! `hay cluster drain`.
 
+use clap::Args;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::maintenance::Drain;
 use hay_common::units::{format_bytes, pluralize};
 
-use super::display::{print_unsorted, text};
-use super::follow::{Poll, Remaining, Work, follow};
-use crate::flags::DrainArgs;
+use crate::admin::display::{print_unsorted, text};
+use crate::admin::follow::{Poll, Remaining, Work, follow};
+
+/// `hay cluster drain`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Examples:
+  hay cluster drain 10.0.0.9:7002 --dry-run
+  hay cluster drain 10.0.0.9:7002
+  hay cluster drain 10.0.0.9:7002 --cancel
+
+The server gets no new volumes. Each of its replicas is copied to another server and verified before it is
+deleted, so redundancy never drops. Keep the server running until it is empty.
+
+The command waits until then. The masters do the work, so it continues if the command is interrupted; run
+the command again to see its progress.")]
+pub struct DrainArgs {
+    // A field named `server` would clash with the global `--server` flag.
+    /// Volume server id or address
+    #[arg(value_name = "SERVER")]
+    pub volume_server: String,
+    /// Stop the drain and let the server take volumes again; those that have moved stay where they are
+    #[arg(long)]
+    pub cancel: bool,
+    /// Return once the drain has started
+    #[arg(long, conflicts_with = "cancel")]
+    pub no_wait: bool,
+    /// Only show what would be done
+    #[arg(long)]
+    pub dry_run: bool,
+}
 
 /// Starts or cancels a drain, and by default waits until the server is empty.
 pub async fn drain(args: DrainArgs, context: Context) -> Result<Exit, CommandError> {

@@ -1,17 +1,49 @@
 //! `hay audit list`.
 
 use std::io::{self, Write};
+use std::num::NonZeroUsize;
 
+use clap::Args;
 use console::{Alignment, measure_text_width, pad_str};
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_common::limits::AUDIT_PAGE_DEFAULT;
+use hay_common::units::parse_timestamp;
 use hay_http_client::AuditFilter;
 use serde_json::json;
 
-use super::display::{optional, text};
-use crate::flags::AuditListArgs;
+use crate::admin::display::{optional, text};
+
+/// `hay audit list`.
+#[derive(Debug, Clone, Default, Args)]
+pub struct AuditListArgs {
+    /// List only this tenant's records, or `cluster` for the cluster's own
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<String>,
+    /// List only actions by this principal id
+    #[arg(long, value_name = "ID")]
+    pub principal: Option<String>,
+    /// Start of the time range, e.g. 2026-01-31 or 2026-01-31T08:15:30Z
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
+    pub since: Option<u64>,
+    /// End of the time range
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
+    pub until: Option<u64>,
+    /// List only records whose path or object name starts with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    pub path: Option<String>,
+    /// `oldest` first (the default), `newest` first, or `chain` to group by tenant and stream
+    #[arg(long, value_name = "ORDER", value_parser = parse_order)]
+    pub order: Option<api::AuditOrder>,
+    /// Stop after this many records
+    #[arg(long, value_name = "N")]
+    pub limit: Option<NonZeroUsize>,
+}
+
+fn parse_order(name: &str) -> Result<api::AuditOrder, &'static str> {
+    api::AuditOrder::from_name(name).ok_or("use oldest, newest or chain")
+}
 
 const HEADER: [&str; 7] = ["TIME", "TENANT", "ACTOR", "OTHER TENANT", "ACTION", "OUTCOME", "OBJECT"];
 

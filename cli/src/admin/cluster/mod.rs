@@ -1,0 +1,225 @@
+//! `hay cluster …`.
+
+mod adopt;
+mod drain;
+mod first_token;
+mod health;
+mod maintenance_window;
+mod members;
+mod new_key;
+mod servers;
+mod space;
+mod status;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use hay_command::{CommandError, Exit};
+use hay_common::clock::SystemClock;
+use hay_http_client::MemberKind;
+
+use self::adopt::AdoptArgs;
+use self::drain::DrainArgs;
+use self::maintenance_window::WindowArgs;
+use self::members::{add_member, cluster_members, remove_member};
+use crate::environment::{Global, random};
+use crate::offline::{ForceRecoverArgs, force_recover};
+use crate::prompt::{Confirmation, dry_run_help};
+
+/// `hay cluster …`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum ClusterCommand {
+    /// Show whether the cluster is healthy, degraded or critical, and why; exit with 1 if it is critical
+    #[command(after_help = "\
+Examples:
+  hay cluster status
+  hay cluster status --json | jq .nodes
+
+A degraded cluster serves all requests, but tolerates fewer failures than it should. In a critical one,
+requests fail or some data is unreadable. `hay wait --healthy` waits for repairs to finish.")]
+    Status,
+    /// List the masters and filers with their roles: leader, voter or non-voter
+    #[command(
+        after_help = "Examples:\n  hay cluster members\n  hay cluster members --json | jq '.masters[] | select(.voter)'"
+    )]
+    Members,
+    /// Promote a non-voting master to a voter
+    #[command(after_help = "\
+Examples:
+  hay master --dir /srv/master --cluster-key /etc/haystore/cluster.key \\
+      --listen 10.0.0.4:7001 --replicas 2 \\
+      --peers 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001,10.0.0.4:7001
+  hay cluster add-master 10.0.0.4:7001
+
+First give all other processes the new list of masters. A master that starts with an empty directory
+joins automatically as a non-voter, and does not count towards the quorum until it is added. It must
+catch up first; `hay cluster members` shows its lag.")]
+    AddMaster {
+        /// Master id or address
+        master: String,
+        /// Only check whether the master can be added
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Permanently remove a master from the cluster
+    #[command(after_help = "\
+Examples:
+  hay cluster remove-master 10.0.0.2:7001 --dry-run
+  hay cluster remove-master 5410963128433151716 --yes
+
+Refused if the remaining masters would have no reachable quorum. Add the replacement first. Never restart
+a removed master with its old directory; with an empty one it joins as a new master.")]
+    #[command(mut_args = dry_run_help("Only check whether the master can be removed"))]
+    RemoveMaster {
+        /// Master id or address
+        master: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Promote a non-voting filer to a voter
+    #[command(after_help = "\
+Examples:
+  hay filer --dir /srv/filer --cluster-key /etc/haystore/cluster.key \\
+      --listen 10.0.0.24:7003 \\
+      --gateway http://10.0.0.31:8080 \\
+      --masters 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 \\
+      --peers 10.0.0.21:7003,10.0.0.22:7003,10.0.0.23:7003,10.0.0.24:7003
+  hay cluster add-filer 10.0.0.24:7003
+
+First give the gateways the new list of filers. A filer that starts with an empty directory joins
+automatically as a non-voter and receives the metadata. It does not count towards the quorum until it is
+added. It must catch up first; `hay cluster members` shows its lag.")]
+    AddFiler {
+        /// Filer id or address
+        filer: String,
+        /// Only check whether the filer can be added
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Permanently remove a filer from the cluster
+    #[command(after_help = "\
+Examples:
+  hay cluster remove-filer 10.0.0.22:7003 --dry-run
+  hay cluster remove-filer 5410963128433151716 --yes
+
+Refused if the remaining filers would have no reachable quorum. Add the replacement first. Never restart
+a removed filer with its old directory; with an empty one it joins as a new filer.")]
+    #[command(mut_args = dry_run_help("Only check whether the filer can be removed"))]
+    RemoveFiler {
+        /// Filer id or address
+        filer: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Move all replicas off a running volume server, without lowering redundancy
+    Drain(DrainArgs),
+    /// Hold back automatic repair during planned work, or show the progress of repair and drains
+    Maintenance(WindowArgs),
+    /// Unregister a volume server that is permanently gone and holds no replicas
+    #[command(after_help = "\
+Examples:
+  hay cluster forget-server 10.0.0.9:7002 --dry-run
+  hay cluster forget-server 10.0.0.9:7002 --yes
+
+Refused while the server sends heartbeats or holds a replica of any volume. Empty a running server with
+`hay cluster drain` first. A server that does come back is registered again.")]
+    #[command(mut_args = dry_run_help("Only check whether the server can be unregistered"))]
+    ForgetServer {
+        // A field named `server` would clash with the global `--server` flag.
+        /// Volume server id or address
+        #[arg(value_name = "SERVER")]
+        volume_server: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Rebuild the volume map from the volume servers after losing all masters
+    #[command(after_help = "\
+Examples:
+  hay cluster adopt-volumes --dry-run
+  hay cluster adopt-volumes --yes && hay cluster status
+  hay cluster adopt-volumes --merge --dry-run
+
+Use this after replacing all masters with empty ones, or after recovering from a single master with `hay
+cluster force-recover`. Volumes that are missing from the map cannot be read, and `hay cluster status`
+reports them. Start all volume servers first, and run the command again for any that arrive later.
+Adopted volumes are sealed: they can be read, and writes go to new volumes.
+
+If the new masters reused a volume id before they heard from the server with the original volume, two
+volumes share that id, and the status reports one as left over. After adopting the other volumes, use
+--merge to combine the two. Their contents become readable immediately, and the replicas copy missing
+needles from each other. Repair replaces none of these replicas until they all match. --merge also
+includes stale replica files left by repairs, which only costs disk space.
+
+Never adopt volumes while the original masters still exist: start those instead of the new ones.")]
+    AdoptVolumes(AdoptArgs),
+    /// Recover from a permanently lost quorum by making one stopped master or filer the only member
+    #[command(after_help = "\
+Examples:
+  hay cluster force-recover --dir /srv/haystore/master --dry-run
+  hay cluster force-recover --dir /srv/haystore/filer --yes
+
+Use this only when a majority of the members is permanently lost. If several survive, choose the one
+whose log ends last, as shown by --dry-run. It keeps all its data, but writes that only the lost members
+had are gone. If the command is interrupted, run it again.
+
+The command refuses if another member responds, because two groups would then accept writes.
+
+The other members are removed from the group. Never restart one with its old directory; with an empty one
+it joins as a new member. After recovering a master, see `hay cluster adopt-volumes`.")]
+    #[command(alias = "go-on-alone")]
+    ForceRecover(ForceRecoverArgs),
+    /// Generate the key shared by all processes of a new cluster
+    #[command(after_help = "\
+Example:
+  hay cluster new-key ./cluster.key
+
+Anyone with this file can act as any server in the cluster. Keep its mode 0600 and store a backup in a
+safe place.")]
+    NewKey {
+        /// File to create; it must not exist
+        file: PathBuf,
+    },
+    /// Print the first administrator's token, which derives from the cluster key
+    #[command(after_help = "\
+Example:
+  export HAY_TOKEN=$(hay cluster first-token ./cluster.key)
+
+The filers register this token at their first start, and it is valid until it is revoked. `hay server`
+generates a random token instead.")]
+    FirstToken {
+        /// Cluster key file
+        file: PathBuf,
+    },
+}
+
+/// Runs a subcommand of `hay cluster`. Some of them need no server, and so no credentials.
+pub async fn run(command: ClusterCommand, global: &Global) -> Result<Exit, CommandError> {
+    let (context, out) = (|| global.context(), global.output());
+    match command {
+        ClusterCommand::Status => status::cluster_status(context()?).await,
+        ClusterCommand::Members => cluster_members(context()?).await,
+        ClusterCommand::AddMaster { master, dry_run } => {
+            add_member(MemberKind::Master, &master, dry_run, context()?).await
+        }
+        ClusterCommand::RemoveMaster { master, confirmation } => {
+            remove_member(MemberKind::Master, &master, confirmation, context()?).await
+        }
+        ClusterCommand::AddFiler { filer, dry_run } => {
+            add_member(MemberKind::Filer, &filer, dry_run, context()?).await
+        }
+        ClusterCommand::RemoveFiler { filer, confirmation } => {
+            remove_member(MemberKind::Filer, &filer, confirmation, context()?).await
+        }
+        ClusterCommand::Drain(args) => drain::drain(args, context()?).await,
+        ClusterCommand::Maintenance(args) => maintenance_window::maintenance_window(args, context()?).await,
+        ClusterCommand::ForgetServer { volume_server, confirmation } => {
+            servers::forget_server(&volume_server, confirmation, context()?).await
+        }
+        ClusterCommand::AdoptVolumes(args) => adopt::adopt_volumes(args, context()?).await,
+        ClusterCommand::ForceRecover(args) => {
+            force_recover(args, out, random()?, SystemClock::shared()).await
+        }
+        ClusterCommand::NewKey { file } => new_key::new_cluster_key(&file, out),
+        ClusterCommand::FirstToken { file } => first_token::first_token(&file, out),
+    }
+}
