@@ -19,6 +19,7 @@ mod load;
 mod metrics;
 mod paths;
 mod peer;
+mod render;
 mod report;
 mod run;
 mod schedule;

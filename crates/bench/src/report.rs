@@ -8,14 +8,16 @@
 //! `--peer`, that is measured for comparison. *CPU steal* is time that the hypervisor gave to other virtual
 //! machines.
 
-use hay_command::Output;
+use std::fmt::{self, Display, Formatter};
+
 use hay_common::units::format_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::alternate::RoundResults;
 use super::load::{LoadError, latencies};
-use super::stats::{add, divide, median};
+use super::render::{number, optional, percent, throughput};
+use super::stats::{add, divide, median, quantile_us};
 
 /// The results of the write or the read benchmark. The first seven fields are the stable interface; the
 /// others are diagnostics.
@@ -215,7 +217,7 @@ impl BaselineTotals {
     }
 
     fn latency_us(&self, quantile: f64) -> Option<f64> {
-        self.latency.as_ref().map(|latency| latency.value_at_quantile(quantile) as f64 / 1_000.0)
+        self.latency.as_ref().map(|latency| quantile_us(latency, quantile))
     }
 
     /// Adds another time slice's latencies.
@@ -245,7 +247,6 @@ pub fn mode_report(
     baselines: &[BaselineTotals],
 ) -> ModeReport {
     let RoundResults { rounds, repeated, latency, .. } = round_results;
-    let latency_us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
     let ops_per_s = divide(totals.ops as f64, totals.seconds).unwrap_or(0.0);
     let mut baselines: Vec<BaselineReport> = baselines
         .iter()
@@ -268,9 +269,9 @@ pub fn mode_report(
     ModeReport {
         ops_per_s,
         bytes_per_s: ops_per_s * size as f64,
-        p50_us: latency_us(0.5),
-        p99_us: latency_us(0.99),
-        p999_us: latency_us(0.999),
+        p50_us: quantile_us(latency, 0.5),
+        p99_us: quantile_us(latency, 0.99),
+        p999_us: quantile_us(latency, 0.999),
         max_us: latency.max() as f64 / 1_000.0,
         baseline_ratio: slowest_baseline_ratio(&baselines),
         grpc_stream_ratio: ratio_of(&baselines, GRPC_STREAM),
@@ -311,85 +312,83 @@ fn slowest_baseline_ratio(baselines: &[BaselineReport]) -> Option<f64> {
     slower.ratio
 }
 
-fn number(value: Option<f64>, digits: usize) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
-}
-
-fn percent(value: Option<f64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| format!("{:.0} %", value * 100.0))
-}
-
-impl Report {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
-        out.line(format_args!(
+impl Display for Report {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
             "{} objects of {}, concurrency {}, durability {}",
             self.count,
             format_bytes(self.size_bytes),
             self.concurrency,
             self.durability
-        ))?;
+        )?;
         for (name, mode) in [("write", &self.write), ("read", &self.read)] {
             if let Some(mode) = mode {
-                print_mode(out, name, mode)?;
+                write_mode(f, name, mode)?;
             }
         }
-        let peak = self.server.peak_rss_bytes.map_or_else(|| "-".to_owned(), format_bytes);
-        out.line(format_args!("\nserver  CPU {} s, peak memory {peak}", number(self.server.cpu_s, 2)))
+        let peak = optional(self.server.peak_rss_bytes, format_bytes);
+        writeln!(f, "\nserver  CPU {} s, peak memory {peak}", number(self.server.cpu_s, 2))
     }
 }
 
-fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()> {
-    out.line(format_args!(
-        "\n{name:<6}  {:.0} ops/s, {}/s: {} of the baseline",
+fn write_mode(f: &mut Formatter<'_>, name: &str, mode: &ModeReport) -> fmt::Result {
+    writeln!(
+        f,
+        "\n{name:<6}  {:.0} ops/s, {}: {} of the baseline",
         mode.ops_per_s,
-        format_bytes(mode.bytes_per_s as u64),
+        throughput(mode.bytes_per_s),
         percent(mode.baseline_ratio)
-    ))?;
-    out.line(format_args!(
+    )?;
+    writeln!(
+        f,
         "        latency  p50 {:.0} µs, p99 {:.0} µs, p99.9 {:.0} µs, max {:.0} µs",
         mode.p50_us, mode.p99_us, mode.p999_us, mode.max_us
-    ))?;
-    out.line(format_args!("        server   {} CPU µs per operation", number(mode.server_cpu_us_per_op, 1)))?;
+    )?;
+    writeln!(f, "        server   {} CPU µs per operation", number(mode.server_cpu_us_per_op, 1))?;
     for role in &mode.roles {
-        out.line(format_args!("                 {} {}", number(role.cpu_us_per_op, 1), role.name))?;
+        writeln!(f, "                 {} {}", number(role.cpu_us_per_op, 1), role.name)?;
     }
     if mode.commands_per_sync.is_some() || mode.appends_per_sync.is_some() {
-        out.line(format_args!(
+        writeln!(
+            f,
             "        syncs    log: {} commands, {} bytes each; volumes: {} needles, {} bytes each",
             number(mode.commands_per_sync, 1),
             number(mode.log_bytes_per_sync, 0),
             number(mode.appends_per_sync, 1),
             number(mode.bytes_per_sync, 0)
-        ))?;
+        )?;
     }
     for baseline in &mode.baselines {
-        out.line(format_args!(
+        writeln!(
+            f,
             "        baseline {:<5} {} ops/s, {} CPU µs per operation: {}",
             baseline.name,
             number(baseline.ops_per_s, 0),
             number(baseline.cpu_us_per_op, 1),
             percent(baseline.ratio)
-        ))?;
+        )?;
     }
     if let Some(peer) = &mode.peer {
-        out.line(format_args!(
+        writeln!(
+            f,
             "        peer     {} ops/s, {} CPU µs per operation, p50 {} µs, p99 {} µs; Haystore is {} times as fast",
             number(peer.ops_per_s, 0),
             number(peer.cpu_us_per_op, 1),
             number(peer.p50_us, 0),
             number(peer.p99_us, 0),
             number(peer.ratio, 2)
-        ))?;
+        )?;
     }
-    out.line(format_args!(
+    writeln!(
+        f,
         "        pairs    {} with {} operations in total, {} repeated; steal {} % (median), {} % (worst)",
         mode.rounds,
         mode.ops,
         mode.rounds_repeated,
         number(mode.steal_percent_median, 1),
         number(mode.steal_percent_max, 1)
-    ))
+    )
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ use super::schedule::Schedule;
 use super::stats::add;
 use super::target::{authorization, baseline_dir, dummy_authorization, durability, server_address};
 use crate::flags::{BaselineArgs, BaselineKind, BenchArgs, Mode};
+use crate::render;
 
 /// Objects of at least this size are also compared with a gRPC stream.
 const LARGE_BYTES: u64 = 8 << 20;
@@ -80,13 +81,7 @@ pub fn run(args: BenchArgs, context: Context) -> Result<Exit, CommandError> {
     } else {
         bench.directory.remove(context.out);
     }
-    let report = outcome?;
-    if context.out.json() {
-        context.out.value(&report)?;
-    } else {
-        report.print(context.out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(context.out, &outcome?)
 }
 
 struct Bench<'a> {

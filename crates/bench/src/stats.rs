@@ -1,5 +1,12 @@
 //! Basic statistics for the reports.
 
+use hdrhistogram::Histogram;
+
+/// A quantile of a histogram of nanoseconds, in microseconds.
+pub fn quantile_us(times_ns: &Histogram<u64>, quantile: f64) -> f64 {
+    times_ns.value_at_quantile(quantile) as f64 / 1e3
+}
+
 /// The median of the finite values, or `None` if there are none. For an even count, the mean of the middle
 /// two.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {

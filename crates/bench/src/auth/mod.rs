@@ -27,6 +27,7 @@ use super::paths::report::Latency;
 use super::paths::{TOKEN, bootstrap_tenant, local_error};
 use super::store::work_dir::{VOLUMES_DIR, WorkDir};
 use crate::flags::AuthBenchArgs;
+use crate::render;
 use load::{Dataset, GrantKind, User};
 use report::{AuthReport, Checks};
 
@@ -62,13 +63,7 @@ pub fn run(
         bench.measure(&work_dir.join(VOLUMES_DIR).join("filer"), out)
     };
     work_dir.clean_up(args.keep, out);
-    let report = outcome?;
-    if out.json() {
-        out.value(&report)?;
-    } else {
-        report.print(out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(out, &outcome?)
 }
 
 struct AuthBench<'a> {

@@ -3,12 +3,13 @@
 //!
 //! A *tuple* is one stored permission or group membership: a subject, a relation and an object.
 
+use std::fmt::{self, Display, Formatter};
 use std::num::NonZeroUsize;
 
-use hay_command::Output;
 use serde::Serialize;
 
 use crate::paths::report::Latency;
+use crate::render::percent;
 use crate::stats::divide;
 
 /// Results of sequential permission checks for one kind of grant.
@@ -62,17 +63,20 @@ pub struct AuthReport {
     pub checks: Vec<Checks>,
 }
 
-impl AuthReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
-        out.line(format_args!("{} tuples, {} MiB of cache", self.tuples, self.cache_size_mb))?;
-        out.line("  random users       checks/s     p50     p99    repeated users: p50, p99   bare lookups: p50, p99   ratio")?;
+impl Display for AuthReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{} tuples, {} MiB of cache", self.tuples, self.cache_size_mb)?;
+        writeln!(
+            f,
+            "  random users       checks/s     p50     p99    repeated users: p50, p99   bare lookups: p50, p99   ratio"
+        )?;
         for Checks { grant_kind, per_s, hot, uniform, lookups, baseline, ratio } in &self.checks {
-            let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{:.0} %", ratio * 100.0));
-            out.line(format_args!(
+            let ratio = percent(*ratio);
+            writeln!(
+                f,
                 "  {grant_kind:<17} {per_s:>9.0} {:>4.0} µs {:>4.0} µs   {:>15.0} µs {:>4.0} µs   {lookups:>8}: {:>4.0} µs {:>4.0} µs   {ratio:>5}",
                 uniform.p50_us, uniform.p99_us, hot.p50_us, hot.p99_us, baseline.p50_us, baseline.p99_us
-            ))?;
+            )?;
         }
         Ok(())
     }

@@ -35,10 +35,11 @@ use super::report::ServerReport;
 use super::schedule::Schedule;
 use super::target::{authorization, baseline_dir, dummy_authorization, durability, server_address};
 use crate::flags::{BaselineArgs, BaselineKind, LargeBenchArgs};
+use crate::render;
 pub use baseline::serve;
 use baseline::{CopyBaseline, download_path, sink_path, store_path};
 use pattern::Pattern;
-use report::{CpuCost, END_TO_END, LargeReport, TransferReport, format_throughput};
+use report::{CpuCost, END_TO_END, LargeReport, TransferReport};
 use transfer::{Direction, Part, Transfers, split_ranges};
 
 /// Chunk size of a parallel upload, as in `hay put`.
@@ -84,13 +85,7 @@ pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, CommandErro
     bench.directory.create()?;
     let outcome = bench.measure();
     bench.directory.remove(context.out);
-    let report = outcome?;
-    if context.out.json() {
-        context.out.value(&report)?;
-    } else {
-        report.print(context.out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(context.out, &outcome?)
 }
 
 struct LargeBench<'a> {
@@ -231,7 +226,7 @@ impl<'a> LargeBench<'a> {
             label: &label,
             baselines: &names,
             time_slice: TIME_SLICE,
-            format_rate: format_throughput,
+            format_rate: render::throughput,
             out,
         };
         let round_results = alternation.run(

@@ -3,13 +3,15 @@
 //! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
 //! say "pair" for a round and "floor" for a baseline.
 
-use hay_command::Output;
+use std::fmt::{self, Display, Formatter};
+
 use hay_common::units::format_bytes;
 use serde::Serialize;
 
 use super::Layout;
 use super::transfer::Direction;
 use crate::alternate::{Round, RoundResults};
+use crate::render::{number, optional, percent, throughput};
 use crate::report::ServerReport;
 use crate::stats::{add, divide, median};
 
@@ -146,42 +148,36 @@ impl TransferReport {
             baselines,
         }
     }
+}
 
-    fn print(&self, out: Output) -> std::io::Result<()> {
-        let percent =
-            |ratio: Option<f64>| ratio.map_or("-".to_owned(), |ratio| format!("{:.0} %", 100.0 * ratio));
-        let cpu = |cpu: CpuReport| {
-            let seconds = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.2}"));
-            format!("{} + {}", seconds(cpu.server), seconds(cpu.client))
-        };
+impl Display for TransferReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let cpu = |cpu: CpuReport| format!("{} + {}", number(cpu.server, 2), number(cpu.client, 2));
         let direction = match self.direction {
             Direction::Up => "up",
             Direction::Down => "down",
         };
-        out.line(format_args!(
+        writeln!(
+            f,
             "\n{direction:<5} {:<28} {:>13}  {:>5} of {:<7}  CPU {}",
             self.layout.describe(self.streams),
-            format_throughput(self.bytes_per_s.unwrap_or_default()),
+            throughput(self.bytes_per_s.unwrap_or_default()),
             percent(self.baseline_ratio),
             self.baseline.unwrap_or("-"),
             cpu(self.cpu_s_per_gib)
-        ))?;
+        )?;
         for baseline in &self.baselines {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "      {:<28} {:>13}  {:>5}             CPU {}",
                 format!("baseline {}", baseline.name),
-                format_throughput(baseline.bytes_per_s.unwrap_or_default()),
+                throughput(baseline.bytes_per_s.unwrap_or_default()),
                 percent(baseline.ratio),
                 cpu(baseline.cpu_s_per_gib)
-            ))?;
+            )?;
         }
         Ok(())
     }
-}
-
-/// Formats a throughput.
-pub fn format_throughput(bytes_per_s: f64) -> String {
-    format!("{}/s", format_bytes(bytes_per_s as u64))
 }
 
 /// The complete report.
@@ -201,18 +197,18 @@ pub struct LargeReport {
     pub server: ServerReport,
 }
 
-impl LargeReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
-        out.line(format_args!(
+impl Display for LargeReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
             "{} per transfer, durability {}. CPU is in seconds per GiB, for server + client, which share {} cores",
             format_bytes(self.size_bytes),
             self.durability,
             self.cpus
-        ))?;
-        self.transfers.iter().try_for_each(|transfer| transfer.print(out))?;
-        let peak = self.server.peak_rss_bytes.map_or("-".to_owned(), format_bytes);
-        out.line(format_args!("\nserver  peak memory {peak}"))
+        )?;
+        self.transfers.iter().try_for_each(|transfer| transfer.fmt(f))?;
+        let peak = optional(self.server.peak_rss_bytes, format_bytes);
+        writeln!(f, "\nserver  peak memory {peak}")
     }
 }
 

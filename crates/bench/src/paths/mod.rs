@@ -35,6 +35,7 @@ use tokio::runtime::Runtime;
 use super::store::memory;
 use super::store::work_dir::{VOLUMES_DIR, WorkDir};
 use crate::flags::{PathsBenchArgs, PathsPart};
+use crate::render;
 use report::{EngineReport, Lookups, PathsReport, Renamed};
 
 /// Number of files in the one large directory. The others are in directories of [`SMALL_DIRECTORY_FILES`]
@@ -91,13 +92,7 @@ pub fn run(
         bench.measure(out)
     };
     bench.work_dir.clean_up(args.keep, out);
-    let report = outcome?;
-    if out.json() {
-        out.value(&report)?;
-    } else {
-        report.print(out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(out, &outcome?)
 }
 
 fn file_path(n: u64) -> String {

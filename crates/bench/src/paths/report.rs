@@ -3,10 +3,14 @@
 //! A *copy* is the record of where a chunk of file content is stored. A *needle* is one record in a volume
 //! file, addressed by a key and a random *cookie*.
 
-use hay_command::Output;
+use std::fmt::{self, Display, Formatter};
+
 use hay_common::units::format_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
+
+use crate::render::{number, optional};
+use crate::stats::quantile_us;
 
 /// Latency statistics of one kind of operation.
 #[derive(Debug, Clone, Serialize)]
@@ -26,12 +30,11 @@ pub struct Latency {
 impl Latency {
     /// Summarises a histogram of nanoseconds.
     pub fn new(times: &Histogram<u64>, reads: Option<u64>) -> Self {
-        let us = |ns: u64| ns as f64 / 1e3;
         let count = times.len().max(1) as f64;
         Self {
-            p50_us: us(times.value_at_quantile(0.5)),
-            p99_us: us(times.value_at_quantile(0.99)),
-            max_us: us(times.max()),
+            p50_us: quantile_us(times, 0.5),
+            p99_us: quantile_us(times, 0.99),
+            max_us: times.max() as f64 / 1e3,
             total_s: times.mean() * count / 1e9,
             reads: reads.map(|reads| reads as f64 / count),
         }
@@ -149,18 +152,18 @@ pub struct PathsReport {
     pub commits: Vec<Commits>,
 }
 
-impl EngineReport {
-    fn print(&self, out: Output) -> std::io::Result<()> {
-        out.line(format_args!("  stored          {:>10.0} /s", self.inserts_per_s))?;
-        out.line(format_args!("  snapshot, start {:>10.2} s, {:.2} s", self.snapshot_s, self.open_s))?;
-        out.line(format_args!("  memory          {:>10}", format_bytes(self.memory_bytes)))?;
-        out.line(format_args!("  disk            {:>10.0} B per path", self.disk_bytes_per_path))?;
-        out.line("                         p50         p99         max   reads")?;
-        let line = |name: &str, latency: &Latency| {
-            let reads = latency.reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}"));
+impl Display for EngineReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "  stored          {:>10.0} /s", self.inserts_per_s)?;
+        writeln!(f, "  snapshot, start {:>10.2} s, {:.2} s", self.snapshot_s, self.open_s)?;
+        writeln!(f, "  memory          {:>10}", format_bytes(self.memory_bytes))?;
+        writeln!(f, "  disk            {:>10.0} B per path", self.disk_bytes_per_path)?;
+        writeln!(f, "                         p50         p99         max   reads")?;
+        let mut line = |name: &str, latency: &Latency| {
+            let reads = number(latency.reads, 2);
             let times =
                 [latency.p50_us, latency.p99_us, latency.max_us].map(|us| format!("{:>9.0} µs", us)).concat();
-            out.line(format_args!("  {name:<16}{times} {reads:>7}"))
+            writeln!(f, "  {name:<16}{times} {reads:>7}")
         };
         line("lookup, hot", &self.lookups.hot)?;
         line("lookup, warm", &self.lookups.warm)?;
@@ -168,46 +171,46 @@ impl EngineReport {
         line("first page", &self.listing.first_page)?;
         line("any page", &self.listing.all_pages)?;
         for (name, get) in [("cold", &self.get.cold), ("warm", &self.get.warm)] {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "  complete GET, {name}: {:.0} µs, {} metadata reads, {:.2} volume reads, {} read from disk",
                 get.mean_us,
-                get.metadata_reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}")),
+                number(get.metadata_reads, 2),
                 get.needle_reads,
-                get.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| format_bytes(bytes as u64)),
-            ))?;
+                optional(get.disk_bytes, |bytes| format_bytes(bytes as u64)),
+            )?;
         }
         let (entries, seconds) = (self.listing.entries, self.listing.all_pages.total_s);
-        out.line(format_args!("  all {entries} entries of a directory listed in {seconds:.2} s"))?;
+        writeln!(f, "  all {entries} entries of a directory listed in {seconds:.2} s")?;
         let Renamed { entries, visible_s, complete_s } = &self.renamed;
-        out.line(format_args!(
+        writeln!(
+            f,
             "  a directory of {entries} entries renamed in {visible_s:.3} s, all rows moved in {complete_s:.2} s"
-        ))
+        )
     }
 }
 
-impl PathsReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
+impl Display for PathsReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { mode, cache_size_mb, .. } = self;
         match &self.engine {
             Some(engine) => {
-                out.line(format_args!("{} paths in {mode}, {cache_size_mb} MiB of cache", engine.paths))?;
-                engine.print(out)?;
+                writeln!(f, "{} paths in {mode}, {cache_size_mb} MiB of cache", engine.paths)?;
+                engine.fmt(f)?;
             }
-            None => out.line(format_args!("{mode}, {cache_size_mb} MiB of cache"))?,
+            None => writeln!(f, "{mode}, {cache_size_mb} MiB of cache")?,
         }
         for commits in &self.commits {
-            let format_number =
-                |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
-            out.line(format_args!(
+            writeln!(
+                f,
                 "  {} clients: {} commits/s, bare RocksDB {} /s, ratio {} %; {:.1} commands per sync, {} µs of CPU each",
                 commits.concurrency,
-                format_number(commits.per_s),
-                format_number(commits.rocksdb_per_s),
-                format_number(commits.ratio.map(|ratio| ratio * 100.0)),
+                number(commits.per_s, 0),
+                number(commits.rocksdb_per_s, 0),
+                number(commits.ratio.map(|ratio| ratio * 100.0), 0),
                 commits.commands_per_sync,
-                format_number(commits.cpu_us)
-            ))?;
+                number(commits.cpu_us, 0)
+            )?;
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ use super::load::{self, LoadLimits, Measurement};
 use super::schedule::Schedule;
 use super::target::server_address;
 use crate::flags::SharingBenchArgs;
+use crate::render;
 use report::{Comparison, ImportReport, SharingReport};
 
 /// Sizes of the files that are read and of those that are imported.
@@ -61,13 +62,7 @@ pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, CommandEr
     };
     let outcome = bench.measure();
     bench.clean_up();
-    let report = outcome?;
-    if context.out.json() {
-        context.out.value(&report)?;
-    } else {
-        report.print(context.out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(context.out, &outcome?)
 }
 
 struct SharingBench<'a> {

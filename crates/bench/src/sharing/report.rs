@@ -1,11 +1,13 @@
 //! The report of `hay bench sharing`, as JSON or text. `serde(rename)` keeps the JSON field names of earlier
 //! releases.
 
-use hay_command::Output;
+use std::fmt::{self, Display, Formatter};
+
 use serde::Serialize;
 
 use crate::alternate::{Round, RoundResults};
-use crate::stats::{divide, median};
+use crate::render::number;
+use crate::stats::{divide, median, quantile_us};
 
 /// A grantee's reads compared with the owner's. Rates are medians over alternating rounds.
 #[derive(Debug, Clone, Serialize)]
@@ -28,15 +30,14 @@ impl Comparison {
     /// Summarises rounds whose only baseline is the owner's reads.
     pub fn new(round_results: &RoundResults<()>) -> Self {
         let owner_rate = |round: &Round| round.baseline_rates.first().copied().unwrap_or_default();
-        let us = |quantile| round_results.latency.value_at_quantile(quantile) as f64 / 1e3;
         let overhead =
             |round: &Round| divide(round.workload_rate, owner_rate(round)).map(|ratio| 100.0 * (1.0 - ratio));
         Self {
             per_s: median(round_results.rounds.iter().map(|round| round.workload_rate)),
             owner_per_s: median(round_results.rounds.iter().map(owner_rate)),
             overhead_percent: median(round_results.rounds.iter().filter_map(overhead)),
-            p50_us: us(0.5),
-            p99_us: us(0.99),
+            p50_us: quantile_us(&round_results.latency, 0.5),
+            p99_us: quantile_us(&round_results.latency, 0.99),
         }
     }
 }
@@ -65,27 +66,25 @@ pub struct SharingReport {
     pub import: ImportReport,
 }
 
-impl SharingReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
-        out.line(format_args!("reads of 4 KiB, concurrency {}", self.concurrency))?;
-        let format_number =
-            |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
+impl Display for SharingReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "reads of 4 KiB, concurrency {}", self.concurrency)?;
         for (name, result) in [
             ("by a user with a grant", &self.granted),
             ("by another tenant", &self.foreign),
             ("by another tenant, all audited", &self.audited),
         ] {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "  {name:<30} {:>7} /s, by the owner {:>7} /s: {:>3} % fewer; p50 {:.1} ms, p99 {:.1} ms",
-                format_number(result.per_s),
-                format_number(result.owner_per_s),
-                format_number(result.overhead_percent),
+                number(result.per_s, 0),
+                number(result.owner_per_s, 0),
+                number(result.overhead_percent, 0),
                 result.p50_us / 1e3,
                 result.p99_us / 1e3
-            ))?;
+            )?;
         }
         let ImportReport { files, seconds } = self.import;
-        out.line(format_args!("  {files} files imported in {seconds:.1} s"))
+        writeln!(f, "  {files} files imported in {seconds:.1} s")
     }
 }

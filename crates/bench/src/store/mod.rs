@@ -32,6 +32,7 @@ use super::interrupt::Interrupt;
 use super::load::{self, Load, LoadLimits, Measurement};
 use super::report::Totals;
 use crate::flags::StoreBenchArgs;
+use crate::render;
 use needles::{EPOCH, Needles, volume_id};
 use reads::{CountedDisk, Reads};
 use report::{DiskBytes, IndexBytes, Memory, StoreReport};
@@ -85,13 +86,7 @@ pub fn run(
     };
     let outcome = bench.measure();
     bench.work_dir.clean_up(args.keep, out);
-    let report = outcome?;
-    if out.json() {
-        out.value(&report)?;
-    } else {
-        report.print(out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(out, &outcome?)
 }
 
 impl StoreBench<'_> {

@@ -4,11 +4,13 @@
 //! same work without Haystore, for comparison. The output says "pair" for a round (one timed run of the store
 //! and one of its baseline), and the JSON says "floor" for a baseline.
 
-use hay_command::Output;
+use std::fmt::{self, Display, Formatter};
+
 use hay_common::model::Durability;
 use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 
+use crate::render::number;
 use crate::report::ModeReport;
 
 /// Growth of the process's memory per needle, in bytes.
@@ -123,46 +125,46 @@ pub fn durability_name(durability: Durability) -> &'static str {
     }
 }
 
-impl StoreReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> std::io::Result<()> {
+impl Display for StoreReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (memory, index, disk) =
             (&self.memory_bytes_per_needle, &self.index_bytes_per_needle, &self.disk_bytes_per_needle);
-        out.line(format_args!(
+        writeln!(
+            f,
             "{} of up to {} in {}, stored at {:.0}/s",
             pluralize(self.needles, "needle", "needles"),
             format_bytes(self.size_bytes),
             pluralize(self.volumes.into(), "volume", "volumes"),
             self.filled_per_s
-        ))?;
+        )?;
         let peak = memory.peak.map(|peak| format!(" (peak {peak:.1})")).unwrap_or_default();
-        out.line(format_args!(
+        writeln!(
+            f,
             "\nmemory    {:.1} B per needle in writable volumes{peak}, {:.1} B in sealed ones",
             memory.writable, memory.sealed
-        ))?;
-        out.line(format_args!(
-            "          of which the indexes use {:.1} B and {:.1} B",
-            index.writable, index.sealed
-        ))?;
-        out.line(format_args!(
+        )?;
+        writeln!(f, "          of which the indexes use {:.1} B and {:.1} B", index.writable, index.sealed)?;
+        writeln!(
+            f,
             "disk      {:.1} B of overhead per needle, {:.1} B with the index",
             disk.record, disk.with_index
-        ))?;
-        out.line(format_args!(
+        )?;
+        writeln!(
+            f,
             "lookups   {:.4} disk reads per get; {:.3} % of lookups of absent needles read the disk",
             self.reads_per_get,
             self.absent_read_share * 100.0
-        ))?;
-        out.line(format_args!("open      {:.2} s", self.open_s))?;
+        )?;
+        writeln!(f, "open      {:.2} s", self.open_s)?;
         let head = ["", "callers", "needles/s", "p50 µs", "p99 µs", "baseline/s", "ratio", "steal", "pairs"];
-        out.line(format_args!("\n{}", line(head)))?;
+        writeln!(f, "\n{}", line(head))?;
         for get in &self.get {
             let label = format!("get from the {}", get.source.name());
-            out.line(row(&label, get.concurrency, 1, &get.results))?;
+            writeln!(f, "{}", row(&label, get.concurrency, 1, &get.results))?;
         }
         for append in &self.append {
             let label = format!("append, {}", durability_name(append.durability));
-            out.line(row(&label, append.concurrency, append.needles_per_append, &append.results))?;
+            writeln!(f, "{}", row(&label, append.concurrency, append.needles_per_append, &append.results))?;
         }
         Ok(())
     }
@@ -179,16 +181,15 @@ fn line(cells: [&str; 9]) -> String {
 /// Formats one result. `needles` is the number of needles per operation.
 fn row(label: &str, concurrency: usize, needles: u64, results: &ModeReport) -> String {
     let per_needle = needles as f64;
-    let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
-    let percent = |value: Option<f64>| format!("{} %", number(value));
+    let percent = |value: Option<f64>| format!("{} %", number(value, 0));
     let baseline = results.baselines.first().and_then(|baseline| baseline.ops_per_s);
     line([
         label,
         &if needles == 1 { concurrency.to_string() } else { format!("{concurrency} × {needles}") },
-        &number(Some(results.ops_per_s * per_needle)),
-        &number(Some(results.p50_us)),
-        &number(Some(results.p99_us)),
-        &number(baseline.map(|rate| rate * per_needle)),
+        &number(Some(results.ops_per_s * per_needle), 0),
+        &number(Some(results.p50_us), 0),
+        &number(Some(results.p99_us), 0),
+        &number(baseline.map(|rate| rate * per_needle), 0),
         &percent(results.baseline_ratio.map(|ratio| ratio * 100.0)),
         &percent(results.steal_percent_median),
         &results.rounds.to_string(),

@@ -23,6 +23,7 @@ use tokio::runtime::Runtime;
 
 use crate::interrupt::Interrupt;
 use crate::limits::{SERVER_START_TIMEOUT, TIER_BYTES_MIN};
+use crate::render;
 use crate::store::work_dir::{VOLUMES_DIR, WorkDir};
 use admin::Admin;
 use driver::{Driver, POLL_INTERVAL};
@@ -44,13 +45,7 @@ pub fn run(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, C
     let work_dir = WorkDir::claim(&args.dir)?;
     let outcome = Bench { args, out, clock: clock.as_ref(), runtime, interrupt }.measure(&work_dir);
     work_dir.clean_up(args.keep, out);
-    let report = outcome?;
-    if out.json() {
-        out.value(&report)?;
-    } else {
-        report.print(out)?;
-    }
-    Ok(Exit::Ok)
+    render::print(out, &outcome?)
 }
 
 struct Bench<'a> {

@@ -3,9 +3,8 @@
 //! A *promoted* file has an extra copy in the hot tier because it is read often. *Demotion* moves a volume to
 //! a slower tier. The *bucket* is the object store of the cold tier.
 
-use std::io;
+use std::fmt::{self, Display, Formatter};
 
-use hay_command::Output;
 use hay_common::tiers::{Tier, TierUsage};
 use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
@@ -13,7 +12,8 @@ use serde::Serialize;
 use super::HOT_PERCENT;
 use super::cost::{Cost, INDEX_BYTES_PER_FILE, Prices, SAVING_TARGET};
 use crate::load::Measurement;
-use crate::stats::divide;
+use crate::render::optional;
+use crate::stats::{divide, quantile_us};
 
 /// The number of reads that each tier served, by the server's count.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -120,17 +120,17 @@ pub struct TiersReport {
 
 /// The 99th percentile of a time slice's latency, in microseconds.
 pub fn p99_us(measurement: &Measurement) -> f64 {
-    measurement.latency.value_at_quantile(0.99) as f64 / 1e3
+    quantile_us(&measurement.latency, 0.99)
 }
 
 fn percent(share: f64) -> String {
     format!("{:.1}%", share * 100.0)
 }
 
-impl TiersReport {
-    /// Prints the report as text.
-    pub fn print(&self, out: Output) -> io::Result<()> {
-        out.line(format_args!(
+impl Display for TiersReport {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
             "{} files of {} bytes ({}), Zipf {}, {} clients, seed {}",
             self.files,
             self.file_bytes,
@@ -138,29 +138,34 @@ impl TiersReport {
             self.zipf,
             self.clients,
             self.seed
-        ))?;
-        out.line(format_args!(
+        )?;
+        writeln!(
+            f,
             "hot and warm tiers of {} each; {}% of the hot tier is for promoted copies",
             format_bytes(self.hot_max_bytes),
             self.promoted_percent
-        ))?;
+        )?;
         let Loading { write_seconds, settle_seconds, moved_bytes, bucket_requests } = self.loading;
-        out.line(format_args!(
+        writeln!(
+            f,
             "written in {write_seconds:.0} s, settled {settle_seconds:.0} s later: {} moved, \
              {bucket_requests} bucket requests",
             format_bytes(moved_bytes)
-        ))?;
-        self.print_phases(out)?;
-        self.print_tiers(out)?;
+        )?;
+        self.write_phases(f)?;
+        self.write_tiers(f)?;
         if let Some(migration) = &self.migration {
-            migration.print(out)?;
+            migration.fmt(f)?;
         }
-        self.print_costs(out)?;
-        self.notes.iter().try_for_each(|note| out.line(format_args!("\nNote: {note}")))
+        self.write_costs(f)?;
+        self.notes.iter().try_for_each(|note| writeln!(f, "\nNote: {note}"))
     }
+}
 
-    fn print_phases(&self, out: Output) -> io::Result<()> {
-        out.line(format_args!(
+impl TiersReport {
+    fn write_phases(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
             "\n{:<10} {:>8} {:>7} {:>7} {:>7} {:>11} {:>11} {:>10} {:>10} {:>7}",
             "phase",
             "reads",
@@ -172,59 +177,65 @@ impl TiersReport {
             "moved",
             "promoted",
             "p99 ms"
-        ))?;
+        )?;
         for phase in &self.phases {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "{:<10} {:>8} {:>7} {:>7} {:>7} {:>11} {:>11} {:>10} {:>10} {:>7.1}",
                 phase.name,
                 phase.reads,
                 percent(phase.hot_share),
                 percent(phase.lru_share),
                 percent(phase.optimum_share),
-                phase.ratio.map_or_else(|| "-".to_owned(), percent),
+                optional(phase.ratio, percent),
                 phase.bucket_requests,
                 format_bytes(phase.moved_bytes),
                 format_bytes(phase.promoted_bytes),
                 phase.p99_us / 1e3
-            ))?;
+            )?;
         }
-        out.line(format_args!(
+        writeln!(
+            f,
             "LRU and the optimum hold {HOT_PERCENT}% of the files. A change affects {}% of the ranks.",
             self.change_percent
-        ))
+        )
     }
 
-    fn print_tiers(&self, out: Output) -> io::Result<()> {
-        out.line(format_args!("\n{:<10} {:>8} {:>10} {:>12}", "tier", "volumes", "used", "of the data"))?;
+    fn write_tiers(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n{:<10} {:>8} {:>10} {:>12}", "tier", "volumes", "used", "of the data")?;
         for usage in &self.tiers {
             let promoted = match usage.promoted_bytes {
                 0 => String::new(),
                 bytes => format!("  including {} promoted", format_bytes(bytes)),
             };
-            out.line(format_args!(
+            writeln!(
+                f,
                 "{:<10} {:>8} {:>10} {:>12}{promoted}",
                 usage.tier.name(),
                 usage.volumes,
                 format_bytes(usage.used_bytes),
                 percent(usage.used_bytes as f64 / self.data_bytes as f64)
-            ))?;
+            )?;
         }
         Ok(())
     }
 
-    fn print_costs(&self, out: Output) -> io::Result<()> {
+    fn write_costs(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Prices { ssd_per_gb_month, hdd_per_gb_month, bucket_per_gb_month, per_1000_gets } = self.prices;
-        out.line(format_args!(
+        writeln!(
+            f,
             "\nprices per GB-month: SSD {ssd_per_gb_month}, HDD {hdd_per_gb_month}, bucket \
              {bucket_per_gb_month}; per 1,000 GETs: {per_1000_gets}"
-        ))?;
+        )?;
         let target = format!("reaches {:.0}%", SAVING_TARGET * 100.0);
-        out.line(format_args!(
+        writeln!(
+            f,
             "{:<36} {:>8} {:>8} {:>8} {:>7} {:>7} {target:>11} {:>13}",
             "configuration", "replicas", "monthly", "all-SSD", "per TB", "saving", "GETs/1M reads"
-        ))?;
+        )?;
         for cost in &self.costs {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "{:<36} {:>8} {:>8.4} {:>8.4} {:>7.2} {:>7} {:>11} {:>13.4}",
                 cost.name,
                 cost.replicas,
@@ -234,37 +245,40 @@ impl TiersReport {
                 percent(cost.saving),
                 if cost.reaches_target { "yes" } else { "no" },
                 cost.request_cost_per_million_reads
-            ))?;
+            )?;
         }
-        out.line(format_args!(
+        writeln!(
+            f,
             "Only the measured layout with 1 replica was run; the other rows are computed.\n\
              Costs cover the bytes in use, with {INDEX_BYTES_PER_FILE} bytes of index on SSD per cold file \
              and replica.\n\
              Savings exclude requests, whose cost is in the last column. It assumes the measured hot share\n\
              with promotion, and a hot share of {HOT_PERCENT}% without."
-        ))
+        )
     }
 }
 
-impl Migration {
-    fn print(&self, out: Output) -> io::Result<()> {
-        out.line(format_args!(
+impl Display for Migration {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
             "\nreads of the {} most popular files, at rest and while {} ({}) moved to the {} tier",
             self.files,
             pluralize(u64::from(self.volumes), "volume", "volumes"),
             format_bytes(self.moved_bytes),
             self.to
-        ))?;
+        )?;
         for (name, reads) in [("at rest", &self.at_rest), ("moving", &self.while_moving)] {
-            out.line(format_args!(
+            writeln!(
+                f,
                 "{name:<10} {:>8} reads in {:.1} s, {} hot, p99 {:.2} ms",
                 reads.reads,
                 reads.seconds,
                 percent(reads.hot_share),
                 reads.p99_us / 1e3
-            ))?;
+            )?;
         }
-        self.p99_ratio.map_or(Ok(()), |ratio| out.line(format_args!("moves multiply the p99 by {ratio:.2}")))
+        self.p99_ratio.map_or(Ok(()), |ratio| writeln!(f, "moves multiply the p99 by {ratio:.2}"))
     }
 }
 
