@@ -432,6 +432,15 @@ mod tests {
     }
 
     #[test]
+    fn replica_counts_have_one_range() {
+        for call in ["hay master --dir d --cluster-key k --replicas", "hay volume set-replicas --all"] {
+            let is_accepted = |count: &u8| Cli::try_parse_from(format!("{call} {count}").split(' ')).is_ok();
+            let accepted: Vec<u8> = (0..=17).filter(is_accepted).collect();
+            assert_eq!(accepted, Vec::from_iter(1..=16), "{call}");
+        }
+    }
+
+    #[test]
     fn debug_output_omits_token() {
         let cli = Cli::parse_from(["hay", "usage", "--token", "hay_secret"]);
         assert_eq!(cli.global.token.as_deref(), Some("hay_secret"));

@@ -1,10 +1,15 @@
 //! Flag values that `hay server`, the separate roles and the offline commands share.
 
-use hay_common::limits::STAGE_BYTES_MAX;
+use hay_common::limits::{REPLICAS_MAX, STAGE_BYTES_MAX};
 use hay_common::model::Durability;
 use hay_common::units::parse_size;
 use hay_filer::PathIndexMode;
 use hay_volume_server::store::IndexMode;
+
+/// Parses a replica count, for `--replicas` and `hay volume set-replicas`. The masters accept the same range.
+pub fn replica_count() -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(1..=REPLICAS_MAX as i64)
+}
 
 /// `--stage-max`.
 pub(crate) fn parse_stage_max(text: &str) -> Result<u32, String> {

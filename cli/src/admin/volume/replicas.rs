@@ -3,10 +3,11 @@
 use clap::Args;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{REPLICA_CHANGE_VOLUMES_MAX, REPLICAS_MAX};
+use hay_common::limits::REPLICA_CHANGE_VOLUMES_MAX;
 use hay_common::maintenance::{MaintenanceStatus, ReplicaChange};
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::ApiError;
+use hay_server::flags::replica_count;
 
 use crate::admin::display::print_unsorted;
 use crate::admin::follow::{Poll, Remaining, Work, follow};
@@ -24,7 +25,7 @@ Writable volumes are sealed first. The masters then add or delete replicas in th
 needs its own volume server. Lowering the count deletes replicas, and asks for confirmation.")]
 pub struct SetReplicasArgs {
     /// The new replica count
-    #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=REPLICAS_MAX as i64))]
+    #[arg(value_name = "N", value_parser = replica_count())]
     pub replicas: u8,
     /// Volume ids, up to 1,000
     #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]

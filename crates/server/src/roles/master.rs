@@ -16,6 +16,7 @@ use super::operations;
 use super::reachable::once_reachable;
 use super::start::{Environment, run as run_role, run_member_until_shutdown};
 use crate::directory::DataDirectory;
+use crate::flags::replica_count;
 use crate::tiers::TieringFlags;
 
 /// Flags of `hay master`.
@@ -43,7 +44,7 @@ pub struct MasterArgs {
     pub peers: Vec<String>,
     /// Number of replicas for new volumes. If omitted, the cluster keeps its current setting, initially 1.
     /// `hay volume set-replicas N --all` overrides this flag until its value changes
-    #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = clap::value_parser!(u8).range(1..=7))]
+    #[arg(long, value_name = "N", env = "HAY_REPLICAS", value_parser = replica_count())]
     pub replicas: Option<u8>,
     /// Protection of the metadata from corruption.
     #[command(flatten)]
