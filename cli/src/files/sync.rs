@@ -211,7 +211,7 @@ impl<'a> Run<'a> {
             self.transfer(&plan.transfers).await;
         }
         self.delete(plan.obstacles).await;
-        if self.report.totals.failed == 0 {
+        if self.report.may_delete() {
             self.transfer(&plan.replacements).await;
         }
         self.delete(plan.deletions).await;
@@ -229,7 +229,7 @@ impl<'a> Run<'a> {
         for new in new_paths {
             let Some(file) = apply::file(applier.source, new) else { continue };
             for old in old_paths.candidates(new, file.size) {
-                if self.report.totals.failed > 0 || !applier.was_renamed(old, new).await {
+                if !self.report.may_delete() || !applier.was_renamed(old, new).await {
                     continue;
                 }
                 old_paths.remove(old, file.size);
@@ -266,12 +266,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Deletes the deepest entries first, unless anything has failed.
+    /// Deletes the deepest entries first, unless a failure rules that out.
     async fn delete(&mut self, mut steps: Vec<Step<'a>>) {
         let depth = |(path, _): &Step<'_>| parents(plan::name(path)).count();
         steps.sort_by_key(|step| Reverse(depth(step)));
         for level in steps.chunk_by(|one, other| depth(one) == depth(other)) {
-            if self.report.totals.failed == 0 {
+            if self.report.may_delete() {
                 self.run_concurrently(level).await;
             } else {
                 self.report.not_deleted += level.len() as u64;

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use hay_common::limits::SEGMENT_BYTES_MAX;
-
 use hay_common::ids::ContentHash;
+use hay_common::limits::SEGMENT_BYTES_MAX;
 use jiff::Timestamp;
 
 use crate::files::attributes::FileAttributes;
@@ -120,8 +119,8 @@ pub struct Plan<'a> {
 pub fn plan<'a>(source: &'a Tree, target: &'a Tree, options: &Options) -> Plan<'a> {
     let mut plan = Plan::default();
     let mut deletable = deletable(source, target, options);
-    // No local directory can have such a name, so its absence there does not mean that it was deleted.
-    for path in target.keys().filter(|path| path.split('/').any(|name| name.len() > SEGMENT_BYTES_MAX)) {
+    // The absence of such a name from a local directory does not mean that it was deleted.
+    for path in target.keys().filter(|path| has_overlong_name(path)) {
         if options.direction == Direction::Upload && !source.contains_key(path) {
             for kept in directories(path).chain([path.as_str()]) {
                 deletable.remove(kept);
@@ -195,6 +194,11 @@ impl<'a> Plan<'a> {
 /// A path without its trailing slash.
 pub fn name(path: &str) -> &str {
     path.strip_suffix('/').unwrap_or(path)
+}
+
+/// Whether a name in `path` is too long for a local directory. Only S3 clients can store such a path.
+pub fn has_overlong_name(path: &str) -> bool {
+    path.split('/').any(|name| name.len() > SEGMENT_BYTES_MAX)
 }
 
 /// The directories in a path, each with its trailing slash. A directory's own path is the last of them.
