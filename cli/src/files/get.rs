@@ -68,9 +68,7 @@ pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> 
     let expected = stat.as_ref().and_then(|stat| expected_content(stat.etag.as_deref(), stat.size));
     let attributes = stat.as_ref().filter(|_| args.preserve).map(FileAttributes::of_stat).unwrap_or_default();
     progress.expect(expected.map_or(0, |expected| expected.size));
-    let fetched =
-        download_one(&context.client, &source, (root.clone(), name.clone()), expected, attributes, &progress)
-            .await;
+    let fetched = download_one(&context.client, &source, &root, &name, expected, attributes, &progress).await;
     progress.finish();
     let fetched = fetched.map_err(|error| with_hint(error, &source))?;
     sync_directories(&root, &directory).await?;
@@ -161,21 +159,23 @@ pub fn expected_content(etag: Option<&str>, size: Option<u64>) -> Option<Fetched
 pub async fn download_one(
     client: &Client,
     path: &RemotePath,
-    target: (LocalRoot, String),
+    root: &LocalRoot,
+    relative: &str,
     expected: Option<Fetched>,
     attributes: FileAttributes,
     progress: &Progress,
 ) -> Result<Fetched, CommandError> {
-    let fetch = || fetch_into(client, path, target.clone(), expected, attributes, progress);
+    let fetch =
+        || fetch_into(client, path, root.clone(), relative.to_owned(), expected, attributes, progress);
     let fetched = match fetch().await {
         // An earlier download may have restored a read-only mode, which must not block updates.
         Err(error @ DownloadError::Local(LocalError::ReadOnly)) if attributes.mode.is_some() => {
-            let file = target.0.open_existing(&target.1);
+            let file = root.open_existing(relative);
             let Some(mode) = file.and_then(|file| FileAttributes::of_local(&file.metadata().ok()?).mode)
             else {
                 return Err(error.into());
             };
-            let set_mode = |mode| apply(&target, FileAttributes { mode: Some(mode), modified: None });
+            let set_mode = |mode| apply(root, relative, FileAttributes { mode: Some(mode), modified: None });
             set_mode(mode | OWNER_WRITE).await.map_err(|_| error)?;
             let fetched = fetch().await;
             if fetched.is_err() {
@@ -187,14 +187,14 @@ pub async fn download_one(
         fetched => fetched?,
     };
     if attributes != FileAttributes::default() {
-        apply(&target, attributes).await?;
+        apply(root, relative, attributes).await?;
     }
     Ok(fetched)
 }
 
 /// Applies attributes to a downloaded file. A FIFO or device keeps its own.
-async fn apply(target: &(LocalRoot, String), attributes: FileAttributes) -> Result<(), CommandError> {
-    let (root, relative) = target.clone();
+async fn apply(root: &LocalRoot, relative: &str, attributes: FileAttributes) -> Result<(), CommandError> {
+    let (root, relative) = (root.clone(), relative.to_owned());
     let applied = tokio::task::spawn_blocking(move || match root.open_existing(&relative) {
         Some(file) => attributes.apply(&file),
         None if root.is_special(&relative) => Ok(()),
@@ -212,14 +212,15 @@ async fn apply(target: &(LocalRoot, String), attributes: FileAttributes) -> Resu
 async fn fetch_into(
     client: &Client,
     path: &RemotePath,
-    (root, relative): (LocalRoot, String),
+    root: LocalRoot,
+    relative: String,
     expected: Option<Fetched>,
     attributes: FileAttributes,
     progress: &Progress,
 ) -> Result<Fetched, DownloadError> {
     if let Some(expected) = expected {
         if expected.size > CHUNK_BYTES_MAX as u64 && !root.is_special(&relative) {
-            return ranged::fetch(client, path, (root, relative), attributes, progress).await;
+            return ranged::fetch(client, path, root, relative, attributes, progress).await;
         }
         let (root, relative) = (root.clone(), relative.clone());
         let check = tokio::task::spawn_blocking(move || {
@@ -415,7 +416,7 @@ impl DirectoryGet<'_> {
                     Some(attributes) => attributes,
                     None => FileAttributes::of_stat(&client.stat(&path).await?),
                 };
-                download_one(&client, &path, (root, relative), expected, attributes, &progress).await
+                download_one(&client, &path, &root, &relative, expected, attributes, &progress).await
             };
             (path.display(), fetched.await)
         });

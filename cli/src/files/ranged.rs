@@ -45,7 +45,8 @@ const READ_BYTES: usize = 256 << 10;
 pub async fn fetch(
     client: &Client,
     path: &RemotePath,
-    (root, relative): (LocalRoot, String),
+    root: LocalRoot,
+    relative: String,
     attributes: FileAttributes,
     progress: &Progress,
 ) -> Result<Fetched, DownloadError> {
@@ -408,8 +409,7 @@ mod tests {
         let (client, log) = start_mock(script).await;
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir).unwrap());
         let fetched =
-            fetch(&client, &path, (root, "x".to_owned()), FileAttributes::default(), &Progress::hidden())
-                .await;
+            fetch(&client, &path, root, "x".to_owned(), FileAttributes::default(), &Progress::hidden()).await;
         let log = log.lock();
         (fetched, log.iter().filter_map(|request| request.header("range")).map(str::to_owned).collect())
     }
@@ -454,8 +454,9 @@ mod tests {
         std::fs::write(parent.join("x"), CHUNKS.concat()).unwrap();
         let (client, _) = start_mock(vec![head_response(&CHUNKS), chunk_list_response(&CHUNKS)]).await;
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir.path()).unwrap());
-        let target = (root.clone(), "a/x".to_owned());
-        fetch(&client, &path, target, FileAttributes::default(), &Progress::hidden()).await.unwrap();
+        fetch(&client, &path, root.clone(), "a/x".to_owned(), FileAttributes::default(), &Progress::hidden())
+            .await
+            .unwrap();
         // Replace the directory with a file: the resulting error proves that it is synced.
         std::fs::remove_dir_all(&parent).unwrap();
         std::fs::write(&parent, "").unwrap();

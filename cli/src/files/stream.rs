@@ -46,7 +46,7 @@ pub async fn upload_stream(
     let input = Arc::new(input);
     let first = next_chunk(&input).await?;
     if first.0.len() < CHUNK_BYTES_MAX {
-        return upload_bytes(client, to, first).await;
+        return upload_bytes(client, to, first.0, first.1).await;
     }
     if to.appends {
         return append(client, input, first.0, to, progress).await;

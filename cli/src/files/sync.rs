@@ -237,7 +237,7 @@ impl<'a> Run<'a> {
                 if refused.remove(new) {
                     self.record(new, applier.move_stored(old, new).await);
                 } else {
-                    self.record(old, applier.apply((old, Action::Delete)).await);
+                    self.record(old, applier.apply(old, Action::Delete).await);
                 }
                 break;
             }
@@ -286,7 +286,10 @@ impl<'a> Run<'a> {
         loop {
             let free = if self.report.fatal_error.is_some() { 0 } else { self.jobs - running.len() };
             running.extend(
-                waiting.by_ref().take(free).map(|step| async move { (step.0, applier.apply(step).await) }),
+                waiting
+                    .by_ref()
+                    .take(free)
+                    .map(|(path, action)| async move { (path, applier.apply(path, action).await) }),
             );
             let Some((path, result)) = running.next().await else { break };
             self.record(path, result);

@@ -192,7 +192,8 @@ fn combine_results(
 pub(super) async fn upload_bytes(
     client: &Client,
     to: &Destination<'_>,
-    (bytes, hash): (Bytes, ContentHash),
+    bytes: Bytes,
+    hash: ContentHash,
 ) -> Result<u64, UploadError> {
     let size = bytes.len() as u64;
     send_bytes(client, to, &to.idempotency(client), bytes, hash).await.map(|()| size)

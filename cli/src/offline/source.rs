@@ -54,7 +54,11 @@ pub struct RecordFile {
 }
 
 /// A volume's id and incarnation.
-type Ids = (VolumeId, Incarnation);
+#[derive(Clone, Copy)]
+struct Ids {
+    volume: VolumeId,
+    incarnation: Incarnation,
+}
 
 impl Source {
     /// Identifies a file from its header, consulting the volume's other files if it has no id of its own.
@@ -90,7 +94,7 @@ impl Source {
         match Superblock::decode(&start) {
             Ok(block) => Ok(Self::Records(RecordFile::volume(
                 path,
-                (block.volume, block.incarnation),
+                Ids { volume: block.volume, incarnation: block.incarnation },
                 file,
                 Ok(block),
             ))),
@@ -108,7 +112,7 @@ impl Source {
 }
 
 impl RecordFile {
-    fn new(kind: Kind, (volume, incarnation): Ids, file: Arc<dyn DiskFile>) -> Self {
+    fn new(kind: Kind, Ids { volume, incarnation }: Ids, file: Arc<dyn DiskFile>) -> Self {
         let seeds = Seeds::new(volume, incarnation);
         Self { kind, volume, incarnation, superblock: None, first: 0, base: 0, synced: 0, seeds, file }
     }
@@ -165,17 +169,19 @@ fn state(stem: &Path) -> Option<State> {
 }
 
 fn state_ids(stem: &Path) -> Option<Ids> {
-    state(stem).map(|state| (state.volume, state.incarnation))
+    state(stem).map(|state| Ids { volume: state.volume, incarnation: state.incarnation })
 }
 
 fn volume_ids(stem: &Path) -> Option<Ids> {
     let block = open(&with_suffix(stem, ".vol")).ok().and_then(|(_, bytes)| Superblock::decode(&bytes).ok());
-    block.map(|block| (block.volume, block.incarnation)).or_else(|| state_ids(stem))
+    block
+        .map(|block| Ids { volume: block.volume, incarnation: block.incarnation })
+        .or_else(|| state_ids(stem))
 }
 
 /// The length known to be synced, according to the state and checkpoint files. Damage below it cannot be a
 /// torn write.
-fn synced_len(stem: &Path, (volume, incarnation): Ids) -> u64 {
+fn synced_len(stem: &Path, Ids { volume, incarnation }: Ids) -> u64 {
     let sealed = state(stem).filter(|state| state.incarnation == incarnation).and_then(|state| state.sealed);
     let checkpoint =
         open(&with_suffix(stem, ".checkpoint")).and_then(|(file, bytes)| Ok((file.len()?, bytes)));

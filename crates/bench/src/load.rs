@@ -236,7 +236,7 @@ mod tests {
             Ok(())
         }
 
-        async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        async fn execute(&self, _: &mut (), number: u64) -> Result<(), LoadError> {
             tokio::task::yield_now().await;
             if number == self.fail_at {
                 return Err(LoadError::ConnectionLost("injected".into()));

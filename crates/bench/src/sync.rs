@@ -165,7 +165,7 @@ impl Load for Writers {
         Ok(())
     }
 
-    async fn execute(&self, (): &mut (), _: u64) -> Result<(), LoadError> {
+    async fn execute(&self, _: &mut (), _: u64) -> Result<(), LoadError> {
         let stopped = || LoadError::Local("the committer thread has stopped".to_owned());
         let (done, result) = oneshot::channel();
         self.to.send(Write { data: self.data.clone(), done }).await.map_err(|_| stopped())?;

@@ -59,13 +59,14 @@ impl Client {
         .await
     }
 
-    /// Replaces the attributes of a file of `bytes` bytes, provided that its content hash is still `etag`.
+    /// Replaces the attributes of a file, provided that it still has the hash in `content`, a hash and a size.
     pub async fn set_attributes(
         &self,
         path: &RemotePath,
-        (etag, bytes): (ContentHash, u64),
+        content: (ContentHash, u64),
         attributes: &Attributes,
     ) -> Result<api::Entry, ApiError> {
+        let (etag, bytes) = content;
         // Unlike a copy, a concatenation inherits no attributes.
         let (path, if_match) = (path.as_str().to_owned(), Some(format!("\"{etag}\"")));
         let parts = vec![api::ConcatPart { path: path.clone(), if_match, ..Default::default() }];

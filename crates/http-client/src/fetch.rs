@@ -86,9 +86,10 @@ impl Client {
     pub async fn fetch_part(
         &self,
         path: &RemotePath,
-        (etag, part): (ContentHash, Range<u64>),
+        part: (ContentHash, Range<u64>),
         pieces: &mpsc::Sender<DownloadEvent>,
     ) -> Result<(), ApiError> {
+        let (etag, part) = part;
         let progress =
             Progress { etag: Some(etag), end: Some(part.end), offset: part.start, is_range_request: true };
         self.fetch_all(path, pieces, progress).await.map(drop)

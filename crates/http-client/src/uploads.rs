@@ -17,13 +17,14 @@ use super::routes;
 use crate::remote::RemotePath;
 
 impl Client {
-    /// Starts an upload of `size` bytes in chunks of `chunk_size` bytes, and returns its id.
+    /// Starts an upload and returns its id. `sizes` are those of the file and of a chunk, in bytes.
     pub async fn begin_upload(
         &self,
         path: &RemotePath,
-        (size, chunk_size): (u64, u64),
+        sizes: (u64, u64),
         attributes: Option<&Attributes>,
     ) -> Result<String, ApiError> {
+        let (size, chunk_size) = sizes;
         let Attributes { content_type, metadata } = attributes.cloned().unwrap_or_default();
         let request = api::StartUploadRequest {
             path: path.as_str().to_owned(),
@@ -99,8 +100,9 @@ impl Client {
         &self,
         id: &str,
         number: usize,
-        (bytes, hash): (Bytes, ContentHash),
+        chunk: (Bytes, ContentHash),
     ) -> Result<(), ApiError> {
+        let (bytes, hash) = chunk;
         let route = routes::upload_chunk(id, number);
         self.with_retries(|| async {
             let request = self.request(Method::PUT, &route).header("x-haystore-sha256", hash.to_string());
@@ -111,12 +113,9 @@ impl Client {
     }
 
     /// Completes an upload and makes the file visible, provided that its chunks have the content hash `hash`.
-    /// The file's size, `bytes`, sets the timeout, since the server may have to read it. Idempotent.
-    pub async fn complete_upload(
-        &self,
-        id: &str,
-        (hash, bytes): (ContentHash, u64),
-    ) -> Result<Stored, ApiError> {
+    /// The size in `content` sets the timeout, since the server may have to read it. Idempotent.
+    pub async fn complete_upload(&self, id: &str, content: (ContentHash, u64)) -> Result<Stored, ApiError> {
+        let (hash, bytes) = content;
         self.complete_upload_with_md5(id, hash, bytes, None).await
     }
 

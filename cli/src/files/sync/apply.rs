@@ -9,7 +9,7 @@ use hay_common::error::ErrorCode;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{Attributes, Fetched};
 
-use super::plan::{Action, Direction, FileState, Node, Options, SkippedKind, Step, Tree};
+use super::plan::{Action, Direction, FileState, Node, Options, SkippedKind, Tree};
 use super::scan::is_as_listed;
 use super::verified::Verified;
 use crate::files::attributes::FileAttributes;
@@ -64,7 +64,7 @@ pub fn file(tree: &Tree, relative: &str) -> Option<FileState> {
 }
 
 impl Applier<'_> {
-    pub async fn apply(&self, (relative, action): Step<'_>) -> Result<Outcome, CommandError> {
+    pub async fn apply(&self, relative: &str, action: Action) -> Result<Outcome, CommandError> {
         let path = self.stored_path(relative)?;
         let source = file(self.source, relative).unwrap_or_default();
         match action {
@@ -196,8 +196,7 @@ impl Applier<'_> {
                 let mut attributes = if preserve { source.attributes } else { FileAttributes::default() };
                 // A private file must not become readable by being replaced.
                 attributes.mode = attributes.mode.or_else(|| file(self.target, relative)?.attributes.mode);
-                let to = (root.clone(), relative.to_owned());
-                download_one(client, path, to, content(source), attributes, &progress).await?.size
+                download_one(client, path, root, relative, content(source), attributes, &progress).await?.size
             }
         };
         Ok(Outcome::Copied { bytes })

@@ -58,7 +58,7 @@ pub fn local(
             unreadable.borrow_mut().push((relative.to_owned(), error));
             Ok((relative.to_owned(), Node::Skipped(SkippedKind::Unreadable)))
         });
-        if let Err(error) = entry.and_then(|entry| insert(tree, entry)) {
+        if let Err(error) = entry.and_then(|(relative, node)| insert(tree, relative, node)) {
             *listing = Err(about(local, error));
         }
         listing.is_ok()
@@ -133,10 +133,10 @@ pub async fn stored(
         };
         let entries = stream::iter(page.entries).map(|entry| stored_node(client, root, filter, entry));
         let mut entries = entries.buffer_unordered(jobs);
-        while let Some(entry) = entries.try_next().await? {
-            let parent = name(&entry.0).rsplit_once('/').map(|(parent, _)| parent);
+        while let Some((relative, node)) = entries.try_next().await? {
+            let parent = name(&relative).rsplit_once('/').map(|(parent, _)| parent);
             if !parent.is_some_and(|parent| filter.excludes(parent, true)) {
-                insert(&mut tree, entry)?;
+                insert(&mut tree, relative, node)?;
             }
         }
         after = page.next;
@@ -181,7 +181,7 @@ async fn stored_node(
     Ok((name(&relative).to_owned(), node))
 }
 
-fn insert(tree: &mut Tree, (relative, node): (String, Node)) -> Result<(), CommandError> {
+fn insert(tree: &mut Tree, relative: String, node: Node) -> Result<(), CommandError> {
     if tree.len() >= SYNC_ENTRIES_MAX {
         return Err(CommandError::local(format!(
             "the directory has more than {SYNC_ENTRIES_MAX} entries; synchronise its subdirectories separately"

@@ -123,7 +123,7 @@ impl AuthBench<'_> {
         self.time_checks(reader, bare_db, &users)?;
         let (uniform, baseline) = self.time_checks(reader, bare_db, &users)?;
         let lookups = users.first().map_or(0, |user| user.rows.len());
-        Ok(Checks::new(grant_kind.name(), count, (hot, uniform), lookups, baseline))
+        Ok(Checks::new(grant_kind.name(), count, hot, uniform, lookups, baseline))
     }
 
     fn pick_users(&self, dataset: &Dataset, grant_kind: GrantKind, count: u64) -> Vec<User> {

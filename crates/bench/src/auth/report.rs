@@ -40,7 +40,8 @@ impl Checks {
     pub fn new(
         grant_kind: &'static str,
         count: u64,
-        (hot, uniform): (Latency, Latency),
+        hot: Latency,
+        uniform: Latency,
         lookups: usize,
         baseline: Latency,
     ) -> Self {

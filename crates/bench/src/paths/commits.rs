@@ -49,7 +49,7 @@ impl Load for Puts<'_> {
         Ok(())
     }
 
-    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, _: &mut (), number: u64) -> Result<(), LoadError> {
         let session = self.client.session().await.map_err(LoadError::local)?;
         let mut hash = [0; 32];
         self.random.fill(&mut hash);

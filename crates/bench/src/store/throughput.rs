@@ -73,7 +73,7 @@ impl Load for Gets<'_> {
         Ok(())
     }
 
-    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, _: &mut (), number: u64) -> Result<(), LoadError> {
         let Some((volume, key, cookie)) = round_robin(&self.addresses, number) else { return Ok(()) };
         self.store.read(*volume, *key, *cookie).await.map(drop).map_err(LoadError::local)
     }
@@ -111,7 +111,7 @@ impl Load for Appends<'_> {
         Ok(())
     }
 
-    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, _: &mut (), number: u64) -> Result<(), LoadError> {
         let numbers = number * self.batch..(number + 1) * self.batch;
         let generated = numbers.map(|number| self.needles.needle_with_data(number, self.data.clone()));
         let generated = generated.collect::<Result<_, _>>().map_err(LoadError::local)?;

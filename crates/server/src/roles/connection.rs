@@ -36,7 +36,9 @@ impl Connection {
     /// in the kernel's queue. Cancelling `stop` closes the port, and cancelling `abort_token` aborts all accepted
     /// connections.
     pub fn incoming(
-        (listener, ip, address): (TcpListener, IpAddr, String),
+        listener: TcpListener,
+        ip: IpAddr,
+        address: String,
         tls: Arc<InternalTls>,
         stop: CancellationToken,
         abort_token: CancellationToken,

@@ -93,8 +93,8 @@ impl Port {
         };
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
-        let port = (listener, self.ip, self.address.clone());
-        let incoming = Connection::incoming(port, self.tls.clone(), stop.clone(), stop.clone());
+        let (address, tls) = (self.address.clone(), self.tls.clone());
+        let incoming = Connection::incoming(listener, self.ip, address, tls, stop.clone(), stop.clone());
         match transport::server().serve_with_incoming_shutdown(unavailable, incoming, stop.cancelled()).await
         {
             Ok(()) => anyhow::anyhow!("the gRPC server has stopped"),
@@ -106,7 +106,9 @@ impl Port {
     pub fn serve(self, services: Router) -> Serving {
         let (stop, abort_token) = (CancellationToken::new(), CancellationToken::new());
         let incoming = Connection::incoming(
-            (self.listener, self.ip, self.address),
+            self.listener,
+            self.ip,
+            self.address,
             self.tls,
             stop.clone(),
             abort_token.clone(),

@@ -86,7 +86,7 @@ async fn serve_until(
     let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics: metrics.clone() };
     let token = hay_filer::TokenHash(credentials.token_hash());
     let listeners = hay_gateway::Listeners { http: listener, s3: s3_listener };
-    let roles = Roles::start(&args, &directory, env, listeners, (token, is_new)).await?;
+    let roles = Roles::start(&args, &directory, env, listeners, token, is_new).await?;
     directory.mark_started(disk.as_ref())?;
     let ready = roles.observe();
     if let Some(listener) = operations_port {

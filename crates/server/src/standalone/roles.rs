@@ -59,7 +59,8 @@ impl Roles {
         directory: &DataDirectory,
         env: Environment,
         listeners: Listeners,
-        (token, is_new): (TokenHash, bool),
+        token: TokenHash,
+        is_new: bool,
     ) -> anyhow::Result<Self> {
         let cluster = env.key.cluster();
         let disk = env.disk.as_ref();

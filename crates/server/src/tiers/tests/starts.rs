@@ -27,8 +27,9 @@ async fn run(base: &Path, name: &str, flags: &str) -> Result<(), String> {
     let metrics = PrometheusBuilder::new().build_recorder().handle();
     let env = Environment { disk, clock: SystemClock::shared(), random, key: Arc::new(key), metrics };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let token = (hay_filer::TokenHash([1; 32]), directory.is_new());
-    let roles = Box::pin(Roles::start(&args, &directory, env, listener.into(), token)).await;
+    let token = hay_filer::TokenHash([1; 32]);
+    let roles =
+        Box::pin(Roles::start(&args, &directory, env, listener.into(), token, directory.is_new())).await;
     let roles = roles.map_err(|error| format!("{error:#}"))?;
     directory.mark_started(&RealDisk).unwrap();
     roles.shutdown().await;
