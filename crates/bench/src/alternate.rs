@@ -1,10 +1,7 @@
 //! Alternates between the measured workload and its baselines.
 //!
-//! A round runs the workload for one time slice, and each baseline for about as long. A round with too much
+//! Each baseline runs for about as long as the workload did in that round. A round with too much
 //! CPU steal is discarded and repeated; only the other rounds count towards the results.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. *CPU steal* is time that the hypervisor
-//! gave to other virtual machines.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Runs baselines as child processes of this binary. A child reads commands on stdin, replies on
 //! stdout and exits when stdin closes.
-//!
-//! A *baseline* does the same work without Haystore, for comparison.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;

@@ -1,6 +1,4 @@
 //! `hay bench-baseline`: the child process that [`Baseline`](crate::baseline::Baseline) starts.
-//!
-//! A *baseline* does the same work without Haystore, for comparison.
 
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;

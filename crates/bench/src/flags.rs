@@ -1,9 +1,4 @@
 //! Flags of `hay bench`.
-//!
-//! The flags and the output say "pair" for a round: one time slice of the workload and one of each baseline.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *role* is another cluster process,
-//! named with `--role`, whose CPU time is included.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU64, NonZeroUsize};

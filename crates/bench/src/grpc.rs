@@ -1,9 +1,6 @@
 //! The bare gRPC baseline, relevant because Haystore's services communicate by gRPC. Large objects are
 //! streamed in 1 MiB messages. Small ones mimic a request's internal calls: two for a read and three for a
 //! write, with the object in the second call.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *load* is an operation that concurrent
-//! workers repeat.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,8 +1,5 @@
 //! The HTTP load, used against both the server and the baseline, and the baseline itself: a bare hyper
 //! server.
-//!
-//! A *load* is an operation that concurrent workers repeat. A *baseline* does the same work without Haystore,
-//! for comparison.
 
 use std::convert::Infallible;
 

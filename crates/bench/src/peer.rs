@@ -1,6 +1,4 @@
 //! Benchmarks another store for comparison, alternating with Haystore and using the same client.
-//!
-//! That store is called the *peer*. A *load* is an operation that concurrent workers repeat.
 
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -1,12 +1,4 @@
 //! The report of `hay bench`, as JSON or text.
-//!
-//! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
-//! say "pair" for a round and "floor" for a baseline.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *role* is another cluster process,
-//! named with `--role`, whose CPU time is included. The *peer* is another storage system, named with
-//! `--peer`, that is measured for comparison. *CPU steal* is time that the hypervisor gave to other virtual
-//! machines.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,9 +1,4 @@
 //! `hay bench`: measures writes and reads against a running server.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *round* is one timed run (*time
-//! slice*) of the workload and one of each baseline. A *load* is an operation that concurrent workers repeat.
-//! A *role* is another cluster process, named with `--role`, whose CPU time is included. The *peer* is
-//! another storage system, named with `--peer`, that is measured for comparison.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

@@ -1,7 +1,4 @@
-//! Decides how many rounds to run, and which to discard for CPU steal. A round is one time slice of the
-//! workload and one of each baseline. Does no I/O.
-//!
-//! *CPU steal* is time that the hypervisor gave to other virtual machines.
+//! Decides how many rounds to run, and which to discard for CPU steal. Does no I/O.
 
 /// A round with more CPU steal than this is unreliable and is repeated.
 pub const STEAL_PERCENT_MAX: f64 = 10.0;

@@ -3,9 +3,6 @@
 //!
 //! Running those commands would take hours. Rows that a check never reads, such as user and key names, are
 //! omitted.
-//!
-//! A *tuple* is one stored permission or group membership: a subject, a relation and an object. A `Machine`
-//! is the filer's Raft state machine, used here without a log.
 
 use hay_command::CommandError;
 use hay_common::ids::{EntryId, PrincipalId, SessionId, TenantId};

@@ -1,8 +1,7 @@
 //! `hay bench auth`: measures the latency of permission checks against a large set of tuples.
 //!
 //! A *tuple* is one stored permission or group membership: a subject, a relation and an object. The baseline
-//! is *bare* RocksDB: the same files, read without any Haystore code. A `Machine` is the filer's Raft state
-//! machine, used here without a log.
+//! is *bare* RocksDB: the same files, read without any Haystore code.
 
 mod load;
 mod report;

@@ -1,7 +1,5 @@
 //! The report of `hay bench auth`, as JSON or text. `serde(rename)` keeps the JSON field names of earlier
 //! releases.
-//!
-//! A *tuple* is one stored permission or group membership: a subject, a relation and an object.
 
 use std::fmt::{self, Display, Formatter};
 use std::num::NonZeroUsize;

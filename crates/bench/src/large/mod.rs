@@ -1,8 +1,7 @@
 //! `hay bench large`: uploads and downloads large files over one and several connections, alternating with
 //! baselines that use no store.
 //!
-//! A *round* is one timed run (*time slice*) of the workload and one of each baseline. A *stream* is one of
-//! the concurrent connections. A *part* is the data of one request.
+//! A *stream* is one of the concurrent connections. A *part* is the data of one request.
 
 mod baseline;
 mod pattern;

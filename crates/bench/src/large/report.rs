@@ -1,7 +1,4 @@
 //! The report of `hay bench large`, as JSON or text.
-//!
-//! A round is one timed run of the workload and one of each baseline. The JSON field names, which are stable,
-//! say "pair" for a round and "floor" for a baseline.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,8 +1,5 @@
 //! Measures filer commits, including the Raft log, against a bare RocksDB that syncs as many bytes per
 //! commit.
-//!
-//! A *round* is one timed run (*time slice*) of the workload and one of each baseline. A *copy* is the record
-//! of where a chunk of file content is stored.
 
 use std::path::Path;
 use std::sync::Arc;

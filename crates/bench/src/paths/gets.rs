@@ -1,8 +1,5 @@
 //! Measures the reads of a complete small GET: the metadata rows of the path and of its stored copy, and the
 //! needle in a volume.
-//!
-//! A *copy* is the record of where a chunk of file content is stored. A *needle* is one record in a volume
-//! file, addressed by a key and a random *cookie*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,9 +3,6 @@
 //! Individual puts would take hours. The result matches what puts would leave once the engine had compacted
 //! them. Change feed records, stored replies and usage totals are omitted: the first two expire, and the
 //! benchmark reads none of them.
-//!
-//! A *copy* is the record of where a chunk of file content is stored. A `Machine` is the filer's Raft state
-//! machine, used here without a log.
 
 use std::ops::Range;
 

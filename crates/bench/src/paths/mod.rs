@@ -1,8 +1,4 @@
 //! `hay bench paths`: benchmarks the filer's metadata engine in this process, on temporary files.
-//!
-//! A `Machine` is the filer's Raft state machine, used here without a log. A *copy* is the record of where a
-//! chunk of file content is stored. Each client command carries a *session* id and a sequence number, by
-//! which the filer recognises retries.
 
 mod commits;
 mod gets;

@@ -1,7 +1,4 @@
 //! The report of `hay bench paths`, as JSON or text.
-//!
-//! A *copy* is the record of where a chunk of file content is stored. A *needle* is one record in a volume
-//! file, addressed by a key and a random *cookie*.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,7 +1,4 @@
 //! Runs each baseline briefly, and tests the logic that needs no server.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *load* is an operation that concurrent
-//! workers repeat. A *role* is another cluster process, named with `--role`, whose CPU time is included.
 
 use std::future::Future;
 use std::net::SocketAddr;

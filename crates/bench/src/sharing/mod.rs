@@ -1,8 +1,8 @@
 //! `hay bench sharing`: measures the overhead of permissions and auditing on reads, and the duration of an
 //! import, against a running server.
 //!
-//! The *owner* tenant holds the files. The *foreign* tenant reads them through a grant, and *imports* (copies
-//! into its own tree) a shared directory. A *key* is an API key.
+//! The *owner* tenant holds the files. The *foreign* tenant reads them through a grant, and imports a shared
+//! directory.
 
 mod report;
 

@@ -1,6 +1,4 @@
 //! Fills the store with needles at full speed while sampling the process's memory.
-//!
-//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

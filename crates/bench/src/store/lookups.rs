@@ -1,6 +1,4 @@
 //! Counts the disk reads that lookups cause.
-//!
-//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*.
 
 use std::pin::pin;
 

@@ -1,7 +1,4 @@
 //! `hay bench store`: benchmarks the volume server's needle store in this process, on temporary files.
-//!
-//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*. A *sealed* volume
-//! accepts no more appends.
 
 mod fill;
 mod lookups;

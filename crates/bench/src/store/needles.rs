@@ -1,7 +1,5 @@
 //! Generates a run's needles. Each needle's key, data and volume are derived from its number, so nothing has
 //! to be kept in memory.
-//!
-//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*.
 
 use std::collections::HashSet;
 use std::ops::Range;

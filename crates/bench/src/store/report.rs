@@ -1,8 +1,4 @@
 //! The report of `hay bench store`, as JSON or text.
-//!
-//! A *needle* is one record in a volume file, addressed by a key and a random *cookie*. A *baseline* does the
-//! same work without Haystore, for comparison. The output says "pair" for a round (one timed run of the store
-//! and one of its baseline), and the JSON says "floor" for a baseline.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,8 +1,4 @@
 //! Measures the store's get and append throughput against its baselines.
-//!
-//! A *baseline* does the same work without Haystore, for comparison. A *round* is one timed run (*time
-//! slice*) of the workload and one of each baseline. A *needle* is one record in a volume file, addressed by
-//! a key and a random *cookie*.
 
 use std::time::Duration;
 

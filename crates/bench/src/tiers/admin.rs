@@ -1,7 +1,4 @@
 //! Administrative requests to the benchmark's server.
-//!
-//! A *job* is the move of one volume to another tier. A *promoted* file has an extra copy in the hot tier
-//! because it is read often.
 
 use hay_command::CommandError;
 use hay_common::tiers::{Job, JobList, Tier, TierStatus};

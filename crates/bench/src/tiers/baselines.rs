@@ -1,6 +1,4 @@
 //! Simulated caches to compare the hot tier with. All files have one size, so capacities count files.
-//!
-//! A *trace* is a sequence of file numbers to read.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -1,7 +1,6 @@
 //! Computes the monthly cost of a layout, and its saving against keeping every replica on SSD.
 //!
-//! A *layout* says which fraction of the data is on each kind of storage. A *promoted* file has an extra copy
-//! in the hot tier because it is read often. The *bucket* is the object store of the cold tier.
+//! A *layout* says which fraction of the data is on each kind of storage.
 
 use serde::Serialize;
 

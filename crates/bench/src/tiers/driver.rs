@@ -1,7 +1,4 @@
 //! Sends the load to the server, and waits for its volume moves and read counters.
-//!
-//! A *trace* is a sequence of file numbers to read. *Demotion* moves a volume to a slower tier. A *job* is
-//! the move of one volume to another tier.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;

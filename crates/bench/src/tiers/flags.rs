@@ -1,7 +1,4 @@
 //! Flags of `hay bench tiers`.
-//!
-//! A *promoted* file has an extra copy in the hot tier because it is read often. *Demotion* moves a volume to
-//! a slower tier. The *bucket* is the object store of the cold tier.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

@@ -1,8 +1,10 @@
 //! `hay bench tiers`: replays a Zipf trace through a tiered server that it starts, and reports the share of
 //! reads served hot, the effect of moves on latency, and the cost.
 //!
-//! A *trace* is a sequence of file numbers to read. A *move* relocates a volume to another tier. A *promoted*
-//! file has an extra copy in the hot tier because it is read often.
+//! A *trace* is a sequence of file numbers to read. A *move* relocates a volume to another tier, as one
+//! *job*, and *demotion* is a move to a slower tier. A *promoted* file has an extra copy in the hot tier
+//! because it is read often. The *bucket* is the object store of the cold tier. A *share* is a fraction from
+//! 0 to 1.
 
 mod admin;
 mod baselines;

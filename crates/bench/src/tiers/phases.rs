@@ -1,8 +1,6 @@
 //! The stages of a run: loading, the phases of the trace, and the migration.
 //!
-//! A *trace* is a sequence of file numbers to read. The *migration* stage measures reads while volumes move
-//! to a slower tier. A *share* is a fraction from 0 to 1. A *promoted* file has an extra copy in the hot tier
-//! because it is read often.
+//! The *migration* stage measures reads while volumes move to a slower tier.
 
 use hay_command::CommandError;
 use hay_common::tiers::{Tier, TierStatus};

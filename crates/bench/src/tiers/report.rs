@@ -1,7 +1,4 @@
-//! The report of `hay bench tiers`, as JSON or text. Shares are fractions from 0 to 1.
-//!
-//! A *promoted* file has an extra copy in the hot tier because it is read often. *Demotion* moves a volume to
-//! a slower tier. The *bucket* is the object store of the cold tier.
+//! The report of `hay bench tiers`, as JSON or text.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,6 +1,4 @@
 //! Generates the Zipf trace. The same seed gives the same trace.
-//!
-//! A *trace* is a sequence of file numbers to read.
 
 use crate::content::mix;
 
