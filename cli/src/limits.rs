@@ -72,3 +72,24 @@ pub const LOSS_AUDIT_POLL: Duration = Duration::from_millis(200);
 
 /// `hay volume compact --wait` gives up on moves that have had a problem and no progress for this long.
 pub const COMPACTION_STALL_MAX: Duration = Duration::from_secs(120);
+
+/// Maximum concurrent transfers. More would only queue at the server.
+pub const JOBS_MAX: usize = 256;
+
+/// Lowest accepted `--bandwidth`, in bytes per second. The server times out much slower clients.
+pub const BANDWIDTH_MIN: u64 = 128 << 10;
+
+/// Maximum failures listed in the summary of a recursive command. All are counted and printed to stderr.
+pub const FAILURES_LISTED_MAX: usize = 1_000;
+
+/// Maximum differences that `hay diff --json` lists. All are counted, and text output prints all.
+pub const DIFFERENCES_LISTED_MAX: usize = 10_000;
+
+/// Maximum number of unreadable contents that `hay fsck --cluster` lists.
+pub const UNREADABLE_SAMPLE_MAX: usize = 100;
+
+/// Size limit for the cursor file of `hay watch`, larger than any cursor.
+pub const CURSOR_BYTES_MAX: u64 = 256;
+
+/// A download fails if the file keeps being replaced and this many versions were tried.
+pub const DOWNLOAD_VERSIONS_MAX: u32 = 5;

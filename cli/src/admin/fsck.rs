@@ -14,10 +14,8 @@ use super::metadata_scrub::{Scrubbed, scrub_metadata};
 use super::paging::select_volumes;
 use super::volume::abandon::LostFiles;
 use crate::flags::FsckArgs;
+use crate::limits::UNREADABLE_SAMPLE_MAX;
 use crate::prompt::is_confirmed;
-
-/// Maximum number of unreadable contents to list.
-const UNREADABLE_SAMPLE_MAX: usize = 100;
 
 /// Totals of the scan for orphan needles, which no metadata references.
 #[derive(Debug, Default)]

@@ -10,10 +10,10 @@ use hay_http_client::{ApiError, Client, Stored};
 use tokio::task::JoinSet;
 
 use super::get::{name_clash_error, name_clashes, relative_to};
-use super::put::JOBS_MAX;
 use super::rename::resolve_destination;
 use super::totals::{Summary, Totals};
 use crate::flags::{ConcatArgs, CpArgs};
+use crate::limits::JOBS_MAX;
 use crate::lookup::stat_file_or_directory;
 
 /// Copies a file or a directory's contents on the server.

@@ -16,14 +16,12 @@ use super::download::{DownloadError, DownloadStream, download};
 use super::get::{name_clashes, relative_to};
 use super::local::LocalRoot;
 use super::local_error::LocalError;
-use super::put::{JOBS_MAX, check_directory, walk_in_background};
+use super::put::{check_directory, walk_in_background};
 use super::source::read_piece;
 use super::totals::Totals;
 use super::walk::WalkEntry;
 use crate::flags::DiffArgs;
-
-/// Maximum number of differences listed in JSON output. All are counted, and text output prints all.
-const DIFFERENCES_LISTED_MAX: usize = 10_000;
+use crate::limits::{DIFFERENCES_LISTED_MAX, JOBS_MAX};
 
 /// How the two sides differ at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

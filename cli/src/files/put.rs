@@ -1,5 +1,7 @@
 //! `hay put`.
 
+use crate::limits::JOBS_MAX;
+
 mod sources;
 
 use std::collections::BTreeSet;
@@ -32,8 +34,6 @@ use crate::flags::PutArgs;
 
 /// How many files the directory walk, and with it the progress bar's total, may run ahead of the uploads.
 const WALK_QUEUE_MAX: usize = 16_384;
-/// Maximum concurrent transfers. More would only queue at the server.
-pub const JOBS_MAX: usize = 256;
 /// Minimum share of `--bandwidth` per transfer, because the server times out much slower clients.
 const TRANSFER_BYTES_PER_S_MIN: u64 = 32 << 10;
 

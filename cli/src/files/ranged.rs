@@ -27,6 +27,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::attributes::FileAttributes;
 use super::download::{DownloadError, combine_results};
 use super::local::{LocalRoot, PartFile};
+use crate::limits::DOWNLOAD_VERSIONS_MAX;
 
 /// Consecutive chunks are requested together, up to about this many bytes.
 const SPAN_BYTES: u64 = 16 << 20;
@@ -34,8 +35,6 @@ const SPAN_BYTES: u64 = 16 << 20;
 const CONCURRENCY: usize = 4;
 /// Limits the ranges in flight across all files.
 static PERMITS: Semaphore = Semaphore::const_new(2 * CONCURRENCY);
-/// The download fails if the file keeps being replaced and this many versions were tried.
-const VERSIONS_MAX: u32 = 5;
 const READ_BYTES: usize = 256 << 10;
 
 /// Downloads a large file to `relative` below `root`, and verifies it before giving it its name.
@@ -70,7 +69,7 @@ pub async fn fetch(
                 root.mark_unsynced(&relative);
                 return Ok(expected);
             }
-            Err(DownloadError::Api(ApiError::Changed { .. })) if versions_tried < VERSIONS_MAX => {
+            Err(DownloadError::Api(ApiError::Changed { .. })) if versions_tried < DOWNLOAD_VERSIONS_MAX => {
                 versions_tried += 1
             }
             Err(error) => return Err(error),

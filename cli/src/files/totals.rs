@@ -4,8 +4,7 @@ use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 
-/// Maximum number of failures listed in the summary. All are counted and printed to stderr as they occur.
-const FAILURES_LISTED_MAX: usize = 1_000;
+use crate::limits::FAILURES_LISTED_MAX;
 
 /// A file or directory that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

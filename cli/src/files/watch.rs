@@ -13,13 +13,12 @@ use hay_http_client::remote::RemotePath;
 use super::get::{open_root, split_target};
 use super::local_error::LocalError;
 use crate::flags::WatchArgs;
+use crate::limits::CURSOR_BYTES_MAX;
 
 /// How long one long-poll request waits for a change, in seconds.
 const WAIT_S: u64 = 30;
 /// Retry interval while the server is unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Size limit for the cursor file, larger than any cursor.
-const CURSOR_BYTES_MAX: u64 = 256;
 
 /// Prints changes as they occur, until the process is stopped.
 pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, CommandError> {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use crate::limits::BANDWIDTH_MIN;
+
 pub(super) const JOBS: &str = "8";
-/// Lowest accepted `--bandwidth`, in bytes per second. The server times out much slower clients.
-const BANDWIDTH_MIN: u64 = 128 << 10;
 
 /// Parses a rate such as `10MiB` or `10MiB/s` into bytes per second.
 pub(super) fn parse_bandwidth(text: &str) -> Result<u64, String> {

@@ -21,3 +21,6 @@ pub const MOVE_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 pub const COUNTERS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Lines of the server's log that are shown after a failure.
 pub const LOG_LINES_SHOWN_MAX: usize = 20;
+
+/// Upper bound for `--needles`, more than any disk holds.
+pub const NEEDLES_MAX: u64 = 1 << 40;

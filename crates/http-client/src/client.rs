@@ -19,15 +19,11 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use super::bandwidth::{Bandwidth, ThrottledBody};
 use super::error::ApiError;
 use super::retries::RetryReporter;
-use super::routes;
 use super::servers::Servers;
-use super::tls;
+use super::{routes, tls};
 use crate::config::{Target, is_local, is_plain_http};
+use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
-/// Maximum size of an error response body.
-pub const ERROR_BYTES_MAX: usize = 64 << 10;
-/// Maximum size of a JSON response. Fits a page of 10,000 entries with the longest paths and attributes.
-const JSON_BYTES_MAX: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for non-streaming responses. Allows for one batch of a recursive delete.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);

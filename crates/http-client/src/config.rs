@@ -3,6 +3,8 @@
 //! A token from a profile or the default credentials file is sent only to the servers saved with it, so a
 //! mistyped `--server` cannot leak it. This does not apply to a file that was named explicitly.
 
+use crate::limits::CREDENTIALS_BYTES_MAX;
+
 mod profiles;
 
 use std::fmt;
@@ -18,8 +20,6 @@ pub use profiles::{Profile, Profiles};
 
 /// Path of the credentials file of a server started in the current directory.
 pub const DEFAULT_CREDENTIALS: &str = "data/credentials.toml";
-/// Size limit for a credentials file, which has two or three lines.
-const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
 
 /// A bearer token. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]

@@ -14,10 +14,11 @@ use reqwest::RequestBuilder;
 
 use super::bandwidth::ThrottledBody;
 use super::body::PieceBody;
-use super::client::{Client, ERROR_BYTES_MAX, IDEMPOTENCY_KEY, RESPONSE_TIMEOUT};
+use super::client::{Client, IDEMPOTENCY_KEY, RESPONSE_TIMEOUT};
 use super::error::ApiError;
 use super::routes;
 use super::stat::Stat;
+use crate::limits::ERROR_BYTES_MAX;
 use crate::remote::RemotePath;
 
 const META_PREFIX: &str = "x-haystore-meta-";

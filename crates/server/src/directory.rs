@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ballast;
-use crate::limits::FREE_SPACE_RESERVE_DIVISOR;
+use crate::limits::{DIRECTORY_FILE_BYTES_MAX, FREE_SPACE_RESERVE_DIVISOR};
 
 /// Name of the tenant created on the first start.
 pub(crate) const FIRST_TENANT: &str = "default";
@@ -36,8 +36,6 @@ const FORMAT: u32 = 2;
 /// Follows the version in the `format` file until the first startup completes. While it is present, a missing
 /// subdirectory has not been created yet; afterwards, a missing subdirectory has been lost.
 const STARTING_SUFFIX: &str = " starting";
-/// Size limit for the `format`, credentials and tier files, which have few lines.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -373,7 +371,7 @@ pub(crate) fn read_small_file(disk: &dyn Disk, path: &Path) -> Result<Option<Str
 fn read_small_bytes(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
-    if len > FILE_BYTES_MAX {
+    if len > DIRECTORY_FILE_BYTES_MAX {
         return Err(DirectoryError::Damaged { path: path.to_owned(), cause: "the file is too large".into() });
     }
     let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];

@@ -86,3 +86,9 @@ pub const START_FREE_BYTES_MIN: u64 = 2 << 20;
 pub(crate) const RESTORE_REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it checks meanwhile.
 pub(crate) const RESTORE_REPORT_POLL: Duration = Duration::from_millis(50);
+
+/// Size limit for the `format`, credentials and tier files, which have few lines.
+pub const DIRECTORY_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// Size limit for the file with the PostgreSQL URL, which has one line.
+pub const POSTGRES_URL_FILE_BYTES_MAX: u64 = 64 << 10;

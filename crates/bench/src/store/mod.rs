@@ -1,5 +1,7 @@
 //! `hay bench store`: benchmarks the volume server's needle store in this process, on temporary files.
 
+use crate::limits::NEEDLES_MAX;
+
 mod fill;
 mod lookups;
 mod needles;
@@ -35,8 +37,6 @@ use reads::{CountedDisk, Reads};
 use report::{DiskBytes, IndexBytes, Memory, StoreReport};
 use work_dir::{VOLUMES_DIR, WorkDir};
 
-/// Upper bound for `--needles`, more than any disk holds.
-const NEEDLES_MAX: u64 = 1 << 40;
 /// Maximum number of needles in the lookup sample, and the page cache that they may occupy.
 const SAMPLE_NEEDLES: u64 = 100_000;
 const SAMPLE_BYTES: u64 = 512 << 20;

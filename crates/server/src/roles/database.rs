@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use hay_filer::PostgresAddress;
 
+use crate::limits::POSTGRES_URL_FILE_BYTES_MAX;
 use crate::secret_file::check_private;
 
 /// Environment variable that holds the URL.
 const ENV_VAR: &str = "HAY_POSTGRES_URL";
-/// Size limit for the URL file, which has one line.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Flags for keeping the metadata in PostgreSQL.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -53,7 +52,8 @@ fn read(path: &Path) -> anyhow::Result<String> {
     let file = std::fs::File::open(path).with_context(|| format!("cannot read {file_name}"))?;
     let metadata = file.metadata().with_context(|| format!("cannot read {file_name}"))?;
     check_private(path, &metadata, "contains a password")?;
-    hay_common::text_file::read(file, FILE_BYTES_MAX).with_context(|| format!("cannot read {file_name}"))
+    hay_common::text_file::read(file, POSTGRES_URL_FILE_BYTES_MAX)
+        .with_context(|| format!("cannot read {file_name}"))
 }
 
 #[cfg(test)]
