@@ -321,7 +321,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, merged, parse, uuid};
+    use crate::admin::testing::{MockGateway, NO_CONTENT, TIME, YES, merged, parse, uuid};
 
     fn sample_share(overrides: Value) -> Value {
         let share = json!({
@@ -365,9 +365,9 @@ mod tests {
         let gateway = MockGateway::start([page.clone(), page.clone(), page, NO_CONTENT]).await;
         let revoke =
             async |id: u8, flags| revoke(uuid(id).parse().unwrap(), "acme", flags, gateway.context()).await;
-        assert_eq!(revoke(2, (false, true)).await.unwrap_err().exit, Exit::NotFound);
-        assert_eq!(revoke(1, (true, true)).await, Ok(Exit::Ok));
-        assert_eq!(revoke(1, (false, true)).await, Ok(Exit::Ok));
+        assert_eq!(revoke(2, YES).await.unwrap_err().exit, Exit::NotFound);
+        assert_eq!(revoke(1, Confirmation { dry_run: true, ..YES }).await, Ok(Exit::Ok));
+        assert_eq!(revoke(1, YES).await, Ok(Exit::Ok));
         let list = "GET /api/nfs/shares?after=&tenant=acme";
         let delete = format!("DELETE /api/nfs/shares/{}?tenant=acme", uuid(1));
         assert_eq!(gateway.requests(), [list, list, list, &delete]);

@@ -11,7 +11,8 @@ use hay_common::units::{format_bytes, parse_date};
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{optional_size, print, table, table_of, text};
+use super::display::{optional_size, print, table, text};
+use super::paging::all_pages;
 
 /// `hay usage`.
 #[derive(Debug, Clone, Args)]

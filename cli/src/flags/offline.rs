@@ -474,7 +474,7 @@ mod tests {
     #[test]
     fn dry_run_and_yes_require_release() {
         let is_accepted = |flags: &str| {
-            let command = BackupArgs::augment_args(Command::new("backup").no_binary_name(true));
+            let command = BackupArgs::augment_args(clap::Command::new("backup").no_binary_name(true));
             command.try_get_matches_from(flags.split(' ')).is_ok()
         };
         let id = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";

@@ -47,13 +47,13 @@ impl InProcess {
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let env =
             Environment { disk: disk.clone(), clock: clock.clone(), random: random.clone(), key, metrics };
-        let token = (hay_filer::TokenHash(credentials.token_hash()), is_new);
+        let token = hay_filer::TokenHash(credentials.token_hash());
         // Disable scrubbing and the free-space reserve.
         let args: Args = parse_flags(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
         let s3 = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let s3_address = s3.local_addr().unwrap();
         let listeners = hay_gateway::Listeners { http: listener, s3: Some(s3) };
-        let roles = Roles::start(&args, &directory, env, listeners, token).await.unwrap();
+        let roles = Roles::start(&args, &directory, env, listeners, token, is_new).await.unwrap();
         directory.mark_started(disk.as_ref()).unwrap();
         let token = Some(Token::new(&credentials.token));
         let target = resolve(&Sources { server: Some(server), token, ..Sources::default() }, dir).unwrap();

@@ -1,7 +1,7 @@
 //! Alternates between the measured workload and its baselines.
 //!
-//! Each baseline runs for about as long as the workload did in that round. A round with too much
-//! CPU steal is discarded and repeated; only the other rounds count towards the results.
+//! Each baseline runs for about as long as the workload did in that round. A round with too much CPU steal is
+//! discarded and repeated; only the other rounds count towards the results.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `hay bench`: benchmarks a server or one of its components. Each run alternates between the workload and
 //! baselines that show what the machine can do without a store.
 //!
-//! The store's terms, such as needle, copy and session, are defined in `docs/ARCHITECTURE.md`. This crate adds:
+//! The store's terms, such as needle, copy and session, are in `docs/ARCHITECTURE.md`. This crate adds:
 //!
 //! - A *baseline* does the same work without Haystore, for comparison. The JSON says "floor".
 //! - A *round* is one timed run (*time slice*) of the workload and one of each baseline. The flags and the
