@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_consensus::grpc::{decode_members_change, encode_members_changed, scrub_members};
+use hay_consensus::grpc::scrub_members;
 use hay_proto::convert::{WireId, job_action, replica_count, size_class};
 use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
 use hay_proto::v1::{self, master_server};
@@ -19,9 +19,7 @@ use crate::core::MasterCore;
 use crate::heartbeat::Session;
 use crate::plan::{cancel_repair, repair};
 use crate::state::Peer;
-use convert::{
-    encode_adopted, encode_faults, encode_lease, encode_page, encode_repair, encode_status, encode_volume,
-};
+use convert::{encode_adopted, encode_faults, encode_lease, encode_page, encode_repair, encode_volume};
 use streams::{changes, command_stream, process_reports};
 
 #[tonic::async_trait]
@@ -123,11 +121,8 @@ impl master_server::Master for MasterCore {
         request: Request<v1::ChangeMembersRequest>,
     ) -> Result<Response<v1::ChangeMembersReply>, Status> {
         let request = request.into_inner();
-        let change = decode_members_change(&request)?;
-        let changed = self.group.change_members(&request.member, change, request.dry_run).await;
-        Ok(Response::new(encode_members_changed(
-            changed.map_err(|error| self.to_error_status(error.into()))?,
-        )))
+        let change = (&request).try_into()?;
+        self.reply(self.group.change_members(&request.member, change, request.dry_run).await)
     }
 
     async fn forget_server(
@@ -265,7 +260,7 @@ impl master_server::Master for MasterCore {
             return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
         self.finish_survey().await;
-        Ok(Response::new(encode_status(self.status())))
+        Ok(Response::new(self.status().into()))
     }
 }
 

@@ -6,13 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
-use hay_common::jobs::BackgroundJob;
-use hay_common::model::{Durability, LeasedVolume, SizeClass, VolumeState};
-use hay_consensus::GroupStatus;
-
-use crate::plan::Survey;
-use crate::state::Node;
+use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
 
 /// A granted write lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,57 +87,4 @@ pub struct MapPage {
     /// The highest volume id ever assigned. 0 if a lookup by id included a volume that is unknown to these
     /// masters.
     pub last_assigned: VolumeId,
-}
-
-/// The status of a volume server.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeInfo {
-    pub id: NodeId,
-    /// The address, location and tier that it registered.
-    pub info: Node,
-    /// Whether it has sent a heartbeat recently.
-    pub alive: bool,
-    /// Time since its last heartbeat. `None` if there has been none in this term.
-    pub since_last_contact: Option<Duration>,
-    /// Free disk space, including the reserve.
-    pub free_bytes: u64,
-    /// The free-space reserve.
-    pub reserve_bytes: u64,
-    /// Total disk capacity.
-    pub total_bytes: u64,
-    /// How many volumes it has reported.
-    pub volumes: usize,
-    /// Human-readable reason why it gets no new volumes.
-    pub no_new_volumes: Option<String>,
-}
-
-/// The cluster's status, as seen by this master.
-#[derive(Debug, Clone)]
-pub struct ClusterStatus {
-    pub cluster: ClusterId,
-    /// Status of the masters' Raft group.
-    pub group: GroupStatus,
-    /// The volume servers.
-    pub nodes: Vec<NodeInfo>,
-    /// Volumes by state: being created, writable, sealed.
-    pub volumes: (u32, u32, u32),
-    /// The configured durability mode.
-    pub durability: Durability,
-    /// Why the cluster is not ready, or `None` if it is.
-    pub not_ready: Option<String>,
-    /// Set if this master is not the leader and therefore receives no heartbeats.
-    pub servers_unknown: bool,
-    /// Number of replicas for new volumes.
-    pub replicas: u8,
-    /// Summary of the volumes that need attention.
-    pub survey: Survey,
-    /// Human-readable warnings for operators.
-    pub warnings: Vec<String>,
-    /// Some stored data is unreadable. `warnings` gives the causes.
-    pub degraded: bool,
-    /// Volume servers hold needles in volumes that are not in the map.
-    pub unmapped_data: bool,
-    /// Why the volume servers refuse writes for lack of space, if they do.
-    pub storage_full: Option<String>,
-    pub background_jobs: Vec<BackgroundJob>,
 }

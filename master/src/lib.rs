@@ -51,7 +51,7 @@ pub use config::{MasterConfig, MasterDeps, MasterNetwork};
 pub use core::MasterCore;
 pub use error::{ChangeError, HeartbeatError, LeaseError, MapError, RepairError, StartError};
 pub use forced_recovery::{force_single_node, forced_recovery};
-pub use info::{ClusterStatus, MapPage, MemberInfo, NodeInfo, VolumeInfo, WriteLease};
+pub use info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
 pub use losses::AbandonError;
 pub use machine::SnapshotVerifier;
 pub use maintenance::MaintenanceError;

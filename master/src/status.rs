@@ -6,9 +6,10 @@
 //! the needles that it lacks from the others. A process with several tier directories registers each
 //! *directory* as a volume server of its own.
 
+use hay_common::cluster::{ClusterStatus, NodeStatus};
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
-use hay_common::model::VolumeState;
+use hay_common::model::{Durability, VolumeState};
 use hay_common::units::pluralize;
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
@@ -17,7 +18,6 @@ use crate::core::{MasterCore, tier_name};
 use crate::error::describe_shortage;
 use crate::format::comma_list;
 use crate::gauges::publish_volume_gauges;
-use crate::info::{ClusterStatus, NodeInfo};
 use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
@@ -25,7 +25,7 @@ use crate::plan::{
     bucket_warning, dead_empty_servers, excluded, returned_volumes, select, shortage, stale_replicas,
     storage_full, survey, unknown_volumes,
 };
-use crate::state::{Node, State};
+use crate::state::State;
 
 impl MasterCore {
     /// Checks that this master is working, either as the leader or as a follower of a known leader. For the
@@ -87,18 +87,23 @@ impl MasterCore {
         let view = self.view(&state, &live);
         let nodes = state.nodes.iter().map(|(id, info)| {
             let live_node = live.node(*id).filter(|_| !servers_unknown);
-            NodeInfo {
-                id: *id,
-                info: Node { tier: tier_name(&info.tier), ..info.clone() },
+            let volumes = match live_node.filter(|_| live.is_reporting(*id, view.now)) {
+                Some(node) => node.volumes.count(),
+                None => state.volume_count_on(*id),
+            };
+            let silence = live_node.map(|node| view.now.saturating_sub(node.last_heartbeat));
+            NodeStatus {
+                node: *id,
+                address: info.address.clone(),
+                rack: info.rack.clone(),
+                zone: info.zone.clone(),
+                tier: tier_name(&info.tier),
                 alive: !servers_unknown && live.alive(*id, view.now),
-                since_last_contact: live_node.map(|node| view.now.saturating_sub(node.last_heartbeat)),
+                last_heard_ms_ago: silence.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
                 free_bytes: live_node.map_or(0, |node| node.disk_free_bytes),
                 reserve_bytes: live_node.map_or(0, |node| node.reserve_bytes),
                 total_bytes: live_node.map_or(0, |node| node.total_bytes),
-                volumes: match live_node.filter(|_| live.is_reporting(*id, view.now)) {
-                    Some(node) => node.volumes.count(),
-                    None => state.volume_count_on(*id),
-                },
+                volumes: u32::try_from(volumes).unwrap_or(u32::MAX),
                 no_new_volumes: excluded(&view, *id)
                     .filter(|_| !servers_unknown)
                     .map(|reason| exclusion_reason(&view, *id, reason)),
@@ -122,14 +127,26 @@ impl MasterCore {
             background_jobs: self.job_board.status(),
             cluster: self.key.cluster(),
             nodes: nodes.collect(),
-            volumes: (creating, writable, total - creating - writable),
-            durability: self.durability,
+            volumes_creating: creating,
+            volumes_writable: writable,
+            volumes_sealed: total - creating - writable,
+            durability: match self.durability {
+                Durability::Sync => "sync".to_owned(),
+                Durability::Async => "async".to_owned(),
+            },
             not_ready,
             servers_unknown,
-            replicas: state.configuration.replicas,
+            replicas: state.configuration.replicas.into(),
             warnings: warnings(&view, &group, previous_replicas, &survey),
-            survey,
-            group,
+            volumes_under_replicated: u32::try_from(survey.under_replicated).unwrap_or(u32::MAX),
+            survey_provisional: survey.is_provisional,
+            first_under_replicated: survey.first_under_replicated,
+            masters_problem: group.problem(),
+            raft_term: group.term,
+            raft_applied: group.applied.map_or(0, |at| at.index),
+            metadata_warnings: group.integrity.warnings,
+            metadata_scrubbed_ms: group.integrity.last_scrub_ms,
+            masters: group.members,
         }
     }
 
@@ -434,8 +451,9 @@ fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> St
 mod tests {
     use std::time::Duration;
 
+    use hay_common::cluster::GroupMember;
     use hay_common::ids::MemberId;
-    use hay_consensus::{GroupCounters, GroupMember};
+    use hay_consensus::GroupCounters;
 
     use super::*;
     use crate::plan::Policy;
@@ -446,6 +464,7 @@ mod tests {
         let member = |(at, ago): (usize, Option<u64>)| GroupMember {
             id: MemberId(at as u64 + 1),
             address: format!("master-{at}"),
+            leader: leader == Some(at as u64 + 1),
             voter: true,
             lag: None,
             since_last_contact: ago.map(Duration::from_secs),

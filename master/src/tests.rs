@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use hay_common::clock::{ManualClock, SharedClock};
+use hay_common::cluster::ClusterStatus;
 use hay_common::disk::RealDisk;
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
@@ -279,7 +280,7 @@ async fn restarted_master_keeps_map_and_relearns_servers() {
     let harness = Harness::start(dir.path()).await;
     assert_eq!(harness.core.state().read().volumes.len(), 4);
     assert!(harness.core.ready().is_err(), "no server has reported yet");
-    assert_eq!(harness.core.status().nodes[0].since_last_contact, None);
+    assert_eq!(harness.core.status().nodes[0].last_heard_ms_ago, None);
     let mut server = Server::connect(&harness, 1, server.volumes).await;
     let lease = harness.lease(&[]).await.unwrap();
     assert_eq!(lease.volumes.len(), 4, "one full report is enough");
@@ -377,7 +378,9 @@ async fn digest_mismatch_requests_full_report() {
     assert_eq!(server.next_command().await.unwrap(), Command::FullReport(v1::FullReport {}));
     server.report(true).await;
     server.execute_commands(1).await;
-    harness.poll_until(|core| (core.status().volumes == (0, 5, 0)).then_some(())).await;
+    let counts =
+        |status: ClusterStatus| (status.volumes_creating, status.volumes_writable, status.volumes_sealed);
+    harness.poll_until(|core| (counts(core.status()) == (0, 5, 0)).then_some(())).await;
     let lease = harness.lease(&[]).await.unwrap();
     assert!(lease.volumes.iter().all(|volume| volume.volume != lost));
     assert_eq!(lease.volumes.len(), 4);
@@ -655,6 +658,7 @@ async fn divergent_replicas_catch_up_automatically() {
         () = advance_clock => panic!("no catch-up repair was started"),
     };
     assert_eq!(sealed, Some(VolumeId(backfilled)));
-    assert_eq!(harness.core.status().survey.divergent, 0, "no warning is due yet");
+    let warnings = harness.core.status().warnings;
+    assert!(!warnings.iter().any(|text| text.contains("hold different needles")), "no warning is due yet");
     harness.core.shutdown().await;
 }

@@ -2,6 +2,7 @@
 //!
 //! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
+pub use hay_common::cluster::MemberScrub;
 use hay_common::ids::VolumeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -86,24 +87,6 @@ pub struct ContentsCheck {
 pub struct MetadataScrub {
     /// Empty if the filers keep their metadata in PostgreSQL.
     pub members: Vec<MemberScrub>,
-}
-
-/// The latest scrub of one master's or filer's metadata.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct MemberScrub {
-    pub address: String,
-    /// Whether the scrub is still running. Repeat the request with GET until it is not.
-    pub running: bool,
-    /// Bytes verified.
-    pub bytes: u64,
-    /// Damage that the scrub repaired.
-    pub repaired: Vec<String>,
-    /// Damage that remains. The server restarts itself if that can repair it.
-    pub damage: Option<String>,
-    /// Why the scrub could not be completed.
-    pub error: Option<String>,
-    /// Set if the server runs a release that cannot scrub.
-    pub skipped: Option<String>,
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub mod charging;
 pub mod checksum;
 pub mod chunking;
 pub mod clock;
+pub mod cluster;
 pub mod codec;
 pub mod date;
 pub mod disk;

@@ -7,14 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX};
-use hay_common::model::Durability;
 use hay_common::tiers::VolumeTiering;
-use hay_consensus::grpc::encode_members;
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::v1::{self, heartbeat_command};
 
 use crate::adopt::Adopted;
-use crate::info::{ClusterStatus, MapPage, NodeInfo, VolumeInfo, WriteLease};
+use crate::info::{MapPage, VolumeInfo, WriteLease};
 use crate::live::{Confirmed, Report, ServerCommand, VolumeReport};
 use crate::plan::{FaultPage, Repair};
 use crate::state::{MemberRole, Node, Peer, State};
@@ -251,63 +249,6 @@ pub(super) fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
         collection: volume.collection,
         tier: volume.tier,
         read_only_reason: volume.read_only_reason,
-    }
-}
-
-pub(super) fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
-    let masters_problem = status.group.problem().unwrap_or_default();
-    let (raft_term, raft_applied) = (status.group.term, status.group.applied.map_or(0, |at| at.index));
-    let integrity = status.group.integrity.clone();
-    let masters = encode_members(status.group);
-    let (creating, writable, sealed) = status.volumes;
-    v1::ClusterStatusReply {
-        cluster: status.cluster.to_wire(),
-        masters,
-        nodes: status.nodes.into_iter().map(encode_node).collect(),
-        volumes_writable: writable,
-        volumes_sealed: sealed,
-        volumes_creating: creating,
-        raft_term,
-        raft_applied,
-        ready: status.not_ready.is_none(),
-        not_ready_reason: status.not_ready.unwrap_or_default(),
-        durability: match status.durability {
-            Durability::Sync => "sync",
-            Durability::Async => "async",
-        }
-        .to_owned(),
-        masters_problem,
-        servers_unknown: status.servers_unknown,
-        replicas: status.replicas.into(),
-        volumes_lacking: u32::try_from(status.survey.under_replicated).unwrap_or(u32::MAX),
-        survey_provisional: status.survey.is_provisional,
-        lacking: status.survey.first_under_replicated.into_iter().map(|id| id.0).collect(),
-        warnings: status.warnings,
-        degraded: status.degraded,
-        unmapped_data: status.unmapped_data,
-        storage_full: status.storage_full.unwrap_or_default(),
-        metadata_warnings: integrity.warnings,
-        metadata_scrubbed_ms: integrity.last_scrub_ms,
-        background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
-    }
-}
-
-fn encode_node(node: NodeInfo) -> v1::NodeStatus {
-    let since_contact_ms =
-        node.since_last_contact.map_or(u64::MAX, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    v1::NodeStatus {
-        node: node.id.to_wire(),
-        address: node.info.address,
-        rack: node.info.rack,
-        zone: node.info.zone,
-        tier: node.info.tier,
-        alive: node.alive,
-        last_heard_ms_ago: since_contact_ms,
-        free_bytes: node.free_bytes,
-        total_bytes: node.total_bytes,
-        volumes: u32::try_from(node.volumes).unwrap_or(u32::MAX),
-        no_new_volumes: node.no_new_volumes.unwrap_or_default(),
-        free_space_reserve_bytes: node.reserve_bytes,
     }
 }
 

@@ -3,8 +3,9 @@
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use hay_common::cluster::{ClusterStatus, MemberScrub, MembersChange, MembersChanged};
 use hay_common::error::Failure;
-use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::rpc::{DynMaster, to_failure};
@@ -13,11 +14,8 @@ use tonic::Request;
 
 use super::members;
 use crate::master::types::{
-    AdoptedVolumes, ClusterStatus, NodeStatus, RepairCancelled, RepairPlan, RepairStep, VolumeInfo,
-    VolumeMember, VolumePage, WriteLease,
+    AdoptedVolumes, RepairCancelled, RepairPlan, RepairStep, VolumeInfo, VolumeMember, VolumePage, WriteLease,
 };
-use crate::members::{MembersChange, MembersChanged};
-use crate::scrub::{self, MemberScrub};
 
 pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Result<WriteLease, Failure> {
     let request = v1::LeaseWriteRequest { avoid: avoid.into_iter().map(|volume| volume.0).collect() };
@@ -90,7 +88,7 @@ pub(crate) async fn cluster_status(master: &DynMaster) -> Result<ClusterStatus, 
         .cluster_status(Request::new(v1::ClusterStatusRequest {}))
         .await
         .map_err(|status| to_failure(&status))?;
-    Ok(status(reply.into_inner())?)
+    Ok(reply.into_inner().try_into()?)
 }
 
 pub(crate) async fn repair_volume(
@@ -156,7 +154,9 @@ pub(crate) async fn seal_volume(
 }
 
 pub(crate) async fn scrub_masters(master: &DynMaster, start: bool) -> Result<Vec<MemberScrub>, Failure> {
-    scrub::decode(master.scrub_masters(Request::new(v1::ScrubMembersRequest { start, compact: false })).await)
+    members::scrubs(
+        master.scrub_masters(Request::new(v1::ScrubMembersRequest { start, compact: false })).await,
+    )
 }
 
 pub(crate) async fn change_masters(
@@ -167,7 +167,7 @@ pub(crate) async fn change_masters(
 ) -> Result<MembersChanged, Failure> {
     let request = Request::new(members::change(name, change, dry_run));
     let reply = master.change_masters(request).await.map_err(|status| to_failure(&status))?;
-    Ok(members::changed(reply.into_inner())?)
+    Ok(reply.into_inner().try_into()?)
 }
 
 pub(crate) async fn forget_server(
@@ -238,53 +238,4 @@ fn member(member: v1::VolumeMember) -> Result<VolumeMember, ConvertError> {
         scrubbed_ms: member.scrubbed_ms,
         differs: member.differs,
     })
-}
-
-fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError> {
-    Ok(ClusterStatus {
-        background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
-        cluster: ClusterId::from_wire("cluster_status.cluster", &status.cluster)?,
-        masters: status.masters.into_iter().map(members::member).collect(),
-        nodes: status.nodes.into_iter().map(node).collect::<Result<_, _>>()?,
-        volumes_writable: status.volumes_writable,
-        volumes_sealed: status.volumes_sealed,
-        volumes_creating: status.volumes_creating,
-        raft_term: status.raft_term,
-        raft_applied: status.raft_applied,
-        durability: status.durability,
-        not_ready: (!status.ready).then_some(status.not_ready_reason),
-        servers_unknown: status.servers_unknown,
-        masters_problem: non_empty(status.masters_problem),
-        replicas: status.replicas,
-        volumes_under_replicated: status.volumes_lacking,
-        survey_provisional: status.survey_provisional,
-        first_under_replicated: status.lacking.into_iter().map(VolumeId).collect(),
-        warnings: status.warnings,
-        degraded: status.degraded,
-        unmapped_data: status.unmapped_data,
-        storage_full: non_empty(status.storage_full),
-        metadata_warnings: status.metadata_warnings,
-        metadata_scrubbed_ms: status.metadata_scrubbed_ms,
-    })
-}
-
-fn node(node: v1::NodeStatus) -> Result<NodeStatus, ConvertError> {
-    Ok(NodeStatus {
-        node: NodeId::from_wire("node_status.node", &node.node)?,
-        address: node.address,
-        rack: node.rack,
-        zone: node.zone,
-        tier: node.tier,
-        alive: node.alive,
-        last_heard_ms_ago: node.last_heard_ms_ago,
-        free_bytes: node.free_bytes,
-        reserve_bytes: node.free_space_reserve_bytes,
-        total_bytes: node.total_bytes,
-        volumes: node.volumes,
-        no_new_volumes: non_empty(node.no_new_volumes),
-    })
-}
-
-fn non_empty(text: String) -> Option<String> {
-    (!text.is_empty()).then_some(text)
 }

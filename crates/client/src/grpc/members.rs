@@ -1,35 +1,26 @@
-//! Wire conversions for Raft group membership.
+//! The calls that masters and filers have in common as members of a Raft group.
 
-use hay_common::ids::MemberId;
-use hay_proto::convert::{ConvertError, required};
+use hay_common::cluster::{MemberScrub, MembersChange};
+use hay_common::error::{ErrorCode, Failure};
+use hay_proto::rpc::to_failure;
 use hay_proto::v1;
+use tonic::{Code, Response, Status};
 
-use crate::members::{GroupMember, MembersChange, MembersChanged};
-
-pub(crate) fn member(member: v1::MemberStatus) -> GroupMember {
-    GroupMember {
-        id: MemberId(member.id),
-        address: member.address,
-        leader: member.leader,
-        voter: member.voter,
-        lag: member.lag,
-        heard_ms_ago: member.heard_ms_ago,
-        problem: (!member.problem.is_empty()).then_some(member.problem),
+pub(crate) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::ChangeMembersRequest {
+    v1::ChangeMembersRequest {
+        member: name.to_owned(),
+        change: v1::MembersChange::from(change).into(),
+        dry_run,
     }
 }
 
-pub(crate) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::ChangeMembersRequest {
-    let change = match change {
-        MembersChange::Add => v1::MembersChange::Add,
-        MembersChange::Remove => v1::MembersChange::Remove,
-    };
-    v1::ChangeMembersRequest { member: name.to_owned(), change: change.into(), dry_run }
-}
-
-pub(crate) fn changed(reply: v1::ChangeMembersReply) -> Result<MembersChanged, ConvertError> {
-    Ok(MembersChanged {
-        member: member(required("change_members_reply.member", reply.member)?),
-        voters_before: reply.voters_before,
-        voters_after: reply.voters_after,
-    })
+/// Decodes the reply to a scrub. A server that lacks the call yields `precondition_failed`.
+pub(crate) fn scrubs(
+    reply: Result<Response<v1::ScrubMembersReply>, Status>,
+) -> Result<Vec<MemberScrub>, Failure> {
+    let reply = reply.map_err(|status| match status.code() {
+        Code::Unimplemented => Failure::new(ErrorCode::PreconditionFailed, to_failure(&status).message),
+        _ => to_failure(&status),
+    })?;
+    Ok(reply.into_inner().members.into_iter().map(Into::into).collect())
 }

@@ -1,5 +1,5 @@
-//! Calls to the masters and volume servers, with the conversions of their messages. The filer's messages are
-//! converted in `hay_proto::convert`.
+//! Calls to the masters and volume servers, with the conversions of their messages. The filer's messages and the
+//! cluster's status are converted in `hay_proto::convert`.
 
 pub(crate) mod losses;
 pub(crate) mod maintenance;

@@ -10,6 +10,7 @@ pub mod types;
 use std::sync::Arc;
 
 use hay_common::clock::SharedClock;
+use hay_common::cluster::{ClusterStatus, MemberScrub, MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{LeasedVolume, SizeClass};
@@ -19,8 +20,6 @@ use tokio::task::JoinSet;
 
 use crate::addresses::ReplicaAddresses;
 use crate::grpc::master as grpc;
-use crate::members::{MembersChange, MembersChanged};
-use crate::scrub::MemberScrub;
 use lease::{Leases, Penalty};
 use locations::Locations;
 

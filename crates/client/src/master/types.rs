@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
 
 use crate::addresses::ReplicaAddresses;
-use crate::members::GroupMember;
 
 /// A volume to append to, and the token that authorises appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,71 +181,4 @@ pub struct VolumePage {
     pub version: u64,
     /// The highest volume id ever assigned. 0 if the request named an id that the masters know nothing about.
     pub last_assigned: VolumeId,
-}
-
-/// One volume server as the masters see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeStatus {
-    pub node: NodeId,
-    pub address: String,
-    pub rack: String,
-    pub zone: String,
-    pub tier: String,
-    /// The server has sent a heartbeat recently.
-    pub alive: bool,
-    /// Time since its last heartbeat.
-    pub last_heard_ms_ago: u64,
-    /// Free disk space, including the reserve.
-    pub free_bytes: u64,
-    /// Space that the server keeps free.
-    pub reserve_bytes: u64,
-    pub total_bytes: u64,
-    /// Number of volumes on the server.
-    pub volumes: u32,
-    /// Why the server gets no new volumes, if it is ineligible.
-    pub no_new_volumes: Option<String>,
-}
-
-/// The cluster's status, as one master reports it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClusterStatus {
-    pub background_jobs: Vec<hay_common::jobs::BackgroundJob>,
-    pub cluster: ClusterId,
-    pub masters: Vec<GroupMember>,
-    /// The volume servers.
-    pub nodes: Vec<NodeStatus>,
-    pub volumes_writable: u32,
-    pub volumes_sealed: u32,
-    pub volumes_creating: u32,
-    pub raft_term: u64,
-    /// The last applied log index.
-    pub raft_applied: u64,
-    /// `sync` or `async`.
-    pub durability: String,
-    /// The reason why no write lease can be granted, if any.
-    pub not_ready: Option<String>,
-    /// The responding master is not the leader, so it knows only the identities of the volume servers.
-    pub servers_unknown: bool,
-    /// The problem that keeps the responding master from working, if any.
-    pub masters_problem: Option<String>,
-    /// Replica count of new volumes.
-    pub replicas: u32,
-    /// Number of under-replicated or unreadable volumes.
-    pub volumes_under_replicated: u32,
-    /// The first few of their ids.
-    pub first_under_replicated: Vec<VolumeId>,
-    /// That number may be too low: the leader is still checking volumes, or awaits a server's report.
-    pub survey_provisional: bool,
-    /// Human-readable warnings for the operator.
-    pub warnings: Vec<String>,
-    /// Some stored data is unreadable. `warnings` gives the causes.
-    pub degraded: bool,
-    /// Volume servers hold needles in volumes that are not in the map.
-    pub unmapped_data: bool,
-    /// Why the volume servers refuse writes for lack of space, if they do.
-    pub storage_full: Option<String>,
-    /// Findings about the group's files that do not keep it from working.
-    pub metadata_warnings: Vec<String>,
-    /// When the responding member last scrubbed its metadata, in ms since the Unix epoch.
-    pub metadata_scrubbed_ms: Option<u64>,
 }
