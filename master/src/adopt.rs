@@ -1,8 +1,6 @@
 //! Volume adoption: at an operator's request, adds volumes that servers hold to the volume map.
 //!
-//! It is needed after all masters have been lost and replaced. A *member* of a volume is a server that holds,
-//! or is receiving, one of its replicas. A volume is *mixed* if each replica may hold needles that no other
-//! has. `live` is the leader's *soft state*: what it has learnt from heartbeats in the current Raft term.
+//! It is needed after all masters have been lost and replaced.
 
 use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};

@@ -1,9 +1,4 @@
 //! The running master: the state shared by request handlers and the background job.
-//!
-//! `live` is the leader's *soft state*: what it has learnt from heartbeats in the current Raft term. A
-//! *member* of a volume is a server that holds, or is receiving, one of its replicas. A volume is *mixed* if
-//! each replica may hold needles that no other has. The *survey* is the leader's incremental check of the
-//! health of all volumes. A *write lease* lets a gateway append to a few volumes for a limited time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

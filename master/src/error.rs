@@ -1,7 +1,4 @@
 //! Error types of the master.
-//!
-//! A *write lease* lets a gateway append to a few volumes for a limited time. A *report* is one heartbeat
-//! message from a volume server.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};

@@ -1,8 +1,4 @@
 //! One volume server's heartbeat stream.
-//!
-//! A *report* is one heartbeat message. A *confirmation* sends a server the volume map's current entry for a
-//! volume that it holds. `live` is the leader's *soft state*: what it has learnt from heartbeats in the
-//! current Raft term.
 
 use std::sync::Arc;
 

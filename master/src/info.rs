@@ -1,7 +1,4 @@
 //! Domain types for the master's replies.
-//!
-//! A *write lease* lets a gateway append to a few volumes for a limited time. A *member* of a volume is a
-//! server that holds, or is receiving, one of its replicas. *Demotion* moves volumes to a slower tier.
 
 use std::time::Duration;
 

@@ -1,9 +1,4 @@
 //! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
-//!
-//! A server is *suspected* for a while after another server reports that replication to it failed. The
-//! *survey* is the leader's incremental check of the health of all volumes. A *move* replaces a volume's
-//! replicas one at a time, usually with replicas in another tier. A *release* deletes the replica that a move
-//! left on a server. A *purge* deletes a volume's objects from the cold tier's bucket.
 
 use std::time::Duration;
 

@@ -7,10 +7,6 @@
 //! format 5 the maintenance state, and format 6 the abandoned volumes. A snapshot uses the oldest format that
 //! omits only empty fields, so that older masters can read it. The checksum does not cover the format, so a new
 //! format must not be decodable as an older one.
-//!
-//! *Skipped ids* are volume ids that earlier, lost masters may have assigned. A volume is *mixed* if each
-//! replica may hold needles that no other has. A *move* replaces a volume's replicas one at a time, usually
-//! with replicas in another tier.
 
 use std::io;
 use std::path::Path;

@@ -1,9 +1,5 @@
 //! Mixed volumes, in which each member may hold needles that no other has. Reconciles their replicas, and
 //! handles the permanent loss of a member.
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. To *reconcile* the
-//! replicas is to make them all hold the same needles. A *catch-up* is a repair in which an existing replica
-//! copies the needles that it lacks from the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Starts moves, for operators and for the planners, and reports on them.
 //!
-//! A *move* replaces a volume's replicas one at a time, usually with replicas in another tier. Operators see
-//! each move as a *job*, which is `Releasing` while it deletes the old replicas. `live` is the leader's *soft
-//! state*: what it has learnt from heartbeats in the current Raft term.
+//! Operators see each move as a *job*, which is `Releasing` while it deletes the old replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

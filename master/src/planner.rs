@@ -1,11 +1,5 @@
 //! The leader's background job. It replans whenever the state or the servers' reports change, and executes
 //! the plan.
-//!
-//! `live` is the leader's *soft state*: what it has learnt from heartbeats in the current Raft term. The
-//! *survey* is the leader's incremental check of the health of all volumes. A *catch-up* is a repair in which
-//! an existing replica copies the needles that it lacks from the others. A volume is *mixed* if each replica
-//! may hold needles that no other has. In a *backfill*, a server copies the needles that it lacks from a
-//! sealed volume's other replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Removes permanently lost volume servers from the registry, once they are members of no volume.
 //!
-//! To *forget* a server is to remove it from the registry. A *member* of a volume is a server that holds, or
-//! is receiving, one of its replicas.
+//! To *forget* a server is to remove it from the registry.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::NodeId;

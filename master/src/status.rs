@@ -1,10 +1,4 @@
 //! Cluster status, readiness checks and operator warnings, as seen by one master.
-//!
-//! `live` is the leader's *soft state*: what it has learnt from heartbeats in the current Raft term. The
-//! *survey* is the leader's incremental check of the health of all volumes. A volume is *mixed* if each
-//! replica may hold needles that no other has. A *catch-up* is a repair in which an existing replica copies
-//! the needles that it lacks from the others. A process with several tier directories registers each
-//! *directory* as a volume server of its own.
 
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 use hay_common::ids::{NodeId, VolumeId};

@@ -1,9 +1,6 @@
 //! Tests of a complete master through its service trait. Volume servers are simulated as heartbeat streams.
 //!
-//! A *lease* lists the volumes that a gateway may write to. A *report* is one heartbeat; a *full report*
-//! lists all volumes of a server. In a *backfill*, a server copies the needles that it lacks from a sealed
-//! volume's other replicas. The wire protocol calls it a `Fill`. A new cluster creates four volumes, two of
-//! each size class.
+//! On the wire, a backfill is a `Fill`. A new cluster creates four volumes, two of each size class.
 
 mod adoption;
 mod jobs;

@@ -1,7 +1,7 @@
 //! Operator commands that create or seal volumes before the planner would.
 //!
-//! *Sealing* makes a volume permanently reject appends. The *planner* is the background job that normally
-//! does both.
+//! Sealing makes a volume permanently reject appends. The *planner* is the background job that normally does
+//! both.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;

@@ -1,8 +1,5 @@
 //! A queue for master commands that need the disk. They run one at a time outside the heartbeat task, so that
 //! a slow disk does not make the server look dead.
-//!
-//! A *fill* copies a replica from other servers to this one. A *confirmation* is a master's message that
-//! states a volume's current epoch and members.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;

@@ -2,9 +2,6 @@
 //! always opens the connection.
 //!
 //! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
-//!
-//! A *fill* copies a replica from other servers to this one. A *confirmation* is a master's message that
-//! states a volume's current epoch and members.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

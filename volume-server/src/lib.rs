@@ -5,12 +5,22 @@
 //! `maintenance` compacts and scrubs volumes, and `tiers` implements storage tiering. Wire types stay in
 //! `grpc`.
 //!
-//! Terms used throughout:
-//! - A *fill* copies a replica from other servers to this one, for a repair or a move (`replicate/fill.rs`).
+//! # Terms
+//!
+//! These add to the terms in `docs/ARCHITECTURE.md` and `hay_needle`. `store` and `tiers` define their own.
+//!
+//! - A *fill* copies a replica from other servers, its *sources*, to this one, for a repair or a move. The
+//!   replica is *filling* meanwhile. A *rebuild* is a fill into a new file, which replaces a corrupt or
+//!   unwritable one.
+//! - A *move* transfers a replica to another server or tier. Afterwards a *release* deletes the old replica,
+//!   and a *purge* deletes the volume's objects from the bucket.
 //! - A *confirmation* is a master's message that states a volume's current epoch and members. A replica is
 //!   *unconfirmed* from startup until one arrives.
-//! - An *incomplete* replica may have lost needles whose names are unknown.
+//! - A *gap* is an unreadable range of a file, whose needles are unknown. An *incomplete* replica may have
+//!   lost needles without knowing which. A *broken* volume cannot be opened.
 //! - A *mixed* volume is two volumes with the same id, whose needles a repair merges.
+//! - *Garbage* is the space of deleted needles.
+//! - A *budget* is a semaphore that limits the bytes held in memory.
 
 mod command_queue;
 mod config;

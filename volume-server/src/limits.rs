@@ -1,8 +1,4 @@
 //! The limits of this crate. Limits that several crates share are in `hay_common::limits`.
-//!
-//! A *fill* copies a replica from other servers to this one. A needle's *name* is its key and cookie. A
-//! *stub* is a small needle that points to data in the cold tier's bucket. To *zero ahead* is to write zeros
-//! beyond a volume's last record, so that appends do not change the file's size.
 
 use std::time::Duration;
 

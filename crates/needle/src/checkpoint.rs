@@ -4,10 +4,6 @@
 //! A checkpoint is written and read one shard at a time, to avoid buffering the whole index or locking it for
 //! long. Only a shard in its mutable form can be encoded. The *packed* form, the compact read-only index of a
 //! sealed volume, has dropped hash bits that a checkpoint stores.
-//!
-//! An *incarnation* is the random id of one data file, which changes when the volume is rewritten. A *name
-//! hash* is the 40-bit hash of a needle's key and cookie. A *length class* is one byte that stands for a
-//! range of data lengths.
 
 use std::ops::Range;
 

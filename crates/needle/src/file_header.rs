@@ -8,8 +8,7 @@
 //! The magic, the version and the trailing checksum keep their positions in all future versions, so an older
 //! program can distinguish a newer file from a corrupt one.
 //!
-//! The *companion files* are the checkpoint, state and scrub files next to the data file. An *incarnation* is
-//! the random id of one data file, which changes when the volume is rewritten.
+//! The *companion files* are the checkpoint, state and scrub files next to the data file.
 
 use hay_common::ids::{Incarnation, VolumeId};
 

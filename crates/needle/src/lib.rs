@@ -1,8 +1,11 @@
 //! The volume format: superblock, records, scanning, replay, checkpoint, state file, scrub file and needle
 //! index. This crate does no I/O.
 //!
-//! A *needle* is one stored blob, and its *name* is its key and cookie. An *incarnation* is the random id of
-//! one data file, which changes when the volume is rewritten.
+//! - A needle's *name* is its key and cookie. The index stores only a 40-bit *name hash*.
+//! - An *incarnation* is the random id of one data file, which changes when the volume is rewritten.
+//! - A *length class* is one byte that stands for a range of data lengths.
+//! - A *row* is an entry of an on-disk index. It lists the locations of the needles with one name hash.
+//! - *Packing* converts an index shard to the compact, read-only form of a sealed volume.
 //!
 //! `docs/formats/volume.md` describes the format. Numbers are little endian and keys are big endian.
 

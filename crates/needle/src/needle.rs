@@ -1,4 +1,4 @@
-//! Decodes one needle's record, verifying its checksums and its *name*, which is its key and cookie.
+//! Decodes one needle's record, verifying its checksums and its name.
 
 use hay_common::ids::{Cookie, NeedleKey};
 

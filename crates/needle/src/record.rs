@@ -19,8 +19,6 @@
 //! ```
 //!
 //! A needle has 36 bytes of overhead, plus 3.5 bytes of padding on average. Kind 4 is reserved.
-//!
-//! A needle's *name* is its key and cookie.
 
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::limits::NEEDLE_BYTES_MAX;

@@ -9,8 +9,7 @@
 //! Spurious zeros would otherwise be taken for the end of the file, and the real records there would be
 //! overwritten.
 //!
-//! A needle's *name* is its key and cookie. The *synced length* is the file offset below which all bytes were
-//! durable.
+//! The *synced length* is the file offset below which all bytes were durable.
 
 use std::ops::Range;
 

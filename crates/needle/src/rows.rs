@@ -14,9 +14,7 @@
 //! Keys and needle row values are big endian. The header row is written together with the changes that it
 //! covers. Without it, the needle rows are invalid.
 //!
-//! An *incarnation* is the random id of one data file, which changes when the volume is rewritten. A *name
-//! hash* is the 40-bit hash of a needle's key and cookie. `covered` is the length of the data file that the
-//! rows describe.
+//! `covered` is the length of the data file that the rows describe.
 
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_common::limits::VOLUME_BYTES_MAX;

@@ -1,8 +1,7 @@
 //! The scrub file: the progress and findings of a volume's scrub, replaced atomically. Losing it only
 //! restarts the scrub from the beginning.
 //!
-//! A *scrub* reads a whole volume and verifies its checksums. An *incarnation* is the random id of one data
-//! file, which changes when the volume is rewritten.
+//! A *scrub* reads a whole volume and verifies its checksums.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,7 +1,4 @@
 //! Checksum seeds, which bind a record to its file and offset, and the hash of a needle's name.
-//!
-//! A needle's *name* is its key and cookie. An *incarnation* is the random id of one data file, which changes
-//! when the volume is rewritten.
 
 use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
 

@@ -1,8 +1,7 @@
 //! The state file: a volume's mutable metadata, kept outside the append-only data file and replaced
 //! atomically.
 //!
-//! An *incarnation* is the random id of one data file, which changes when the volume is rewritten. A *fill*
-//! copies a replica from other servers to this one.
+//! A *fill* copies a replica from other servers to this one.
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;

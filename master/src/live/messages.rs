@@ -1,10 +1,4 @@
 //! The messages of a heartbeat stream: reports from a volume server, and commands to it.
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. In a *backfill*, a
-//! server copies the needles that it lacks from a sealed volume's other replicas. A *confirmation* sends a
-//! server the volume map's current entry for a volume that it holds. A *release* deletes the replica that a
-//! move left on a server. A *purge* deletes a volume's objects from the cold tier's bucket. A needle's *name*
-//! is its key and cookie.
 
 use std::time::Duration;
 

@@ -1,11 +1,7 @@
 //! The leader's soft state, built from heartbeats: which servers are alive and what each holds. It is rebuilt
 //! in every term.
 //!
-//! A *report* is one heartbeat message; a *full report* lists all volumes of a server. A *confirmation* sends
-//! a server the volume map's current entry for a volume that it holds. A server is *suspected* for a while
-//! after another server reports that replication to it failed. *Growth* is the creation of new volumes. A
-//! *release* deletes the replica that a move left on a server. A *purge* deletes a volume's objects from the
-//! cold tier's bucket. Either is called a *cleanup*.
+//! *Growth* is the creation of new volumes.
 
 mod backoff;
 mod messages;

@@ -1,8 +1,6 @@
 //! The leader's soft state about moves.
 //!
-//! A *move* replaces a volume's replicas one at a time, usually with replicas in another tier. A *copy* is
-//! the transfer of one of them. A process with several tier directories registers each *directory* as a
-//! volume server of its own.
+//! A *copy* is the transfer of one replica.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

@@ -1,9 +1,7 @@
 //! The volumes that one server has reported, with incrementally maintained summaries. A server can have
 //! 100,000 volumes, so work done on every heartbeat must not scan them all.
 //!
-//! A *stream* is one heartbeat connection. A *full report* lists all of the server's volumes. `names_digest`
-//! is a hash of the keys and cookies of a sealed replica's needles. A replica is *rolled back* if its file is
-//! shorter than it was in an earlier report.
+//! `names_digest` is a hash of the keys and cookies of a sealed replica's needles.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

@@ -7,7 +7,7 @@
 //! period is therefore twice as long as the last, and is halved for every period of that length in which the
 //! server was healthy.
 //!
-//! A *suspected* server is avoided for new volumes. Its *accusers* are the servers that reported its failure.
+//! A suspected server is avoided for new volumes. Its *accusers* are the servers that reported its failure.
 
 use std::collections::HashMap;
 use std::time::Duration;

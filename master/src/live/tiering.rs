@@ -1,8 +1,4 @@
 //! Queries of the soft state about tier directories and their cleanup.
-//!
-//! A process with several tier directories registers each *directory* as a volume server of its own. A
-//! *cleanup* is a release or a purge. A *release* deletes the replica that a move left on a server. A *purge*
-//! deletes a volume's objects from the cold tier's bucket.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,12 +3,6 @@
 //!
 //! Adoption requires an operator. Otherwise a long-absent server or a copied disk would bring back deleted
 //! volumes by itself.
-//!
-//! A *member* is a server that the volume map lists for a volume. *Skipped ids* are volume ids that earlier,
-//! lost masters may have assigned. A volume is *mixed* if each of its servers may hold needles that no other
-//! has. In a *backfill*, a target server copies the needles that it is missing from other replicas. A replica
-//! is *sound* if every acknowledged needle is readable from it. A replica's *names digest* is a hash of the
-//! names (key and cookie) of its needles.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,7 @@
 //! A volume is *ready* if it is writable or being created, has space, and is not being avoided after a failed
 //! write. It is *active* as long as it is neither full nor being sealed and its servers are alive.
 //!
-//! An *open* volume is one that is writable or being created. A volume is *avoided* if a writer recently
-//! failed to write to it.
+//! An *open* volume is one that is writable or being created.
 
 use std::collections::BTreeMap;
 

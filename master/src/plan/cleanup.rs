@@ -1,10 +1,5 @@
-//! Deletes the old data of moved volumes. A *release* deletes the replica on a former member. A *purge*
-//! deletes a volume's objects from the bucket, after its releases.
-//!
-//! A *member* is a server that the volume map lists for a volume. A volume is *mixed* if each of its servers
-//! may hold needles that no other has. A replica is *rolled back* if it is shorter than previously reported,
-//! as after a restore of an old disk image. *Skipped ids* are volume ids that earlier, lost masters may have
-//! assigned.
+//! Deletes the old data of moved volumes. A release deletes the replica on a former member. A purge deletes a
+//! volume's objects from the bucket, after its releases.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};

@@ -9,11 +9,6 @@
 //! immediately.
 //!
 //! Mixed volumes are handled separately, in `mixed.rs`.
-//!
-//! A replica's *names digest* is a hash of the names (key and cookie) of its needles. A *catch-up* is a
-//! repair in which an existing replica copies the needles that it is missing. A replica is *rolled back* if
-//! it is shorter than previously reported, as after a restore of an old disk image. A volume is *mixed* if
-//! each of its servers may hold needles that no other has.
 
 use std::time::Duration;
 

@@ -1,12 +1,4 @@
 //! The leader's planner: decides which commands to propose and which to send to volume servers.
-//!
-//! A *member* is a server that the volume map lists for a volume. In a *backfill*, a target server copies the
-//! needles that it is missing from other replicas. A *confirmation* is the master's message that tells a
-//! server what the volume map says about one of its replicas: the epoch, state and members, or that the
-//! volume was dropped. A seal *fences* a volume: it raises the epoch, so that appends under older leases
-//! fail. A volume is *mixed* if each of its servers may hold needles that no other has. A replica is *rolled
-//! back* if it is shorter than previously reported, as after a restore of an old disk image. *Skipped ids*
-//! are volume ids that earlier, lost masters may have assigned.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
 //! Selects writable volumes to seal because they hold much garbage or exceed their target size. Servers
 //! reclaim space only from sealed volumes.
-//!
-//! A volume is *avoided* if a writer recently failed to write to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,4 @@
 //! Creates volumes ahead of demand and chooses their servers.
-//!
-//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
-//! ones, which are neither full nor being sealed. A server is *suspected* if another recently reported that
-//! it failed as a replica. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily. A
-//! *bucket server* is a volume server of the cold tier, whose data is in an object store (the *bucket*).
 
 use std::collections::BTreeMap;
 

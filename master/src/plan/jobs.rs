@@ -1,9 +1,4 @@
 //! Validates the moves that operators request, and describes moves as jobs for `hay job list`.
-//!
-//! A move's *goal* is its destination, and a *transfer* is the copy of one replica from a source to a target
-//! server. A *release* is the pending deletion of the old replica on a server that a volume has left. A
-//! *purge* is the pending deletion of a volume's objects from the bucket. A *bucket server* is a volume
-//! server of the cold tier, whose data is in an object store (the *bucket*).
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;

@@ -2,10 +2,6 @@
 //!
 //! [`growth`](super::growth) needs much free space for a volume. Without this fallback, a disk with less
 //! would stay unwritable once its volumes are sealed, however much was deleted.
-//!
-//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
-//! ones, which are neither full nor being sealed. A volume is *avoided* if a writer recently failed to write
-//! to it. *Demotion* moves volumes to a slower tier.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};

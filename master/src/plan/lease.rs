@@ -1,7 +1,4 @@
 //! Selects the volumes for a write lease.
-//!
-//! A server is *suspected* if another recently reported that it failed as a replica. A volume is *poorly
-//! spread* if its replicas share a zone or rack unnecessarily. *Demotion* moves volumes to a slower tier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

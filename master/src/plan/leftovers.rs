@@ -1,7 +1,4 @@
 //! Finds leftovers: servers that are permanently gone, and stale replica files.
-//!
-//! A *release* is the pending deletion of the old replica on a server that a volume has left. A server is
-//! *reporting* if it is alive and has sent the full list of its volumes.
 
 use hay_common::ids::{NodeId, VolumeId};
 

@@ -1,9 +1,4 @@
 //! Plans for operator commands: creating extra volumes and sealing a healthy one.
-//!
-//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
-//! ones, which are neither full nor being sealed. A volume is *poorly spread* if its replicas share a zone or
-//! rack unnecessarily. A seal *fences* a volume: it raises the epoch, so that appends under older leases
-//! fail.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};

@@ -1,11 +1,6 @@
 //! Planning for mixed volumes, in which each member may hold needles that no other has; see
 //! [`State::mixed`](crate::state::State::mixed). Members copy from each other one at a time, and the volume
 //! stops being mixed once all match. Until then, a replica's own claim to be complete is ignored.
-//!
-//! A *member* is a server that the volume map lists for a volume. A replica's *names digest* is a hash of the
-//! names (key and cookie) of its needles. A *catch-up* is a repair in which an existing replica copies the
-//! needles that it is missing. In a *backfill*, a target server copies the needles that it is missing from
-//! other replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

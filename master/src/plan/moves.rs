@@ -1,14 +1,4 @@
 //! Advances the moves in progress: chooses the next member to replace, and commits or aborts its copy.
-//!
-//! A *bucket server* is a directory of the cold tier. Its data is in an object store, and its volume file
-//! holds only a *stub* for each needle, which points to the data.
-//!
-//! A *member* is a server that the volume map lists for a volume. A move's *goal* is its destination, and a
-//! *transfer* is the copy of one replica from a source to a target server. In a *backfill*, a target server
-//! copies the needles that it is missing from other replicas. A *release* is the pending deletion of the old
-//! replica on a server that a volume has left. A *purge* is the pending deletion of a volume's objects from
-//! the bucket. A volume is *mixed* if each of its servers may hold needles that no other has. A *draining*
-//! server is being emptied.
 
 use std::cmp::Reverse;
 

@@ -1,8 +1,4 @@
 //! Chooses the servers for a new volume.
-//!
-//! The *census* counts each server's *ready* volumes, which accept writes or soon will, and its *active*
-//! ones, which are neither full nor being sealed. A server is *suspected* if another recently reported that
-//! it failed as a replica.
 
 use std::collections::BTreeMap;
 

@@ -1,23 +1,15 @@
-//! Plans repairs, which restore a sealed volume's replica count. A *backfill* is the job in which one target
-//! server copies the needles that it is missing. A replica is *sound* if every acknowledged needle is
-//! readable from it.
+//! Plans repairs, which restore a sealed volume's replica count.
 //!
 //! A replica that may hold the last copy of a needle is never dropped. A member is replaced only by a
 //! complete replica. While every available replica may be incomplete, replicas are added or repaired in
 //! place, but none is replaced.
 //!
-//! A *mixed* volume was adopted from replicas that were written separately. Every replica may be incomplete
-//! regardless of its report. Each may also hold needles that no other has,
-//! even if its server is absent or has lost the file.
+//! A mixed volume was adopted from replicas that were written separately. Every replica may be incomplete
+//! regardless of its report. Each may also hold needles that no other has, even if its server is absent or
+//! has lost the file.
 //!
 //! A new replica is planned only on a server with space for all of it above the reserve. The server makes the
 //! final check.
-//!
-//! A *member* is a server that the volume map lists for a volume. A volume is *mixed* if each of its servers
-//! may hold needles that no other has. A *catch-up* is a repair in which an existing replica copies the
-//! needles that it is missing. A repair is *in place* if its target already is one of the volume's servers. A
-//! replica's *names digest* is a hash of the names (key and cookie) of its needles. *Skipped ids* are volume
-//! ids that earlier, lost masters may have assigned.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,4 @@
 //! The result of planning a [repair](super::repair()).
-//!
-//! In a *backfill*, a target server copies the needles that it is missing from other replicas. A *member* is
-//! a server that the volume map lists for a volume.
 
 use hay_common::ids::NodeId;
 

@@ -1,9 +1,4 @@
 //! The reports of a volume's replicas, and the health that follows from them.
-//!
-//! A *member* is a server that the volume map lists for a volume. A server is *reporting* if it is alive and
-//! has sent the full list of its volumes. A *bucket server* is a volume server of the cold tier, whose data
-//! is in an object store (the *bucket*). In a *backfill*, a target server copies the needles that it is
-//! missing from other replicas.
 
 use std::time::Duration;
 

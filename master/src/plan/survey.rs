@@ -1,9 +1,5 @@
 //! The survey tracks the volumes that need a repair or attention. There may be a million volumes, so the
 //! under-replicated set is maintained incrementally, and only volumes with changes are rechecked.
-//!
-//! A volume is *mixed* if each of its servers may hold needles that no other has. A *catch-up* is a repair in
-//! which an existing replica copies the needles that it is missing. A replica is *rolled back* if it is
-//! shorter than previously reported, as after a restore of an old disk image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

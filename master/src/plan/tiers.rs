@@ -1,10 +1,7 @@
 //! Chooses the volumes that change tier. A volume's *heat* is its recent read rate and the times of its last
-//! read and write. A directory is *pressured* if it is so full that it must demote volumes to a slower tier.
+//! read and write.
 //!
-//! Each tier *directory* of a process registers as a volume server of its own. A *draining* server is a
-//! retired directory that is being emptied. A *release* is the pending deletion of the old replica on a
-//! server that a volume has left. A *purge* is the pending deletion of a volume's objects from the bucket. A
-//! *bucket server* is a volume server of the cold tier, whose data is in an object store (the *bucket*).
+//! A draining server is a retired directory that is being emptied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,10 +1,6 @@
 //! The totals and problems of each tier.
 //!
-//! Each tier *directory* of a process registers as a volume server of its own. A *bucket server* is a volume
-//! server of the cold tier, whose data is in an object store (the *bucket*). *Promoted* needles are
-//! frequently read ones that are also cached in the hot tier. A directory is *pressured* if it is so full
-//! that it must demote volumes to a slower tier. A *release* is the pending deletion of the old replica on a
-//! server that a volume has left.
+//! *Promoted* needles are frequently read ones that are also cached in the hot tier.
 
 use std::collections::BTreeMap;
 

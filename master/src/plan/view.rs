@@ -1,7 +1,4 @@
 //! The inputs to a plan, and the queries about volumes and servers that all planners share.
-//!
-//! A *member* is a server that the volume map lists for a volume. A replica is *rolled back* if it is shorter
-//! than previously reported, as after a restore of an old disk image.
 
 use std::time::Duration;
 

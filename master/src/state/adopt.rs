@@ -1,11 +1,5 @@
 //! State changes for masters whose map is behind the volume servers. Either they replace lost masters, or
 //! they lagged behind masters that are now lost.
-//!
-//! *Adoption* adds volumes that servers hold, but the map lacks, to the map. A *member* of a volume is a
-//! server that holds, or is receiving, one of its replicas. *Skipped ids* are volume ids that earlier, lost
-//! masters may have assigned. A volume's *epoch* is a counter that rises when it is sealed or repaired, so
-//! that older requests are rejected. In a *backfill*, a server copies the needles that it lacks from a sealed
-//! volume's other replicas.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,4 @@
 //! Applies commands to the state.
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. In a *backfill*, a
-//! server copies the needles that it lacks from a sealed volume's other replicas. A volume's *epoch* is a
-//! counter that rises when it is sealed or repaired, so that older requests are rejected. A volume is *mixed*
-//! if each replica may hold needles that no other has. A volume is *opened* when it first becomes writable. A
-//! *release* deletes the replica that a move left on a server. A *purge* deletes a volume's objects from the
-//! cold tier's bucket.
 
 use std::collections::BTreeSet;
 

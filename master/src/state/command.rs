@@ -3,11 +3,6 @@
 //! The format byte depends on the command, not on the software version. A new kind gets the next format,
 //! and existing kinds keep theirs. Masters of different releases therefore interoperate until a new command
 //! is used. A master that meets an unknown format asks for an upgrade instead of reporting a corrupt log.
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. In a *backfill*, a
-//! server copies the needles that it lacks from a sealed volume's other replicas. A volume's *epoch* is a
-//! counter that rises when it is sealed or repaired, so that older requests are rejected. A volume is *mixed*
-//! if each replica may hold needles that no other has. A volume is *opened* when it first becomes writable.
 
 use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};

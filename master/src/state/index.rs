@@ -1,8 +1,7 @@
 //! In-memory indexes over the volume map and the jobs, so that frequent queries do not scan every volume.
 //! They are not persisted.
 //!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. A volume's *spread*
-//! is the distribution of its members over zones and racks.
+//! A volume's *spread* is the distribution of its members over zones and racks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,5 @@
 //! State changes for mixed volumes, in which each member may hold needles that no other has. See
 //! [`State::mixed`].
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. Replicas are
-//! *reconciled* once they all hold the same needles. *Skipped ids* are volume ids that earlier, lost masters
-//! may have assigned.
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};

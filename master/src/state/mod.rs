@@ -3,10 +3,6 @@
 //!
 //! Sizes, load and liveness are not stored here. They come from heartbeats and exist only in the leader's
 //! memory.
-//!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. In a *backfill*, a
-//! server copies the needles that it lacks from a sealed volume's other replicas. A volume's *epoch* is a
-//! counter that rises when it is sealed or repaired, so that older requests are rejected.
 
 mod adopt;
 mod apply;

@@ -1,9 +1,7 @@
 //! Applies the commands that change moves. See docs/design/tiers.md.
 //!
-//! A *member* of a volume is a server that holds, or is receiving, one of its replicas. A *move* replaces the
-//! members one at a time. Each replacement is a *transfer*, which copies the volume to a *backfilling* member
-//! that serves no reads yet. A *release* deletes the replica that a move left on a server. A *purge* deletes
-//! a volume's objects from the cold tier's bucket.
+//! A move replaces the members one at a time. Each replacement is a transfer, which copies the volume to a
+//! backfilling member that serves no reads yet.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,4 @@
-//! Tests of the replicated state: commands, their encoding, and snapshots. A *member* of a volume is a server
-//! that holds, or is receiving, one of its replicas. In a *backfill*, a server copies the needles that it
-//! lacks from a sealed volume's other replicas. A volume is *mixed* if each replica may hold needles that no
-//! other has. *Skipped ids* are volume ids that earlier, lost masters may have assigned. *Forced recovery*
-//! makes one surviving master the only one after quorum loss.
+//! Tests of the replicated state: commands, their encoding, and snapshots.
 
 mod losses;
 mod maintenance;

@@ -1,7 +1,4 @@
 //! Tests of new masters with a volume server that holds volumes from earlier masters.
-//!
-//! *Adoption* adds volumes that servers hold, but the map lacks, to the map. In replies, `last_given` is the
-//! highest volume id assigned so far, and `lacking` counts under-replicated volumes.
 
 use super::*;
 use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED};

@@ -1,7 +1,4 @@
 //! Append handlers: batches of small needles, and one large needle streamed in parts.
-//!
-//! A *budget* is a semaphore that limits the bytes held in memory. A *lease* is a master's signed permission
-//! to append to certain volumes in certain epochs.
 
 use bytes::Bytes;
 use futures::future::join_all;

@@ -1,8 +1,5 @@
-//! Read handlers of a cold-tier server. Its volumes hold *stubs*: small needles that point to data in the
+//! Read handlers of a cold-tier server. Its volumes hold stubs: small needles that point to data in the
 //! bucket.
-//!
-//! A *promoted copy* is a cached copy, on the hot tier, of a frequently read needle. A *budget* is a
-//! semaphore that limits the bytes held in memory.
 
 use std::ops::Range;
 

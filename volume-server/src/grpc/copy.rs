@@ -1,8 +1,4 @@
 //! Client calls that list and read needles on other replicas, for repair.
-//!
-//! The *source* is the replica being read. A needle's *name* is its key and cookie; the type `Name` adds its
-//! length. An *incomplete* replica may have lost needles that it cannot identify. A replica is *confirmed*
-//! once a master has told it the volume's current epoch and members.
 
 use bytes::Bytes;
 use futures::StreamExt;

@@ -1,7 +1,4 @@
 //! The handler that deletes unreferenced needles.
-//!
-//! A needle's *name* is its key and cookie. A replica is *filling* while it is being copied from other
-//! servers, and *unconfirmed* until a master has told it the volume's current epoch and members.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};

@@ -1,8 +1,6 @@
 //! Maps the store's errors to error codes.
 //!
-//! A replica is *filling* while it is being copied from other servers, and *unconfirmed* until a master has
-//! told it the volume's current epoch and members. A *broken* volume cannot be opened. `Lost` means that the
-//! needle may have been among unreadable records.
+//! `Lost` means that the needle may have been among unreadable records.
 
 use hay_common::error::{ErrorCode, Failure};
 

@@ -1,9 +1,4 @@
 //! Heartbeat messages and their wire conversion.
-//!
-//! A *fill* copies a replica from other servers to this one. A *confirmation* is a master's message that
-//! states a volume's current epoch and members. A *mixed* volume is two volumes that got the same id, whose
-//! needles a repair merges. After a volume has moved, a *release* deletes its old replica, and a *purge*
-//! deletes its objects from the bucket. *Heat* is a decaying score of how much a volume is read.
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};

@@ -1,8 +1,4 @@
 //! Read handlers: several small ranges in one reply, or one range streamed in parts.
-//!
-//! A *budget* is a semaphore that limits the bytes held in memory. A *promoted copy* is a cached copy, on the
-//! hot tier, of a frequently read needle. A replica is *unconfirmed* until a master has told it the volume's
-//! current epoch and members.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! Handlers for other replicas: storing the needles that they forward, and listing needle names for repair.
-//!
-//! A needle's *name* is its key and cookie. A replica is *confirmed* once a master has told it the volume's
-//! current epoch and members.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, NodeId, VolumeId};

@@ -1,7 +1,4 @@
 //! The maintenance task that compacts a sealed volume, fetching corrupt needles from its other replicas.
-//!
-//! A needle's *name* is its key and cookie; the type `Name` adds its length. A *gap* is an unreadable range
-//! of the file, whose needles are unknown.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,4 @@
 //! Accepts requests for maintenance tasks, and decides which task runs next.
-//!
-//! A replica is *filling* while it is being copied from other servers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The maintenance task that scrubs a volume.
 //!
-//! A *scrub* reads a whole volume and verifies its checksums. A *stub* is a small needle that points to data
-//! in the cold tier's bucket.
+//! A *scrub* reads a whole volume and verifies its checksums.
 
 use super::context::TaskContext;
 use crate::tiers::{Cold, Verification};

@@ -1,7 +1,4 @@
 //! Selects the next maintenance task, without I/O. Requested tasks come before automatic ones.
-//!
-//! *Garbage* is the space of deleted needles. A replica is *filling* while it is being copied from other
-//! servers.
 
 use std::time::Duration;
 

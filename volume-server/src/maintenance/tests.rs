@@ -1,7 +1,4 @@
 //! Tests the scheduling of maintenance tasks, without a disk.
-//!
-//! *Garbage* is the space of deleted needles. A replica is *filling* while it is being copied from other
-//! servers.
 
 use std::time::Duration;
 

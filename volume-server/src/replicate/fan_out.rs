@@ -1,7 +1,6 @@
 //! Fans an append out to all replicas.
 //!
-//! A replica is *unconfirmed* until a master has told it the volume's current epoch and members. To *stop* a
-//! volume is to reject its appends after a replica failure.
+//! To *stop* a volume is to reject its appends after a replica failure.
 
 use std::sync::Arc;
 use std::time::Duration;

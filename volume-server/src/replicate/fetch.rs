@@ -1,6 +1,4 @@
 //! Fetches locally unreadable needles from the volume's other replicas.
-//!
-//! A needle's *name* is its key and cookie; the type `Name` adds its length.
 
 use hay_common::ids::VolumeId;
 use hay_proto::rpc::DynVolume;

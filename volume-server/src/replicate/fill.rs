@@ -1,13 +1,9 @@
-//! A *fill* copies a replica from other servers (its *sources*) to this one, or completes the local replica.
+//! A fill copies a replica from other servers (its sources) to this one, or completes the local replica.
 //! Needles are immutable, so a fill compares names and copies the missing needles. It can be interrupted and
 //! restarted without copying anything twice.
 //!
 //! A needle that no source can supply does not stop the fill. The copy is finished and marked incomplete, and
 //! the missing needles are reported by name.
-//!
-//! A needle's *name* is its key and cookie; the type `Name` adds its length. A *rebuild* is a fill that
-//! writes a new file to replace a damaged one. A *mixed* volume is two volumes that got the same id, whose
-//! needles a repair merges. A *stub* is a small needle that points to data in the cold tier's bucket.
 
 use std::sync::Arc;
 use std::time::Duration;

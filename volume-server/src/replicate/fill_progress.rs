@@ -1,8 +1,5 @@
 //! The progress and outcome of fills, which copy a replica from other servers: missing needles, errors and
 //! retry backoff.
-//!
-//! A needle's *name* is its key and cookie; the type `Name` adds its length. The *sources* are the replicas
-//! that a fill reads. A *move* transfers a replica to another server or tier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,11 +4,6 @@
 //! acknowledges it when all have synced. If a replica does not answer, this server stops appends on the
 //! volume and reports the failure, and the masters seal the volume. A needle that reached only some replicas
 //! was never acknowledged and is a harmless orphan.
-//!
-//! A *confirmation* is a master's message that states a volume's current epoch and members. A replica is
-//! *unconfirmed* from startup until one arrives. A *fill* copies a replica from other servers to this one.
-//! After a volume has moved, a *release* deletes its old replica, and a *purge* deletes its objects from the
-//! bucket.
 
 mod fan_out;
 mod fetch;

@@ -1,9 +1,6 @@
-//! A *move* transfers a replica to another server or tier. It starts with a fill, which copies the replica.
-//! This module has the later steps: verifying the copy, the *release* that deletes the old replica, and the
-//! *purge* that deletes the volume's objects from the bucket.
-//!
-//! A *stub* is a small needle that points to data in the cold tier's bucket. A `Rule` names a safety check
-//! that tests can disable, to prove that it is needed.
+//! A move transfers a replica to another server or tier. It starts with a fill, which copies the replica.
+//! This module has the later steps: verifying the copy, the release that deletes the old replica, and the
+//! purge that deletes the volume's objects from the bucket.
 
 use std::sync::Arc;
 use std::time::Duration;

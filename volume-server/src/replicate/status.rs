@@ -3,9 +3,6 @@
 //!
 //! An unconfirmed replica may serve the needles that it holds, because needles are immutable. It may not
 //! accept appends or report a needle as *absent*, because it may be stale.
-//!
-//! A *confirmation* is a master's message that states a volume's current epoch and members. A replica is
-//! *unconfirmed* from startup until one arrives. A *fill* copies a replica from other servers to this one.
 
 use std::time::Duration;
 

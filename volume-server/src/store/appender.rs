@@ -1,10 +1,5 @@
 //! The single writer thread of a volume. It performs group commit: collects the queued appends, writes and
 //! syncs once, updates the index and replies.
-//!
-//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
-//! on its length. *Zeroing ahead* preallocates a file by writing zeros beyond its last record. *Packing*
-//! shrinks a sealed volume's in-memory index to a denser form. `is_disabled(Rule::…)` is true only in tests
-//! that switch off a safety rule.
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,7 +1,4 @@
 //! Builds a batch in memory: admits needles, assigns their offsets and encodes the bytes to write.
-//!
-//! A needle's *name* is its key and cookie. *Seeds* are the per-file initial values of the record checksums.
-//! `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::io::IoSlice;
 

@@ -1,6 +1,4 @@
 //! The configuration of a store.
-//!
-//! *Zeroing ahead* preallocates a file by writing zeros beyond its last record.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,10 +1,4 @@
 //! The store's errors, with one enum per operation.
-//!
-//! A *fill* copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new
-//! file, which replaces a corrupt or unwritable one. A *rewrite* writes a replacement for a volume's file, to
-//! compact or to repair it. A replica is *unconfirmed* after startup until a master tells the server that it
-//! is still current. The *reserve* is the free disk space that appends may not use. A needle's *name* is its
-//! key and cookie.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,15 +1,8 @@
 //! The store's part of a fill, which copies a replica from other servers or completes the local replica.
 //!
-//! The order is: persist the *filling* mark, append the missing needles, seal, and only then clear the mark.
-//! A restart in between finds the mark, so the volume is not taken for a complete replica. Each step is
+//! The order is: persist the filling mark, append the missing needles, seal, and only then clear the mark. A
+//! restart in between finds the mark, so the volume is not taken for a complete replica. Each step is
 //! idempotent.
-//!
-//! A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A volume's *members*
-//! are the servers that hold its replicas. An *incomplete* volume may have lost needles without knowing
-//! which. *Headroom* is free space above the reserve that is kept for writers. A volume object is *retired*
-//! once its files are replaced or deleted. *Packing* shrinks a sealed volume's in-memory index to a denser
-//! form. `config.trim` returns freed memory to the operating system. `is_disabled(Rule::…)` is true only in
-//! tests that switch off a safety rule.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};

@@ -8,8 +8,6 @@
 //!
 //! Waking a thread takes 10 to 50 µs, partly at the caller's expense. The appender therefore polls for about
 //! that long before it sleeps, and backs off exponentially if polling finds nothing.
-//!
-//! The *appender* is a volume's single writer thread.
 
 use std::time::Duration;
 

@@ -1,10 +1,5 @@
 //! Per-volume housekeeping: zeroing ahead and checkpoints, which run on short-lived threads, and
 //! truncation after a seal.
-//!
-//! *Zeroing ahead* preallocates a file by writing zeros beyond its last record. A `head` is a checkpoint's
-//! header, which records the file length that the index *covers*. *Packing* shrinks a sealed volume's
-//! in-memory index to a denser form. *Rows* are the key-value entries of an on-disk index. A volume object is
-//! *retired* once its files are replaced or deleted.
 
 use std::io;
 use std::sync::Arc;

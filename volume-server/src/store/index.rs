@@ -4,9 +4,6 @@
 //! writes them to the rows before discarding them, so a needle is always in one of the two. Index updates and
 //! checkpoints exclude each other, but readers never wait for a checkpoint. Rows are read outside all locks,
 //! and never on an async thread.
-//!
-//! *Rows* are the key-value entries of an on-disk index. A needle's *name* is its key and cookie. A *slot* is
-//! an index entry: a record's offset and an upper bound on its length.
 
 use std::io;
 use std::sync::Arc;

@@ -1,9 +1,5 @@
 //! The database that holds all on-disk indexes of a server, in its own directory. It is derived data: if it
 //! cannot be opened, it is rebuilt from the volume files.
-//!
-//! *Rows* are the key-value entries of an on-disk index. A `head` is a checkpoint's header, which records the
-//! file length that the index *covers*. An *incarnation* is the random id of one data file; a replacement
-//! file gets a new one.
 
 use std::io;
 use std::path::{Path, PathBuf};

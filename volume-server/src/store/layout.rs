@@ -15,10 +15,6 @@
 //! DIR/00000007.anew.*       the files of a replacement that a rebuild or compaction is writing
 //! DIR/00000007.replaced-ID  the old data, kept if its replacement (incarnation ID) may be missing needles
 //! ```
-//!
-//! The *inventory* is the file that lists the volumes that must exist on this server. A *rewrite* writes a
-//! replacement for a volume's file, to compact or to repair it. An *incarnation* is the random id of one data
-//! file; a replacement file gets a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,8 +1,4 @@
 //! A volume's operations on its needle index: lookups, scans and checkpoints of an on-disk index.
-//!
-//! *Rows* are the key-value entries of an on-disk index. A *slot* is an index entry: a record's offset and an
-//! upper bound on its length. A `head` is a checkpoint's header, which records the file length that the index
-//! *covers*. A needle's *name* is its key and cookie.
 
 use std::io;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! The store's metrics.
-//!
-//! *Zeroing ahead* preallocates a file by writing zeros beyond its last record.
 
 use metrics::{Counter, Histogram, counter, histogram};
 

@@ -1,13 +1,19 @@
 //! The store: all volumes in one server's directory.
 //!
-//! A *fill* copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new
-//! file, which replaces a corrupt or unwritable one. A *rewrite* writes a replacement for a volume's file, to
-//! compact or to repair it. A volume's *members* are the servers that hold its replicas. The *inventory* is
-//! the file that lists the volumes that must exist on this server. A *broken* volume is one that cannot be
-//! opened. An *incomplete* volume may have lost needles without knowing which. An *incarnation* is the random
-//! id of one data file; a replacement file gets a new one. A *release* deletes the replica that remains on a
-//! server after its volume has moved away. The *reserve* is the free disk space that appends may not use.
-//! `config.trim` returns freed memory to the operating system.
+//! # Terms
+//!
+//! - The *appender* is a volume's single writer thread. It *zeroes ahead*: it preallocates the file by
+//!   writing zeros beyond the last record, so that appends do not change the file's size.
+//! - A record's *prefix* is its header and block checksums. A *slot* is an index entry: a record's offset and
+//!   an upper bound on its length. A checkpoint's `head` records the file length that the index *covers*.
+//! - The *journal* holds the tombstones written after a volume was sealed.
+//! - The *inventory* is the file that lists the volumes that must exist on this server.
+//! - A *rewrite* writes a replacement for a volume's file, to compact or to repair it. A volume object is
+//!   *retired* once its files are replaced or deleted.
+//! - The *reserve* is the free disk space that appends may not use. *Headroom* is free space above the
+//!   reserve that is kept for writers.
+//!
+//! `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 mod appender;
 mod batch_builder;

@@ -1,9 +1,5 @@
 //! Lists the names of a volume's needles, in pages and in file order. The index stores no names, so they are
 //! read from the record headers.
-//!
-//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
-//! on its length. An *incarnation* is the random id of one data file; a replacement file gets a new one.
-//! *Seeds* are the per-file initial values of the record checksums.
 
 use std::io;
 

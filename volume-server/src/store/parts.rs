@@ -1,8 +1,5 @@
 //! Reads a needle in parts, each verified by its block checksums, so that a stalled reader holds one part
 //! instead of the whole needle.
-//!
-//! A record's *prefix* is its header and block checksums. A *slot* is an index entry: a record's offset and
-//! an upper bound on its length. A needle's *name* is its key and cookie.
 
 use std::ops::Range;
 use std::sync::Arc;

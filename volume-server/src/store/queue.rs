@@ -1,6 +1,4 @@
 //! The work queue of a volume's appender, bounded by needle count and bytes.
-//!
-//! The *appender* is a volume's single writer thread. A needle's *name* is its key and cookie.
 
 use std::collections::VecDeque;
 use std::sync::{OnceLock, mpsc};

@@ -2,10 +2,6 @@
 //!
 //! The index returns candidate records. There is almost always exactly one, and it is the right needle. For a
 //! small range of a large needle, only the block checksums and the requested blocks are read.
-//!
-//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
-//! on its length. A record's *prefix* is its header and block checksums. An *incomplete* volume may have lost
-//! needles without knowing which. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::cell::RefCell;
 use std::io;

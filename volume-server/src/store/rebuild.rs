@@ -1,21 +1,15 @@
 //! Rebuilds: replacing an unwritable or corrupt volume file with a new one written beside it.
 //!
 //! The old file stays unchanged and serves reads and copying until the new one holds all its readable
-//! needles. The order is: write the new state file with the *filling* mark, create the new data file, copy
-//! the needles, seal, and clear the mark. That is the commit point: a restart deletes the new files before it
-//! and finishes the switch after it. Then the data file is renamed, the directory is synced, and the
-//! checkpoint and state follow. Each step is idempotent.
+//! needles. The order is: write the new state file with the filling mark, create the new data file, copy the
+//! needles, seal, and clear the mark. That is the commit point: a restart deletes the new files before it and
+//! finishes the switch after it. Then the data file is renamed, the directory is synced, and the checkpoint
+//! and state follow. Each step is idempotent.
 //!
 //! If the new file may be missing needles, the old one is kept under another name for manual recovery.
 //!
 //! The disk holds both files until the end. A rebuild therefore starts only if there is space for all of it.
 //! One that runs out of space is abandoned, because its files would only block other writes.
-//!
-//! A *fill* copies a volume's needles to this server from other replicas. A *rewrite* writes a replacement
-//! for a volume's file, to compact or to repair it. A volume's *members* are the servers that hold its
-//! replicas. An *incomplete* volume may have lost needles without knowing which. A volume object is *retired*
-//! once its files are replaced or deleted. `is_disabled(Rule::…)` is true only in tests that switch off a
-//! safety rule.
 
 use std::collections::BTreeMap;
 use std::path::Path;

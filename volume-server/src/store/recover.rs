@@ -1,16 +1,8 @@
 //! Opens a volume: reads the superblock, state and checkpoint, replays the tail and handles a torn write.
 //!
-//! After a torn write the order is: persist the *incomplete* flag, quarantine the tail in its own file and
-//! sync it, truncate, and rewrite and sync the bytes that may be only in the page cache. Only then are
-//! appends accepted. After a crash in between, the tail is either still in place or safely quarantined.
-//!
-//! An *incomplete* volume may have lost needles without knowing which. An *incarnation* is the random id of
-//! one data file; a replacement file gets a new one. A `head` is a checkpoint's header, which records the
-//! file length that the index *covers*. *Seeds* are the per-file initial values of the record checksums. The
-//! *journal* holds the tombstones written after a volume was sealed. A volume's *members* are the servers
-//! that hold its replicas. The *inventory* is the file that lists the volumes that must exist on this server.
-//! *Packing* shrinks a sealed volume's in-memory index to a denser form. `is_disabled(Rule::…)` is true only
-//! in tests that switch off a safety rule.
+//! After a torn write the order is: persist the incomplete flag, quarantine the tail in its own file and sync
+//! it, truncate, and rewrite and sync the bytes that may be only in the page cache. Only then are appends
+//! accepted. After a crash in between, the tail is either still in place or safely quarantined.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -4,12 +4,6 @@
 //! The order is: stop appends, check the condition again, remove the volume from the inventory, delete the
 //! data file, and delete the other files. A crash leaves either the whole volume, which reappears, or files
 //! without data, which are not a volume.
-//!
-//! A *release* deletes the replica that remains on a server after its volume has moved away. The *inventory*
-//! is the file that lists the volumes that must exist on this server. An *incomplete* volume may have lost
-//! needles without knowing which. A *fill* copies a volume's needles to this server from other replicas. A
-//! *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. `is_disabled(Rule::…)` is
-//! true only in tests that switch off a safety rule.
 
 use std::io::{self, IoSlice};
 use std::path::PathBuf;

@@ -1,9 +1,6 @@
 //! Safety rules that tests can disable, to prove that a violation would be detected
 //! (`tests/simulated/disabled_rules.rs`). Outside this crate's tests `is_disabled` is constant, and the
 //! checks compile away.
-//!
-//! A needle's *name* is its key and cookie. The *journal* holds the tombstones written after a volume was
-//! sealed. A *rewrite* writes a replacement for a volume's file, to compact or to repair it.
 
 /// A safety rule of the store, checked where the code enforces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

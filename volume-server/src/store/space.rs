@@ -1,7 +1,5 @@
 //! Tracks free disk space. The value is refreshed from the kernel periodically and decremented by writes in
 //! between.
-//!
-//! The *reserve* is the free disk space that appends may not use.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,7 +1,4 @@
 //! Statistics about a store's volumes, the memory used by their indexes, and how full its disk is.
-//!
-//! The *reserve* is the free disk space that appends may not use. *Headroom* is free space above the reserve
-//! that is kept for writers.
 
 use hay_common::space::{describe_full, is_garbage_urgent};
 use metrics::{Label, gauge};

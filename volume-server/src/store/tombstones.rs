@@ -1,10 +1,5 @@
 //! Deletes needles. A writable volume stores tombstones among its records. A sealed data file never changes,
 //! so its tombstones go to a separate journal. Compaction reclaims the space.
-//!
-//! A needle's *name* is its key and cookie. A *slot* is an index entry: a record's offset and an upper bound
-//! on its length. An *incomplete* volume may have lost needles without knowing which. A *fill* copies a
-//! volume's needles to this server from other replicas. *Seeds* are the per-file initial values of the record
-//! checksums. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::io;
 use std::sync::atomic::Ordering;

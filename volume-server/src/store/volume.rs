@@ -1,10 +1,4 @@
 //! The state of one open volume, shared by its appender, readers and maintenance threads.
-//!
-//! The *appender* is a volume's single writer thread. A needle's *name* is its key and cookie. A *fill*
-//! copies a volume's needles to this server from other replicas. An *incomplete* volume may have lost needles
-//! without knowing which. An *incarnation* is the random id of one data file; a replacement file gets a new
-//! one. *Seeds* are the per-file initial values of the record checksums. *Zeroing ahead* preallocates a file
-//! by writing zeros beyond its last record.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

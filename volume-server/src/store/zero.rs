@@ -4,8 +4,6 @@
 //! The zeroing thread and the appender never write the same bytes. The thread publishes the boundary
 //! after each step. An append that would cross it waits for the step, or moves the boundary itself if no
 //! thread is running.
-//!
-//! The *appender* is a volume's single writer thread.
 
 use hay_common::disk::is_full;
 use parking_lot::{Condvar, Mutex};

@@ -1,9 +1,7 @@
 //! Checks that the bucket holds the data that a server's stubs point to. An *audit* compares the stubs with the
 //! bucket's listing, which is cheap, and uploads missing indexes. A *verification* reads all data.
 //!
-//! A *stub* is a small needle that points to data in the cold tier's bucket. An *index* is the copy of an
-//! object's stubs in the bucket. A volume's *version* is its data file's random id (its incarnation) and its
-//! needle count.
+//! A volume's *version* is its data file's random id (its incarnation) and its needle count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

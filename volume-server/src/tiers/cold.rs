@@ -1,8 +1,7 @@
-//! Writes needles to the bucket and reads them back through their *stubs*, the local needles that point to
-//! the data.
+//! Writes needles to the bucket and reads them back through their stubs, the local needles that point to the
+//! data.
 //!
-//! A *run* is a group of neighbouring ranges that one request fetches. A *finding* records data that could not be
-//! read.
+//! A *run* is a group of neighbouring ranges that one request fetches.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Chooses the segment to evict from the hot tier's cache of frequently read needles.
 //!
-//! A *segment* is one file of that cache. To *promote* a needle is to add it to the cache.
+//! To *promote* a needle is to add it to the cache.
 
 /// Takes sampled read counts for each segment, oldest first. Returns the position of the segment with the
 /// largest share of rarely read needles, and the threshold for "rarely": the 10th percentile of all counts.

@@ -1,8 +1,8 @@
 //! What reads and audits have found to be unreadable in the bucket, and the text of the file that keeps it across
 //! restarts. This module does no I/O.
 //!
-//! A *stub* is a small needle that points to data in the bucket. A finding's *witness* is a live stub that it
-//! affects. The finding ends when its witness can be read again, or when an audit finds none.
+//! A finding's *witness* is a live stub that it affects. The finding ends when its witness can be read again,
+//! or when an audit finds none.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

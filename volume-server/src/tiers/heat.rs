@@ -1,4 +1,4 @@
-//! The *heat* of this server's volumes, which is a decaying score of their reads, and the file that keeps it
+//! The heat of this server's volumes, which is a decaying score of their reads, and the file that keeps it
 //! across restarts.
 
 use std::fmt::Write;

@@ -1,8 +1,8 @@
-//! Keeps an *index* of each object in the bucket, and deletes objects according to their indexes.
+//! Keeps an index of each object in the bucket, and deletes objects according to their indexes.
 //!
-//! An index lists the names and *stubs* of an object's needles, from which a server can recreate a cold volume.
-//! Its name also records the *owner*: the masters whose volume the object belongs to. That record outlives the
-//! stubs, so a *purge*, which deletes the objects of a volume that has left the bucket, can rely on it.
+//! An index lists the names and stubs of an object's needles, from which a server can recreate a cold volume.
+//! Its name also records the *owner*: the masters whose volume the object belongs to. That record outlives
+//! the stubs, so a purge, which deletes the objects of a volume that has left the bucket, can rely on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The background jobs of tiering: caching frequently read needles on the hot tier (*promotion*), auditing the
-//! cold tier's bucket, and saving each volume's read statistics (its *heat*).
+//! The background jobs of tiering: caching frequently read needles on the hot tier (*promotion*), auditing
+//! the cold tier's bucket, and saving each volume's read statistics (its heat).
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

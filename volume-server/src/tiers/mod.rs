@@ -3,6 +3,8 @@
 //! - *Heat* is a decaying score of how much a volume is read. The masters use it to choose the volume's tier.
 //! - A *promoted copy* is a cached copy, on the hot tier, of a frequently read warm or cold needle.
 //! - A *stub* is a small needle that points to data in the cold tier's bucket.
+//! - An *index* is the copy of an object's stubs in the bucket.
+//! - A *finding* records data that could not be read from the bucket.
 //!
 //! See docs/design/tiers.md.
 

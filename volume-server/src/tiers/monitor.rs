@@ -1,7 +1,6 @@
 //! Decides when the bucket is probed and cold volumes are audited, and reports the results to the masters.
 //!
-//! A *probe* writes, reads and deletes a small object. An *audit* compares a volume's *stubs*, the local needles
-//! that point to its data, with the bucket's listing. A *finding* records data that could not be read.
+//! A *probe* writes, reads and deletes a small object.
 //!
 //! Only volumes of which the masters have confirmed this server as a member are examined. The objects of a
 //! former member's stubs may have been deleted, or belong to another store.

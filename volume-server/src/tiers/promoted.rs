@@ -4,7 +4,7 @@
 //! The cache is a separate store with async durability, whose volumes are called *segments*. The least-read
 //! segment is evicted first, and its most-read needles are appended to a newer one. See docs/design/tiers.md.
 //!
-//! A needle's *name* is its key and cookie. The *sketch* holds approximate read counts by name.
+//! The *sketch* holds approximate read counts by name.
 
 mod erase;
 

@@ -1,5 +1,5 @@
 //! Recreates a cold-tier server's volumes from the *indexes* in the bucket, each of which lists the names and
-//! *stubs* of one object's needles. It changes nothing in the bucket. The masters then adopt the volumes.
+//! stubs of one object's needles. It changes nothing in the bucket. The masters then adopt the volumes.
 
 use std::collections::BTreeSet;
 

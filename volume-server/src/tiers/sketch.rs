@@ -1,7 +1,5 @@
 //! Approximate read counts of needles in fixed memory: a count-min sketch with conservative updates. A count
 //! can be too high, when needles share counters. Concurrent updates may be lost.
-//!
-//! A needle's *name* is its key and cookie.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 

@@ -1,8 +1,4 @@
 //! In-memory overlay for an on-disk index: the changes made since its rows were last written.
-//!
-//! A *name hash* is the 40-bit hash of a needle's key and cookie. A *row* lists the locations of the needles
-//! with one name hash. A *length class* is one byte that stands for a range of data lengths. `offset_units`
-//! is a file offset divided by 8.
 
 use std::collections::BTreeMap;
 

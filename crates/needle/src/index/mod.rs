@@ -1,5 +1,4 @@
-//! The in-memory needle index of one volume. A needle's *name* is its key and cookie. The index
-//! stores only a hash of it.
+//! The in-memory needle index of one volume. It stores only a hash of each needle's name.
 //!
 //! A hash of the name maps to an offset and an upper bound on the length. The reader fetches the record with
 //! one read and compares its key and cookie. A writable volume keeps 40 hash bits (9 bytes per needle). A
@@ -7,10 +6,9 @@
 //! of an absent name cause a read.
 //!
 //! The first byte of the hash selects one of 256 shards, so growing, packing or checkpointing a shard blocks
-//! other operations only briefly. *Packing* converts a shard to the compact, read-only form of a sealed volume.
+//! other operations only briefly.
 //!
-//! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits. A *length class* is
-//! one byte that stands for a range of data lengths.
+//! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits.
 
 mod changes;
 mod lengths;

@@ -5,9 +5,6 @@
 //!
 //! Lists are stored in fixed-size blocks. All lists of a volume grow at the same rate, so reallocating them
 //! would leave holes too small for any list and waste about a sixth of their size.
-//!
-//! A *length class* is one byte that stands for a range of data lengths. `offset_units` is a file offset
-//! divided by 8.
 
 use std::mem;
 

@@ -6,9 +6,6 @@
 //! ```
 //!
 //! A lookup of an absent name compares about six tags, so the false positive rate is 6 / 2^13 = 0.07%.
-//!
-//! A needle's *name* is its key and cookie. A *length class* is one byte that stands for a range of data
-//! lengths. `offset_units` is a file offset divided by 8.
 
 use std::hint::black_box;
 

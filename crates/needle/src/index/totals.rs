@@ -1,6 +1,4 @@
 //! Aggregate values of an index.
-//!
-//! A needle's *name* is its key and cookie. It is also called the needle's id.
 
 use super::Lengths;
 use crate::{Index, NeedleIdHash};

@@ -2,8 +2,8 @@
 //! invariants of the decoded result. The inputs are valid files with seeded random damage. Half get their
 //! checksums recomputed, to reach the code after the checksum checks.
 //!
-//! A needle's *name* is its key and cookie. A *journal* is the file that records the deletions from a sealed
-//! volume. `Choices` is a seeded source of random decisions.
+//! A *journal* is the file that records the deletions from a sealed volume. `Choices` is a seeded source of
+//! random decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

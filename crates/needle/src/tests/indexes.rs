@@ -1,7 +1,5 @@
 //! Tests the index against a model that stores full needle names (key and cookie), at all sizes, both while
 //! it grows and after it is compressed for a sealed volume.
-//!
-//! *Packing* converts an index shard to the compact, read-only form of a sealed volume.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,4 @@
-//! Golden bytes, truncation at every length, and every bit of a small volume flipped. A needle's *name* is its
-//! key and cookie.
+//! Golden bytes, truncation at every length, and every bit of a small volume flipped.
 
 mod fuzz;
 mod indexes;

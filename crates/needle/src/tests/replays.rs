@@ -1,8 +1,7 @@
 //! Tests replay on volumes that are intact, truncated, partly zeroed or have flipped bits.
 //!
 //! *Replay* rebuilds the index by reading the records. A *torn tail* is an unfinished write at the end of the
-//! file. A needle's *name* is its key and cookie. `Outcome::lost` means that the damage hides records whose
-//! names cannot be read.
+//! file. `Outcome::lost` means that the damage hides records whose names cannot be read.
 
 use hay_common::ids::{Cookie, NeedleKey};
 use proptest::prelude::*;

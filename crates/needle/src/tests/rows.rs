@@ -1,7 +1,4 @@
 //! Tests that an on-disk index gives the same results as an in-memory one.
-//!
-//! A needle's *name* is its key and cookie. A *row* lists the locations of the needles whose names have the
-//! same hash.
 
 use std::collections::BTreeMap;
 

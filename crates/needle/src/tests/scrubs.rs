@@ -1,8 +1,6 @@
 //! Tests the verification of file ranges, and the scrub file.
 //!
-//! A *scrub* reads a whole volume and verifies its checksums. The scrub file records its progress and the
-//! corrupt offsets found. *Packing* converts an index shard to the compact, read-only form of a sealed
-//! volume.
+//! The scrub file records its progress and the corrupt offsets found.
 
 use hay_common::ids::{Cookie, Incarnation, VolumeId};
 

@@ -1,11 +1,4 @@
 //! Tests of masters whose map is missing volumes that servers hold.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. *Adoption* adds volumes that servers hold to a volume map that is missing them. A *confirmation* is
-//! the master's message that tells a server what the volume map says about one of its replicas: the epoch,
-//! state and members, or that the volume was dropped. *Skipped ids* are volume ids that earlier, lost masters
-//! may have assigned. *Forced recovery* restarts the cluster from one surviving master, whose map may be
-//! outdated.
 
 use super::*;
 use crate::limits::VOLUME_IDS_SKIPPED;

@@ -1,12 +1,4 @@
 //! Tests of corrupt replicas and of replicas that hold different needles.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A *catch-up* is a repair in which an existing replica copies the needles that it is missing. A
-//! replica is *rolled back* if it is shorter than previously reported, as after a restore of an old disk
-//! image. A replica's *names digest* is a hash of the names (key and cookie) of its needles. A *confirmation*
-//! is the master's message that tells a server what the volume map says about one of its replicas: the epoch,
-//! state and members, or that the volume was dropped. The *survey* is the master's summary of the volumes
-//! that need attention.
 
 use super::*;
 use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};

@@ -4,9 +4,6 @@
 //! persist the highest epoch, reject lower ones, accept nothing once sealed, and acknowledge only when every
 //! replica has the needle. Requests are delayed or lost, replies are lost, and heartbeats are partitioned
 //! independently of appends. Each rule can be broken deliberately, and the test must detect it.
-//!
-//! A *confirmation* is the master's message that tells a server what the volume map says about one of its
-//! replicas: the epoch, state and members, or that the volume was dropped.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

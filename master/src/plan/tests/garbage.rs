@@ -1,7 +1,4 @@
 //! Tests of garbage in writable volumes, and of target volume sizes.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A volume is *avoided* if a writer recently failed to write to it.
 
 use super::*;
 use crate::limits::VOLUMES_PER_DISK_TARGET;

@@ -1,9 +1,4 @@
 //! Tests of volume creation and shortage reports when servers are partitioned, full or too few.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A server is *suspected* if another recently reported that it failed as a replica. A volume is
-//! *avoided* if a writer recently failed to write to it. A volume is *poorly spread* if its replicas share a
-//! zone or rack unnecessarily. The *survey* is the master's summary of the volumes that need attention.
 
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NODE_SUSPICION_PERIOD};
 

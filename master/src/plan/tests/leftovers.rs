@@ -1,7 +1,6 @@
 //! Tests that leftovers are reported, and removed only when certainly useless.
 //!
-//! *Leftovers* are servers that are permanently gone, and stale replica files. `World` is a simulated cluster
-//! with numbered servers; `settle` runs the planner until it has nothing left to do.
+//! *Leftovers* are servers that are permanently gone, and stale replica files.
 
 use super::spread::unlabelled_world;
 use super::*;

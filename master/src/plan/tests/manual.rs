@@ -1,8 +1,4 @@
 //! Tests of the operator commands that create and seal volumes.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily. A server is
-//! *suspected* if another recently reported that it failed as a replica.
 
 use super::spread::{labelled_server, unlabelled_world, world_of};
 use super::*;

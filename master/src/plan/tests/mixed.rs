@@ -1,11 +1,5 @@
 //! Tests of mixed volumes: two volumes with the same id. The simulated servers track their needles and copy
 //! those of their sources.
-//!
-//! A volume is *mixed* if each of its servers may hold needles that no other has. A *catch-up* is a repair in
-//! which an existing replica copies the needles that it is missing. In a *backfill*, a target server copies
-//! the needles that it is missing from other replicas. A *confirmation* is the master's message that tells a
-//! server event the volume map says about one of its replicas: the epoch, state and members, or that the
-//! volume was dropped. A replica's *names digest* is a hash of the names (key and cookie) of its needles.
 
 use hay_common::limits::VOLUME_BYTES_MAX;
 

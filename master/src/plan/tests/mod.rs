@@ -1,12 +1,7 @@
 //! Tests of the planner, and the simulated cluster that they share.
 //!
 //! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A volume is *avoided* if a writer recently failed to write to it. A *confirmation* is the master's
-//! message that tells a server what the volume map says about one of its replicas: the epoch, state and
-//! members, or that the volume was dropped. The *survey* is the master's summary of the volumes that need
-//! attention. A *release* is the pending deletion of the old replica on a server that a volume has left. A
-//! *purge* is the pending deletion of a volume's objects from the bucket. In a *backfill*, a target server
-//! copies the needles that it is missing from other replicas.
+//! to do.
 
 mod adoption;
 mod balance;

@@ -1,9 +1,4 @@
 //! Tests moves from the request to the release of the old replicas.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A *release* is the pending deletion of the old replica on a server that a volume has left. A
-//! *purge* is the pending deletion of a volume's objects from the bucket. Each tier *directory* of a process
-//! registers as a volume server of its own.
 
 use hay_common::tiers::{BUCKET_LABEL, BucketUse, JobState, Tier};
 

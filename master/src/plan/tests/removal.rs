@@ -1,10 +1,4 @@
 //! Tests of volume removal, and of the cost of tracking many volumes.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A *confirmation* is the master's message that tells a server what the volume map says about one of
-//! its replicas: the epoch, state and members, or that the volume was dropped. A *stream* is a server's
-//! heartbeat connection to the master. The *survey* is the master's summary of the volumes that need
-//! attention. A volume is *poorly spread* if its replicas share a zone or rack unnecessarily.
 
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 

@@ -1,10 +1,6 @@
 //! Tests of repairs that restore a sealed volume's replica count.
 //!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. In a *backfill*, a target server copies the needles that it is missing from other replicas. A
-//! repair is *in place* if its target already is one of the volume's servers. An *incomplete* replica may be
-//! missing needles. A *confirmation* is the master's message that tells a server what the volume map says
-//! about one of its replicas: the epoch, state and members, or that the volume was dropped.
+//! An *incomplete* replica may be missing needles.
 
 use hay_common::limits::FILL_FAILURES_MAX;
 

@@ -1,10 +1,4 @@
 //! Tests of replica placement, and that writes never depend on any one server.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. A server is *suspected* if another recently reported that it failed as a replica. A *confirmation*
-//! is the master's message that tells a server what the volume map says about one of its replicas: the epoch,
-//! state and members, or that the volume was dropped. A *stream* is a server's heartbeat connection to the
-//! master. A volume is *avoided* if a writer recently failed to write to it.
 
 use super::*;
 

@@ -1,8 +1,4 @@
 //! Tests which volumes the planner moves between tiers, and where writes go.
-//!
-//! `World` is a simulated cluster with numbered servers; `settle` runs the planner until it has nothing left
-//! to do. Each tier *directory* of a process registers as a volume server of its own. A directory is
-//! *pressured* if it is so full that it must demote volumes to a slower tier.
 
 use hay_common::tiers::{BUCKET_LABEL, BucketUse, Heat, MoveReason};
 

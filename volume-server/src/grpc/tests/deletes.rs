@@ -1,6 +1,4 @@
 //! Tests the filer's delete requests.
-//!
-//! A replica is *unconfirmed* until a master has told it the volume's current epoch and members.
 
 use super::*;
 

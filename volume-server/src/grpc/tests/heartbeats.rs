@@ -1,7 +1,6 @@
 //! Tests the reports that a master receives and the effects of its commands.
 //!
-//! A *session* is the mock master's end of one heartbeat stream. A *confirmation* is a master's message that
-//! states a volume's current epoch and members. A *fill* copies a replica from other servers to this one.
+//! A *session* is the mock master's end of one heartbeat stream.
 
 use futures::FutureExt;
 use hay_common::model::{VolumeState, volumes_digest};

@@ -1,7 +1,6 @@
 //! Tests the volume service through its access-checking wrapper, with a mock master.
 //!
-//! A *budget* is a semaphore that limits the bytes held in memory. `server_core` is the server itself,
-//! without the wrapper.
+//! `server_core` is the server itself, without the wrapper.
 
 mod deletes;
 mod heartbeats;

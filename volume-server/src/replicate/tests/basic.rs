@@ -1,8 +1,4 @@
 //! Replication tests with one fault at a time.
-//!
-//! In `TestCluster` calls, servers are identified by their index and needles by their key. A *confirmation*
-//! is a master's message that states a volume's current epoch and members. A replica is *unconfirmed* from
-//! startup until one arrives.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,8 +1,4 @@
 //! Tests compaction with needles fetched from other replicas, and under concurrent load.
-//!
-//! In `TestCluster` calls, servers are identified by their index and needles by their key. A needle's *name*
-//! is its key and cookie. A *fill* copies a replica from other servers to this one. A *confirmation* is a
-//! master's message that states a volume's current epoch and members.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;

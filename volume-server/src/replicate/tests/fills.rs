@@ -1,11 +1,4 @@
 //! Tests fills, which copy a replica from other servers or complete it in place.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! The *sources* are the replicas that a fill reads. A *rebuild* is a fill that replaces a damaged file. A
-//! *confirmation* is a master's message that states a volume's current epoch and members. An *incomplete*
-//! replica may have lost needles that it cannot identify. In `TestCluster` calls, servers are identified by
-//! their index and needles by their key.
 
 use hay_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;

@@ -1,8 +1,7 @@
 //! Seeded random histories with failures. Every acknowledged needle must be on all replicas, and on every
 //! survivor after a seal. Once any one member is sealed, nothing more may be acknowledged.
 //!
-//! A *history* is a sequence of writes, faults, restarts and seals. A *confirmation* is a master's message
-//! that states a volume's current epoch and members.
+//! A *history* is a sequence of writes, faults, restarts and seals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

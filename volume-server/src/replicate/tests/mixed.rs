@@ -1,7 +1,4 @@
 //! Tests mixed volumes: two volumes with the same id, on servers that each consider their copy complete.
-//!
-//! A *fill* copies needles from other replicas (its *sources*). A *rebuild* is a fill that replaces a damaged
-//! file. In `TestCluster` calls, servers are identified by their index and needles by their key.
 
 use super::super::Fill;
 use super::links::LinkFault;

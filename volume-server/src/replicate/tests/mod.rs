@@ -4,8 +4,7 @@
 //! direction fails independently. A killed server restarts from what its files held at that moment. The tests
 //! act as the masters, and the heartbeat only sends acknowledgements.
 //!
-//! In `TestCluster` calls, servers are identified by their index and needles by their key. A *confirmation*
-//! is a master's message that states a volume's current epoch and members.
+//! In `TestCluster` calls, servers are identified by their index and needles by their key.
 
 mod basic;
 mod compactions;

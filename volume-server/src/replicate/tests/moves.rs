@@ -1,9 +1,7 @@
 //! Moves a volume between directories and a bucket on simulated disks. The tests act as the masters.
 //!
-//! A move starts with a *fill*, which copies the replica to the target. Then a *release* deletes the old
-//! replica, and a *purge* deletes the volume's objects from the bucket. A *stub* is a small needle that
-//! points to data in the cold tier's bucket. A *confirmation* is a master's message that states a volume's
-//! current epoch and members. A `Rule` names a safety check that a test can disable.
+//! A move starts with a fill, which copies the replica to the target. Then a release deletes the old replica,
+//! and a purge deletes the volume's objects from the bucket.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
 //! Replication over real connections, including credentials, encoding and changing addresses.
-//!
-//! A replica is *unconfirmed* until a master has told it the volume's current epoch and members.
 
 use hay_common::disk::RealDisk;
 use hay_proto::rpc::{Credentials, serve_volume, transport};

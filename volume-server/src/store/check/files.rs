@@ -1,8 +1,4 @@
 //! Directory-level checks: the server's identity, the inventory, and files left by interrupted work.
-//!
-//! The *inventory* is the file that lists the volumes that must exist on this server. A *rewrite* writes a
-//! replacement for a volume's file, to compact or to repair it. The *journal* holds the tombstones written
-//! after a volume was sealed.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! The offline check (`hay fsck`) of a stopped server's directory. It reads every byte and compares the files
 //! with each other. Only [`Directory::repair`] changes files, and it does what a server startup would do.
-//!
-//! The *inventory* is the file that lists the volumes that must exist on this server.
 
 mod files;
 mod repair;

@@ -1,8 +1,4 @@
 //! The report of an offline check.
-//!
-//! The *inventory* is the file that lists the volumes that must exist on this server. A *rewrite* writes a
-//! replacement for a volume's file, to compact or to repair it. An *incarnation* is the random id of one data
-//! file; a replacement file gets a new one.
 
 use std::path::{Path, PathBuf};
 

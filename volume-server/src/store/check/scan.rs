@@ -1,6 +1,4 @@
 //! One pass over a file of records, which reads every byte and verifies every checksum.
-//!
-//! *Seeds* are the per-file initial values of the record checksums.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -2,10 +2,6 @@
 //!
 //! The data is replayed twice with the server's own recovery code: once from the first record, and once from
 //! the checkpoint as at startup. Both must produce the same index.
-//!
-//! The *journal* holds the tombstones written after a volume was sealed. *Seeds* are the per-file initial
-//! values of the record checksums. An *incarnation* is the random id of one data file; a replacement file
-//! gets a new one. An *incomplete* volume may have lost needles without knowing which.
 
 use std::collections::HashMap;
 use std::io;

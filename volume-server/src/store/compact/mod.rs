@@ -12,11 +12,6 @@
 //! Only needles named by a tombstone are dropped, whatever the index contains. If tombstones became corrupt
 //! after the index applied them, at most that many other needles are dropped. Any failure before the new
 //! state is published leaves the old file unchanged.
-//!
-//! A needle's *name* is its key and cookie. The *journal* holds the tombstones written after a volume was
-//! sealed. A *gap* is an unreadable range of the file whose needles are unknown. The *reserve* is the free
-//! disk space that appends may not use. *Headroom* is free space above the reserve that is kept for writers.
-//! `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 mod source;
 mod switch;

@@ -1,10 +1,5 @@
 //! A compaction's sequential pass over the old file. It selects the needles to copy, records what is
 //! unreadable, and checks that every omitted needle was deleted.
-//!
-//! A needle's *name* is its key and cookie. A *gap* is an unreadable range of the file whose needles are
-//! unknown. An *incomplete* volume may have lost needles without knowing which. The *journal* holds the
-//! tombstones written after a volume was sealed. `is_disabled(Rule::…)` is true only in tests that switch off
-//! a safety rule.
 
 use std::ops::Range;
 

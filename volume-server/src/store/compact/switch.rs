@@ -1,11 +1,5 @@
 //! The last phase of a compaction: applies concurrent deletions, compares the indexes and switches to the new
 //! file.
-//!
-//! The *journal* holds the tombstones written after a volume was sealed. A *slot* is an index entry: a
-//! record's offset and an upper bound on its length. An *incomplete* volume may have lost needles without
-//! knowing which. A volume object is *retired* once its files are replaced or deleted. *Packing* shrinks a
-//! sealed volume's in-memory index to a denser form. `config.trim` returns freed memory to the operating
-//! system. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -8,10 +8,6 @@
 //!
 //! A corrupt writable volume stops accepting appends, so that the masters seal it. Only sealed volumes are
 //! repaired.
-//!
-//! The *journal* holds the tombstones written after a volume was sealed. A volume object is *retired* once
-//! its files are replaced or deleted. A *slot* is an index entry: a record's offset and an upper bound on its
-//! length. `is_disabled(Rule::…)` is true only in tests that switch off a safety rule.
 
 mod reader;
 

@@ -1,10 +1,4 @@
 //! Tests the store's basic behaviour.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. A read
-//! fails with `Absent` if the needle certainly does not exist, and with `Lost` if it may have been in an
-//! unreadable record. An *incomplete* volume may have lost needles without knowing which. *Zeroing ahead*
-//! preallocates a file by writing zeros beyond its last record.
 
 use hay_needle::{BLOCK_BYTES, BlockChecksums, PREFIX_BYTES_MAX};
 

@@ -1,12 +1,4 @@
 //! Tests the offline check and repair on intact directories and on each kind of damage.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. The *inventory* is the file that lists the volumes
-//! that must exist on this server. An *incarnation* is the random id of one data file; a replacement file
-//! gets a new one. The *journal* holds the tombstones written after a volume was sealed. An *incomplete*
-//! volume may have lost needles without knowing which.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,13 +1,4 @@
 //! Tests compaction with concurrent reads, deletes, seals and fills.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. A *fill* copies a volume's needles to this server
-//! from other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one.
-//! The *journal* holds the tombstones written after a volume was sealed. A *gap* is an unreadable range of
-//! the file whose needles are unknown. An *incomplete* volume may have lost needles without knowing which. An
-//! *incarnation* is the random id of one data file; a replacement file gets a new one.
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,12 +2,6 @@
 //! for a fill (a copy from other servers), rewritten or removed.
 //!
 //! The process dies before its nth change. Earlier changes persist, and later ones never happen.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A volume's
-//! *members* are the servers that hold its replicas. A *rebuild* is a fill into a new file, which replaces a
-//! corrupt or unwritable one. An *incomplete* volume may have lost needles without knowing which.
 
 use std::ops::Deref;
 

@@ -1,9 +1,4 @@
 //! Tests recovery from files left by crashes and faulty disks.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. A read fails with `Absent` if the needle certainly
-//! does not exist, and with `Lost` if it may have been in an unreadable record. An *incarnation* is the
-//! random id of one data file; a replacement file gets a new one.
 
 use super::*;
 

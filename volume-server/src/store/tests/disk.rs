@@ -101,6 +101,7 @@ pub(crate) enum Call {
     Sync,
     Preallocator,
     SetLen,
+    /// The rename that puts a file in place.
     Publish,
 }
 

@@ -1,12 +1,4 @@
 //! Tests full and failing disks.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. `Call::Publish` is the rename that puts a file in
-//! place. *Zeroing ahead* preallocates a file by writing zeros beyond its last record. The *reserve* is the
-//! free disk space that appends may not use. A *fill* copies a volume's needles to this server from other
-//! replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one.
 
 use std::io::ErrorKind;
 

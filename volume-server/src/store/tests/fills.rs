@@ -1,13 +1,5 @@
 //! Tests fills, which copy a replica from other servers: in-place fills, rejected fills, and deletes during a
 //! fill.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. An *incomplete*
-//! volume may have lost needles without knowing which. A read fails with `Absent` if the needle certainly
-//! does not exist, and with `Lost` if it may have been in an unreadable record. A volume's *members* are the
-//! servers that hold its replicas. The *journal* holds the tombstones written after a volume was sealed. A
-//! *broken* volume is one that cannot be opened.
 
 use std::io::ErrorKind;
 

@@ -2,9 +2,6 @@
 //!
 //! Generate one with `HAY_FIXTURE=DIR cargo test -p hay-volume-server fixtures`, which uses a manual clock
 //! and a fixed seed. A format change gets a new directory. Existing ones never change.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A volume's
-//! *members* are the servers that hold its replicas.
 
 use std::collections::BTreeMap;
 use std::fs;

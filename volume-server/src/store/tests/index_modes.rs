@@ -1,9 +1,5 @@
 //! Tests the on-disk needle index: the store behaves the same, memory use stays low, and no damage to the
 //! index files loses a needle.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. *Rows* are the key-value entries of an on-disk
-//! index.
 
 use std::process::Command;
 

@@ -1,15 +1,5 @@
 //! Data-loss bugs known from other storage systems that no other test covers. docs/testing.md has the full
 //! table.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. An
-//! *incarnation* is the random id of one data file; a replacement file gets a new one. An *incomplete* volume
-//! may have lost needles without knowing which. A read fails with `Absent` if the needle certainly does not
-//! exist, and with `Lost` if it may have been in an unreadable record. A *fill* copies a volume's needles to
-//! this server from other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or
-//! unwritable one.
 
 use std::fs;
 

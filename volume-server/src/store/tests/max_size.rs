@@ -1,8 +1,5 @@
 //! Tests a volume that has reached its maximum size of 32 GiB. All but its end is a sparse hole that a
 //! checkpoint covers.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A needle's *name*
-//! is its key and cookie. *Packing* shrinks a sealed volume's in-memory index to a denser form.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

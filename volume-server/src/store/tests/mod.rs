@@ -1,7 +1,6 @@
 //! Tests of the store on real files, on copies that simulate a crash, and on a failing disk.
 //!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. A *fill* copies a
-//! volume's needles to this server from other replicas.
+//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes.
 
 mod basic;
 mod checks;

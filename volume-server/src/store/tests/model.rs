@@ -1,7 +1,4 @@
 //! Random operations checked against a model of the store's contents.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,4 @@
 //! Tests rebuilds of unwritable volumes: failing steps, lack of space, and recovery at the next startup.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
-//!
-//! A *fill* copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new
-//! file, which replaces a corrupt or unwritable one. `SMALL` (volume 7) and `LARGE` (volume 8) are the test
-//! volumes of the two size classes. `crash_copy` copies a directory as a killed process would leave it. An
-//! *incomplete* volume may have lost needles without knowing which. `Call::Publish` is the rename that puts a
-//! file in place. *Headroom* is free space above the reserve that is kept for writers. A volume object is
-//! *retired* once its files are replaced or deleted.
 
 use std::io::ErrorKind;
 

@@ -1,9 +1,4 @@
 //! Tests that scrubbing finds corruption and reports nothing else as corrupt.
-//!
-//! `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. `crash_copy`
-//! copies a directory as a killed process would leave it. A needle's *name* is its key and cookie. A *fill*
-//! copies a volume's needles to this server from other replicas. A *rebuild* is a fill into a new file, which
-//! replaces a corrupt or unwritable one.
 
 use std::io::ErrorKind;
 

@@ -4,8 +4,6 @@
 //!
 //! `HAY_ROUNDS` sets the number of kills, and `HAY_SOAK=1` makes it 500. See [`points`] for kills at each
 //! crash point.
-//!
-//! Files named `*.anew.*` are the replacement that a rebuild or compaction is writing.
 
 mod crashing_disk;
 mod points;

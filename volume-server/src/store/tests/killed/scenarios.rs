@@ -1,10 +1,7 @@
 //! The scenarios of the processes that are killed at crash points, and the checks made after a
 //! restart. Together the scenarios reach every line of the store that modifies the disk.
 //!
-//! A *crash point* is a source line that modifies the disk. The *operation log* is a file in which the child
-//! process records its requests and their acknowledgements. `SMALL` (volume 7) and `LARGE` (volume 8) are the
-//! test volumes of the two size classes. `Call::Publish` is the rename that puts a file in place. *Zeroing
-//! ahead* preallocates a file by writing zeros beyond its last record.
+//! The *operation log* is a file in which the child process records its requests and their acknowledgements.
 
 use std::io::ErrorKind;
 

@@ -1,9 +1,5 @@
 //! Flips one bit per 64 bytes of every file while the store is stopped, or makes each read during startup
 //! return wrong bytes once.
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
-//! a snapshot of the simulated disk. A needle's *name* is its key and cookie. A *broken* volume is one that
-//! cannot be opened.
 
 use super::*;
 use enumerated::{Coverage, INITIAL_STATES, InitialState};

@@ -1,10 +1,4 @@
 //! Enumerates short workloads, interrupts each at every point, and checks the disk states that could result.
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
-//! a snapshot of the simulated disk. `Choices` supplies the simulation's random decisions; `first()` and
-//! `last()` always take the first or the last option. A *fill* copies a volume's needles to this server from
-//! other replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A
-//! *probe* tries appends, to check that the store accepts exactly the valid ones.
 
 use super::*;
 use hay_simulated_disk::Failure;

@@ -1,9 +1,5 @@
 //! Flips every bit of every file, one at a time. The offline check must report it, and a server must lose
 //! only what the flip hits.
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. An *image* is
-//! a snapshot of the simulated disk. `SMALL` (volume 7) and `LARGE` (volume 8) are the test volumes of the
-//! two size classes. The *inventory* is the file that lists the volumes that must exist on this server.
 
 use std::ffi::OsStr;
 

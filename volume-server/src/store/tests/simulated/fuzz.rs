@@ -1,8 +1,4 @@
 //! Fuzzes one file of a directory: truncates or extends it, or drops, repeats or swaps its blocks.
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. `SMALL`
-//! (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes. The *inventory* is the
-//! file that lists the volumes that must exist on this server.
 
 use std::io::IoSlice;
 

@@ -3,7 +3,7 @@
 //!
 //! An *image* is a snapshot of the simulated disk. `Choices` supplies the simulation's random decisions;
 //! `first()` and `last()` always take the first or the last option. A *probe* tries appends, to check that
-//! the store accepts exactly the valid ones. A needle's *name* is its key and cookie.
+//! the store accepts exactly the valid ones.
 
 mod damaged;
 mod disabled_rules;

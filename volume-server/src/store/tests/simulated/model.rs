@@ -1,9 +1,4 @@
 //! A reference model of the store, which tracks what was acknowledged and what may or may not have happened.
-//!
-//! A needle's *name* is its key and cookie. A *fill* copies a volume's needles to this server from other
-//! replicas. A *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A volume's
-//! *members* are the servers that hold its replicas. A *probe* tries appends, to check that the store accepts
-//! exactly the valid ones. A *broken* volume is one that cannot be opened.
 
 use std::collections::BTreeMap;
 

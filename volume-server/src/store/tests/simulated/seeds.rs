@@ -1,7 +1,4 @@
 //! Long seeded workloads with every kind of disk fault.
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. `SMALL`
-//! (volume 7) and `LARGE` (volume 8) are the test volumes of the two size classes.
 
 use steps::STEPS;
 

@@ -1,10 +1,5 @@
 //! The operations of a simulated workload. To add one, add an entry to [`STEPS`] and a match arm to
 //! [`Machine::step`].
-//!
-//! A `Machine` is a simulated disk, the store running on it, and a model of what it must hold. A needle's
-//! *name* is its key and cookie. A *fill* copies a volume's needles to this server from other replicas. A
-//! *rebuild* is a fill into a new file, which replaces a corrupt or unwritable one. A volume's *members* are
-//! the servers that hold its replicas. A *broken* volume is one that cannot be opened.
 
 use super::*;
 use model::NeedleState;
