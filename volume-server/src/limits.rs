@@ -153,3 +153,12 @@ pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
 pub const PROMOTION_BUFFERED_BYTES_MAX: usize = 32 * KIB;
 /// Maximum counters in the count-min sketch of reads per needle, of two bytes each.
 pub const SKETCH_COUNTERS_MAX: usize = 1 << 24;
+
+/// Maximum number of quarantined tails kept for one offset.
+pub const TORN_FILES_MAX: u32 = 1000;
+/// After more failed reads than this in one page of a needle listing, the disk is considered dead.
+pub const PAGE_FAILED_READS_MAX: u32 = 64;
+/// Maximum number of corrupt needles that an offline check reports by name.
+pub const CHECK_REPORTED_NEEDLES_MAX: usize = 16;
+/// The number of concurrent reads per batch.
+pub const BATCH_CONCURRENT_READS_MAX: usize = 8;

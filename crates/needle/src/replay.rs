@@ -15,13 +15,12 @@ use std::ops::Range;
 
 use crate::checksums::record_len;
 use crate::codec::all_zero;
+use crate::limits::LISTED_RANGES_MAX;
 use crate::scan::{Step, resync, step};
 use crate::{ALIGN_BYTES, HEADER_BYTES, Header, HeaderError, IndexWriter, NeedleHeader, Seeds};
 
 /// The window size, unless a record needs more.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Maximum number of corrupt ranges that are listed. The rest are only counted.
-const LISTED_RANGES_MAX: usize = 16;
 /// Maximum number of re-reads. Each costs a window, and a disk that needs more is clearly faulty.
 pub(crate) const REREADS_MAX: u32 = 256;
 

@@ -13,12 +13,12 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{BUCKET_LABEL, MoveReason};
 
-use self::tier::{Spread, TierLoad};
+use self::tier::{Replica, Spread, TierLoad};
 use super::moves::copy_blocker;
 use super::replicas::reports;
 use super::view::View;
 use crate::limits::{BALANCE_AUTO_STOP_POINTS, BALANCE_AUTO_STOP_SHARE, BALANCE_MANUAL_STOP_SHARE};
-use crate::state::{Goal, MemberRole, Volume};
+use crate::state::{Goal, MemberRole};
 
 /// What a plan is for, and how large it may be.
 #[derive(Debug, Clone, Copy)]
@@ -113,13 +113,12 @@ impl Planner<'_> {
             // A new zone is worth more than a new rack.
             let found = [Spread::MoreZones, Spread::MoreRacks].into_iter().find_map(|spread| {
                 sources.iter().find_map(|source| {
-                    let target =
-                        tier.find_target(self.view, (*id, volume), (*source, bytes), spread, f64::MAX);
-                    Some((*source, target?))
+                    let replica = Replica { id: *id, volume, source: *source, bytes };
+                    Some((replica, tier.find_target(self.view, replica, spread, f64::MAX)?))
                 })
             });
-            if let Some((source, target)) = found {
-                self.add(tier, (*id, volume), (source, target, bytes), MoveReason::Placement);
+            if let Some((replica, target)) = found {
+                self.add(tier, replica, target, MoveReason::Placement);
             }
         }
     }
@@ -170,9 +169,9 @@ impl Planner<'_> {
                 if ceiling > lowest
                     && let Some(volume) = self.view.state.volumes.get(&id)
                     && (self.request.is_manual || volume.state == VolumeState::Sealed)
-                    && let Some(target) =
-                        tier.find_target(self.view, (id, volume), (source, bytes), Spread::NoWorse, ceiling)
-                    && self.add(tier, (id, volume), (source, target, bytes), MoveReason::Balance)
+                    && let replica = (Replica { id, volume, source, bytes })
+                    && let Some(target) = tier.find_target(self.view, replica, Spread::NoWorse, ceiling)
+                    && self.add(tier, replica, target, MoveReason::Balance)
                 {
                     sources.insert((tier.rank(source), source));
                     break;
@@ -194,8 +193,8 @@ impl Planner<'_> {
     fn add(
         &mut self,
         tier: &mut TierLoad<'_>,
-        (id, volume): (VolumeId, &Volume),
-        (source, target, bytes): (NodeId, NodeId, u64),
+        Replica { id, volume, source, bytes }: Replica<'_>,
+        target: NodeId,
         reason: MoveReason,
     ) -> bool {
         let (view, history) = (self.view, &self.view.live.moves);

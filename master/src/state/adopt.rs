@@ -56,8 +56,10 @@ impl State {
     pub(super) fn adopt(
         &mut self,
         id: VolumeId,
-        (size, replicas): (SizeClass, u8),
-        (epoch, is_sealed): (Epoch, bool),
+        size: SizeClass,
+        replicas: u8,
+        epoch: Epoch,
+        is_sealed: bool,
         nodes: Vec<NodeId>,
     ) -> Result<Outcome, Rejection> {
         let unique: BTreeSet<&NodeId> = nodes.iter().collect();

@@ -59,12 +59,12 @@ impl State {
             Command::SkipIds { upto } if upto.0 <= self.last_volume => Err(Rejection::Stale),
             Command::SkipIds { upto } => self.skip_ids(upto),
             Command::Adopt { volume, size, replicas, epoch, is_sealed, nodes } => {
-                self.adopt(volume, (size, replicas), (epoch, is_sealed), nodes)
+                self.adopt(volume, size, replicas, epoch, is_sealed, nodes)
             }
             Command::ForceRecovery => self.force_recovery(),
             Command::Merge { volume, epoch, nodes } => self.merge(volume, epoch, &nodes),
             Command::AdoptUnreconciled { volume, size, replicas, epoch, is_sealed, nodes } => {
-                self.adopt_unreconciled(volume, (size, replicas), (epoch, is_sealed), nodes)
+                self.adopt_unreconciled(volume, size, replicas, epoch, is_sealed, nodes)
             }
             Command::MarkReconciled(volumes) => self.mark_reconciled(volumes),
             Command::RemoveLostMember { volume, epoch, node } => self.remove_lost_member(volume, epoch, node),

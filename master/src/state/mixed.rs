@@ -10,8 +10,10 @@ impl State {
     pub(super) fn adopt_unreconciled(
         &mut self,
         id: VolumeId,
-        class: (SizeClass, u8),
-        reported: (Epoch, bool),
+        size: SizeClass,
+        replicas: u8,
+        epoch: Epoch,
+        is_sealed: bool,
         nodes: Vec<NodeId>,
     ) -> Result<Outcome, Rejection> {
         let before = self.skipped_ids.clone();
@@ -19,7 +21,7 @@ impl State {
             // The data under this id shows that other masters assigned it too.
             self.record_skipped_range(id, id);
         }
-        let result = self.adopt(id, class, reported, nodes);
+        let result = self.adopt(id, size, replicas, epoch, is_sealed, nodes);
         match result {
             Ok(_) => drop(self.mixed.insert(id)),
             Err(_) => self.skipped_ids = before,

@@ -77,7 +77,7 @@ pub(crate) async fn is_incomplete(source: &DynVolume, volume: VolumeId) -> Resul
     Ok(reply.map_err(|status| to_failure(&status))?.into_inner().incomplete)
 }
 
-fn item((volume, cold_form): (VolumeId, ColdNeedleForm), (key, cookie, _): Name) -> v1::ReadItem {
+fn item(volume: VolumeId, cold_form: ColdNeedleForm, key: NeedleKey, cookie: Cookie) -> v1::ReadItem {
     v1::ReadItem {
         volume: volume.0,
         key: key.to_wire(),
@@ -93,23 +93,25 @@ fn item((volume, cold_form): (VolumeId, ColdNeedleForm), (key, cookie, _): Name)
 /// Reads one needle of any size.
 pub(crate) async fn read_one(
     source: &DynVolume,
-    volume: (VolumeId, ColdNeedleForm),
+    volume: VolumeId,
+    cold_form: ColdNeedleForm,
     name: Name,
 ) -> Result<Copied, Failure> {
     if name.2 as usize > APPEND_UNARY_BYTES_MAX {
-        return read_large(source, volume, name).await;
+        return read_large(source, volume, cold_form, name).await;
     }
-    let read = read_small(source, volume, &[name]).await?.pop();
+    let read = read_small(source, volume, cold_form, &[name]).await?.pop();
     read.unwrap_or_else(|| Err(Failure::new(ErrorCode::Unavailable, "the source replica returned no result")))
 }
 
 /// Reads small needles in one call. Each succeeds or fails independently.
 pub(crate) async fn read_small(
     source: &DynVolume,
-    volume: (VolumeId, ColdNeedleForm),
+    volume: VolumeId,
+    cold_form: ColdNeedleForm,
     names: &[Name],
 ) -> Result<Vec<Result<Copied, Failure>>, Failure> {
-    let items = names.iter().map(|name| item(volume, *name)).collect();
+    let items = names.iter().map(|(key, cookie, _)| item(volume, cold_form, *key, *cookie)).collect();
     let mut request = Request::new(v1::ReadBatchRequest { items });
     use_own_stream(&mut request);
     let reply = source.read_batch(request).await;
@@ -133,10 +135,12 @@ pub(crate) async fn read_small(
 /// Reads a large needle as a stream.
 pub(crate) async fn read_large(
     source: &DynVolume,
-    volume: (VolumeId, ColdNeedleForm),
+    volume: VolumeId,
+    cold_form: ColdNeedleForm,
     name: Name,
 ) -> Result<Copied, Failure> {
-    let reply = source.read(Request::new(item(volume, name))).await.map_err(|status| to_failure(&status))?;
+    let request = Request::new(item(volume, cold_form, name.0, name.1));
+    let reply = source.read(request).await.map_err(|status| to_failure(&status))?;
     let (mut stream, mut parts, mut codec) = (reply.into_inner(), Vec::new(), 0);
     while let Some(part) = stream.next().await {
         let part = part.map_err(|status| to_failure(&status))?;

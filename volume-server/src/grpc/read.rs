@@ -15,14 +15,11 @@ use hay_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::failure;
-use crate::limits::{READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
+use crate::limits::{BATCH_CONCURRENT_READS_MAX, READ_BATCHES_BYTES_MAX, READ_PART_BYTES};
 use crate::replicate::Replication;
 use crate::server::VolumeServer;
 use crate::store::{Located, Needle, NeedleParts, ReadError, Span, Store};
 use crate::tiers::NeedleId;
-
-/// The number of concurrent reads per batch.
-const CONCURRENT_READS_MAX: usize = 8;
 
 // A reply retains less than twice the bytes that it returns of a needle, so a single batch always fits the
 // budget.
@@ -115,8 +112,9 @@ impl VolumeServer {
         }
         let _budget = self.reserve_batch(planned.iter().flatten().map(Planned::buffer_bytes).sum()).await?;
         let mut results = Vec::with_capacity(planned.len());
-        let mut reads =
-            stream::iter(planned).map(|planned| self.read_planned(planned)).buffered(CONCURRENT_READS_MAX);
+        let mut reads = stream::iter(planned)
+            .map(|planned| self.read_planned(planned))
+            .buffered(BATCH_CONCURRENT_READS_MAX);
         while let Some(read) = reads.next().await {
             results.push(fit_into_reply(read, &mut reply_bytes_left));
         }

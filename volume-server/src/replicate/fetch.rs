@@ -22,7 +22,7 @@ impl Replication {
     pub async fn fetch_from_replicas(&self, id: VolumeId, name: Name) -> Option<NewNeedle> {
         let epoch = self.store.state(id)?.epoch;
         for server in self.others(id) {
-            match copy::read_one(&server, (id, self.cold_form()), name).await {
+            match copy::read_one(&server, id, self.cold_form(), name).await {
                 Ok(Copied { name: (key, cookie, _), codec, parts, checksums }) => {
                     return NewNeedle::new(epoch, key, cookie, codec, parts, Some(checksums)).ok();
                 }

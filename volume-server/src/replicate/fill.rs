@@ -400,9 +400,9 @@ impl Replication {
         let cold_form = self.cold_form();
         let read = match batch.as_slice() {
             [large] if large.2 as usize > APPEND_UNARY_BYTES_MAX => {
-                vec![copy::read_large(server, (volume, cold_form), *large).await]
+                vec![copy::read_large(server, volume, cold_form, *large).await]
             }
-            small => match copy::read_small(server, (volume, cold_form), small).await {
+            small => match copy::read_small(server, volume, cold_form, small).await {
                 Ok(read) => read,
                 Err(failure) => return Ok(Err(failure)),
             },

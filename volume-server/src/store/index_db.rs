@@ -188,11 +188,12 @@ impl IndexDb {
     /// Calls `visit` for each row in a key range, in order.
     pub fn for_each_row(
         &self,
-        (mut from, to): (Vec<u8>, Vec<u8>),
+        mut from: Vec<u8>,
+        to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> io::Result<()> {
         loop {
-            let page = self.with_engine(|engine| engine.scan(&from, &to, INDEX_SCAN_ROWS))?;
+            let page = self.with_engine(|engine| engine.scan(&from, to, INDEX_SCAN_ROWS))?;
             let Some((last, _)) = page.last() else { return Ok(()) };
             from = [&last[..], &[0]].concat();
             page.iter().for_each(|(key, row)| visit(key, row));
@@ -267,8 +268,8 @@ impl IndexDb {
         let mut index = Index::for_rows(&totals);
         for shard in 0..Index::SHARDS {
             let mut shard_rows = Vec::new();
-            let range = RowKeys::new(volume, incarnation).shard(shard);
-            self.for_each_row(range, &mut |key, row| shard_rows.push((key.to_vec(), row.to_vec())))?;
+            let (from, to) = RowKeys::new(volume, incarnation).shard(shard);
+            self.for_each_row(from, &to, &mut |key, row| shard_rows.push((key.to_vec(), row.to_vec())))?;
             if !index.load_rows(shard, shard_rows.iter().map(|(key, row)| (&key[..], &row[..]))) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "the index rows are out of order"));
             }

@@ -55,14 +55,14 @@ impl Volume {
     pub(super) fn for_each_offset(&self, visit: &mut dyn FnMut(u64)) -> io::Result<()> {
         for shard in 0..Index::SHARDS {
             let _guard = self.lock_index_changes();
-            let (index_db, range) = match &self.content.read().index {
+            let (index_db, (from, to)) = match &self.content.read().index {
                 NeedleIndex::Memory(index) => {
                     index.for_each_offset(shard, visit);
                     continue;
                 }
                 NeedleIndex::Disk(index) => (index.index_db.clone(), index.keys.shard(shard)),
             };
-            index_db.for_each_row(range, &mut |key, row| {
+            index_db.for_each_row(from, &to, &mut |key, row| {
                 if let (NeedleIndex::Disk(index), Some(name)) =
                     (&self.content.read().index, RowKeys::name(key))
                 {

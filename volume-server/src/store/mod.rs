@@ -364,7 +364,7 @@ impl Store {
     pub async fn locate(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> Result<Located, ReadError> {
         let volume = self.readable(id)?;
         match volume.in_memory_candidates(key, cookie) {
-            Some(slots) => Located::new(volume, key, cookie, slots),
+            Some((slots, end)) => Located::new(volume, key, cookie, slots, end),
             // Box the rare path, because a future is as large as its largest state and gets moved.
             None => Box::pin(volume.locate(key, cookie)).await,
         }

@@ -10,7 +10,7 @@ use hay_needle::{HEADER_BYTES, Header, Seeds, Slot, resync};
 use super::Store;
 use super::error::ReadError;
 use super::volume::Volume;
-use crate::limits::{LIST_PAGE_TIME, LIST_SCAN_BYTES};
+use crate::limits::{LIST_PAGE_TIME, LIST_SCAN_BYTES, PAGE_FAILED_READS_MAX};
 
 /// A needle's key, cookie and data length.
 pub type Name = (NeedleKey, Cookie, u32);
@@ -142,8 +142,6 @@ struct Headers<'a> {
 
 /// The smallest unit that a disk fails to read.
 const SECTOR_BYTES: u64 = 4096;
-/// After more failed reads than this in one page, the disk is considered dead.
-const UNREADABLE_MAX: u32 = 64;
 
 impl<'a> Headers<'a> {
     fn new(file: &'a dyn DiskFile, seeds: Seeds, from: u64, end: u64) -> Self {
@@ -194,7 +192,7 @@ impl<'a> Headers<'a> {
             return Ok(());
         };
         self.unreadable += 1;
-        if self.unreadable > UNREADABLE_MAX {
+        if self.unreadable > PAGE_FAILED_READS_MAX {
             return Err(error);
         }
         self.at = (self.at + 1).next_multiple_of(SECTOR_BYTES);

@@ -121,8 +121,8 @@ impl Volume {
             let slots = shared_volume.slots(key, cookie).map_err(failed)?;
             Ok((slots, shared_volume.content.read().end))
         };
-        let slots = self.blocking(lookup).await?;
-        Located::new(self, key, cookie, slots)
+        let (slots, end) = self.blocking(lookup).await?;
+        Located::new(self, key, cookie, slots, end)
     }
 
     fn absent(&self) -> ReadError {
@@ -344,7 +344,8 @@ impl Located {
         volume: Arc<Volume>,
         key: NeedleKey,
         cookie: Cookie,
-        (slots, end): (Candidates, u64),
+        slots: Candidates,
+        end: u64,
     ) -> Result<Self, ReadError> {
         let length_max = slots.length_max().ok_or_else(|| volume.absent())?;
         Ok(Self { volume, key, cookie, slots, length_max, end })

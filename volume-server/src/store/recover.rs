@@ -29,13 +29,11 @@ use super::scrub;
 use super::tombstones::Journal;
 use super::volume::{Content, Shared, Volume};
 use super::zero::Preallocator;
-use crate::limits::CHECKPOINT_PIECE_BYTES;
+use crate::limits::{CHECKPOINT_PIECE_BYTES, TORN_FILES_MAX};
 
 pub(super) const STATE_BYTES_MAX: u64 = 8 << 10;
 /// The buffer size for scanning and copying a torn tail.
 const PIECE_BYTES: usize = 1 << 20;
-/// Maximum number of quarantined tails kept for one offset.
-const TORN_FILES_MAX: u32 = 1000;
 
 /// A volume that cannot be opened. Its needles are unreadable here, but must not be reported as absent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,7 +93,8 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
     found.content.garbage += garbage;
     let Replayed { outcome, content, covered } = found;
     let lost_tombstones = journal.damaged;
-    let volume = assemble(shared, paths, &superblock, state, (data, background_file), journal, content);
+    let files = OpenFiles { data, background_file, journal };
+    let volume = assemble(shared, paths, &superblock, state, files, content);
     volume.scrub.store(Arc::new(scrub::load(shared.disk.as_ref(), &volume.paths, &superblock)));
     if !has_superblock {
         volume.record_corrupt_superblock();
@@ -256,7 +255,7 @@ pub(super) fn recreate_state(shared: &Shared, id: VolumeId) -> Result<(), StoreE
     let data = shared.disk.open(&paths.data, OpenMode::Read).at(&paths.data)?;
     let unusable = |reason| StoreError::Unusable { path: paths.data.clone(), reason };
     let (superblock, _) = read_superblock(shared, id, &paths, data.as_ref())?.map_err(unusable)?;
-    let reason = "its state file was lost, and a repair has made another; compaction writes the volume anew once it is sealed";
+    let reason = "its state file was lost, and a repair has made another; compaction rewrites the volume once it is sealed";
     let state = State { read_only: Some(reason.to_owned()), incomplete: true, ..initial_state(&superblock) };
     atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)
 }
@@ -385,14 +384,19 @@ pub(super) fn read_checkpoint(
     Ok(Some((head, index)))
 }
 
+pub(super) struct OpenFiles {
+    pub data: Arc<dyn DiskFile>,
+    pub background_file: Arc<dyn DiskFile>,
+    pub journal: Journal,
+}
+
 /// Builds the volume object from its parts.
 pub(super) fn assemble(
     shared: &Arc<Shared>,
     paths: VolumePaths,
     superblock: &Superblock,
     state: State,
-    (data, background_file): (Arc<dyn DiskFile>, Arc<dyn DiskFile>),
-    journal: Journal,
+    OpenFiles { data, background_file, journal }: OpenFiles,
     content: Content,
 ) -> Arc<Volume> {
     let ahead = match superblock.class {

@@ -134,7 +134,8 @@ impl Promoted {
         &self.budget
     }
 
-    async fn locate(&self, (key, cookie): (NeedleKey, Cookie)) -> Option<(VolumeId, Located)> {
+    async fn locate(&self, id: NeedleId) -> Option<(VolumeId, Located)> {
+        let (key, cookie) = name_of(id);
         for segment in self.segments.load_full().iter().rev() {
             if let Ok(located) = self.store.locate(*segment, key, cookie).await {
                 return Some((*segment, located));
@@ -145,11 +146,11 @@ impl Promoted {
 
     /// An upper bound on the length of the needle's copy, if it has one.
     pub(crate) async fn length_max(&self, id: NeedleId) -> Option<u32> {
-        self.locate(name_of(id)).await.map(|(_, located)| located.length_max())
+        self.locate(id).await.map(|(_, located)| located.length_max())
     }
 
     pub(super) async fn read(&self, id: NeedleId, span: Span) -> Option<Needle> {
-        let (segment, located) = self.locate(name_of(id)).await?;
+        let (segment, located) = self.locate(id).await?;
         match located.read(span).await {
             Ok(needle) => Some(needle),
             Err(ReadError::Corrupt { .. } | ReadError::Io { .. }) => {
@@ -163,7 +164,8 @@ impl Promoted {
     }
 
     pub(super) fn count_hit(&self, id: NeedleId, score: u64) {
-        self.sketch.add(name_of(id), score);
+        let (key, cookie) = name_of(id);
+        self.sketch.add(key, cookie, score);
     }
 
     /// Counts a read of a needle without a copy, and queues the needle if it is now read often enough.
@@ -175,7 +177,8 @@ impl Promoted {
         settings: &HeatSettings,
         source: impl FnOnce() -> (Weak<Tiers>, Option<&'a Needle>),
     ) {
-        let count = self.sketch.add(name_of(id), score);
+        let (key, cookie) = name_of(id);
+        let count = self.sketch.add(key, cookie, score);
         let is_due = settings.promote_reads > 0
             && u64::from(count) >= u64::from(settings.promote_reads) * u64::from(COUNT_PER_READ)
             && count > self.threshold.load(Ordering::Relaxed);
@@ -222,15 +225,15 @@ impl Promoted {
         let (mut batch, mut sources) = (Vec::<NewNeedle>::new(), Vec::new());
         let mut queued = queued.into_iter().peekable();
         while let Some(Promotion { id, origin, buffered }) = queued.next() {
-            let name = name_of(id);
-            if !batch.iter().any(|needle| (needle.key, needle.cookie) == name)
-                && self.locate(name).await.is_none()
+            let (key, cookie) = name_of(id);
+            if !batch.iter().any(|needle| (needle.key, needle.cookie) == (key, cookie))
+                && self.locate(id).await.is_none()
             {
                 let needle = match (buffered, origin.upgrade()) {
                     (None, Some(origin)) => origin.read_whole(id).await,
                     (buffered, _) => buffered,
                 };
-                if let Some(needle) = needle.and_then(|needle| new_needle(name, needle)) {
+                if let Some(needle) = needle.and_then(|needle| new_needle(key, cookie, needle)) {
                     batch.push(needle);
                     sources.push((id, origin));
                 }
@@ -299,7 +302,7 @@ impl Promoted {
                 entry.insert(names.iter().step_by(names.len() / SEGMENT_SAMPLE + 1).copied().collect());
             }
             let sample = samples.get(&info.id).into_iter().flatten();
-            counts.push(sample.map(|name| self.sketch.count((name.0, name.1))).collect());
+            counts.push(sample.map(|name| self.sketch.count(name.0, name.1)).collect());
         }
         let (at, threshold) = eviction::choose(&counts);
         self.threshold.store(threshold, Ordering::Relaxed);
@@ -327,7 +330,7 @@ impl Promoted {
     async fn append_most_read(&self, segment: &VolumeInfo, evicted_count_max: u16) -> Result<u64, String> {
         let id = segment.id;
         let names = self.seal_and_list(id).await?.into_iter();
-        let mut names: Vec<_> = names.map(|name| (self.sketch.count((name.0, name.1)), name)).collect();
+        let mut names: Vec<_> = names.map(|name| (self.sketch.count(name.0, name.1), name)).collect();
         names.sort_by_key(|(count, _)| Reverse(*count));
         let (mut kept_bytes, mut batch) = (0, Vec::new());
         let mut appending = self.appending.lock().await;
@@ -344,7 +347,7 @@ impl Promoted {
                     .read(id, key, cookie)
                     .await
                     .ok()
-                    .and_then(|needle| new_needle((key, cookie), needle)),
+                    .and_then(|needle| new_needle(key, cookie, needle)),
             );
             if batch.len() >= BATCH_NEEDLES || batch_bytes(&batch) >= MIB as u64 {
                 self.append(std::mem::take(&mut batch)).await?;
@@ -416,7 +419,7 @@ impl Promoted {
     }
 }
 
-fn new_needle((key, cookie): (NeedleKey, Cookie), needle: Needle) -> Option<NewNeedle> {
+fn new_needle(key: NeedleKey, cookie: Cookie, needle: Needle) -> Option<NewNeedle> {
     NewNeedle::new(EPOCH, key, cookie, needle.codec.into(), vec![needle.data], None).ok()
 }
 
@@ -490,7 +493,8 @@ mod tests {
         read(&cache, 1..4, 50).await;
         let departed = NeedleId { volume: VolumeId(2), ..id(4) };
         let needle = Needle { codec: 0, length: 16_000, data: vec![4; 16_000].into() };
-        cache.append(new_needle(name_of(departed), needle).into_iter().collect()).await.unwrap();
+        let (key, cookie) = name_of(departed);
+        cache.append(new_needle(key, cookie, needle).into_iter().collect()).await.unwrap();
         // An eviction that is interrupted before it drops the segment.
         let first = VolumeInfo { size_bytes: CAPACITY_BYTES, ..cache.store.infos().remove(0) };
         cache.append_most_read(&first, 0).await.unwrap();

@@ -21,7 +21,7 @@ impl Sketch {
         Self { counters: (0..counters).map(|_| AtomicU16::new(0)).collect() }
     }
 
-    fn counters(&self, (key, cookie): (NeedleKey, Cookie)) -> impl Iterator<Item = &AtomicU16> {
+    fn counters(&self, key: NeedleKey, cookie: Cookie) -> impl Iterator<Item = &AtomicU16> {
         // Clients can choose keys but not cookies, so they cannot aim at another needle's counters.
         let name =
             (key.0 >> 64) as u64 ^ key.0 as u64 ^ u64::from(cookie.0).wrapping_mul(0x2545_f491_4f6c_dd1d);
@@ -29,16 +29,16 @@ impl Sketch {
         HASHES.into_iter().filter_map(move |hash| self.counters.get(at(hash) as usize))
     }
 
-    pub fn count(&self, name: (NeedleKey, Cookie)) -> u16 {
-        self.counters(name).map(|counter| counter.load(Ordering::Relaxed)).min().unwrap_or(0)
+    pub fn count(&self, key: NeedleKey, cookie: Cookie) -> u16 {
+        self.counters(key, cookie).map(|counter| counter.load(Ordering::Relaxed)).min().unwrap_or(0)
     }
 
     /// Adds a read's score, rounded up, and returns the new count.
-    pub fn add(&self, name: (NeedleKey, Cookie), score: u64) -> u16 {
+    pub fn add(&self, key: NeedleKey, cookie: Cookie, score: u64) -> u16 {
         let step =
             u16::try_from((score * u64::from(COUNT_PER_READ)).div_ceil(Heat::READ)).unwrap_or(u16::MAX);
-        let count = self.count(name).saturating_add(step);
-        self.counters(name).for_each(|counter| _ = counter.fetch_max(count, Ordering::Relaxed));
+        let count = self.count(key, cookie).saturating_add(step);
+        self.counters(key, cookie).for_each(|counter| _ = counter.fetch_max(count, Ordering::Relaxed));
         count
     }
 
@@ -56,17 +56,15 @@ mod tests {
     #[test]
     fn counts_are_never_too_low_and_rarely_too_high() {
         let sketch = Sketch::new(1 << 16);
-        let name = |n: u64| {
-            (NeedleKey(u128::from(n).wrapping_mul(0x1234_5678_9abc_def1_0fed_cba9_8765_4321)), Cookie(7))
-        };
+        let key = |n: u64| NeedleKey(u128::from(n).wrapping_mul(0x1234_5678_9abc_def1_0fed_cba9_8765_4321));
         for n in 0..5_000 {
-            (0..n % 4).for_each(|_| _ = sketch.add(name(n), Heat::READ));
+            (0..n % 4).for_each(|_| _ = sketch.add(key(n), Cookie(7), Heat::READ));
         }
-        assert!((0..5_000).all(|n| sketch.count(name(n)) >= (n % 4) as u16 * COUNT_PER_READ));
+        assert!((0..5_000).all(|n| sketch.count(key(n), Cookie(7)) >= (n % 4) as u16 * COUNT_PER_READ));
         let too_high =
-            (0..5_000).filter(|n| sketch.count(name(*n)) > (n % 4) as u16 * COUNT_PER_READ).count();
+            (0..5_000).filter(|n| sketch.count(key(*n), Cookie(7)) > (n % 4) as u16 * COUNT_PER_READ).count();
         assert!(too_high < 50, "{too_high}");
         sketch.halve();
-        assert_eq!(sketch.add(name(2), 1), COUNT_PER_READ + 1);
+        assert_eq!(sketch.add(key(2), Cookie(7), 1), COUNT_PER_READ + 1);
     }
 }

@@ -94,9 +94,9 @@ pub(crate) async fn cluster_status(master: &DynMaster) -> Result<ClusterStatus, 
 pub(crate) async fn repair_volume(
     master: &DynMaster,
     volume: VolumeId,
-    dry_run: bool,
     cancel: bool,
     lost_server: String,
+    dry_run: bool,
 ) -> Result<RepairPlan, Failure> {
     let request =
         v1::RepairVolumeRequest { volume: volume.0, dry_run, give_up: cancel, without: lost_server };

@@ -111,12 +111,12 @@ impl MasterClient {
 
     /// Starts restoring a sealed volume's replica count. With `dry_run`, only returns the plan.
     pub async fn repair_volume(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
-        grpc::repair_volume(&self.0.master, id, dry_run, false, String::new()).await
+        grpc::repair_volume(&self.0.master, id, false, String::new(), dry_run).await
     }
 
     /// Cancels a volume's running repair. With `dry_run`, only reports the effect.
     pub async fn cancel_repair(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
-        grpc::repair_volume(&self.0.master, id, dry_run, true, String::new()).await
+        grpc::repair_volume(&self.0.master, id, true, String::new(), dry_run).await
     }
 
     /// Like [`MasterClient::repair_volume`], but treats the server `lost` (an id or address) as permanently
@@ -127,7 +127,7 @@ impl MasterClient {
         lost: &str,
         dry_run: bool,
     ) -> Result<RepairPlan, Failure> {
-        grpc::repair_volume(&self.0.master, id, dry_run, false, lost.to_owned()).await
+        grpc::repair_volume(&self.0.master, id, false, lost.to_owned(), dry_run).await
     }
 
     /// Creates `count` additional writable volumes of `class`, either all or none.

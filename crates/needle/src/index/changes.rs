@@ -26,11 +26,11 @@ impl Change {
             changes.iter().filter_map(|change| change.class.map(|class| (class, change.offset_units)));
         let mut all: Vec<_> = unchanged.chain(inserted).collect();
         all.sort_unstable();
-        all.into_iter().flat_map(encode_location).collect()
+        all.into_iter().flat_map(|(class, offset_units)| encode_location(class, offset_units)).collect()
     }
 }
 
-fn encode_location((class, offset_units): (u8, u32)) -> [u8; LOCATION_BYTES] {
+fn encode_location(class: u8, offset_units: u32) -> [u8; LOCATION_BYTES] {
     let [a, b, c, d] = offset_units.to_be_bytes();
     [class, a, b, c, d]
 }

@@ -14,6 +14,15 @@ use crate::plan::tiers::bytes_until_pressure;
 use crate::plan::view::View;
 use crate::state::{FailureDomains, Volume};
 
+/// A replica that might move from the server `source`.
+#[derive(Clone, Copy)]
+pub(super) struct Replica<'a> {
+    pub id: VolumeId,
+    pub volume: &'a Volume,
+    pub source: NodeId,
+    pub bytes: u64,
+}
+
 /// What a move must do to a volume's numbers of zones and racks. Neither may ever fall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spread {
@@ -224,13 +233,12 @@ impl<'a> TierLoad<'a> {
             || count(|server| server.zone) < members.len().min(self.targets_by_domain.len())
     }
 
-    /// The least utilised server that can take a replica of `bytes` from `source`, and whose utilisation is
-    /// below `ceiling` once it has half of them.
+    /// The least utilised server that can take the replica, and whose utilisation is below `ceiling` once it
+    /// has half of the bytes.
     pub fn find_target(
         &self,
         view: &View<'_>,
-        (id, volume): (VolumeId, &Volume),
-        (source, bytes): (NodeId, u64),
+        Replica { id, volume, source, bytes }: Replica<'_>,
         spread: Spread,
         ceiling: f64,
     ) -> Option<NodeId> {

@@ -17,14 +17,12 @@ use hay_needle::{
 
 use super::report::{Finding, Fix, VolumeReport};
 use super::scan::Records;
+use crate::limits::CHECK_REPORTED_NEEDLES_MAX;
 use crate::store::index::NeedleIndex;
 use crate::store::index_db::IndexDb;
 use crate::store::layout::{VolumePaths, read_file};
 use crate::store::recover::{self, STATE_BYTES_MAX, UnusableCheckpoint};
 use crate::store::tombstones;
-
-/// Maximum number of corrupt needles that are reported by name.
-const REPORTED_NEEDLES_MAX: usize = 16;
 
 /// Checks a volume. An error that ends the check early becomes its last finding.
 pub(super) fn check(
@@ -86,7 +84,7 @@ impl Check<'_> {
         let mut index = Index::new();
         let mut damaged = HashMap::new();
         let mut visit = |record: ScannedRecord| {
-            if !record.intact && damaged.len() < REPORTED_NEEDLES_MAX {
+            if !record.intact && damaged.len() < CHECK_REPORTED_NEEDLES_MAX {
                 damaged.insert(record.offset, record.header);
             }
             ControlFlow::Continue(())

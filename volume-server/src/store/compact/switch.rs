@@ -121,9 +121,9 @@ impl Store {
             Content { index, end: content.end, garbage: content.garbage }
         };
         let paths = VolumePaths::new(&self.shared.config.dir, new.id);
-        let files = (new.data.clone(), new.background_file.clone());
-        let volume =
-            recover::assemble(&self.shared, paths, &superblock, state, files, Journal::default(), content);
+        let (data, background_file) = (new.data.clone(), new.background_file.clone());
+        let files = recover::OpenFiles { data, background_file, journal: Journal::default() };
+        let volume = recover::assemble(&self.shared, paths, &superblock, state, files, content);
         volume.checkpoint_at.store(new.checkpoint_at.load(Ordering::Relaxed), Ordering::Relaxed);
         // The read count runs from server startup, across files.
         volume.reads.store(old.reads.load(Ordering::Relaxed), Ordering::Relaxed);

@@ -51,7 +51,8 @@ impl Links {
         &mut self,
         sim: &mut Sim<'_>,
         world: &World,
-        (from, to): (MachineIndex, MachineIndex),
+        from: MachineIndex,
+        to: MachineIndex,
         fault: LinkFault,
         until: Duration,
     ) -> bool {
@@ -84,7 +85,7 @@ impl Links {
         if let Some(before) = self.between(link.0, link.1) {
             self.heal(sim, world, before);
         }
-        self.inject(sim, world, link, fault, until);
+        self.inject(sim, world, link.0, link.1, fault, until);
     }
 
     pub fn heal_expired(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {

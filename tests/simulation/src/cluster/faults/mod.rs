@@ -361,12 +361,12 @@ impl Faults {
 
     fn inject_link_fault(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let all = world.machines().count();
-        let link = (self.rng.random_range(0..all), self.rng.random_range(0..all));
+        let (from, to) = (self.rng.random_range(0..all), self.rng.random_range(0..all));
         let slow = LinkFault::Slow(self.random_ms(50..900));
         let fault = [LinkFault::Cut, LinkFault::OneWay, LinkFault::Held, slow][self.rng.random_range(0..4)];
         let until = now
             + if fault == LinkFault::Held { self.random_ms(200..6_000) } else { self.random_ms(500..20_000) };
-        self.counts.network_faults += usize::from(self.links.inject(sim, world, link, fault, until));
+        self.counts.network_faults += usize::from(self.links.inject(sim, world, from, to, fault, until));
     }
 
     /// Partitions one machine from the masters, in one or both directions.

@@ -33,12 +33,12 @@ const DIR: &str = "/d";
 /// The extensions of the files whose corruption loses data.
 const DATA_FILES: [&str; 2] = ["vol", "tombstones"];
 
-fn content((key, cookie): Name, len: usize) -> Bytes {
+fn content(key: NeedleKey, cookie: Cookie, len: usize) -> Bytes {
     data(key.0 * 3 + u128::from(cookie.0), len)
 }
 
 fn new_needle(name: Name, len: usize, epoch: Epoch) -> NewNeedle {
-    NewNeedle::new(epoch, name.0, name.1, 2, vec![content(name, len)], None).unwrap()
+    NewNeedle::new(epoch, name.0, name.1, 2, vec![content(name.0, name.1, len)], None).unwrap()
 }
 
 /// Reads a number from an environment variable, which configures longer runs.

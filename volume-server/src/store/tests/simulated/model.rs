@@ -220,7 +220,7 @@ async fn read_all(
         let (key, cookie) = *name;
         match store.read(info.id, key, cookie).await {
             Ok(needle) => {
-                ensure(needle.data == content(*name, *len), || format!("{name:?} differs"))?;
+                ensure(needle.data == content(name.0, name.1, *len), || format!("{name:?} differs"))?;
                 // On a bad disk, the tombstone may be lost.
                 ensure(
                     *needle_state != NeedleState::Deleted || fault_level == FaultLevel::Corruption,
