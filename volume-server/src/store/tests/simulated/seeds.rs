@@ -1,5 +1,7 @@
 //! Long seeded workloads with every kind of disk fault.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use steps::STEPS;
 
 use super::*;
@@ -7,8 +9,14 @@ use super::*;
 /// The number of steps per seed.
 const STEPS_PER_SEED: u32 = 60;
 
-/// The fingerprint of a run: digests of all disk calls and of the final disk contents.
-pub(super) type Trace = (u64, u64);
+/// The fingerprint of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Trace {
+    disk_calls: u64,
+    disk_bytes: u64,
+    /// A digest of the model, which has recorded the outcome of every request.
+    outcomes: u64,
+}
 
 fn fault_rates(fault_level: FaultLevel) -> FaultRates {
     let (io, full) = if fault_level == FaultLevel::CrashesOnly { (0, 0) } else { (400, 400) };
@@ -32,7 +40,11 @@ pub(super) fn run(seed: u64) -> CheckResult<Trace> {
             .map_err(|violation| format!("seed {seed}, step {number}: {violation}"))?;
     }
     let is_checkpoint = |path: &Path| path.to_string_lossy().contains(".checkpoint");
-    let trace = (machine.disk.trace(), machine.disk.image().digest(|path| !is_checkpoint(path)));
+    let trace = Trace {
+        disk_calls: machine.disk.trace(),
+        disk_bytes: machine.disk.image().digest(|path| !is_checkpoint(path)),
+        outcomes: BuildHasherDefault::<DefaultHasher>::default().hash_one(format!("{:?}", machine.expected)),
+    };
     if machine.process.is_some() {
         machine.verify().map_err(|violation| format!("seed {seed}, at the end: {violation}"))?;
     }
@@ -82,5 +94,7 @@ fn seeded_faults_lose_nothing_and_serve_no_wrong_data() {
 fn one_seed_is_deterministic() {
     let seed = env_number("HAY_SEED").unwrap_or(1);
     init_logging();
-    println!("seed {seed}: {:x?}", run(seed).unwrap());
+    let trace = run(seed).unwrap();
+    println!("seed {seed}: {trace:x?}");
+    assert_eq!(trace, run(seed).unwrap(), "seed {seed} is not deterministic");
 }
