@@ -2,9 +2,8 @@
 
 import { Dialogs } from './components/dialog.js';
 import { Toasts } from './components/toasts.js';
-import { html, render } from './lib/preact.js';
+import { html, render, useStore } from './lib/preact.js';
 import { session } from './lib/session.js';
-import { useStore } from './lib/store.js';
 import { Shell } from './shell.js';
 import { SignIn } from './views/sign-in.js';
 

@@ -3,10 +3,9 @@
 import { Button, Icon, Name } from './components/basics.js';
 import { Empty, Failure } from './components/states.js';
 import { call, isConnected } from './lib/api.js';
-import { html, useEffect, useErrorBoundary, useRef, useState } from './lib/preact.js';
+import { html, useEffect, useErrorBoundary, useRef, useState, useStore } from './lib/preact.js';
 import { linkTo, route } from './lib/router.js';
 import { endSession, managesTenant, me } from './lib/session.js';
-import { useStore } from './lib/store.js';
 import { theme, toggleTheme } from './lib/theme.js';
 import { Audit } from './views/audit.js';
 import { Files } from './views/files.js';

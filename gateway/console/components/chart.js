@@ -1,7 +1,6 @@
 // A chart of values over time. Its legend shows the values under the pointer, or else the latest ones.
 
-import { html, useLayoutEffect, useRef, useState } from '../lib/preact.js';
-import { useStore } from '../lib/store.js';
+import { html, useLayoutEffect, useRef, useState, useStore } from '../lib/preact.js';
 import { theme } from '../lib/theme.js';
 
 /**

@@ -1,11 +1,11 @@
 // Modal dialogs. They are rendered outside the view, so that reloading its data does not close them.
 
 import { messageOf } from '../lib/api.js';
-import { createContext, html, useContext, useId, useLayoutEffect, useRef, useState } from '../lib/preact.js';
+import { createContext, html, useContext, useId, useLayoutEffect, useRef, useState, useStore } from '../lib/preact.js';
 import { refresh } from '../lib/query.js';
 import { route } from '../lib/router.js';
 import { session } from '../lib/session.js';
-import { Store, useStore } from '../lib/store.js';
+import { Store } from '../lib/store.js';
 import { Button, Name, Notice } from './basics.js';
 import { toast } from './toasts.js';
 

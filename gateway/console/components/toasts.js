@@ -1,10 +1,10 @@
 // Brief messages about the outcome of an action.
 
 import { messageOf } from '../lib/api.js';
-import { html, useLayoutEffect, useRef } from '../lib/preact.js';
+import { html, useLayoutEffect, useRef, useStore } from '../lib/preact.js';
 import { refresh } from '../lib/query.js';
 import { session } from '../lib/session.js';
-import { Store, useStore } from '../lib/store.js';
+import { Store } from '../lib/store.js';
 import { Name, Notice } from './basics.js';
 
 const TOASTS_MAX = 3;

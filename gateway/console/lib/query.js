@@ -1,8 +1,8 @@
 // Hooks that load data for a view. Data is dropped when it cannot be refreshed, so a view never shows stale figures.
 
 import { UNREACHABLE, isConnected } from './api.js';
-import { useEffect, useMemo, useState } from './preact.js';
-import { Store, useStore } from './store.js';
+import { useEffect, useMemo, useState, useStore } from './preact.js';
+import { Store } from './store.js';
 
 /** How many empty pages in a row are skipped before one is shown. */
 const EMPTY_PAGES_MAX = 50;

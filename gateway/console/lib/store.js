@@ -1,7 +1,5 @@
 // State that several components share.
 
-import { useLayoutEffect, useState } from './preact.js';
-
 /** @template T */
 export class Store {
   /** @type {Set<() => void>} */
@@ -28,20 +26,4 @@ export class Store {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
-}
-
-/**
- * Returns a store's value, and renders the component again when it changes.
- * @template T
- * @param {Store<T>} store
- * @returns {T}
- */
-export function useStore(store) {
-  const [, setSeen] = useState(() => store.value);
-  useLayoutEffect(() => {
-    const update = () => setSeen(() => store.value);
-    update();
-    return store.subscribe(update);
-  }, [store]);
-  return store.value;
 }

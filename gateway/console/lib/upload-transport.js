@@ -10,6 +10,8 @@ const SMALL_BYTES_MAX = 256 * 1024;
 const REMEMBERED_MAX = 100;
 const ENDPOINT = absoluteUrl('api/tus/');
 
+/** @typedef {import('./session.js').Session} Session */
+
 /**
  * Responses to HEAD have no error body.
  * @type {Record<number, string>}
@@ -34,6 +36,43 @@ function remembered() {
 }
 
 /**
+ * @param {string} fingerprint
+ * @param {string} id An empty string forgets the upload.
+ * @returns {void}
+ */
+function remember(fingerprint, id) {
+  const uploads = remembered();
+  uploads.delete(fingerprint);
+  if (id) uploads.set(fingerprint, id);
+  save('localStorage', 'uploads', uploads.size > 0 ? JSON.stringify([...uploads].slice(-REMEMBERED_MAX)) : null);
+}
+
+/**
+ * Forgets an upload and deletes its partial data from the server. If that fails, the data expires after a week.
+ * @param {string} fingerprint
+ * @param {string} id
+ * @param {string} token
+ * @returns {void}
+ */
+function discard(fingerprint, id, token) {
+  send('DELETE /api/tus/{id}', { params: { id }, headers: { 'Tus-Resumable': '1.0.0' }, token }).catch(() => {});
+  remember(fingerprint, '');
+}
+
+/**
+ * Returns the unfinished uploads that this browser remembers for an identity.
+ * @param {Session} owner
+ * @returns {{ path: string, discard: () => void }[]}
+ */
+export function unfinishedUploads({ token, me }) {
+  const own = [...remembered()].filter(([fingerprint]) => fingerprint.startsWith(`${me.tenant} ${me.principal} `));
+  return own.map(([fingerprint, id]) => ({
+    path: fingerprint.slice(fingerprint.indexOf('/')),
+    discard: () => discard(fingerprint, id, token),
+  }));
+}
+
+/**
  * @param {tus.Response} response
  * @returns {ApiError}
  */
@@ -48,42 +87,44 @@ function errorOf(response) {
   }
 }
 
-/** One file's transfer, which can take several attempts. It only ever uses the token of the session that began it. */
+/** One file's transfer, which can take several attempts. */
 export class Transport {
   /** The id of the tus upload, once an attempt has created or found it. */
   #id = '';
   /** Makes a repeated PUT store the file only once. */
   #idempotencyKey = crypto.getRandomValues(new Uint32Array(4)).join('-');
-  #token;
-  #fingerprint;
+  #token = '';
+  #fingerprint = '';
   #conditions;
 
   /**
-   * @param {import('./session.js').Session} owner
    * @param {File} file
    * @param {string} path
    * @param {Record<string, string>} conditions The precondition headers.
    */
-  constructor({ token, me }, file, path, conditions = { 'If-None-Match': '*' }) {
+  constructor(file, path, conditions) {
     this.file = file;
     this.path = path;
-    this.#token = token;
     this.#conditions = conditions;
-    this.#fingerprint = [me.tenant, me.principal, file.size, file.lastModified, path].join(' ');
   }
 
   /**
    * Makes one attempt to send what the server does not have yet.
+   * @param {Session} owner The session whose token the attempt uses, even if another begins meanwhile.
    * @param {AbortSignal} signal
    * @param {(sentBytes: number) => void} onProgress
    * @returns {Promise<void>}
    */
-  async attempt(signal, onProgress) {
+  async attempt(owner, signal, onProgress) {
+    this.#token = owner.token;
+    this.#fingerprint = [owner.me.tenant, owner.me.principal, this.file.size, this.file.lastModified, this.path].join(
+      ' ',
+    );
     try {
       await (this.file.size > SMALL_BYTES_MAX ? this.#sendResumable(signal, onProgress) : this.#put(signal));
     } catch (error) {
       // The file may have been deleted since, so that upload does not prove that it is stored.
-      if (error === COMPLETED_EARLIER) return this.attempt(signal, onProgress);
+      if (error === COMPLETED_EARLIER) return this.attempt(owner, signal, onProgress);
       // The browser reports an unreadable file as a network error.
       if (error === UNREACHABLE) await this.#read(1);
       // The API client ends the session if the token is no longer valid.
@@ -92,24 +133,15 @@ export class Transport {
     }
   }
 
-  /**
-   * Deletes the partial data from the server. If that fails, the data expires after a week.
-   * @returns {void}
-   */
+  /** @returns {void} */
   discard() {
-    if (!this.#id) return;
-    const options = { params: { id: this.#id }, headers: { 'Tus-Resumable': '1.0.0' }, token: this.#token };
-    send('DELETE /api/tus/{id}', options).catch(() => {});
-    this.#remember('');
+    if (this.#id) discard(this.#fingerprint, this.#id, this.#token);
   }
 
   /** @param {string} id An empty string forgets the upload. */
   #remember(id) {
     this.#id = id;
-    const uploads = remembered();
-    uploads.delete(this.#fingerprint);
-    if (id) uploads.set(this.#fingerprint, id);
-    save('localStorage', 'uploads', uploads.size > 0 ? JSON.stringify([...uploads].slice(-REMEMBERED_MAX)) : null);
+    remember(this.#fingerprint, id);
   }
 
   /**

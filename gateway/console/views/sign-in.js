@@ -3,10 +3,9 @@
 import { Button, Field, Name, Notice } from '../components/basics.js';
 import { Loading } from '../components/states.js';
 import { ApiError, call, messageOf } from '../lib/api.js';
-import { html, useEffect, useRef, useState } from '../lib/preact.js';
+import { html, useEffect, useRef, useState, useStore } from '../lib/preact.js';
 import { endSession, signOutReason, startSession } from '../lib/session.js';
 import { load } from '../lib/storage.js';
-import { useStore } from '../lib/store.js';
 
 /**
  * @param {string} text A token, or the line of a credentials file that holds it.

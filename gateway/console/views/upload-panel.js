@@ -1,19 +1,32 @@
-// The progress of uploads, in a panel that stays across views.
+// The progress of uploads, in a panel that stays across views. The queue ends with the session.
 
 import { Button, Icon, Meter, Name } from '../components/basics.js';
 import { Dialog, openDialog } from '../components/dialog.js';
+import { toast } from '../components/toasts.js';
 import { formatBytes, formatCount, plural, visible } from '../lib/format.js';
 import { nameOf, parentOf } from '../lib/paths.js';
-import { html, useRef, useState } from '../lib/preact.js';
-import { useStore } from '../lib/store.js';
-import { control, uploads } from '../lib/uploads.js';
+import { html, useRef, useState, useStore } from '../lib/preact.js';
+import { refresh } from '../lib/query.js';
+import { session } from '../lib/session.js';
+import { batched, control, queue, settings, uploads } from '../lib/upload-queue.js';
 
-/** @typedef {import('../lib/uploads.js').Upload} Upload */
-/** @typedef {import('../lib/uploads.js').UploadState} UploadState */
+/** @typedef {import('../lib/upload-queue.js').Upload} Upload */
+/** @typedef {import('../lib/upload-queue.js').UploadState} UploadState */
 /** @typedef {import('../components/basics.js').IconName} IconName */
 /** @typedef {[action: Parameters<typeof control>[0], text: string, icon?: IconName]} Action */
 
 const ROWS_MAX = 50;
+const REFRESH_MS = 2000;
+
+const refreshSoon = batched(refresh, REFRESH_MS);
+settings.onStored = (isLast) => (isLast ? refresh() : refreshSoon());
+settings.onNotAdded = (problem) => toast(problem, 'bad');
+session.subscribe(() => {
+  // The partial data stays on the server, so that the same identity can resume.
+  for (const upload of queue.values()) upload.pause();
+  queue.clear();
+  uploads.set([]);
+});
 
 /** @type {Action} */
 const PAUSE = ['pause', 'Pause', 'pause'];

@@ -2,11 +2,10 @@
 
 import { call } from '../../lib/api.js';
 import { visible } from '../../lib/format.js';
-import { html, useState } from '../../lib/preact.js';
+import { html, useState, useStore } from '../../lib/preact.js';
 import { useQuery } from '../../lib/query.js';
 import { linkTo, route } from '../../lib/router.js';
 import { me } from '../../lib/session.js';
-import { useStore } from '../../lib/store.js';
 
 /** Further tenants are reached from the list of tenants. */
 const OPTIONS_MAX = 1000;

@@ -31,10 +31,10 @@ export const RepairStatus = ({ status, actions }) => {
   const { running, waiting, done_bytes: done, remaining_bytes: remaining, problem } = maintenance.repair;
   const isNeeded = needsRepair(status);
   const [tone, state] = running > 0 ? ['info', 'Repairing'] : isNeeded ? ['warn', 'Waiting'] : ['good', 'Idle'];
-  const lacking = volumes?.lacking_copies;
-  const summary = lacking
-    ? `${plural(lacking, 'volume is', 'volumes are')} under-replicated.`
-    : lacking === 0 && !isNeeded && 'No volume needs repair.';
+  const underReplicated = volumes?.lacking_copies;
+  const summary = underReplicated
+    ? `${plural(underReplicated, 'volume is', 'volumes are')} under-replicated.`
+    : underReplicated === 0 && !isNeeded && 'No volume needs repair.';
   return html`
     <${Card} title=${html`<span class="line">Repair<${Badge} tone=${tone}>${state}<//></span>`} actions=${actions}>
       <p>${summary} <span class="muted">${schedule(maintenance)}</span></p>

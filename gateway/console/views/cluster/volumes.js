@@ -83,15 +83,15 @@ const COLUMNS = [
  */
 export const Volumes = ({ nodes, server, onServer }) => {
   const [filter, setFilter] = useState('all');
-  const lacking = filter === 'unhealthy';
+  const isUnhealthyOnly = filter === 'unhealthy';
   /** @type {(after: number | undefined, signal: AbortSignal) => ReturnType<typeof findVolumes>} */
   const load = async (after, signal) => {
-    const query = { after, lacking, limit: PAGE_VOLUMES };
+    const query = { after, lacking: isUnhealthyOnly, limit: PAGE_VOLUMES };
     if (server) return findVolumes(({ members }) => members.some(({ node }) => node === server), { ...query, signal });
     const { volumes, next } = await call('GET volumes', { query, signal });
     return { items: volumes, next };
   };
-  const pages = usePages(load, [server, lacking], server ? SEARCH_POLL_MS : POLL_MS);
+  const pages = usePages(load, [server, isUnhealthyOnly], server ? SEARCH_POLL_MS : POLL_MS);
   /** @type {(event: On<HTMLSelectElement>) => void} */
   const choose = (event) => onServer(event.currentTarget.value);
   const filters = html`
@@ -111,7 +111,7 @@ export const Volumes = ({ nodes, server, onServer }) => {
       onChange=${setFilter}
     />
   `;
-  const empty = lacking
+  const empty = isUnhealthyOnly
     ? html`<${Empty} icon="circle-check" title="No unhealthy volumes"
         >No sealed volume is under-replicated or divergent.<//
       >`

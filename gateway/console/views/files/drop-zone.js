@@ -3,7 +3,7 @@
 import { Name } from '../../components/basics.js';
 import { Empty } from '../../components/states.js';
 import { html, useLayoutEffect, useState } from '../../lib/preact.js';
-import { uploadDropped } from '../../lib/uploads.js';
+import { uploadDropped } from '../../lib/upload-queue.js';
 import { titleOf } from './breadcrumbs.js';
 
 /** @type {(props: { folder: string, canWrite: boolean }) => View} */

@@ -2,7 +2,7 @@
 
 import { Menu } from '../../components/menu.js';
 import { html, useRef } from '../../lib/preact.js';
-import { uploadFiles } from '../../lib/uploads.js';
+import { uploadFiles } from '../../lib/upload-queue.js';
 
 /** @type {(props: { folder: string }) => View} */
 export const UploadButton = ({ folder }) => {

@@ -5,8 +5,7 @@ import { Chart } from '../../components/chart.js';
 import { Card } from '../../components/layout.js';
 import { loaded } from '../../components/states.js';
 import { formatCount, formatDuration } from '../../lib/format.js';
-import { html, useEffect, useState } from '../../lib/preact.js';
-import { useStore } from '../../lib/store.js';
+import { html, useEffect, useState, useStore } from '../../lib/preact.js';
 import { ROUTES, traffic, watchTraffic } from '../../lib/traffic.js';
 
 /** @typedef {import('../../lib/traffic.js').Point} Point */

@@ -1,27 +1,37 @@
-// The upload queue. It outlives the views and ends with the session.
+// The upload queue of the console and of the upload page. The page has no Preact, so nothing here may import it.
 
-import { toast } from '../components/toasts.js';
 import { ApiError, isConnected, messageOf, send } from './api.js';
 import { formatBytes, formatCount, formatTime } from './format.js';
-import { refresh } from './query.js';
 import { session } from './session.js';
 import { Store } from './store.js';
 import { Transport } from './upload-transport.js';
 
-/** Browsers open six connections to a server, and the views need some. */
-const CONCURRENCY = 3;
 const FILES_MAX = 10_000;
 /** The delay before each retry, ten minutes in all. Progress restarts the sequence. */
 const RETRY_DELAYS_MS = [500, 1000, 2000, ...Array(120).fill(5000)];
 const PUBLISH_MS = 200;
-const REFRESH_MS = 2000;
+const ONLY_IF_NEW = { 'If-None-Match': '*' };
 
 /** @typedef {'waiting' | 'running' | 'paused' | 'conflict' | 'failed' | 'done' | 'skipped'} UploadState */
 /** @typedef {import('./session.js').Session} Session */
 /** @typedef {[file: File, relativePath: string]} Found */
 
+/** What the console and the upload page do differently. */
+export const settings = {
+  /** Browsers open six connections to a server, and other requests need some. */
+  concurrency: 3,
+  /** Whether a finished queue stays when more files are added. */
+  keepsFinished: false,
+  /** @type {() => 'ask' | 'replace' | 'skip'} */
+  conflictPolicy: () => 'ask',
+  /** @type {(problem: string) => void} */
+  onNotAdded: () => {},
+  /** @type {(isLast: boolean) => void} */
+  onStored: () => {},
+};
+
 /** Uploads by path, in the order in which they were added. */
-const queue = /** @type {Map<string, Upload>} */ (new Map());
+export const queue = /** @type {Map<string, Upload>} */ (new Map());
 const waiting = /** @type {Set<Upload>} */ (new Set());
 const running = /** @type {Set<Upload>} */ (new Set());
 
@@ -34,7 +44,7 @@ export const uploads = new Store(/** @type {Upload[]} */ ([]));
  * @param {number} delayMs
  * @returns {() => void}
  */
-function batched(action, delayMs) {
+export function batched(action, delayMs) {
   let timer = 0;
   const run = () => {
     timer = 0;
@@ -45,7 +55,6 @@ function batched(action, delayMs) {
 
 const publish = () => uploads.set([...queue.values()]);
 const publishSoon = batched(publish, PUBLISH_MS);
-const refreshSoon = batched(refresh, REFRESH_MS);
 
 /**
  * @param {unknown} error
@@ -67,19 +76,18 @@ export class Upload {
   /** The ETag of the conflicting file. It is empty if the server gave none. */
   #existingEtag = '';
   #controller = new AbortController();
-  #owner;
+  /** @type {Record<string, string> | undefined} The precondition headers, once the user has agreed to replace. */
+  #consent;
+  /** @type {Transport | undefined} */
   #transport;
 
   /**
-   * @param {Session} owner
    * @param {File} file
    * @param {string} path
    */
-  constructor(owner, file, path) {
+  constructor(file, path) {
     this.file = file;
     this.path = path;
-    this.#owner = owner;
-    this.#transport = new Transport(owner, file, path);
   }
 
   /** @returns {boolean} */
@@ -112,9 +120,14 @@ export class Upload {
     queue.delete(this.path);
   }
 
-  /** @returns {Promise<void>} */
-  async run() {
+  /**
+   * @param {Session} owner
+   * @returns {Promise<void>}
+   */
+  async run(owner) {
     this.#enter('running');
+    const conditions = this.#consent ?? (settings.conflictPolicy() === 'replace' ? {} : ONLY_IF_NEW);
+    const transport = (this.#transport ??= new Transport(this.file, this.path, conditions));
     const { signal } = (this.#controller = new AbortController());
     let [retries, furthest] = [0, this.sentBytes];
     /** @type {(sentBytes: number) => void} */
@@ -124,15 +137,14 @@ export class Upload {
       publishSoon();
     };
     while (!signal.aborted) {
-      const error = await this.#transport.attempt(signal, onProgress).catch((/** @type {unknown} */ error) => error);
+      const error = await transport.attempt(owner, signal, onProgress).catch((/** @type {unknown} */ error) => error);
       if (signal.aborted) return;
       if (!error) {
         this.sentBytes = this.file.size;
         this.#enter('done');
-        if (waiting.size + running.size === 0) refresh();
-        else refreshSoon();
+        settings.onStored(waiting.size + running.size === 0);
       } else if (error instanceof ApiError && error.status === 412) {
-        await this.#askAboutConflict(error, signal);
+        await this.#handleConflict(error, owner, signal);
       } else if (isTransient(error) && retries < RETRY_DELAYS_MS.length) {
         this.problem = `${messageOf(error)} Retrying…`;
         publishSoon();
@@ -147,10 +159,11 @@ export class Upload {
 
   /**
    * @param {ApiError} rejection
+   * @param {Session} owner
    * @param {AbortSignal} signal
    */
-  async #askAboutConflict(rejection, signal) {
-    const options = { params: { path: this.path }, signal, token: this.#owner.token };
+  async #handleConflict(rejection, { token }, signal) {
+    const options = { params: { path: this.path }, signal, token };
     const existing = await send('HEAD files/{path}', options).catch((/** @type {unknown} */ error) => error);
     if (signal.aborted) return;
     if (existing instanceof Response) {
@@ -159,6 +172,8 @@ export class Upload {
       this.#existingEtag = headers.get('ETag')?.replace(/^W\//, '') ?? '';
       const size = headers.has('Content-Length') ? Number(headers.get('Content-Length')) : null;
       this.#enter('conflict', `Already exists (${formatBytes(size)})\n${formatTime(headers.get('Last-Modified'))}`);
+      const policy = settings.conflictPolicy();
+      if (policy !== 'ask') this[policy]();
     } else {
       // The file is gone or unknown, so the user cannot decide about it. A retry starts without consent to replace.
       this.#restart();
@@ -167,10 +182,11 @@ export class Upload {
     }
   }
 
-  /** @param {Record<string, string>} [conditions] */
-  #restart(conditions) {
-    this.#transport.discard();
-    this.#transport = new Transport(this.#owner, this.file, this.path, conditions);
+  /** @param {Record<string, string>} [consent] */
+  #restart(consent) {
+    this.#transport?.discard();
+    this.#transport = undefined;
+    this.#consent = consent;
     this.sentBytes = 0;
   }
 
@@ -191,8 +207,8 @@ export class Upload {
 /** @returns {void} */
 function startWaiting() {
   for (const upload of waiting) {
-    if (running.size >= CONCURRENCY) return;
-    upload.run();
+    if (!session.value || running.size >= settings.concurrency) return;
+    upload.run(session.value);
   }
 }
 
@@ -205,7 +221,8 @@ function startWaiting() {
 export function control(action, chosen) {
   // The published list can be behind the queue, and a stored file must not be sent again.
   for (const upload of chosen) {
-    if (queue.get(upload.path) === upload && (action === 'remove' || !upload.isFinished)) upload[action]();
+    const applies = !upload.isFinished || action === 'remove' || (action === 'replace' && upload.state === 'skipped');
+    if (applies && queue.get(upload.path) === upload) upload[action]();
   }
   startWaiting();
   publish();
@@ -218,8 +235,7 @@ export function control(action, chosen) {
  */
 async function add(folder, found) {
   const owner = session.value;
-  if (!owner) return;
-  if ([...queue.values()].every(({ isFinished }) => isFinished)) queue.clear();
+  if (!settings.keepsFinished && [...queue.values()].every(({ isFinished }) => isFinished)) queue.clear();
   let [count, isReserved] = [0, false];
   for await (const [file, name] of found) {
     if (session.value !== owner) return;
@@ -239,16 +255,16 @@ async function add(folder, found) {
     }
     queue.delete(path);
     if (queue.size >= FILES_MAX) {
-      toast(`Only ${formatCount(FILES_MAX)} files fit in the queue. Use "hay put -r" for more.`, 'bad');
+      settings.onNotAdded(`Only ${formatCount(FILES_MAX)} files fit in the queue. Use "hay put -r" for more.`);
       break;
     }
-    const upload = new Upload(owner, file, path);
+    const upload = new Upload(file, path);
     queue.set(path, upload);
     upload.resume();
     startWaiting();
   }
-  if (isReserved) toast('Top-level names that start with "tenant:" are reserved and were not uploaded.', 'bad');
-  if (count === 0) toast('There are no files to upload. Empty folders are skipped.', 'bad');
+  if (isReserved) settings.onNotAdded('Top-level names that start with "tenant:" are reserved and were not uploaded.');
+  if (count === 0) settings.onNotAdded('There are no files to upload. Empty folders are skipped.');
   startWaiting();
   publish();
 }
@@ -276,7 +292,7 @@ async function* walk(entry, prefix) {
       for (const child of batch) yield* walk(child, `${path}/`);
     }
   } catch {
-    toast(`"${path}" cannot be read and was not uploaded.`, 'bad');
+    settings.onNotAdded(`"${path}" cannot be read and was not uploaded.`);
   }
 }
 
@@ -307,16 +323,13 @@ export function uploadDropped(folder, dataTransfer) {
   if (entries.length > 0) add(folder, found());
 }
 
-session.subscribe(() => {
-  // The partial data stays on the server, so that the same identity can resume.
-  for (const upload of queue.values()) upload.pause();
-  queue.clear();
-  publish();
-});
-isConnected.subscribe(() => {
+/** @returns {void} */
+export function resumeInterrupted() {
   const interrupted = uploads.value.filter(({ isInterrupted }) => isInterrupted);
-  if (isConnected.value) control('resume', interrupted);
-});
+  control('resume', interrupted);
+}
+
+isConnected.subscribe(() => isConnected.value && resumeInterrupted());
 addEventListener('beforeunload', (event) => {
   if ([...queue.values()].some(({ isFinished, state }) => !isFinished && state !== 'failed')) event.preventDefault();
 });
