@@ -1,4 +1,5 @@
-//! Checks that the commands, links, metrics and tests named in the documentation exist.
+//! Checks that the commands, links, metrics and tests named in the documentation exist, and that its index is
+//! complete.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -65,13 +66,28 @@ fn rules_readme_commands_exist() {
     }
 }
 
+/// The destinations of a page's links.
+fn links(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](").skip(1).filter_map(|rest| rest.split(')').next())
+}
+
+#[test]
+fn rules_index_links_to_every_page() {
+    let index = Path::new("docs/README.md");
+    let text = read(index);
+    let linked: BTreeSet<PathBuf> = links(&text).map(|link| Path::new("docs").join(link)).collect();
+    let pages = documents().into_iter().filter(|page| page.starts_with("docs") && page != index);
+    let missing = pages.filter(|page| !linked.contains(page)).map(|page| page.display().to_string());
+    assert_none(missing.collect(), "pages that docs/README.md does not link to");
+}
+
 #[test]
 fn rules_document_links_resolve() {
     let mut broken = Vec::new();
     for document in documents() {
         let text = read(&document);
         let base = root().join(&document).parent().unwrap().to_owned();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+        for link in links(&text) {
             let (target, section) = link.split_once('#').unwrap_or((link, ""));
             let is_external = target.contains("://") || target.starts_with("mailto:");
             let at = if target.is_empty() { root().join(&document) } else { base.join(target) };
