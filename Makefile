@@ -93,6 +93,7 @@ lint-scripts: setup-tests
 	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts
 	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy bench scripts
+	.cache/python/bin/python -B scripts/http_reference.py --check
 
 lint-console: ## Run Prettier, ESLint and the TypeScript checker on the web console
 	@sh scripts/setup-interop.sh console

@@ -34,5 +34,5 @@ pub async fn force_single_node(
 ) -> Result<Survivor, StartError> {
     let (machine, _) = Machine::new(disk.clone());
     let recovery = random.map(forced_recovery).transpose()?;
-    Ok(hay_consensus::force_single_node((dir, "master"), Box::new(machine), disk, recovery).await?)
+    Ok(hay_consensus::force_single_node(dir, "master", Box::new(machine), disk, recovery).await?)
 }

@@ -59,7 +59,7 @@ impl master_server::Master for MasterCore {
         request: Request<v1::VolumeMapRequest>,
     ) -> Result<Response<v1::VolumeMapReply>, Status> {
         let request = request.into_inner();
-        let (only_needing_repair, allow_stale) = (request.lacking, request.as_it_stands);
+        let (only_needing_repair, allow_stale) = (request.under_replicated, request.allow_stale);
         let (after, limit) = (VolumeId(request.after), request.limit as usize);
         let page = if only_needing_repair {
             self.finish_survey().await;
@@ -98,7 +98,7 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::RepairVolumeReply>, Status> {
         let request = request.into_inner();
         let volume = VolumeId(request.volume);
-        let (lost_server, cancel) = (request.without.as_str(), request.give_up);
+        let (lost_server, cancel) = (request.lost_server.as_str(), request.cancel);
         let plan = match lost_server {
             _ if cancel => self.repair(volume, cancel_repair, request.dry_run).await,
             "" => self.repair(volume, repair, request.dry_run).await,

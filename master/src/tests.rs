@@ -185,7 +185,7 @@ impl Server {
                 volume.epoch = seal.epoch;
                 volume.state = v1::VolumeState::Sealed.into();
                 // Each server reports a different needle digest.
-                volume.names = Some(self.n.into());
+                volume.names_digest = Some(self.n.into());
             }
             Command::Fill(backfill) => return Some(backfill.volume),
             other => panic!("{other:?}"),
@@ -224,7 +224,10 @@ async fn new_cluster_is_ready_after_first_heartbeats() {
     assert!(status.masters[0].leader && status.nodes[0].alive);
     assert_eq!((status.nodes[0].volumes, status.durability.as_str()), (4, "sync"));
     assert_eq!((status.nodes[0].no_new_volumes.as_str(), status.replicas), ("", 1));
-    assert_eq!((status.servers_unknown, status.volumes_lacking, status.warnings), (false, 0, Vec::new()));
+    assert_eq!(
+        (status.servers_unknown, status.volumes_under_replicated, status.warnings),
+        (false, 0, Vec::new())
+    );
 
     let page = |after, limit| v1::VolumeMapRequest { after, limit, ..Default::default() };
     let first = admin.volume_map(Request::new(page(0, 3))).await.unwrap().into_inner();
@@ -457,8 +460,7 @@ async fn master_without_quorum_serves_local_map() {
     let harness = Harness::start(dir.path()).await;
     let gateway = harness.as_role(Role::Gateway, 200);
     let map = |allow_stale| {
-        // `as_it_stands` is the wire name for reading the local map without a quorum check.
-        let request = v1::VolumeMapRequest { limit: 10, as_it_stands: allow_stale, ..Default::default() };
+        let request = v1::VolumeMapRequest { limit: 10, allow_stale, ..Default::default() };
         gateway.volume_map(Request::new(request))
     };
     // An empty local map is not returned, because other masters may know more.

@@ -16,6 +16,8 @@ mod action;
 mod audit;
 mod backups;
 mod caller;
+mod cluster;
+mod encoded;
 mod encryption;
 mod feed;
 mod files;
@@ -37,9 +39,9 @@ mod uploads;
 mod usage;
 
 pub use caller::decode_caller;
+pub use encoded::{from_postcard, to_postcard};
 pub use encryption::{chunking, codec, encryption};
 pub use maintenance::replica_count;
-pub use s3::{decode as from_postcard, encode as to_postcard};
 pub use tiers::job_action;
 
 /// An invalid field in an incoming message.

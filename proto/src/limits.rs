@@ -77,6 +77,3 @@ pub const DIAL_TARGETS_MAX: usize = 8_192;
 pub const DNS_LOOKUPS_PER_NAME_MAX: usize = 16;
 /// Maximum DNS lookups in flight in a process. Each occupies a thread.
 pub const DNS_LOOKUPS_MAX: usize = 256;
-
-/// Initial size of the buffer for an S3 command, query or reply. Most of those without staged data fit.
-pub const S3_MESSAGE_BYTES_TYPICAL: usize = 512;

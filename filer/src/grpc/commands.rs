@@ -11,7 +11,7 @@ use hay_metadata::keys::NewKey;
 use hay_metadata::shares::{ImportProgress, Sharing, SharingChange};
 use hay_metadata::tenants::Change;
 use hay_metadata::uploads::{BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, UploadOp};
-use hay_namespace::audit::Attempt;
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{ClientCommand, Details};
 use hay_namespace::limits::IMPORT_BATCH_MAX;
 use hay_namespace::schema::shares::SharingAnswer;

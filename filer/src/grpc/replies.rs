@@ -33,14 +33,15 @@ use hay_namespace::schema::values::{Answer, StagingRow, TreeChange, UsageRow};
 use hay_namespace::shared_namespaces::query::NamespaceInfo;
 use hay_namespace::tenants::query::TenantInfo;
 use hay_namespace::uploads::query::{self as upload_query, UploadState};
+use hay_proto::convert::Paged;
 
 use super::commands::ReplyContext;
 use crate::server::backup_export::{BackupExport, ExportState};
 use crate::server::{GcStatus, Staging};
 
 /// Converts the items of a page, and keeps its cursor or `more` flag.
-pub(super) fn page<T, U, Next>(items: Vec<T>, next: Next, convert: impl FnMut(T) -> U) -> (Vec<U>, Next) {
-    (items.into_iter().map(convert).collect(), next)
+pub(super) fn page<T, U, Next>(items: Vec<T>, next: Next, convert: impl FnMut(T) -> U) -> Paged<U, Next> {
+    Paged { items: items.into_iter().map(convert).collect(), next }
 }
 
 pub(super) fn whoami(info: TokenInfo) -> Whoami {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, SessionId, VolumeId};
 use hay_common::model::Durability;
-use hay_consensus::grpc::{decode_members_change, encode_members, encode_members_changed, scrub_members};
+use hay_consensus::grpc::scrub_members;
 use hay_metadata::action::Outcome;
 use hay_metadata::backups::{Backup, BackupsChange};
 use hay_metadata::caller::{Caller, TokenHash};
@@ -16,7 +16,7 @@ use hay_metadata::uploads::UploadQuery;
 use hay_metadata::usage::UsageQuery;
 use hay_namespace::query::ClusterTotals;
 use hay_namespace::schema::values::Answer;
-use hay_proto::convert::{WireId, array, decode_caller, from_postcard, optional, to_postcard};
+use hay_proto::convert::{Paged, WireId, array, decode_caller, from_postcard, optional, to_postcard};
 use hay_proto::rpc::{to_status, with_leader};
 use hay_proto::v1;
 use tonic::{Request, Response, Status};
@@ -33,7 +33,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[tonic::async_trait]
 impl v1::filer_server::Filer for Filer {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Reply<v1::WhoamiReply> {
-        let v1::WhoamiRequest { caller, wants: action, managers: allow_managers } = request.into_inner();
+        let v1::WhoamiRequest { caller, action, allow_managers } = request.into_inner();
         let token = decode_caller(caller).map_err(to_status)?.token;
         self.reply(self.core.whoami(token, action.as_deref(), allow_managers).await.map(replies::whoami))
     }
@@ -177,21 +177,21 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::ChangeMembersRequest>,
     ) -> Reply<v1::ChangeMembersReply> {
         let request = request.into_inner();
-        let change = decode_members_change(&request)?;
+        let change = (&request).try_into()?;
         let Some(group) = self.group() else {
             let text =
                 "these filers share a database and have no Raft membership; start or stop a filer instead";
             return Err(self.error_status(Failure::new(ErrorCode::PreconditionFailed, text)));
         };
         let changed = group.change_members(&request.member, change, request.dry_run).await;
-        self.reply(changed.map(encode_members_changed).map_err(Failure::from))
+        self.reply(changed.map(v1::ChangeMembersReply::from).map_err(Failure::from))
     }
 
     async fn bootstrap(&self, request: Request<v1::BootstrapRequest>) -> Reply<v1::BootstrapReply> {
         let v1::BootstrapRequest { tenant_name, token_hash, renew } = request.into_inner();
         let token = array("bootstrap.token_hash", &token_hash).map_err(Failure::from).map_err(to_status)?;
         let registered = self.bootstrap_once(&tenant_name, TokenHash(token), renew).await;
-        self.reply(registered.map(|is_administrator| v1::BootstrapReply { known: is_administrator }))
+        self.reply(registered.map(|is_administrator| v1::BootstrapReply { is_administrator }))
     }
 
     async fn list_tenants(&self, request: Request<v1::ListTenantsRequest>) -> Reply<v1::ListTenantsReply> {
@@ -239,18 +239,21 @@ impl v1::filer_server::Filer for Filer {
     }
 
     /// Stores the results of encryption key maintenance, and returns the next page of work.
-    async fn keep_keys(&self, request: Request<v1::KeepKeysRequest>) -> Reply<v1::KeepKeysReply> {
+    async fn keep_keys(&self, request: Request<v1::KeyMaintenanceRequest>) -> Reply<v1::KeyMaintenanceReply> {
         let (changes, query) = decode(request)?;
         self.reply(self.core.maintain_keys(changes, query).await)
     }
 
     async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysReply> {
         let (caller, query): (Caller, _) = decode(request)?;
-        self.reply(self.core.keys(caller.token, query).await)
+        self.reply(self.core.keys(caller.token, query).await.map(|(items, next)| Paged { items, next }))
     }
 
     /// Lists users and groups.
-    async fn list_people(&self, request: Request<v1::ListPeopleRequest>) -> Reply<v1::ListPeopleReply> {
+    async fn list_people(
+        &self,
+        request: Request<v1::ListPrincipalsRequest>,
+    ) -> Reply<v1::ListPrincipalsReply> {
         let (caller, query): (Caller, _) = decode(request)?;
         let page = self.core.principals(caller.token, query).await;
         let summary = |(id, row, identities)| replies::principal(id, row, identities);
@@ -264,7 +267,7 @@ impl v1::filer_server::Filer for Filer {
         Ok(Response::new(match reply {
             PermissionReply::Location(location) => location.into(),
             PermissionReply::Check(result) => result.into(),
-            PermissionReply::Grants(page) => page.into(),
+            PermissionReply::Grants((items, next)) => Paged { items, next }.into(),
             PermissionReply::SharedWithMe(page) => page.into(),
             PermissionReply::Namespaces(namespaces, more) => {
                 replies::page(namespaces, more, replies::namespace).into()
@@ -408,7 +411,7 @@ impl Filer {
             background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
             storage_full: self.storage_full().unwrap_or_default(),
             filers_problem: self.core.backend.problem().unwrap_or_default(),
-            filers: encode_members(group),
+            filers: group.members.into_iter().map(Into::into).collect(),
             sizes: None,
         }
     }

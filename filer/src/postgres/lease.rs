@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use deadpool_postgres::ClientWrapper;
+use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
-use hay_consensus::GroupMember;
 use tokio::sync::watch;
 use tokio_postgres::{Error, Row};
 
@@ -139,12 +139,14 @@ impl Postgres {
             let id = MemberId(row.try_get::<_, i64>(0)?.unsigned_abs());
             let version = u8::try_from(row.try_get::<_, i64>(4)?).unwrap_or(u8::MAX);
             lease_status.state_version = lease_status.state_version.min(version);
-            if row.try_get(3)? {
+            let leader = row.try_get(3)?;
+            if leader {
                 lease_status.leader = Some(id);
             }
             lease_status.filers.push(GroupMember {
                 id,
                 address: row.try_get(1)?,
+                leader,
                 voter: false,
                 // All filers read the same database, so none lags.
                 lag: Some(0),

@@ -42,13 +42,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
+use hay_common::cluster::GroupMember;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId, TenantId};
 use hay_common::limits::PROPOSAL_TIMEOUT;
 use hay_common::model::Durability;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
-use hay_consensus::GroupMember;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -71,9 +71,9 @@ pub(crate) use self::prediction::Prediction;
 use self::queues::{QueuedCommand, Queues};
 use self::rows::TransactionRows;
 pub use self::shared_content::{SharedContent, StepError, Steps};
-use hay_namespace::audit::CrossTenantRead;
-use hay_namespace::command::{Action, ClientCommand, Op, Proposal, Reply, TokenHash};
-use hay_namespace::losses::LossChange;
+use hay_namespace::command::{
+    Action, ClientCommand, CrossTenantRead, LossChange, Op, Proposal, Reply, TokenHash,
+};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;

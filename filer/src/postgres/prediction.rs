@@ -6,7 +6,7 @@ use hay_common::ids::{SessionId, TenantId};
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::s3::S3Read;
 use hay_namespace::command::{Caller, NewContent, TokenHash};
-use hay_namespace::prefetch::add_path_keys;
+use hay_namespace::rows::add_path_keys;
 use hay_namespace::s3::prefetch::BucketLocation;
 use hay_namespace::schema::keys::{self, Family, ID_BYTES, Key};
 use hay_namespace::schema::values::{Row, TokenRow};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use hay_common::ids::TenantId;
 
+pub(super) use hay_namespace::command::client_command;
 use hay_namespace::command::{Action, ChunkRef, ClientCommand};
 use hay_namespace::prefetch::add_action_keys;
-pub(super) use hay_namespace::prefetch::client_command;
 use hay_namespace::schema::keys::{self, Key};
 
 use super::transaction::TenantProposal;

@@ -52,8 +52,8 @@ impl Core {
         put: &PutStaged,
         command_id: (SessionId, u64),
     ) -> Result<(), Failure> {
-        let added_usage = put.max_usage();
-        let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, added_usage);
+        let (bytes, objects) = put.max_usage();
+        let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, bytes, objects);
         if put.file.condition == Condition::default()
             && self.reader.query(Effort::Advisory, query).await == Ok(true)
         {

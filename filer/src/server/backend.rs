@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
+use hay_common::cluster::GroupMember;
 use hay_common::error::{ErrorCode, Failure};
-use hay_consensus::{Group, GroupCounters, GroupMember, GroupStatus};
+use hay_consensus::{Group, GroupCounters, GroupStatus};
 use hay_namespace::command::{Proposal, Reply, TokenHash, decode, encode};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{ClockedRows, Rows};

@@ -8,16 +8,18 @@ use hay_common::charging::Charging;
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, TenantId};
 use hay_jobs::Progress;
-use hay_namespace::audit::Attempt;
 use hay_namespace::charging::apportion::{Page, page};
 use hay_namespace::charging::contents::{ContentReport, content};
 use hay_namespace::charging::report::{Period, UsageReport, charging, report};
 use hay_namespace::charging::shared::{SharedContent, SharedQuery, contents};
-use hay_namespace::charging::{ChargeBatch, Metering, Next, SINCE, is_due, stale_meters, state};
+use hay_namespace::charging::{SINCE, is_due, stale_meters};
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::metering::{ChargeBatch, Metering, Next};
 use hay_namespace::command::{Caller, Op, TokenHash};
 use hay_namespace::log_state::log_time;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
+use hay_namespace::rows::meter::charging_state;
 use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 
 use super::core::Core;
@@ -62,7 +64,7 @@ impl Core {
     }
 
     async fn charging_state(&self) -> Result<(ChargingRow, u64), Failure> {
-        let query = |rows: &dyn Rows| Ok((state(rows)?, log_time(rows)?));
+        let query = |rows: &dyn Rows| Ok((charging_state(rows)?, log_time(rows)?));
         self.reader.query(Effort::Small, query).await
     }
 

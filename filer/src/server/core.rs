@@ -15,14 +15,14 @@ use hay_common::random::SharedRandom;
 use hay_metadata::files::BeginPut;
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
-use hay_namespace::audit::Attempt;
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{
     Action, Caller, Change, ClientCommand, Details, Op, Proposal, PutFile, Reply, TokenHash,
 };
 use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::limits::SESSION_TTL;
-use hay_namespace::permissions::query::resolve_tree;
+use hay_namespace::permission_query::resolve_tree;
 use hay_namespace::presigned::SINCE as PRESIGNED_SINCE;
 use hay_namespace::query::{self, ClusterTotals, ContentHint, ListQuery, PutCheck, TokenInfo};
 use hay_namespace::refusal::{OpResult, Refusal};

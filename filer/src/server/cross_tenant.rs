@@ -2,7 +2,8 @@
 
 use hay_common::error::Failure;
 use hay_namespace::command::{Caller, NewContent, Op};
-use hay_namespace::cross_tenant::{SINCE, contents_exist, references_existing_copy};
+use hay_namespace::cross_tenant::{SINCE, references_existing_copy};
+use hay_namespace::query::contents_exist;
 
 use super::core::Core;
 use super::state_version::query_version;

@@ -4,16 +4,15 @@ use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::lookup::{OwnedContents, OwnedQuery};
 use hay_metadata::policies::{KeysPage, KeysQuery};
-use hay_namespace::audit::Attempt;
 use hay_namespace::chunking::{self, ChunkingAtPath};
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Caller, NewContent, Op, TokenHash};
-use hay_namespace::cross_tenant::contents_exist;
 use hay_namespace::encryption::query::{
     self, ClusterEncryption, TreeEncryption, all_keys, retired_secret_dependencies,
 };
 use hay_namespace::encryption::{KeyMaintenance, SINCE};
 use hay_namespace::limits::KEY_MAINTENANCE_BATCH_MAX;
-use hay_namespace::query::contents_owned;
+use hay_namespace::query::{contents_exist, contents_owned};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::refused::check_incoming;
 use hay_namespace::rows::Rows;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_POLL_INTERVAL;
-use hay_namespace::audit::Attempt;
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Caller, Op};
 use hay_namespace::feed::is_due;
 use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, dependencies};

@@ -56,6 +56,6 @@ pub async fn force_single_node(
         }
     };
     drop(reader);
-    let group = (&*dir.join("raft"), "filer");
-    Ok(hay_consensus::force_single_node(group, Box::new(machine), disk, recovery).await?)
+    let raft_dir = dir.join("raft");
+    Ok(hay_consensus::force_single_node(&raft_dir, "filer", Box::new(machine), disk, recovery).await?)
 }

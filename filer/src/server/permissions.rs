@@ -3,10 +3,10 @@
 use hay_common::error::Failure;
 use hay_metadata::permissions::{CheckResult, Intent, PermissionQuery, TreeLocation};
 use hay_metadata::shared_with_me::SharedWithMePage;
-use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
-use hay_namespace::links::resolve_write_target;
-use hay_namespace::permissions::query::{GrantSelector, GrantsPage, check, list, open};
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::follow::resolve_write_target;
+use hay_namespace::permission_query::{GrantSelector, GrantsPage, check, list, open};
 use hay_namespace::shared_namespaces::mounted;
 use hay_namespace::shared_namespaces::query::{NamespaceInfo, list_namespaces};
 use hay_namespace::shared_with_me;

@@ -8,7 +8,7 @@ use hay_metadata::principals::PrincipalsQuery;
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
-use hay_namespace::audit::Attempt;
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
 use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::Rows;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::s3::{ObjectData, PutObject, S3Command, S3Query, S3Read, S3Reply, S3Write};
-use hay_namespace::audit::{Attempt, CrossTenantRead};
-use hay_namespace::command::{Action, ChunkRef, ClientCommand, NewContent, Op, Reply, TokenHash};
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::{
+    Action, ChunkRef, ClientCommand, CrossTenantRead, NewContent, Op, Reply, TokenHash,
+};
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::{self, QueryHost};
 use hay_namespace::schema::hints::FilePath;

@@ -98,8 +98,9 @@ fn no_leader_reason(status: &GroupStatus) -> String {
 mod tests {
     use std::time::Duration;
 
+    use hay_common::cluster::GroupMember;
     use hay_common::ids::MemberId;
-    use hay_consensus::{GroupCounters, GroupMember, Position};
+    use hay_consensus::{GroupCounters, Position};
 
     use super::*;
 
@@ -108,6 +109,7 @@ mod tests {
         let member = |id: u64| GroupMember {
             id: MemberId(id),
             address: format!("filer-{id}:1"),
+            leader: leader == Some(id),
             voter: true,
             lag: None,
             since_last_contact: (id as usize <= responding_peers + 1).then_some(Duration::ZERO),

@@ -2,8 +2,8 @@
 
 use hay_common::error::Failure;
 use hay_metadata::uploads::UploadQuery;
-use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
+use hay_namespace::command::denials::Attempt;
 use hay_namespace::rows::Rows;
 use hay_namespace::uploads::query::{ChunksPage, Upload, UploadState, chunks, find, list, list_all};
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
-use hay_namespace::permissions::DecisionKey;
+use hay_namespace::rows::DecisionKey;
 use hay_namespace::schema::keys::{self, Family, Key};
 
 use crate::limits::HOT_ROWS_MAX;

@@ -4,8 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 
 use hashbrown::HashMap;
-use hay_namespace::permissions::DecisionKey;
-use hay_namespace::rows::{Order, Rows, RowsError, Visit, Walk};
+use hay_namespace::rows::{DecisionKey, Order, Rows, RowsError, Visit, Walk};
 use hay_namespace::schema::keys::{self, Family, Key};
 
 use super::engine::{Database, EngineView, ReadMode, rows_corruption};

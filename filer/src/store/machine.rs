@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_consensus::{StateError, StateMachine, Verifier};
 use hay_namespace::apply::apply;
-use hay_namespace::command::{Op, Proposal, Reply};
+use hay_namespace::command::{Op, Proposal, Reply, client_command};
 use hay_namespace::feed::query::DEPENDENCY_FAMILIES;
 use hay_namespace::log_state::active_version;
 use hay_namespace::prefetch;
@@ -138,7 +138,7 @@ fn prefetch(batch: &Batch<'_>, proposals: &[Proposal]) -> Result<(), RowsError> 
     let mut predicted = Vec::new();
     for proposal in proposals {
         prefetch::add_packed_keys(proposal, &mut predicted);
-        let Some(command) = prefetch::client_command(proposal) else { continue };
+        let Some(command) = client_command(proposal) else { continue };
         let tenant = match proposal.op.inner() {
             Op::ClientInTree { tree, .. } => Some(*tree),
             _ => read::<TokenRow>(batch, &keys::token(&command.token))?.map(|token| token.tenant),
@@ -336,9 +336,9 @@ mod tests {
 
     use hay_common::ids::{ContentHash, Cookie, CopyId, VolumeId};
     use hay_common::model::{Codec, Copy, CopyState, Location};
+    use hay_namespace::command::Packed;
     use hay_namespace::rows::{Order, Visit};
     use hay_namespace::schema::keys::Key;
-    use hay_namespace::staging::Packed;
 
     use super::*;
 

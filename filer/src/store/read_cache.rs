@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hay_namespace::permissions::DecisionKey;
+use hay_namespace::rows::DecisionKey;
 use hay_namespace::schema::keys::{self, Key};
 use parking_lot::RwLock;
 

@@ -351,7 +351,7 @@ impl FileWriter {
     async fn usable_copies(&self, batch: &[LocatedChunk]) -> Result<Vec<bool>, Failure> {
         let hashes: Vec<ContentHash> = batch.iter().map(|located| located.chunk.hash).collect();
         let Target { caller, put } = &self.target;
-        Ok(self.app.deps.filer.find_owned(token(caller), &hashes, (Some(&put.path), None)).await?.owned)
+        Ok(self.app.deps.filer.find_owned(token(caller), &hashes, Some(&put.path), None).await?.owned)
     }
 
     async fn store(
@@ -389,11 +389,11 @@ impl FileWriter {
 
     async fn commit_file(&self, content: NewContent, versions: &[SourceFile]) -> Result<Put, Failure> {
         let Target { caller, put } = &self.target;
-        let put = (put.clone(), content);
+        let put = put.clone();
         self.app
             .deps
             .filer
-            .compose(token(caller), &self.session.ticket(), put, versions.to_vec(), self.md5)
+            .compose(token(caller), &self.session.ticket(), put, content, versions.to_vec(), self.md5)
             .await
     }
 }

@@ -117,8 +117,8 @@ async fn build_at(
         && source_range.source.is_in_tree_of(app, &target.caller).await?
     {
         let md5 = md5::composed_md5(app, segments, versions).await?;
-        let put = (target.put.clone(), content);
-        match filer.compose(caller, &session.ticket(), put, versions.to_vec(), md5).await {
+        let put = target.put.clone();
+        match filer.compose(caller, &session.ticket(), put, content, versions.to_vec(), md5).await {
             // The existing copies are unreliable or lack the required encryption. Their data can still be
             // read and stored again.
             Err(missing_copy) if missing_copy.code == ErrorCode::CopyGone => {}

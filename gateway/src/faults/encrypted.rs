@@ -20,7 +20,7 @@ async fn require_encryption(services: &FakeServices, id: u128) -> RequiredEncryp
     let master_keys = config_with_master_key().master_keys.unwrap();
     let key = master_keys.wrap(DomainKeyId::from_random(id), [id as u8; 32]).await.unwrap();
     let required = RequiredEncryption { encryption: Encryption::Tenant, key };
-    services.0.lock().required_encryption = Some(v1::SealWith::from(required.clone()));
+    services.0.lock().required_encryption = Some(v1::RequiredEncryption::from(required.clone()));
     required
 }
 
@@ -57,7 +57,7 @@ async fn small_file_is_encrypted_in_two_calls() {
         let mut fake_state = services.0.lock();
         assert_eq!(std::mem::take(&mut fake_state.calls), ["begin", "put"]);
         let staged = fake_state.staged.pop().unwrap();
-        assert_eq!(staged.seal.unwrap().key, required.key.id.as_bytes()[..]);
+        assert_eq!(staged.encryption_params.unwrap().key, required.key.id.as_bytes()[..]);
         assert!(!leaks_plaintext(&staged.data.unwrap().data, &bytes));
     }
 }

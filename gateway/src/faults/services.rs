@@ -14,7 +14,7 @@ use hay_proto::v1::command::Op;
 use hay_proto::v1::filer_server::Filer;
 use hay_proto::v1::master_server::Master;
 use hay_proto::v1::put_file::Content;
-use hay_proto::v1::uploading::Change;
+use hay_proto::v1::upload_op::Op as UploadOp;
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{self, SizeClass, VolumeState};
 use parking_lot::Mutex;
@@ -83,9 +83,9 @@ pub(super) struct FakeState {
     /// The same limit, as returned by `Begin`.
     pub(super) begin_stage_bytes_max: u32,
     /// The encryption that the filer requires.
-    pub(super) required_encryption: Option<v1::SealWith>,
+    pub(super) required_encryption: Option<v1::RequiredEncryption>,
     /// The secret of all the tenant's existing copies.
-    pub(super) existing_copy_secret: Option<v1::DomainKey>,
+    pub(super) existing_copy_secret: Option<v1::WrappedKey>,
     /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
 }
@@ -171,8 +171,7 @@ impl FakeServices {
                 _ if delete.directory == DELETED_DIRECTORY_ID => v1::Outcome::default(),
                 _ => v1::Outcome { removed: 300, ..Default::default() },
             },
-            // `Take` is the wire name of the command that adds chunks to an upload.
-            Op::Upload(v1::Uploading { change: Some(Change::Take(command)) }) => {
+            Op::Upload(v1::UploadOp { op: Some(UploadOp::AddChunks(command)) }) => {
                 super::uploads::add_chunks(&mut fake_state.manifest_chunks, command);
                 v1::Outcome::default()
             }
@@ -225,16 +224,13 @@ impl Filer for FakeServices {
         self.0.lock().tickets.push((session, sequence));
         self.0.lock().calls.push("begin");
         let fake_state = self.0.lock();
-        // Wire names: `seal` is the required encryption, `by_content` selects content-defined chunking,
-        // `was_asked` means that the idempotency key was already used, and `opener` is the secret of the
-        // tenant's existing copy.
         Ok(Response::new(v1::BeginReply {
             tenant: Bytes::from_static(&[1; 16]),
-            seal: fake_state.required_encryption.clone(),
+            required_encryption: fake_state.required_encryption.clone(),
             stage_bytes_max: fake_state.begin_stage_bytes_max,
-            by_content: false,
-            was_asked: false,
-            opener: fake_state.existing_copy_secret.clone(),
+            is_content_defined: false,
+            is_key_used: false,
+            required_secret: fake_state.existing_copy_secret.clone(),
             finished: None,
         }))
     }
@@ -280,9 +276,12 @@ impl Filer for FakeServices {
             .iter()
             .map(|h| fake_state.owned_hashes.contains(&h.to_vec()))
             .collect();
-        // `openers` are the secrets of the existing copies, and `seal` is the required encryption.
         let openers = fake_state.existing_copy_secret.iter().cloned().collect();
-        Ok(Response::new(v1::FindOwnReply { owned, seal: fake_state.required_encryption.clone(), openers }))
+        Ok(Response::new(v1::FindOwnReply {
+            owned,
+            required_encryption: fake_state.required_encryption.clone(),
+            required_secrets: openers,
+        }))
     }
     async fn list(&self, _: Request<v1::ListRequest>) -> RpcResult<v1::ListReply> {
         unimplemented_call()
@@ -334,6 +333,9 @@ impl Filer for FakeServices {
     async fn encryption(&self, _: Request<v1::EncryptionRequest>) -> RpcResult<v1::EncryptionReply> {
         unimplemented_call()
     }
+    async fn query(&self, _: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
+        unimplemented_call()
+    }
     async fn query_s3(&self, _: Request<v1::QueryS3Request>) -> RpcResult<v1::QueryS3Reply> {
         unimplemented_call()
     }
@@ -341,14 +343,14 @@ impl Filer for FakeServices {
         unimplemented_call()
     }
     /// Maintenance of encryption keys.
-    async fn keep_keys(&self, _: Request<v1::KeepKeysRequest>) -> RpcResult<v1::KeepKeysReply> {
+    async fn keep_keys(&self, _: Request<v1::KeyMaintenanceRequest>) -> RpcResult<v1::KeyMaintenanceReply> {
         unimplemented_call()
     }
     async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> RpcResult<v1::ListKeysReply> {
         unimplemented_call()
     }
     /// Lists users and groups.
-    async fn list_people(&self, _: Request<v1::ListPeopleRequest>) -> RpcResult<v1::ListPeopleReply> {
+    async fn list_people(&self, _: Request<v1::ListPrincipalsRequest>) -> RpcResult<v1::ListPrincipalsReply> {
         unimplemented_call()
     }
     async fn permissions(&self, _: Request<v1::PermissionsRequest>) -> RpcResult<v1::PermissionsReply> {
@@ -464,7 +466,7 @@ impl Volume for FakeServices {
     }
 
     /// Runs a maintenance task.
-    async fn chore(&self, _: Request<v1::ChoreRequest>) -> RpcResult<v1::ChoreReply> {
+    async fn chore(&self, _: Request<v1::VolumeJobRequest>) -> RpcResult<v1::VolumeJobReply> {
         unimplemented_call()
     }
 

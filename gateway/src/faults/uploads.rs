@@ -15,10 +15,9 @@ fn end_offset(manifest_chunks: &[v1::LocatedChunk]) -> u64 {
 }
 
 /// Simulates the filer adding fragments to an upload that is shorter than one chunk.
-pub(super) fn add_chunks(manifest_chunks: &mut Vec<v1::LocatedChunk>, command: v1::TakeChunks) {
-    // `behind` is the wire name of the size that the upload must currently have.
+pub(super) fn add_chunks(manifest_chunks: &mut Vec<v1::LocatedChunk>, command: v1::AddChunks) {
     assert_eq!(
-        command.behind,
+        command.expected_bytes,
         Some(end_offset(manifest_chunks)),
         "a fragment starts at the end of the upload"
     );

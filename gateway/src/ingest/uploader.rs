@@ -65,8 +65,7 @@ impl Uploader for Authenticated {
         hash: ContentHash,
         destination: Destination<'_>,
     ) -> Result<OwnedContents, Failure> {
-        let destination = (destination.path, Some(destination.incoming));
-        app.deps.filer.find_owned(token(self), &[hash], destination).await
+        app.deps.filer.find_owned(token(self), &[hash], destination.path, Some(destination.incoming)).await
     }
 
     async fn add_references(

@@ -2,7 +2,7 @@
 
 use hay_api as api;
 use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::members::GroupMember;
+use hay_common::cluster::GroupMember;
 
 pub(crate) fn raft_member_json(member: &GroupMember) -> api::RaftMember {
     api::RaftMember {
@@ -11,7 +11,7 @@ pub(crate) fn raft_member_json(member: &GroupMember) -> api::RaftMember {
         leader: member.leader,
         voter: member.voter,
         lag: member.lag,
-        last_heard_ms_ago: member.heard_ms_ago,
+        last_heard_ms_ago: member.last_heard_ms_ago(),
         problem: member.problem.clone(),
     }
 }

@@ -2,7 +2,7 @@
 
 use hay_api as api;
 use hay_client::filer::{FilerStatus, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus};
-use hay_client::master::{ClusterStatus, NodeStatus};
+use hay_common::cluster::{ClusterStatus, NodeStatus};
 
 use super::tenant::tenant_usage_json;
 
@@ -37,8 +37,7 @@ pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> 
         zone: node.zone.clone(),
         tier: node.tier.clone(),
         alive: is_known.then_some(node.alive),
-        // `u64::MAX` means never.
-        last_heard_ms_ago: Some(node.last_heard_ms_ago).filter(|ms| is_known && *ms != u64::MAX),
+        last_heard_ms_ago: node.last_heard_ms_ago.filter(|_| is_known),
         free_bytes: is_known.then_some(node.free_bytes),
         free_space_reserve_bytes: is_known.then_some(node.reserve_bytes),
         total_bytes: is_known.then_some(node.total_bytes),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::master::{RepairCancelled, RepairStep, VolumeInfo};
-use hay_client::members::{MembersChange, MembersChanged};
+use hay_common::cluster::{MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};

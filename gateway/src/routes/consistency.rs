@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::UnreadableCopy;
-use hay_client::scrub::MemberScrub;
+use hay_common::cluster::MemberScrub;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use http::StatusCode;
@@ -87,10 +87,6 @@ async fn compact_filers(app: &Arc<App>, caller: &Authenticated) -> Result<Reply,
 }
 
 fn scrub_reply(members: Vec<MemberScrub>) -> Reply {
-    let to_json = |MemberScrub { address, running, bytes, repaired, damage, error, skipped }| {
-        api::MemberScrub { address, running, bytes, repaired, damage, error, skipped }
-    };
-    let members = members.into_iter().map(to_json).collect();
     reply::json(StatusCode::OK, &api::MetadataScrub { members })
 }
 

@@ -2,7 +2,7 @@
 
 use futures::StreamExt;
 use hay_api::{BackgroundJobs, ServerJobs};
-use hay_client::members::GroupMember;
+use hay_common::cluster::GroupMember;
 use hay_common::error::Failure;
 use hay_common::jobs::BackgroundJob;
 use http::StatusCode;

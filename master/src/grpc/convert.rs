@@ -1,6 +1,6 @@
 //! Conversions between the master's own types and their messages.
 //!
-//! Some released field names differ from the domain names. In particular, the wire calls a backfill a `fill`.
+//! The messages use the volume server's term for a backfill, `fill`.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
         partial,
         instance: <[u8; 16]>::try_from(report.instance.as_ref()).ok().map(u128::from_be_bytes),
         tiering: report.tiering.map(TryInto::try_into).transpose()?,
-        finished_cleanups: report.cleaned.into_iter().map(Into::into).collect(),
+        finished_cleanups: report.finished_cleanups.into_iter().map(Into::into).collect(),
     };
     Ok((cluster, report))
 }
@@ -65,7 +65,7 @@ fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError>
         damaged: report.damaged,
         first_damaged: report.first_damaged,
         scrubbed_ms: report.scrubbed_ms,
-        names_digest: report.names,
+        names_digest: report.names_digest,
         digest_since: Duration::ZERO,
         tiering: VolumeTiering {
             heat: report.heat.unwrap_or_default().into(),
@@ -145,12 +145,10 @@ fn encode_confirmed(confirmed: Confirmed) -> v1::ConfirmedVolume {
         volume: confirmed.volume.0,
         epoch: confirmed.epoch.0,
         state: v1::VolumeState::from(confirmed.state).into(),
-        // The server is not a member of the volume.
-        stranger: confirmed.role.is_none(),
+        non_member: confirmed.role.is_none(),
         filling: matches!(confirmed.role, Some(MemberRole::Backfilling | MemberRole::RepairingInPlace)),
         members: encode_peers(confirmed.members),
-        // The volume was dropped from the map.
-        gone: confirmed.dropped,
+        dropped: confirmed.dropped,
     }
 }
 
@@ -167,34 +165,31 @@ pub(super) fn encode_repair(plan: Repair, state: &State) -> v1::RepairVolumeRepl
         target: cancelled.target.to_wire(),
         target_address: state.peer(cancelled.target).address,
         reason: cancelled.reason,
-        stays: cancelled.remains_member,
+        remains_member: cancelled.remains_member,
     });
     v1::RepairVolumeReply {
         steps: steps.collect(),
         cancelled: cancelled.collect(),
-        // The numbers of complete replicas and of replicas that the volume should have.
-        whole: u32::try_from(plan.complete_replicas).unwrap_or(u32::MAX),
-        wanted: u32::try_from(plan.target_replicas).unwrap_or(u32::MAX),
-        // Every available replica may be missing needles.
-        unsure: plan.all_incomplete,
+        complete_replicas: u32::try_from(plan.complete_replicas).unwrap_or(u32::MAX),
+        desired_replicas: u32::try_from(plan.target_replicas).unwrap_or(u32::MAX),
+        may_be_incomplete: plan.all_incomplete,
     }
 }
 
 pub(super) fn encode_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let skipped = |(id, reason): (VolumeId, String)| v1::VolumeLeftAlone { volume: id.0, reason };
+    let skipped = |(id, reason): (VolumeId, String)| v1::SkippedVolume { volume: id.0, reason };
     v1::AdoptVolumesReply {
         volumes: count(adopted.volumes),
-        first: adopted.first_ids.into_iter().map(|id| id.0).collect(),
+        first_adopted: adopted.first_ids.into_iter().map(|id| id.0).collect(),
         needles: adopted.needles,
         size_bytes: adopted.size_bytes,
-        lacking: count(adopted.under_replicated),
-        // `left` means skipped, and `silent` lists the servers that are not reporting.
-        left: count(adopted.skipped),
-        left_first: adopted.first_skipped.into_iter().map(skipped).collect(),
+        under_replicated: count(adopted.under_replicated),
+        skipped: count(adopted.skipped),
+        first_skipped: adopted.first_skipped.into_iter().map(skipped).collect(),
         more: adopted.more,
         servers: count(adopted.servers),
-        silent: adopted.unreported_servers,
+        unresponsive_servers: adopted.unreported_servers,
     }
 }
 
@@ -221,7 +216,12 @@ pub(super) fn encode_lease(lease: WriteLease) -> v1::WriteLease {
 
 pub(super) fn encode_page(page: MapPage) -> v1::VolumeMapReply {
     let volumes = page.volumes.into_iter().map(encode_volume).collect();
-    v1::VolumeMapReply { volumes, version: page.version, more: page.more, last_given: page.last_assigned.0 }
+    v1::VolumeMapReply {
+        volumes,
+        version: page.version,
+        more: page.more,
+        last_assigned: page.last_assigned.0,
+    }
 }
 
 pub(super) fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {

@@ -33,7 +33,7 @@ async fn new_masters_adopt_volumes_on_request() {
         admin.volume_map(Request::new(request)).await.unwrap().into_inner()
     };
     let unknown = find().await;
-    assert_eq!((unknown.volumes.len(), unknown.last_given), (0, 0), "the volume must not look dropped");
+    assert_eq!((unknown.volumes.len(), unknown.last_assigned), (0, 0), "the volume must not look dropped");
 
     let adopt = async |dry_run| {
         let request = v1::AdoptVolumesRequest { dry_run, merge: false };
@@ -41,7 +41,12 @@ async fn new_masters_adopt_volumes_on_request() {
     };
     let dry_run_reply = adopt(true).await;
     assert_eq!(
-        (dry_run_reply.volumes, dry_run_reply.first.as_slice(), dry_run_reply.needles, dry_run_reply.lacking),
+        (
+            dry_run_reply.volumes,
+            dry_run_reply.first_adopted.as_slice(),
+            dry_run_reply.needles,
+            dry_run_reply.under_replicated
+        ),
         (1, &[7][..], 3, 0)
     );
     assert_eq!(find().await.volumes.len(), 0, "the dry run changed nothing");
@@ -57,7 +62,7 @@ async fn new_masters_adopt_volumes_on_request() {
     let volume = &found.volumes[0];
     assert_eq!((volume.epoch, volume.state()), (4 + VOLUME_EPOCHS_SKIPPED, v1::VolumeState::Sealed));
     assert_eq!(volume.members[0].address, "server-1");
-    assert!(found.last_given > 7);
+    assert!(found.last_assigned > 7);
     assert_eq!(adopt(false).await.volumes, 0, "a repeat has no effect");
     let status = admin.cluster_status(Request::new(v1::ClusterStatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.warnings, Vec::<String>::new());

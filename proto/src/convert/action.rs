@@ -110,7 +110,7 @@ impl TryFrom<Op> for Action {
                 copy: CopyId::from_wire("report_damaged.copy", &report.copy)?,
             },
             Op::Administer(administer) => Self::Administer(administer.try_into()?),
-            Op::Permit(set) => Self::SetPermission(set.try_into()?),
+            Op::SetPermission(set) => Self::SetPermission(set.try_into()?),
             Op::Sharing(sharing) => Self::Sharing(sharing.try_into()?),
             Op::Upload(op) => Self::Upload(op.try_into()?),
             Op::Presigned(event) => Self::Presigned(event.try_into()?),
@@ -139,9 +139,9 @@ impl From<Result<Outcome, Failure>> for v1::Outcome {
             created: outcome.created,
             more: outcome.more || outcome.import.is_some_and(|import| import.more),
             removed: outcome.removed,
-            made: encode_optional_array(outcome.id),
+            id: encode_optional_array(outcome.id),
             replaced: outcome.replaced,
-            imported: outcome.import.map(Into::into),
+            import: outcome.import.map(Into::into),
             directory: encode_optional(outcome.directory),
             s3: outcome.s3.as_ref().map(to_postcard).unwrap_or_default(),
         }
@@ -159,15 +159,12 @@ impl TryFrom<v1::Outcome> for Outcome {
         Ok(Self {
             entry: outcome.entry.map(TryInto::try_into).transpose()?,
             created: outcome.created,
-            id: outcome.made.as_ref().try_into().ok(),
+            id: outcome.id.as_ref().try_into().ok(),
             replaced: outcome.replaced,
             removed: outcome.removed,
             more: outcome.more,
             directory: optional("outcome.directory", &outcome.directory)?,
-            import: outcome
-                .imported
-                .map(|import| decode_import_progress(&import, outcome.more))
-                .transpose()?,
+            import: outcome.import.map(|import| decode_import_progress(&import, outcome.more)).transpose()?,
             s3: (!outcome.s3.is_empty()).then(|| from_postcard("outcome.s3", &outcome.s3)).transpose()?,
         })
     }

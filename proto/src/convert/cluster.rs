@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use hay_common::cluster::{ClusterStatus, GroupMember, MemberScrub, MembersChange, MembersChanged, NodeStatus};
+use hay_common::cluster::{
+    ClusterStatus, GroupMember, MemberScrub, MembersChange, MembersChanged, NodeStatus,
+};
 use hay_common::ids::{ClusterId, MemberId, NodeId, VolumeId};
 
 use super::{ConvertError, WireId, required};
@@ -30,9 +32,9 @@ impl From<ClusterStatus> for v1::ClusterStatusReply {
             servers_unknown: status.servers_unknown,
             masters_problem: status.masters_problem.unwrap_or_default(),
             replicas: status.replicas,
-            volumes_lacking: status.volumes_under_replicated,
+            volumes_under_replicated: status.volumes_under_replicated,
             survey_provisional: status.survey_provisional,
-            lacking: status.first_under_replicated.into_iter().map(|id| id.0).collect(),
+            first_under_replicated: status.first_under_replicated.into_iter().map(|id| id.0).collect(),
             warnings: status.warnings,
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
@@ -62,9 +64,9 @@ impl TryFrom<v1::ClusterStatusReply> for ClusterStatus {
             servers_unknown: status.servers_unknown,
             masters_problem: non_empty(status.masters_problem),
             replicas: status.replicas,
-            volumes_under_replicated: status.volumes_lacking,
+            volumes_under_replicated: status.volumes_under_replicated,
             survey_provisional: status.survey_provisional,
-            first_under_replicated: status.lacking.into_iter().map(VolumeId).collect(),
+            first_under_replicated: status.first_under_replicated.into_iter().map(VolumeId).collect(),
             warnings: status.warnings,
             degraded: status.degraded,
             unmapped_data: status.unmapped_data,
@@ -150,7 +152,9 @@ impl TryFrom<&v1::ChangeMembersRequest> for MembersChange {
         match request.change() {
             v1::MembersChange::Add => Ok(Self::Add),
             v1::MembersChange::Remove => Ok(Self::Remove),
-            v1::MembersChange::Unspecified => Err(ConvertError::UnknownName { field: "change_members.change" }),
+            v1::MembersChange::Unspecified => {
+                Err(ConvertError::UnknownName { field: "change_members.change" })
+            }
         }
     }
 }
@@ -166,7 +170,11 @@ impl TryFrom<v1::ChangeMembersReply> for MembersChanged {
 
     fn try_from(reply: v1::ChangeMembersReply) -> Result<Self, ConvertError> {
         let v1::ChangeMembersReply { member, voters_before, voters_after } = reply;
-        Ok(Self { member: required("change_members_reply.member", member)?.into(), voters_before, voters_after })
+        Ok(Self {
+            member: required("change_members_reply.member", member)?.into(),
+            voters_before,
+            voters_after,
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use hay_metadata::namespaces::{
 };
 use hay_metadata::permissions::{parse_optional_relation, parse_relation};
 
+use super::action::NoMessage;
 use super::files::{decode_seed, encode_seed};
 use super::permissions::encode_optional_relation;
 use super::tenants::{decode_name_page, encode_name_page};
@@ -41,8 +42,10 @@ impl TryFrom<v1::NewNamespaceMember> for NewMember {
     }
 }
 
-impl From<ChangeNamespace> for v1::ChangeNamespace {
-    fn from(change: ChangeNamespace) -> Self {
+impl TryFrom<ChangeNamespace> for v1::ChangeNamespace {
+    type Error = NoMessage;
+
+    fn try_from(change: ChangeNamespace) -> Result<Self, NoMessage> {
         let op = match change.op {
             NamespaceOp::Create(create) => WireOp::Create(v1::CreateNamespace {
                 id: create.id.to_wire(),
@@ -61,8 +64,10 @@ impl From<ChangeNamespace> for v1::ChangeNamespace {
             NamespaceOp::RemoveMember { member } => WireOp::RemoveMember(member),
             NamespaceOp::Join { seed } => WireOp::Join(seed.into()),
             NamespaceOp::Leave => WireOp::Leave(v1::Empty {}),
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
         };
-        Self { name: change.name, op: Some(op) }
+        Ok(Self { name: change.name, op: Some(op) })
     }
 }
 

@@ -9,11 +9,11 @@ use hay_metadata::permissions::{
 };
 use hay_metadata::shared_with_me::SharedWithMePage;
 
+use super::action::NoMessage;
 use super::caller::{decode_idempotency, encode_idempotency};
-use super::s3::{decode as decode_postcard, encode as encode_postcard};
 use super::{
-    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_optional, non_empty, optional,
-    required, text,
+    ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_optional, from_postcard,
+    non_empty, optional, required, text, to_postcard,
 };
 use crate::v1;
 use crate::v1::permissions_request::Query as WireQuery;
@@ -52,8 +52,10 @@ impl TryFrom<v1::Grantee> for Grantee {
     }
 }
 
-impl From<SetPermission> for v1::SetPermission {
-    fn from(set: SetPermission) -> Self {
+impl TryFrom<SetPermission> for v1::SetPermission {
+    type Error = NoMessage;
+
+    fn try_from(set: SetPermission) -> Result<Self, NoMessage> {
         let change = match set.change {
             PermissionChange::Grant { relation, expires_ms } => {
                 WireChange::Grant(v1::GrantPermission { relation: relation.to_string(), expires_ms })
@@ -61,15 +63,17 @@ impl From<SetPermission> for v1::SetPermission {
             PermissionChange::Revoke { relation } => {
                 WireChange::Revoke(v1::RevokePermission { relation: encode_optional_relation(relation) })
             }
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
         };
         let (idempotency_key, idempotency_fingerprint) = encode_idempotency(set.idempotency);
-        Self {
+        Ok(Self {
             path: set.path.into(),
             to: Some(set.to.into()),
             change: Some(change),
             idempotency_key,
             idempotency_fingerprint,
-        }
+        })
     }
 }
 
@@ -136,7 +140,7 @@ impl v1::PermissionsRequest {
             PermissionQuery::FollowLink(path) => WireQuery::FollowLink(path.into()),
             PermissionQuery::FollowMount(path, _) => WireQuery::FollowMount(path.into()),
             PermissionQuery::Namespaces(selector) => WireQuery::Namespaces(selector.into()),
-            PermissionQuery::SharedWithMe(query) => WireQuery::SharedWithMe(encode_postcard(&query)),
+            PermissionQuery::SharedWithMe(query) => WireQuery::SharedWithMe(to_postcard(&query)),
         };
         Self { caller: Some(caller.into()), query: Some(query), intent: v1::Intent::from(intent).into() }
     }
@@ -168,7 +172,7 @@ impl TryFrom<v1::PermissionsRequest> for (Caller, PermissionQuery) {
             }
             WireQuery::Namespaces(selector) => PermissionQuery::Namespaces(selector.try_into()?),
             WireQuery::SharedWithMe(query) => {
-                PermissionQuery::SharedWithMe(decode_postcard("permissions.shared_with_me", &query)?)
+                PermissionQuery::SharedWithMe(from_postcard("permissions.shared_with_me", &query)?)
             }
         };
         Ok((decode_caller(request.caller)?, query))
@@ -194,7 +198,7 @@ impl TryFrom<v1::PermissionsReply> for TreeLocation {
 
 impl From<SharedWithMePage> for v1::PermissionsReply {
     fn from(page: SharedWithMePage) -> Self {
-        Self { shared_with_me: encode_postcard(&page), ..Self::default() }
+        Self { shared_with_me: to_postcard(&page), ..Self::default() }
     }
 }
 
@@ -202,7 +206,7 @@ impl TryFrom<v1::PermissionsReply> for SharedWithMePage {
     type Error = Failure;
 
     fn try_from(reply: v1::PermissionsReply) -> Result<Self, Failure> {
-        decode_postcard("permissions.shared_with_me", &reply.shared_with_me)
+        from_postcard("permissions.shared_with_me", &reply.shared_with_me)
     }
 }
 

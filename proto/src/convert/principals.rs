@@ -8,6 +8,7 @@ use hay_metadata::principals::{
     PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary, PrincipalsQuery, Role,
 };
 
+use super::action::NoMessage;
 use super::{
     ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, non_empty, required,
 };
@@ -30,11 +31,13 @@ impl From<v1::NamedPrincipal> for PrincipalRef {
     }
 }
 
-impl From<PrincipalChange> for WireChange {
-    fn from(change: PrincipalChange) -> Self {
+impl TryFrom<PrincipalChange> for WireChange {
+    type Error = NoMessage;
+
+    fn try_from(change: PrincipalChange) -> Result<Self, NoMessage> {
         let membership = |group, member: PrincipalRef| v1::Membership { group, member: Some(member.into()) };
         let mapping = |user, Identity { issuer, subject }| v1::UserIdentity { user, issuer, subject };
-        match change {
+        Ok(match change {
             PrincipalChange::Create { id, name, kind } => Self::Create(v1::CreatePrincipal {
                 id: id.to_wire(),
                 name: Some(v1::NamedPrincipal { name, is_group: kind == PrincipalKind::Group }),
@@ -50,7 +53,9 @@ impl From<PrincipalChange> for WireChange {
             PrincipalChange::RemoveIdentity { user, identity } => {
                 Self::RemoveIdentity(mapping(user, identity))
             }
-        }
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
+        })
     }
 }
 

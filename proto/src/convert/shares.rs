@@ -10,6 +10,7 @@ use hay_metadata::shares::{
     SharingChange,
 };
 
+use super::action::NoMessage;
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::files::{decode_seed, encode_seed};
 use super::{
@@ -29,8 +30,10 @@ impl WireId for SecretHash {
     }
 }
 
-impl From<Sharing> for v1::Sharing {
-    fn from(sharing: Sharing) -> Self {
+impl TryFrom<Sharing> for v1::Sharing {
+    type Error = NoMessage;
+
+    fn try_from(sharing: Sharing) -> Result<Self, NoMessage> {
         let change = match sharing.change {
             SharingChange::Create(create) => WireChange::Create(v1::CreateShare {
                 id: create.share.to_wire(),
@@ -62,9 +65,11 @@ impl From<Sharing> for v1::Sharing {
                     directory_id_seed_low,
                 })
             }
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
         };
         let (idempotency_key, idempotency_fingerprint) = encode_idempotency(sharing.idempotency);
-        Self { change: Some(change), idempotency_key, idempotency_fingerprint }
+        Ok(Self { change: Some(change), idempotency_key, idempotency_fingerprint })
     }
 }
 

@@ -8,6 +8,7 @@ use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::Access;
 use hay_metadata::tenants::{Administer, Change, Quota, Tenant, TenantSelector, Usage};
 
+use super::action::NoMessage;
 use super::caller::{decode_idempotency, encode_idempotency};
 use super::keys::{decode_access, decode_secret, encode_secret};
 use super::{ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, required};
@@ -15,10 +16,12 @@ use crate::v1;
 use crate::v1::administer::Change as WireChange;
 use crate::v1::list_tenants_request::Selector;
 
-impl From<Administer> for v1::Administer {
-    fn from(administer: Administer) -> Self {
+impl TryFrom<Administer> for v1::Administer {
+    type Error = NoMessage;
+
+    fn try_from(administer: Administer) -> Result<Self, NoMessage> {
         let (idempotency_key, idempotency_fingerprint) = encode_idempotency(administer.idempotency);
-        Self { change: Some(administer.change.into()), idempotency_key, idempotency_fingerprint }
+        Ok(Self { change: Some(administer.change.try_into()?), idempotency_key, idempotency_fingerprint })
     }
 }
 
@@ -33,9 +36,11 @@ impl TryFrom<v1::Administer> for Administer {
     }
 }
 
-impl From<Change> for WireChange {
-    fn from(change: Change) -> Self {
-        match change {
+impl TryFrom<Change> for WireChange {
+    type Error = NoMessage;
+
+    fn try_from(change: Change) -> Result<Self, NoMessage> {
+        Ok(match change {
             Change::CreateTenant { name, tenant, root } => Self::CreateTenant(v1::CreateTenant {
                 name,
                 tenant: tenant.to_wire(),
@@ -80,13 +85,15 @@ impl From<Change> for WireChange {
             }
             Change::Principals { tenant, change } => Self::Principals(v1::ChangePrincipals {
                 tenant: tenant.to_wire(),
-                change: Some(change.into()),
+                change: Some(change.try_into()?),
             }),
-            Change::Namespace(change) => Self::Namespace(change.into()),
+            Change::Namespace(change) => Self::Namespace(change.try_into()?),
             Change::SetCharging { mode } => Self::SetCharging(v1::SetCharging { mode: mode.to_string() }),
             Change::Encryption(set) => Self::Encryption(set.into()),
             Change::Chunking(set) => Self::Chunking(set.into()),
-        }
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
+        })
     }
 }
 

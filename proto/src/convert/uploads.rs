@@ -10,6 +10,7 @@ use hay_metadata::uploads::{
     JoinUploads, Run, Upload, UploadMode, UploadOp, UploadProgress, UploadQuery, UploadResult, UploadStatus,
 };
 
+use super::action::NoMessage;
 use super::files::{decode_put, encode_put};
 use super::{
     ConvertError, Paged, WireId, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
@@ -31,8 +32,10 @@ fn decode_progress(progress: Option<v1::UploadProgress>) -> Result<UploadProgres
     Ok(UploadProgress { chunks, bytes, replaced })
 }
 
-impl From<UploadOp> for v1::UploadOp {
-    fn from(op: UploadOp) -> Self {
+impl TryFrom<UploadOp> for v1::UploadOp {
+    type Error = NoMessage;
+
+    fn try_from(op: UploadOp) -> Result<Self, NoMessage> {
         let op = match op {
             UploadOp::Begin(begin) => WireOp::Begin(v1::BeginUpload {
                 id: begin.upload.to_wire(),
@@ -87,8 +90,10 @@ impl From<UploadOp> for v1::UploadOp {
                 },
                 client_metadata: complete.client_metadata,
             }),
+            #[allow(unreachable_patterns, reason = "for new variants")]
+            _ => return Err(NoMessage),
         };
-        Self { op: Some(op) }
+        Ok(Self { op: Some(op) })
     }
 }
 

@@ -53,6 +53,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         | Rpc::FilerUploads
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
+        | Rpc::FilerQuery
         | Rpc::FilerQueryS3
         | Rpc::FilerLosses
         | Rpc::FilerCheckVolume
@@ -134,6 +135,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::FilerUploads
         | Rpc::FilerEncryption
         | Rpc::FilerKeepKeys
+        | Rpc::FilerQuery
         | Rpc::FilerQueryS3
         | Rpc::FilerLosses
         | Rpc::FilerChangeFilers

@@ -74,6 +74,7 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::FilerPermissions
             | Rpc::FilerUsage
             | Rpc::FilerEncryption
+            | Rpc::FilerQuery
             | Rpc::FilerQueryS3
     )
 }

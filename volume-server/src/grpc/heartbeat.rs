@@ -97,7 +97,7 @@ fn to_wire(report: Report) -> v1::HeartbeatReport {
         instance: Bytes::copy_from_slice(&report.instance.to_be_bytes()),
         free_space_reserve_bytes: Some(report.reserve_bytes),
         tiering: Some(report.tiering.into()),
-        cleaned: report.cleaned.into_iter().map(Into::into).collect(),
+        finished_cleanups: report.cleaned.into_iter().map(Into::into).collect(),
     }
 }
 
@@ -122,8 +122,7 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
         damaged: info.damaged_needles,
         first_damaged: info.first_damaged.unwrap_or(0),
         scrubbed_ms: info.scrubbed_ms,
-        // The digest of the needle names.
-        names: info.names,
+        names_digest: info.names,
         heat: Some(info.tiering.heat).filter(Heat::is_known).map(Into::into),
         bucket: info.tiering.bucket.map(Into::into),
     }
@@ -185,10 +184,8 @@ fn members(peers: Vec<v1::VolumePeer>) -> Result<Vec<Member>, ConvertError> {
 }
 
 fn confirmation(confirmed: v1::ConfirmedVolume) -> Result<Confirmation, ConvertError> {
-    // Wire names: `stranger` means that this server is not a member, and `gone` that the volume was dropped.
-    let (is_non_member, is_dropped) = (confirmed.stranger, confirmed.gone);
-    let membership = match (is_non_member, confirmed.filling) {
-        (true, _) if is_dropped => Membership::Dropped,
+    let membership = match (confirmed.non_member, confirmed.filling) {
+        (true, _) if confirmed.dropped => Membership::Dropped,
         (true, _) => Membership::NonMember,
         (false, true) => Membership::Filling,
         (false, false) => Membership::Member,

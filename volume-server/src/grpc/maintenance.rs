@@ -1,4 +1,4 @@
-//! The handler for requests to compact or scrub a volume. The protocol calls such a maintenance task a *chore*.
+//! The handler for requests to compact or scrub a volume.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -13,21 +13,20 @@ impl VolumeServer {
     /// Requests the task, unless only its status is queried, and returns its status.
     pub(super) fn request_maintenance(
         &self,
-        request: Request<v1::ChoreRequest>,
-    ) -> Result<v1::ChoreReply, Failure> {
+        request: Request<v1::VolumeJobRequest>,
+    ) -> Result<v1::VolumeJobReply, Failure> {
         let requester = request.extensions().get::<Peer>().map(|peer| format!("{} {}", peer.role, peer.node));
         let request = request.into_inner();
         let volume = VolumeId(request.volume);
         let kind = match request.kind() {
-            v1::ChoreKind::Verify => TaskKind::Scrub,
-            v1::ChoreKind::Compact => TaskKind::Compact,
-            v1::ChoreKind::Unspecified => {
+            v1::VolumeJobKind::Verify => TaskKind::Scrub,
+            v1::VolumeJobKind::Compact => TaskKind::Compact,
+            v1::VolumeJobKind::Unspecified => {
                 let text = "unknown kind of maintenance task; upgrade this volume server";
                 return Err(Failure::new(ErrorCode::InvalidArgument, text));
             }
         };
-        let is_status_query = request.only_look;
-        if !is_status_query {
+        if !request.status_only {
             let requested = match kind {
                 TaskKind::Scrub => self.maintenance().scrub(volume),
                 TaskKind::Compact => self.maintenance().compact(volume),
@@ -49,18 +48,17 @@ fn to_failure(error: TaskError) -> Failure {
     Failure::new(code, error.to_string())
 }
 
-fn reply(status: TaskStatus) -> v1::ChoreReply {
+fn reply(status: TaskStatus) -> v1::VolumeJobReply {
     let state = match status.state {
-        TaskState::Idle => v1::ChoreState::Waiting,
-        TaskState::Busy | TaskState::Throttled => v1::ChoreState::Running,
-        TaskState::Done => v1::ChoreState::Done,
-        TaskState::Failed => v1::ChoreState::Failed,
+        TaskState::Idle => v1::VolumeJobState::Waiting,
+        TaskState::Busy | TaskState::Throttled => v1::VolumeJobState::Running,
+        TaskState::Done => v1::VolumeJobState::Done,
+        TaskState::Failed => v1::VolumeJobState::Failed,
     };
-    v1::ChoreReply {
+    v1::VolumeJobReply {
         state: state.into(),
         done_bytes: status.done_bytes,
-        // The wire name of the total.
-        of_bytes: status.total_bytes,
+        total_bytes: status.total_bytes,
         ended_ms: status.ended_ms.unwrap_or(0),
         result: status.result,
         damaged: status.damaged,

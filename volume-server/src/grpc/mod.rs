@@ -86,8 +86,11 @@ impl Volume for VolumeServer {
         self.list_names(request.into_inner()).await.map(Response::new).map_err(to_status)
     }
 
-    /// Starts or queries a maintenance task, which the protocol calls a chore.
-    async fn chore(&self, request: Request<v1::ChoreRequest>) -> Result<Response<v1::ChoreReply>, Status> {
+    /// Starts or queries a maintenance task.
+    async fn chore(
+        &self,
+        request: Request<v1::VolumeJobRequest>,
+    ) -> Result<Response<v1::VolumeJobReply>, Status> {
         self.request_maintenance(request).map(Response::new).map_err(to_status)
     }
 

@@ -124,14 +124,13 @@ impl VolumeServer {
     }
 
     /// Lists a page of needle names for a server that copies this replica. Only a sealed, confirmed replica may
-    /// be listed, unless the caller accepts any state (wire name `as_it_stands`).
+    /// be listed, unless the caller sets `allow_stale`.
     pub(super) async fn list_names(
         &self,
         request: v1::ListNeedlesRequest,
     ) -> Result<v1::ListNeedlesReply, Failure> {
         let volume = VolumeId(request.volume);
-        let accepts_any_state = request.as_it_stands;
-        if !accepts_any_state && !self.replication.may_list(volume) {
+        if !request.allow_stale && !self.replication.may_list(volume) {
             let text = format!("volume {volume} is not a sealed and confirmed replica on this server");
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }

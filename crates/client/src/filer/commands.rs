@@ -292,7 +292,7 @@ impl FilerClient {
     }
 
     async fn import_step(&self, caller: Caller, step: Sharing) -> Result<ImportProgress, Failure> {
-        Ok(required("outcome.imported", self.commit(caller, Action::Sharing(step)).await?.import)?)
+        Ok(required("outcome.import", self.commit(caller, Action::Sharing(step)).await?.import)?)
     }
 
     /// Starts an upload and returns its id, as in [`Outcome::id`].

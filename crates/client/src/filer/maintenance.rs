@@ -1,6 +1,7 @@
 //! The filer's status, consistency checks, backups, key maintenance and membership.
 
 use bytes::Bytes;
+use hay_common::cluster::{GroupMember, MemberScrub, MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ClusterId, ContentHash, VolumeId};
 use hay_metadata::backups::{Backup, BackupsChange};
@@ -17,8 +18,6 @@ use tonic::Request;
 use super::FilerClient;
 use crate::grpc::into_reply;
 use crate::grpc::members;
-use crate::members::{GroupMember, MembersChange, MembersChanged};
-use crate::scrub::{self, MemberScrub};
 
 /// A filer's status and statistics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,7 +98,7 @@ impl TryFrom<v1::FilerStatusReply> for FilerStatus {
             dedup_across_tenants: status.dedup_across_tenants,
             metadata_warnings: status.metadata_warnings,
             metadata_scrubbed_ms: status.metadata_scrubbed_ms,
-            filers: status.filers.into_iter().map(members::member).collect(),
+            filers: status.filers.into_iter().map(Into::into).collect(),
             background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
             filers_problem: (!status.filers_problem.is_empty()).then_some(status.filers_problem),
             storage_full: (!status.storage_full.is_empty()).then_some(status.storage_full),
@@ -148,7 +147,8 @@ impl FilerClient {
         caller: Option<Caller>,
         change: Option<BackupsChange>,
     ) -> Result<Vec<Backup>, Failure> {
-        self.call((caller, change).into(), |filer, request| filer.backups(request)).await
+        let request = v1::BackupsRequest::new(caller, change);
+        self.call(request, |filer, request| filer.backups(request)).await
     }
 
     /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that
@@ -165,7 +165,8 @@ impl FilerClient {
         changes: KeyMaintenance,
         query: KeysQuery,
     ) -> Result<KeysPage, Failure> {
-        self.call((changes, query).into(), |filer, request| filer.keep_keys(request)).await
+        let request = v1::KeyMaintenanceRequest::new(changes, query);
+        self.call(request, |filer, request| filer.keep_keys(request)).await
     }
 
     /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is
@@ -174,14 +175,14 @@ impl FilerClient {
     pub async fn bootstrap(&self, tenant: &str, token_hash: [u8; 32], renew: bool) -> Result<bool, Failure> {
         let token_hash = Bytes::copy_from_slice(&token_hash);
         let request = v1::BootstrapRequest { tenant_name: tenant.to_owned(), token_hash, renew };
-        let v1::BootstrapReply { known: is_administrator } =
+        let v1::BootstrapReply { is_administrator } =
             self.call_raw(request, |filer, request| filer.bootstrap(request)).await?;
         Ok(is_administrator)
     }
 
     /// Returns the latest metadata scrub of each filer. With `start`, begins a new one first.
     pub async fn scrub_filers(&self, start: bool) -> Result<Vec<MemberScrub>, Failure> {
-        scrub::decode(
+        members::scrubs(
             self.0.filer.scrub_filers(Request::new(v1::ScrubMembersRequest { start, compact: false })).await,
         )
     }
@@ -195,7 +196,7 @@ impl FilerClient {
                 "the filers cannot compact their metadata; upgrade them, or on PostgreSQL run VACUUM FULL";
             return Err(Failure::new(hay_common::error::ErrorCode::PreconditionFailed, text));
         }
-        scrub::decode(reply)
+        members::scrubs(reply)
     }
 
     /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.
@@ -207,6 +208,6 @@ impl FilerClient {
         dry_run: bool,
     ) -> Result<MembersChanged, Failure> {
         let request = Request::new(members::change(name, change, dry_run));
-        Ok(members::changed(into_reply(self.0.filer.change_filers(request).await)?)?)
+        Ok(into_reply(self.0.filer.change_filers(request).await)?.try_into()?)
     }
 }

@@ -66,8 +66,7 @@ impl FilerClient {
         action: Option<String>,
         allow_managers: bool,
     ) -> Result<Whoami, Failure> {
-        let request =
-            v1::WhoamiRequest { caller: Some(caller.into()), wants: action, managers: allow_managers };
+        let request = v1::WhoamiRequest { caller: Some(caller.into()), action, allow_managers };
         self.call(request, |filer, request| filer.whoami(request)).await
     }
 
@@ -104,7 +103,8 @@ impl FilerClient {
         count: u32,
     ) -> Result<Vec<LocatedChunk>, Failure> {
         let query = ManifestQuery { manifest, first_number, count };
-        self.call((caller, query).into(), |filer, request| filer.read_manifest(request)).await
+        let request = v1::ReadManifestRequest::new(caller, query);
+        self.call(request, |filer, request| filer.read_manifest(request)).await
     }
 
     /// Reports which of these contents the tenant already stores intact. See [`OwnedQuery`].
@@ -116,8 +116,8 @@ impl FilerClient {
         incoming: Option<IncomingBytes>,
     ) -> Result<OwnedContents, Failure> {
         let query = OwnedQuery { hashes: hashes.to_vec(), path: path.map(str::to_owned), incoming };
-        let reply: OwnedContents =
-            self.call((caller, query).into(), |filer, request| filer.find_own(request)).await?;
+        let request = v1::FindOwnRequest::new(caller, query);
+        let reply: OwnedContents = self.call(request, |filer, request| filer.find_own(request)).await?;
         if reply.owned.len() != hashes.len() {
             let text = format!("find_own returned {} results for {} hashes", reply.owned.len(), hashes.len());
             return Err(Failure::new(ErrorCode::Internal, text));
@@ -127,7 +127,8 @@ impl FilerClient {
 
     /// Lists one page of a directory.
     pub async fn list(&self, caller: Caller, query: ListQuery) -> Result<Page, Failure> {
-        self.call((caller, query).into(), |filer, request| filer.list(request)).await
+        let request = v1::ListRequest::new(caller, query);
+        self.call(request, |filer, request| filer.list(request)).await
     }
 
     /// Reads a page of a tree's change feed. If there are no changes yet, waits for up to `wait`.
@@ -137,12 +138,14 @@ impl FilerClient {
         query: ChangesQuery,
         wait: Duration,
     ) -> Result<FeedPage, Failure> {
-        self.call((caller, query, wait).into(), |filer, request| filer.changes(request)).await
+        let request = v1::ChangesRequest::new(caller, query, wait);
+        self.call(request, |filer, request| filer.changes(request)).await
     }
 
     /// Reads a page of the audit log.
     pub async fn audit(&self, caller: Caller, query: AuditQuery) -> Result<AuditPage, Failure> {
-        self.call((caller, query).into(), |filer, request| filer.audit(request)).await
+        let request = v1::AuditRequest::new(caller, query);
+        self.call(request, |filer, request| filer.audit(request)).await
     }
 
     /// Returns the selected tenants and whether more pages follow.
@@ -151,7 +154,8 @@ impl FilerClient {
         caller: Caller,
         selector: TenantSelector,
     ) -> Result<(Vec<Tenant>, bool), Failure> {
-        self.call((caller, selector).into(), |filer, request| filer.list_tenants(request)).await
+        let request = v1::ListTenantsRequest::new(caller, selector);
+        self.call(request, |filer, request| filer.list_tenants(request)).await
     }
 
     /// Returns a page of a tenant's keys and whether more pages follow.
@@ -160,7 +164,8 @@ impl FilerClient {
         caller: Caller,
         query: KeyQuery,
     ) -> Result<(Vec<KeyInfo>, bool), Failure> {
-        self.call((caller, query).into(), |filer, request| filer.list_keys(request)).await
+        let request = v1::ListKeysRequest::new(caller, query);
+        self.call(request, |filer, request| filer.list_keys(request)).await
     }
 
     /// Returns a page of a tenant's users or groups, and the next page's cursor.
@@ -169,12 +174,14 @@ impl FilerClient {
         caller: Caller,
         query: PrincipalsQuery,
     ) -> Result<(Vec<PrincipalSummary>, Option<Vec<u8>>), Failure> {
-        self.call((caller, query).into(), |filer, request| filer.list_people(request)).await
+        let request = v1::ListPrincipalsRequest::new(caller, query);
+        self.call(request, |filer, request| filer.list_people(request)).await
     }
 
     /// Returns a page of the shares of the caller's tenant and whether more pages follow.
     pub async fn shares(&self, caller: Caller, query: ShareQuery) -> Result<(Vec<Share>, bool), Failure> {
-        self.call((caller, query).into(), |filer, request| filer.list_shares(request)).await
+        let request = v1::ListSharesRequest::new(caller, query);
+        self.call(request, |filer, request| filer.list_shares(request)).await
     }
 
     /// Returns the id of `tenant` if the caller may view `path` in its tree. Otherwise fails with
@@ -266,12 +273,14 @@ impl FilerClient {
     where
         T: TryFrom<v1::PermissionsReply, Error: Into<Failure>>,
     {
-        self.call((caller, query).into(), |filer, request| filer.permissions(request)).await
+        let request = v1::PermissionsRequest::new(caller, query);
+        self.call(request, |filer, request| filer.permissions(request)).await
     }
 
     /// Returns one of the caller's uploads.
     pub async fn upload(&self, caller: Caller, id: UploadId) -> Result<UploadStatus, Failure> {
-        self.call((caller, UploadQuery::One(id)).into(), |filer, request| filer.uploads(request)).await
+        let request = v1::UploadsRequest::new(caller, UploadQuery::One(id));
+        self.call(request, |filer, request| filer.uploads(request)).await
     }
 
     /// Returns up to `limit` of the caller's uploads after the id `after`, and whether more follow.
@@ -282,7 +291,8 @@ impl FilerClient {
         limit: usize,
     ) -> Result<(Vec<Upload>, bool), Failure> {
         let query = UploadQuery::List { after, limit };
-        self.call((caller, query).into(), |filer, request| filer.uploads(request)).await
+        let request = v1::UploadsRequest::new(caller, query);
+        self.call(request, |filer, request| filer.uploads(request)).await
     }
 
     /// Like [`FilerClient::uploads`], but lists the uploads of all principals in the tree. For its managers.
@@ -294,7 +304,8 @@ impl FilerClient {
         limit: usize,
     ) -> Result<(Vec<Upload>, bool), Failure> {
         let query = UploadQuery::All { after, limit };
-        self.call((caller, query).into(), |filer, request| filer.uploads(request)).await
+        let request = v1::UploadsRequest::new(caller, query);
+        self.call(request, |filer, request| filer.uploads(request)).await
     }
 
     /// Lists the chunks that an upload has received, starting with number `from`.
@@ -306,39 +317,44 @@ impl FilerClient {
         with_chunks: bool,
     ) -> Result<ChunksPage, Failure> {
         let query = UploadQuery::Chunks { upload, from, with_chunks };
-        self.call((caller, query).into(), |filer, request| filer.uploads(request)).await
+        let request = v1::UploadsRequest::new(caller, query);
+        self.call(request, |filer, request| filer.uploads(request)).await
     }
 
     /// Returns the encryption policy for `path`.
     pub async fn encryption(&self, caller: Caller, path: String) -> Result<EffectiveEncryption, Failure> {
-        self.call((caller, PolicyQuery::Encryption(path)).into(), |filer, request| filer.encryption(request))
-            .await
+        let request = v1::EncryptionRequest::new(caller, PolicyQuery::Encryption(path));
+        self.call(request, |filer, request| filer.encryption(request)).await
     }
 
     /// Returns the chunking policy for `path`.
     pub async fn chunking(&self, caller: Caller, path: String) -> Result<EffectiveChunking, Failure> {
-        self.call((caller, PolicyQuery::Chunking(path)).into(), |filer, request| filer.encryption(request))
-            .await
+        let request = v1::EncryptionRequest::new(caller, PolicyQuery::Chunking(path));
+        self.call(request, |filer, request| filer.encryption(request)).await
     }
 
     /// Returns the cluster's encryption status. For administrators.
     pub async fn cluster_encryption(&self, caller: Caller) -> Result<ClusterEncryption, Failure> {
-        self.call((caller, PolicyQuery::Cluster).into(), |filer, request| filer.encryption(request)).await
+        let request = v1::EncryptionRequest::new(caller, PolicyQuery::Cluster);
+        self.call(request, |filer, request| filer.encryption(request)).await
     }
 
     /// Returns a tenant's usage over a period. Only administrators may query another tenant.
     pub async fn usage_report(&self, caller: Caller, period: Period) -> Result<UsageReport, Failure> {
-        self.call((caller, UsageQuery::Report(period)).into(), |filer, request| filer.usage(request)).await
+        let request = v1::UsageRequest::new(caller, UsageQuery::Report(period));
+        self.call(request, |filer, request| filer.usage(request)).await
     }
 
     /// Returns the charging state. For administrators.
     pub async fn charging(&self, caller: Caller) -> Result<ChargingState, Failure> {
-        self.call((caller, UsageQuery::Charging).into(), |filer, request| filer.usage(request)).await
+        let request = v1::UsageRequest::new(caller, UsageQuery::Charging);
+        self.call(request, |filer, request| filer.usage(request)).await
     }
 
     /// Returns the tenants that reference a content. For administrators.
     pub async fn content(&self, caller: Caller, hash: ContentHash) -> Result<ContentReport, Failure> {
-        self.call((caller, UsageQuery::Content(hash)).into(), |filer, request| filer.usage(request)).await
+        let request = v1::UsageRequest::new(caller, UsageQuery::Content(hash));
+        self.call(request, |filer, request| filer.usage(request)).await
     }
 
     /// Returns a page of the contents that the caller's tenant has in common with others through imports, and
@@ -348,6 +364,7 @@ impl FilerClient {
         caller: Caller,
         query: SharedQuery,
     ) -> Result<(Vec<SharedContent>, Option<Vec<u8>>), Failure> {
-        self.call((caller, UsageQuery::Shared(query)).into(), |filer, request| filer.usage(request)).await
+        let request = v1::UsageRequest::new(caller, UsageQuery::Shared(query));
+        self.call(request, |filer, request| filer.usage(request)).await
     }
 }

@@ -114,16 +114,17 @@ calls! {
     open_sessions(OpenSessionsRequest) -> OpenSessionsReply;
     list_tenants(ListTenantsRequest) -> ListTenantsReply;
     list_keys(ListKeysRequest) -> ListKeysReply;
-    list_people(ListPeopleRequest) -> ListPeopleReply;
+    list_people(ListPrincipalsRequest) -> ListPrincipalsReply;
     audit(AuditRequest) -> AuditReply;
     permissions(PermissionsRequest) -> PermissionsReply;
     list_shares(ListSharesRequest) -> ListSharesReply;
     usage(UsageRequest) -> UsageReply;
     encryption(EncryptionRequest) -> EncryptionReply;
-    keep_keys(KeepKeysRequest) -> KeepKeysReply;
+    keep_keys(KeyMaintenanceRequest) -> KeyMaintenanceReply;
     bootstrap(BootstrapRequest) -> BootstrapReply;
     backups(BackupsRequest) -> BackupsReply;
     read_backup(ReadBackupRequest) -> ReadBackupReply;
+    query(QueryRequest) -> QueryReply;
     query_s3(QueryS3Request) -> QueryS3Reply;
     uploads(UploadsRequest) -> UploadsReply;
 }

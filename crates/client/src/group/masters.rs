@@ -61,7 +61,7 @@ impl Master for Masters {
         &self,
         request: Request<VolumeMapRequest>,
     ) -> Result<Response<VolumeMapReply>, Status> {
-        let allow_stale = request.get_ref().as_it_stands;
+        let allow_stale = request.get_ref().allow_stale;
         let next_request = request_factory(request);
         if allow_stale {
             // Any master can answer this, so do not wait for those that are unresponsive.

@@ -225,7 +225,7 @@ async fn stale_map_is_read_from_any_member() {
     members[1].hangs.store(true, Ordering::SeqCst);
     let (masters, _) = group(&members);
     let read_stale_map = || {
-        let request = v1::VolumeMapRequest { limit: 10, as_it_stands: true, ..Default::default() };
+        let request = v1::VolumeMapRequest { limit: 10, allow_stale: true, ..Default::default() };
         masters.volume_map(Request::new(request))
     };
     assert_eq!(read_stale_map().await.unwrap().into_inner().volumes[0].id, 3);

@@ -1,5 +1,4 @@
-//! Master calls and the conversions of their messages. Released wire names cannot change, so some differ from
-//! the domain names; `master.proto` describes them.
+//! Master calls and the conversions of their messages.
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -45,7 +44,8 @@ pub(crate) async fn under_replicated(
     after: VolumeId,
     limit: u32,
 ) -> Result<VolumePage, Failure> {
-    let request = v1::VolumeMapRequest { after: after.0, limit, lacking: true, ..Default::default() };
+    let request =
+        v1::VolumeMapRequest { after: after.0, limit, under_replicated: true, ..Default::default() };
     fetch_map(master, request).await
 }
 
@@ -57,11 +57,7 @@ pub(crate) async fn volume_map_page(
     limit: u32,
     allow_stale: bool,
 ) -> Result<VolumePage, Failure> {
-    fetch_map(
-        master,
-        v1::VolumeMapRequest { after: after.0, limit, as_it_stands: allow_stale, ..Default::default() },
-    )
-    .await
+    fetch_map(master, v1::VolumeMapRequest { after: after.0, limit, allow_stale, ..Default::default() }).await
 }
 
 async fn fetch_map(master: &DynMaster, request: v1::VolumeMapRequest) -> Result<VolumePage, Failure> {
@@ -98,8 +94,7 @@ pub(crate) async fn repair_volume(
     lost_server: String,
     dry_run: bool,
 ) -> Result<RepairPlan, Failure> {
-    let request =
-        v1::RepairVolumeRequest { volume: volume.0, dry_run, give_up: cancel, without: lost_server };
+    let request = v1::RepairVolumeRequest { volume: volume.0, dry_run, cancel, lost_server };
     let reply = master.repair_volume(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let reply = reply.into_inner();
     let step = |step: v1::RepairStep| -> Result<RepairStep, ConvertError> {
@@ -118,16 +113,16 @@ pub(crate) async fn repair_volume(
             target: NodeId::from_wire("repair_cancelled.target", &cancelled.target)?,
             address: cancelled.target_address,
             reason: cancelled.reason,
-            remains_member: cancelled.stays,
+            remains_member: cancelled.remains_member,
         })
     };
     let cancelled = reply.cancelled.into_iter().map(cancelled).collect::<Result<_, _>>()?;
     Ok(RepairPlan {
         steps,
         cancelled,
-        complete_replicas: reply.whole,
-        desired_replicas: reply.wanted,
-        may_be_incomplete: reply.unsure,
+        complete_replicas: reply.complete_replicas,
+        desired_replicas: reply.desired_replicas,
+        may_be_incomplete: reply.may_be_incomplete,
     })
 }
 
@@ -188,24 +183,24 @@ pub(crate) async fn adopt_volumes(
 ) -> Result<AdoptedVolumes, Failure> {
     let request = Request::new(v1::AdoptVolumesRequest { dry_run, merge });
     let reply = master.adopt_volumes(request).await.map_err(|status| to_failure(&status))?.into_inner();
-    let skipped = |skipped: v1::VolumeLeftAlone| (VolumeId(skipped.volume), skipped.reason);
+    let skipped = |skipped: v1::SkippedVolume| (VolumeId(skipped.volume), skipped.reason);
     Ok(AdoptedVolumes {
         volumes: reply.volumes,
-        first_adopted: reply.first.into_iter().map(VolumeId).collect(),
+        first_adopted: reply.first_adopted.into_iter().map(VolumeId).collect(),
         needles: reply.needles,
         size_bytes: reply.size_bytes,
-        under_replicated: reply.lacking,
-        skipped: reply.left,
-        first_skipped: reply.left_first.into_iter().map(skipped).collect(),
+        under_replicated: reply.under_replicated,
+        skipped: reply.skipped,
+        first_skipped: reply.first_skipped.into_iter().map(skipped).collect(),
         more: reply.more,
         servers: reply.servers,
-        unresponsive_servers: reply.silent,
+        unresponsive_servers: reply.unresponsive_servers,
     })
 }
 
 fn page(reply: v1::VolumeMapReply) -> Result<VolumePage, ConvertError> {
     let volumes = reply.volumes.into_iter().map(volume).collect::<Result<_, _>>()?;
-    let last_assigned = VolumeId(reply.last_given);
+    let last_assigned = VolumeId(reply.last_assigned);
     Ok(VolumePage { volumes, more: reply.more, version: reply.version, last_assigned })
 }
 

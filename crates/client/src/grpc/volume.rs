@@ -1,5 +1,4 @@
-//! Volume server calls and the conversions of their messages. Released wire names cannot change, so some
-//! differ from the domain names; `volume.proto` describes them.
+//! Volume server calls and the conversions of their messages.
 
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
@@ -242,8 +241,7 @@ pub(crate) async fn list(
 ) -> Result<(ListedPage, Incarnation), Failure> {
     let (from, from_ms) = from.map_or((0, 0), |cursor| (cursor.offset, cursor.ms));
     let limit = LIST_NEEDLES_PAGE_MAX as u32;
-    let request =
-        v1::ListNeedlesRequest { volume: volume.0, from, limit, from_ms, as_it_stands: allow_stale };
+    let request = v1::ListNeedlesRequest { volume: volume.0, from, limit, from_ms, allow_stale };
     let reply = server.list_needles(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let v1::ListNeedlesReply { needles, next, incarnation, next_ms, .. } = reply.into_inner();
     let incarnation = Incarnation::from_wire("list_needles.incarnation", &incarnation)?;
@@ -268,7 +266,7 @@ pub(crate) async fn status(server: &DynVolume) -> Result<VolumeServerStatus, Fai
     Ok(server_status(reply.into_inner())?)
 }
 
-/// Starts or polls a background job, which the wire format calls a chore.
+/// Starts or polls a background job.
 pub(crate) async fn job(
     server: &DynVolume,
     volume: VolumeId,
@@ -276,21 +274,21 @@ pub(crate) async fn job(
     status_only: bool,
 ) -> Result<VolumeJobStatus, Failure> {
     let kind = match job {
-        VolumeJob::Verify => v1::ChoreKind::Verify,
-        VolumeJob::Compact => v1::ChoreKind::Compact,
+        VolumeJob::Verify => v1::VolumeJobKind::Verify,
+        VolumeJob::Compact => v1::VolumeJobKind::Compact,
     };
-    let request = v1::ChoreRequest { volume: volume.0, kind: kind.into(), only_look: status_only };
+    let request = v1::VolumeJobRequest { volume: volume.0, kind: kind.into(), status_only };
     let reply = server.chore(Request::new(request)).await.map_err(|status| to_failure(&status))?.into_inner();
     Ok(VolumeJobStatus {
         state: match reply.state() {
-            v1::ChoreState::Unspecified => VolumeJobState::Unknown,
-            v1::ChoreState::Waiting => VolumeJobState::Waiting,
-            v1::ChoreState::Running => VolumeJobState::Running,
-            v1::ChoreState::Done => VolumeJobState::Done,
-            v1::ChoreState::Failed => VolumeJobState::Failed,
+            v1::VolumeJobState::Unspecified => VolumeJobState::Unknown,
+            v1::VolumeJobState::Waiting => VolumeJobState::Waiting,
+            v1::VolumeJobState::Running => VolumeJobState::Running,
+            v1::VolumeJobState::Done => VolumeJobState::Done,
+            v1::VolumeJobState::Failed => VolumeJobState::Failed,
         },
         done_bytes: reply.done_bytes,
-        total_bytes: reply.of_bytes,
+        total_bytes: reply.total_bytes,
         ended_ms: (reply.ended_ms > 0).then_some(reply.ended_ms),
         result: reply.result,
         damaged: reply.damaged,

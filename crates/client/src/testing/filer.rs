@@ -84,13 +84,13 @@ impl FakeFiler {
             Some(Op::Delete(delete)) => delete.path,
             Some(Op::Rename(rename)) => rename.from,
             Some(Op::ReportDamaged(report)) => [report.hash, report.copy].concat().into(),
-            // Like a release that predates the S3 API, which skips the unknown field.
-            Some(Op::S3(_)) => {
+            // Like an older release, which skips these unknown fields.
+            Some(Op::S3(_) | Op::Action(_)) => {
                 let failure =
                     Failure::from(hay_proto::convert::ConvertError::Missing { field: "command.op" });
                 return Outcome { failure: Some(failure.into()), ..Outcome::default() };
             }
-            Some(Op::Permit(permit)) => permit.path,
+            Some(Op::SetPermission(set)) => set.path,
             Some(Op::Compose(compose)) => compose.file.unwrap_or_default().path,
             Some(
                 Op::AddReferences(_)
@@ -298,6 +298,13 @@ impl Filer for FakeFiler {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn query(
+        &self,
+        _: Request<hay_proto::v1::QueryRequest>,
+    ) -> Result<Response<hay_proto::v1::QueryReply>, Status> {
+        Err(Status::unimplemented("not implemented by this fake"))
+    }
+
     async fn query_s3(
         &self,
         _: Request<hay_proto::v1::QueryS3Request>,
@@ -314,8 +321,8 @@ impl Filer for FakeFiler {
 
     async fn keep_keys(
         &self,
-        _: Request<hay_proto::v1::KeepKeysRequest>,
-    ) -> Result<Response<hay_proto::v1::KeepKeysReply>, Status> {
+        _: Request<hay_proto::v1::KeyMaintenanceRequest>,
+    ) -> Result<Response<hay_proto::v1::KeyMaintenanceReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
@@ -326,8 +333,8 @@ impl Filer for FakeFiler {
 
     async fn list_people(
         &self,
-        _: Request<hay_proto::v1::ListPeopleRequest>,
-    ) -> Result<Response<hay_proto::v1::ListPeopleReply>, Status> {
+        _: Request<hay_proto::v1::ListPrincipalsRequest>,
+    ) -> Result<Response<hay_proto::v1::ListPrincipalsReply>, Status> {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
@@ -355,6 +362,6 @@ impl Filer for FakeFiler {
 
     async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Result<Response<BootstrapReply>, Status> {
         self.record_call()?;
-        Ok(Response::new(BootstrapReply { known: true }))
+        Ok(Response::new(BootstrapReply { is_administrator: true }))
     }
 }

@@ -106,7 +106,7 @@ impl FakeMaster {
         let volumes = self.volumes.lock();
         let records = ids.filter_map(|id| volumes.get(&id).map(|address| self.record(id, address)));
         let version = self.version.load(Ordering::SeqCst);
-        VolumeMapReply { volumes: records.collect(), version, more: false, last_given: LAST_ASSIGNED }
+        VolumeMapReply { volumes: records.collect(), version, more: false, last_assigned: LAST_ASSIGNED }
     }
 
     fn record(&self, id: u32, addresses: &str) -> VolumeRecord {
@@ -193,7 +193,7 @@ impl Master for FakeMaster {
         self.injected_failure()?;
         tokio::task::yield_now().await;
         let request = request.into_inner();
-        let waits_for_quorum = self.has_no_quorum.load(Ordering::SeqCst) && !request.as_it_stands;
+        let waits_for_quorum = self.has_no_quorum.load(Ordering::SeqCst) && !request.allow_stale;
         if waits_for_quorum || self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }

@@ -12,9 +12,9 @@ use hay_proto::rpc::{BoxStream, DynVolume, Peer, direct_volume, to_status};
 use hay_proto::v1::append_part::Part;
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{
-    AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, ChoreState,
-    DeleteBatchReply, DeleteBatchRequest, DeleteResult, NeedleName, ReadBatchReply, ReadBatchRequest,
-    ReadItem, ReadPart, ReadResult, VolumeStatusReply, VolumeStatusRequest,
+    AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, DeleteBatchReply,
+    DeleteBatchRequest, DeleteResult, NeedleName, ReadBatchReply, ReadBatchRequest, ReadItem, ReadPart,
+    ReadResult, VolumeJobState, VolumeStatusReply, VolumeStatusRequest,
 };
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
@@ -221,14 +221,14 @@ impl Volume for FakeVolume {
 
     async fn chore(
         &self,
-        request: Request<hay_proto::v1::ChoreRequest>,
-    ) -> Result<Response<hay_proto::v1::ChoreReply>, Status> {
+        request: Request<hay_proto::v1::VolumeJobRequest>,
+    ) -> Result<Response<hay_proto::v1::VolumeJobReply>, Status> {
         self.wait_while_hanging().await;
         let request = request.get_ref();
-        let state = if request.only_look { ChoreState::Running } else { ChoreState::Waiting };
-        Ok(Response::new(hay_proto::v1::ChoreReply {
+        let state = if request.status_only { VolumeJobState::Running } else { VolumeJobState::Waiting };
+        Ok(Response::new(hay_proto::v1::VolumeJobReply {
             state: state.into(),
-            of_bytes: 7,
+            total_bytes: 7,
             ..Default::default()
         }))
     }

@@ -1,34 +1,12 @@
 //! Membership changes for operators: promotes a learner or removes a member, named by id or address, with an
 //! optional dry run.
 
+use hay_common::cluster::{GroupMember, MembersChange, MembersChanged};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::MemberId;
 
 use super::Group;
-use super::status::GroupMember;
 use crate::error::MembersError;
-
-/// The kind of membership change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MembersChange {
-    /// Promote a learner to voter.
-    Add,
-    /// Remove a member from the group.
-    Remove,
-}
-
-/// The result of a membership change or of its dry run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MembersChanged {
-    /// The affected member, as it was before the change.
-    pub member: GroupMember,
-    /// Whether that member was the leader.
-    pub was_leader: bool,
-    /// Number of voters before the change.
-    pub voters_before: usize,
-    /// Number of voters after the change.
-    pub voters_after: usize,
-}
 
 /// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -120,13 +98,12 @@ impl Group {
             (MembersChange::Remove, true) => self.check_remove(member.id)?,
             (MembersChange::Remove, false) => self.remove_member(member.id).await?,
         }
-        let voters = status.members.iter().filter(|member| member.voter).count();
+        let voters: u32 = status.members.iter().map(|member| u32::from(member.voter)).sum();
         let voters_after = match change {
             MembersChange::Add => voters + 1,
-            MembersChange::Remove => voters - usize::from(member.voter),
+            MembersChange::Remove => voters - u32::from(member.voter),
         };
-        let was_leader = status.leader == Some(member.id);
-        Ok(MembersChanged { member, was_leader, voters_before: voters, voters_after })
+        Ok(MembersChanged { member, voters_before: voters, voters_after })
     }
 }
 
@@ -138,6 +115,7 @@ mod tests {
         GroupMember {
             id: MemberId(id),
             address: address.to_owned(),
+            leader: false,
             voter,
             lag: None,
             since_last_contact: None,

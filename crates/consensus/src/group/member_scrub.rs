@@ -8,13 +8,13 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use hay_common::ids::MemberId;
+use hay_common::cluster::{GroupMember, MemberScrub};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::status::{GroupMember, GroupStatus};
+use super::status::GroupStatus;
 use super::{Group, Inner};
 use crate::error::Rejection;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, MEMBER_SCRUB_REPLY_WAIT, MEMBER_WARNINGS_POLL_INTERVAL};
@@ -24,23 +24,32 @@ use crate::storage::quarantine::quarantine_warnings;
 use crate::tasks::integrity::ScrubResult;
 use crate::transport::{CallKind, Envelope, TransportError};
 
-/// One member's part in [`Group::scrub_members`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberScrub {
-    pub member: MemberId,
-    pub address: String,
-    pub progress: ScrubProgress,
-}
-
 /// The state of the last scrub that was requested from a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScrubProgress {
+enum ScrubProgress {
     Running,
     Done(ScrubResult),
     /// There is no result, for this reason.
     Unknown(String),
     /// The member runs a release that cannot scrub.
     Unsupported,
+}
+
+impl ScrubProgress {
+    fn report(self, address: String) -> MemberScrub {
+        let member = MemberScrub { address, ..MemberScrub::default() };
+        match self {
+            Self::Running => MemberScrub { running: true, ..member },
+            Self::Unknown(reason) => MemberScrub { error: Some(reason), ..member },
+            Self::Unsupported => {
+                let reason = "it runs an older release, which cannot scrub metadata".to_owned();
+                MemberScrub { skipped: Some(reason), ..member }
+            }
+            Self::Done(ScrubResult { bytes, repaired, damage, error, .. }) => {
+                MemberScrub { bytes, repaired, damage, error, ..member }
+            }
+        }
+    }
 }
 
 /// The body of a scrub call.
@@ -93,7 +102,7 @@ impl Group {
                     Err(error) => ScrubProgress::Unknown(error.to_string()),
                 },
             };
-            MemberScrub { member: member.id, address: member.address, progress }
+            progress.report(member.address)
         };
         join_all(self.status().members.into_iter().map(ask)).await
     }

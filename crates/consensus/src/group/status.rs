@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
 
 use super::Group;
@@ -42,22 +43,6 @@ pub struct GroupStatus {
     pub integrity: Integrity,
     /// Totals since startup.
     pub counters: GroupCounters,
-}
-
-/// One member of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupMember {
-    pub id: MemberId,
-    /// The address at which other members reach it.
-    pub address: String,
-    /// Whether it is a voter rather than a learner.
-    pub voter: bool,
-    /// How many entries it is missing, as far as the leader knows. 0 for the leader itself.
-    pub lag: Option<u64>,
-    /// Time since it last answered this member. `None` if it has not answered since this member started.
-    pub since_last_contact: Option<Duration>,
-    /// The error of the last call to it, if that call failed.
-    pub problem: Option<String>,
 }
 
 /// A group's totals since startup.
@@ -126,7 +111,7 @@ impl Group {
         let inner = &self.inner;
         let position = |id: LogId| Position { index: id.index, term: id.leader_id.term };
         let leader = self.leader();
-        let members = self.members();
+        let members = self.members(leader.as_ref().map(|leader| leader.member));
         let metrics = inner.raft.metrics();
         let current = metrics.borrow();
         let log = &inner.log.shared;
@@ -155,7 +140,7 @@ impl Group {
     }
 
     /// The group's members, as seen by this member.
-    fn members(&self) -> Vec<GroupMember> {
+    fn members(&self, leader: Option<MemberId>) -> Vec<GroupMember> {
         let lags = self.inner.members.lags();
         let monotonic_now = self.inner.members.clock.monotonic();
         let contacts = self.inner.network.contacts.lock().clone();
@@ -167,6 +152,7 @@ impl Group {
             GroupMember {
                 id: MemberId(*id),
                 address: node.addr.clone(),
+                leader: leader == Some(MemberId(*id)),
                 voter: voters.contains(id),
                 lag: lags.get(id).copied().flatten(),
                 since_last_contact: contact

@@ -10,13 +10,12 @@ use tonic::{Code, Status};
 use crate::storage::group_id::GroupId;
 use crate::transport::{Envelope, FilePart, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError};
 
-/// On the wire, the group id is called `formation`.
 pub(super) fn encode_envelope(envelope: Envelope) -> v1::RaftEnvelope {
     let group_id = envelope.group_id.map(|id| id.0.to_be_bytes().to_vec()).unwrap_or_default();
     v1::RaftEnvelope {
         cluster: envelope.cluster.as_bytes().to_vec().into(),
         group: envelope.group,
-        formation: group_id.into(),
+        group_id: group_id.into(),
         from: envelope.from.0,
         to: envelope.to.map_or(0, |to| to.0),
         body: envelope.body,
@@ -24,7 +23,7 @@ pub(super) fn encode_envelope(envelope: Envelope) -> v1::RaftEnvelope {
 }
 
 pub(super) fn decode_envelope(envelope: v1::RaftEnvelope) -> Result<Envelope, Status> {
-    let group_id = match envelope.formation.as_ref() {
+    let group_id = match envelope.group_id.as_ref() {
         [] => None,
         bytes => Some(GroupId(u128::from_be_bytes(bytes.try_into().map_err(|_| malformed("group id"))?))),
     };

@@ -60,13 +60,13 @@ impl RaftEndpoint {
         &self,
         kind: CallKind,
         request: Request<v1::RaftEnvelope>,
-    ) -> Result<Response<v1::RaftAnswer>, Status> {
+    ) -> Result<Response<v1::RaftReply>, Status> {
         let peer = request.extensions().get::<Peer>().copied();
         let envelope = decode_envelope(request.into_inner())?;
         let group = self.group(&envelope.group, peer.as_ref())?;
         let response = group.receive(kind, envelope).await;
         let body = response.map_err(|rejection| to_status(rejection.into()))?;
-        Ok(Response::new(v1::RaftAnswer { body }))
+        Ok(Response::new(v1::RaftReply { body }))
     }
 }
 
@@ -77,25 +77,22 @@ impl Raft for RaftEndpoint {
     async fn append_entries(
         &self,
         request: Request<v1::RaftEnvelope>,
-    ) -> Result<Response<v1::RaftAnswer>, Status> {
+    ) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Append, request).await
     }
 
     async fn request_vote(
         &self,
         request: Request<v1::RaftEnvelope>,
-    ) -> Result<Response<v1::RaftAnswer>, Status> {
+    ) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Vote, request).await
     }
 
-    async fn pre_vote(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn pre_vote(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::PreVote, request).await
     }
 
-    async fn take_over(
-        &self,
-        request: Request<v1::RaftEnvelope>,
-    ) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn take_over(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::TakeOver, request).await
     }
 
@@ -120,23 +117,23 @@ impl Raft for RaftEndpoint {
         Ok(Response::new(Box::pin(acks.map(|ack| ack.map(encode_ack).map_err(encode_error)))))
     }
 
-    async fn describe(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn describe(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Describe, request).await
     }
 
-    async fn promise(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn promise(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Promise, request).await
     }
 
-    async fn join(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn join(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Join, request).await
     }
 
-    async fn rejoin(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn rejoin(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Rejoin, request).await
     }
 
-    async fn scrub(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {
+    async fn scrub(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftReply>, Status> {
         self.call(CallKind::Scrub, request).await
     }
 }

@@ -41,6 +41,6 @@ forward! {
     replicate_batch(v1::ReplicateBatchRequest) -> v1::ReplicateBatchReply;
     replicate(Streaming<v1::AppendPart>) -> v1::ReplicateReply;
     list_needles(v1::ListNeedlesRequest) -> v1::ListNeedlesReply;
-    chore(v1::ChoreRequest) -> v1::ChoreReply;
+    chore(v1::VolumeJobRequest) -> v1::VolumeJobReply;
     delete_batch(v1::DeleteBatchRequest) -> v1::DeleteBatchReply;
 }

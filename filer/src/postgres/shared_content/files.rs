@@ -6,8 +6,7 @@
 
 use deadpool_postgres::ClientWrapper;
 use hay_common::ids::{EntryId, ShareId, TenantId};
-use hay_namespace::pending_renames::TreeView;
-use hay_namespace::rows::{Rows, RowsError, read};
+use hay_namespace::rows::{Rows, RowsError, TreeView, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::EntryRow;
 use hay_namespace::shares::audience::{SharedFile, entries_from, shared_files};

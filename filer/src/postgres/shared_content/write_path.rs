@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{EntryId, ShareId, TenantId};
 use hay_namespace::command::{Action, Proposal};
-use hay_namespace::path::EntryPath;
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::grants::NO_TENANT;
 use hay_namespace::schema::keys::{self, Family, ID_BYTES};
+use hay_namespace::schema::path::EntryPath;
 use hay_namespace::schema::shared_namespaces::{last_id, memberships};
 use hay_namespace::schema::shares::{ShareRow, share_in};
 use hay_namespace::schema::values::{ChangeRow, GrantRow, Row, TenantRow, TreeChange};

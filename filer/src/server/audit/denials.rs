@@ -3,8 +3,10 @@
 
 use hay_common::audit::Outcome;
 use hay_common::error::{ErrorCode, Failure};
-use hay_namespace::audit::{Attempt, Denial, OWNER_DENIALS_SINCE, SINCE, Target, denied_owner};
+use hay_namespace::audit::{OWNER_DENIALS_SINCE, SINCE};
+use hay_namespace::command::denials::{Attempt, Denial, Target};
 use hay_namespace::command::{Caller, Op, TokenHash};
+use hay_namespace::denials::denied_owner;
 use hay_namespace::rows::Rows;
 use hay_namespace::s3;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use futures::future::{join_all, try_join_all};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_namespace::audit::{AuditedRead, CrossTenantRead, READS_SINCE};
-use hay_namespace::command::{Audited, Op};
+use hay_namespace::audit::READS_SINCE;
+use hay_namespace::command::{Audited, AuditedRead, CrossTenantRead, Op};
 use tokio::sync::oneshot;
 
 use super::state::QueuedRead;

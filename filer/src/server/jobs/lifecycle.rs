@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::Op;
+use hay_namespace::command::{Expiry, Op};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
-use hay_namespace::s3::lifecycle::{Cursor, Expiry, Step, scan};
+use hay_namespace::s3::lifecycle::{Cursor, Step, scan};
 
 use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::{LIFECYCLE_PASSES_PER_DAY, LIFECYCLE_PAUSE_MIN, LIFECYCLE_RETRY_DELAY};

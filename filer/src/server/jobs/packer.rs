@@ -15,12 +15,13 @@ use hay_common::ids::CopyId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, STAGE_BYTES_MAX};
 use hay_common::model::{Copy, CopyState, Location};
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::Op;
+use hay_namespace::command::{Op, Packed};
 use hay_namespace::encryption::is_used;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::values::{StagedRow, StagingRow};
-use hay_namespace::staging::{Packed, oldest, staging_totals};
+use hay_namespace::staged::staging_totals;
+use hay_namespace::staging::oldest;
 
 use super::leadership::{Leadership, STANDBY, standby_if_deposed};
 use crate::limits::{

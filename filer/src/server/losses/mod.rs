@@ -10,10 +10,10 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_metadata::losses::{LossReport, LossScope, LostFiles, LostFilesQuery};
-use hay_namespace::audit::Attempt;
-use hay_namespace::command::Op;
-use hay_namespace::losses::files::lost_files;
-use hay_namespace::losses::{self, LossChange, Record};
+use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::{LossChange, Op};
+use hay_namespace::losses::{self, Record};
+use hay_namespace::lost_files::lost_files;
 use hay_namespace::refusal::Refusal;
 use tokio::sync::{Notify, watch};
 

@@ -104,8 +104,7 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
     is_done.store(true, Ordering::Relaxed);
     writer.await.unwrap();
     // Copies deleted since the backup are marked but pinned.
-    // On the wire, `condemned` counts the copies marked for deletion, and `gone` the deleted ones.
-    wait_for_gc(&filer, "pinned copies are marked", |garbage| garbage.condemned >= 60).await;
+    wait_for_gc(&filer, "pinned copies are marked", |garbage| garbage.marked >= 60).await;
     let request = v1::ChangesRequest { caller: caller(), ..Default::default() };
     let next = filer.changes(Request::new(request)).await.unwrap().into_inner().next;
 
@@ -164,7 +163,7 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
 
     filer.release_backup(None, id).await.unwrap();
     wait_for_gc(&filer, "unpinned copies are deleted", |garbage| {
-        garbage.condemned == 0 && garbage.gone >= 80
+        garbage.marked == 0 && garbage.collected >= 80
     })
     .await;
     filer.shutdown().await.unwrap();

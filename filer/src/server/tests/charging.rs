@@ -5,15 +5,16 @@ use hay_common::clock::ManualClock;
 use hay_common::ids::ContentHash;
 use hay_common::model::Durability;
 use hay_namespace::charging::apportion::page;
-use hay_namespace::charging::{ChargeBatch, Metering, Next, state};
+use hay_namespace::command::metering::{ChargeBatch, Metering, Next};
 use hay_namespace::command::{Op, Reply};
 use hay_namespace::limits::LOG_TIME_JUMP_MAX;
 use hay_namespace::model::START_MS;
+use hay_namespace::rows::meter::charging_state;
 use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::UsageRow;
 use hay_proto::rpc::to_failure;
-use hay_proto::v1::usage_request::Ask as UsageQuery;
+use hay_proto::v1::usage_request::Query as UsageQuery;
 
 use super::*;
 use crate::store::Effort;
@@ -21,7 +22,7 @@ use crate::store::Effort;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 async fn query_usage(filer: &Filer, query: UsageQuery) -> Result<v1::UsageReply, ErrorCode> {
-    let request = v1::UsageRequest { caller: caller(), ask: Some(query) };
+    let request = v1::UsageRequest { caller: caller(), query: Some(query) };
     let reply = filer.usage(Request::new(request)).await;
     reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
 }
@@ -57,7 +58,7 @@ async fn daily_usage_is_metered_and_expired() {
     }
     let state = query_usage(&filer, UsageQuery::Charging(v1::Empty {})).await.unwrap();
     assert_eq!(state.charging, Charging::Split.name());
-    assert_eq!(state.state.unwrap().in_force, Charging::Split.name());
+    assert_eq!(state.state.unwrap().effective_mode, Charging::Split.name());
 
     let period = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
     let report = query_usage(&filer, UsageQuery::Report(period(START_MS))).await.unwrap().report.unwrap();
@@ -86,7 +87,7 @@ async fn partly_saved_charging_run_restarts() {
     // Simulate a filer that stopped after saving the results for only some tenants.
     let query = |rows: &dyn Rows| {
         let charges = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.charges;
-        Ok((state(rows)?.cursor, charges))
+        Ok((charging_state(rows)?.cursor, charges))
     };
     let (cursor, charges) = filer.core.reader.query(Effort::Small, query).await.unwrap();
     let [(tenant, 101)] = charges[..] else { panic!("{charges:?}") };

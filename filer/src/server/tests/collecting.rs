@@ -102,19 +102,19 @@ async fn gc_deletes_needles_and_reports_blocked_copies() {
     collect(&filer, &servers);
     let blocked = wait_for_gc(&filer, "collection is blocked", |garbage| !garbage.problem.is_empty()).await;
     let garbage = blocked.garbage.unwrap();
-    // On the wire, `condemned` means marked for deletion, `hindered` blocked, and `gone` deleted.
-    assert_eq!((garbage.condemned, garbage.condemned_bytes, garbage.hindered), (3, 150, 3));
+    assert_eq!((garbage.marked, garbage.marked_bytes, garbage.blocked), (3, 150, 3));
     assert_eq!((garbage.problem.as_str(), garbage.grace_ms), ("a server is down", Some(0)));
     assert_eq!((blocked.delete_queue, blocked.copies), (0, 4));
 
     *servers.failing_needle.lock() = Some(Cookie(102));
     *servers.problem.lock() = None;
-    let partial = wait_for_gc(&filer, "two copies are deleted", |garbage| garbage.gone == 2).await;
+    let partial = wait_for_gc(&filer, "two copies are deleted", |garbage| garbage.collected == 2).await;
     assert_eq!((partial.copies, servers.deleted()), (2, vec![101, 103]));
     *servers.failing_needle.lock() = None;
-    let done =
-        wait_for_gc(&filer, "all copies are deleted", |garbage| garbage.gone == 3 && garbage.hindered == 0)
-            .await;
+    let done = wait_for_gc(&filer, "all copies are deleted", |garbage| {
+        garbage.collected == 3 && garbage.blocked == 0
+    })
+    .await;
     assert_eq!((done.copies, done.copy_bytes, servers.deleted()), (1, 50, vec![101, 102, 103]));
     assert_eq!(resolve(&filer, "f4").await.failure, None);
     filer.shutdown().await.unwrap();
@@ -138,10 +138,10 @@ async fn interrupted_gc_finishes_after_a_restart() {
     drop(filer);
 
     let filer = start(config(dir.path())).await;
-    assert_eq!(status(&filer).await.garbage.unwrap().condemned, 3);
+    assert_eq!(status(&filer).await.garbage.unwrap().marked, 3);
     let servers = Arc::new(Servers::default());
     collect(&filer, &servers);
-    let done = wait_for_gc(&filer, "all copies are deleted", |garbage| garbage.gone == 3).await;
+    let done = wait_for_gc(&filer, "all copies are deleted", |garbage| garbage.collected == 3).await;
     assert_eq!((done.copies, servers.deleted()), (1, vec![101, 102, 103]));
     filer.shutdown().await.unwrap();
 }

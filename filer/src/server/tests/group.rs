@@ -1,7 +1,7 @@
 //! Tests of a Raft group of filers in one process: redirects, failover, joining and forced recovery.
 
+use hay_common::cluster::MembersChange;
 use hay_common::random::SharedRandom;
-use hay_consensus::MembersChange;
 use hay_consensus::memory_network::MemoryNetwork;
 use hay_proto::rpc::{leader_of, to_failure};
 

@@ -199,7 +199,7 @@ async fn many_copies_are_merged_in_one_scan() {
     let others = tenants as u64 - 1;
     assert_eq!(fixture.merge().await, (others, others));
     let merger_status = status(&fixture.filer).await.merger.unwrap();
-    let (merged, scanned) = (merger_status.joined, merger_status.looked);
+    let (merged, scanned) = (merger_status.merged, merger_status.scanned);
     assert_eq!((merged, scanned), (others, tenants as u64));
     fixture.filer.shutdown().await.unwrap();
 }

@@ -86,7 +86,7 @@ fn staged(path: &str, n: u64, data: StagedData) -> v1::command::Op {
         copy: CopyId::from_random(100 + u128::from(n)).to_wire(),
         codec: 0,
         data: Some(data.into()),
-        seal: None,
+        encryption_params: None,
     };
     v1::command::Op::PutFile(v1::PutFile { staged: Some(copy), ..put(path, without_copy(n)) })
 }

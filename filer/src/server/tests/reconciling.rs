@@ -144,7 +144,7 @@ async fn check(filer: &Filer, remove: bool) -> [u64; 4] {
         let request = v1::CheckVolumeRequest { volume: 3, from, remove };
         let page =
             v1::filer_server::Filer::check_volume(filer, Request::new(request)).await.unwrap().into_inner();
-        let (orphans, orphan_bytes, too_recent) = (page.strays, page.stray_bytes, page.young);
+        let (orphans, orphan_bytes, too_recent) = (page.orphans, page.orphan_bytes, page.too_recent);
         let numbers = [page.needles, orphans, too_recent, page.removed];
         sums.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
         assert_eq!(orphan_bytes, 50 * orphans);
@@ -189,7 +189,7 @@ async fn past_clock_jump_makes_no_orphans() {
     );
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
     let totals = status(&filer).await.reconciler.unwrap();
-    let orphans = totals.strays;
+    let orphans = totals.orphans;
     assert_eq!((totals.needles, orphans, totals.removed), (6, 2, 0));
     filer.shutdown().await.unwrap();
 }
@@ -227,7 +227,7 @@ async fn check_reports_lost_content() {
         let request = Request::new(v1::CheckContentsRequest::default());
         let found = v1::filer_server::Filer::check_contents(&*filer, request).await.unwrap().into_inner();
         assert!(found.copies == 2 && found.next.is_empty(), "{found:?}");
-        found.unread.iter().map(|copy| (copy.hash.clone(), copy.lost)).collect::<Vec<_>>()
+        found.unreadable.iter().map(|copy| (copy.hash.clone(), copy.lost)).collect::<Vec<_>>()
     };
     assert_eq!(check_contents_with(ErrorCode::NotFound).await, []);
     server.needles.lock().retain(|needle| needle.cookie != Cookie(102));

@@ -210,6 +210,14 @@ impl Filer for FakeService {
         Ok(Response::new(crate::v1::EncryptionReply::default()))
     }
 
+    async fn query(
+        &self,
+        request: Request<crate::v1::QueryRequest>,
+    ) -> Result<Response<crate::v1::QueryReply>, Status> {
+        self.control.enter(&request).await?;
+        Ok(Response::new(crate::v1::QueryReply::default()))
+    }
+
     async fn query_s3(
         &self,
         request: Request<crate::v1::QueryS3Request>,
@@ -354,6 +362,7 @@ async fn only_gateways_act_for_principals(fixture: &Fixture) {
             client.list_shares(Request::new(Default::default())).await.err(),
             client.usage(Request::new(Default::default())).await.err(),
             client.encryption(Request::new(Default::default())).await.err(),
+            client.query(Request::new(Default::default())).await.err(),
             client.query_s3(Request::new(Default::default())).await.err(),
             client.losses(Request::new(Default::default())).await.err(),
             client.keep_keys(Request::new(Default::default())).await.err(),

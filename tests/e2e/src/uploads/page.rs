@@ -143,11 +143,10 @@ async fn uploads_page_stores_files_and_asks_before_replacing() {
 
 /// Waits until the page's only unfinished upload has `bytes` on the server, and returns its URL path.
 async fn wait_for_upload(browser: &Browser, api: &Api, bytes: usize) -> String {
-    let saved_url_script =
-        "const kept = Object.values(localStorage); return kept.length === 1 && JSON.parse(kept[0]).uploadUrl";
-    let url = browser.until(saved_url_script).await;
-    let (_, name) = url.as_str().unwrap().split_once("/api/tus/").expect("an upload by tus");
-    let path = format!("/api/tus/{name}");
+    let saved_id_script = "const kept = JSON.parse(localStorage.uploads ?? '[]');
+        return localStorage.length === 1 && kept.length === 1 && kept[0][1]";
+    let id = browser.until(saved_id_script).await;
+    let path = format!("/api/tus/{}", id.as_str().unwrap());
     eventually_async("the first bytes are kept", Duration::from_secs(120), || async {
         let response = api.send(Method::HEAD, &path, &[("tus-resumable", "1.0.0")], "").await;
         let offset = response.header("upload-offset").and_then(|offset| offset.parse::<usize>().ok());

@@ -9,10 +9,10 @@ use hay_common::error::ErrorCode;
 use hay_proto::rpc::{BoxStream, in_process};
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{
-    AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, ChoreReply, ChoreRequest,
-    DeleteBatchReply, DeleteBatchRequest, Failure, ListNeedlesReply, ListNeedlesRequest, ReadBatchReply,
-    ReadBatchRequest, ReadItem, ReadPart, ReplicateBatchReply, ReplicateBatchRequest, ReplicateReply,
-    VolumeStatusReply, VolumeStatusRequest,
+    AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, DeleteBatchReply,
+    DeleteBatchRequest, Failure, ListNeedlesReply, ListNeedlesRequest, ReadBatchReply, ReadBatchRequest,
+    ReadItem, ReadPart, ReplicateBatchReply, ReplicateBatchRequest, ReplicateReply, VolumeJobReply,
+    VolumeJobRequest, VolumeStatusReply, VolumeStatusRequest,
 };
 use hay_volume_server::VolumeServer;
 use tonic::{Request, Response, Status, Streaming};
@@ -135,7 +135,7 @@ impl Volume for InterceptedServer {
         Ok(reply)
     }
 
-    async fn chore(&self, request: Request<ChoreRequest>) -> Result<Response<ChoreReply>, Status> {
+    async fn chore(&self, request: Request<VolumeJobRequest>) -> Result<Response<VolumeJobReply>, Status> {
         self.inner.chore(request).await
     }
 

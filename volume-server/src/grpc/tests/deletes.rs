@@ -68,10 +68,10 @@ async fn listing_reports_needle_times() {
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
     let as_filer = direct_volume(test_server.server_core.clone(), guard, filer);
-    // A writable volume can be listed only if the caller accepts any state (wire name `as_it_stands`).
+    // A writable volume can be listed only if the caller sets `allow_stale`.
     let list_request = v1::ListNeedlesRequest { volume: SMALL_VOLUME.0, limit: 9, ..Default::default() };
     assert!(as_filer.list_needles(Request::new(list_request)).await.is_err());
-    let list_request = v1::ListNeedlesRequest { as_it_stands: true, ..list_request };
+    let list_request = v1::ListNeedlesRequest { allow_stale: true, ..list_request };
     assert_eq!(
         as_filer.list_needles(Request::new(list_request)).await.unwrap().into_inner().needles.len(),
         3

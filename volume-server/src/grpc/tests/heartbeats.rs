@@ -357,12 +357,11 @@ async fn dropped_volume_is_deleted_only_if_empty() {
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 9)], None);
     assert_eq!(server_core.store().append(LARGE_VOLUME, vec![needle.unwrap()]).await, [Ok(())]);
-    // Wire names: `stranger` means not a member, and `gone` that the volume was dropped.
     let dropped = |volume: VolumeId| v1::ConfirmedVolume {
         volume: volume.0,
         state: v1::VolumeState::Sealed.into(),
-        stranger: true,
-        gone: true,
+        non_member: true,
+        dropped: true,
         ..v1::ConfirmedVolume::default()
     };
     let command = v1::ConfirmVolumes { volumes: vec![dropped(LARGE_VOLUME), dropped(SMALL_VOLUME)] };

@@ -151,7 +151,7 @@ impl Volume for Link {
         self.deliver(|server_core| async move { server_core.list_needles(request).await }).await
     }
 
-    async fn chore(&self, request: Request<v1::ChoreRequest>) -> Reply<v1::ChoreReply> {
+    async fn chore(&self, request: Request<v1::VolumeJobRequest>) -> Reply<v1::VolumeJobReply> {
         self.deliver(|server_core| async move { server_core.chore(request).await }).await
     }
 

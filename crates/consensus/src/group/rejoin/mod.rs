@@ -16,12 +16,13 @@ use std::io;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use hay_common::cluster::GroupMember;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::MemberId;
 use serde::{Deserialize, Serialize};
 
 use super::start::GroupDeps;
-use super::status::{GroupMember, GroupStatus};
+use super::status::GroupStatus;
 use crate::config::GroupConfig;
 use crate::error::{StartError, io_failed};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, REJOIN_POLL_INTERVAL, REJOIN_QUARANTINES_MAX};

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
 use tokio::sync::watch;
 
 use super::RejoinRequest;
 use crate::error::{MembersError, Rejection};
 use crate::group::Group;
-use crate::group::status::GroupMember;
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
 use crate::network::wire;
 use crate::storage::quarantine::{Marker, remove_marker};

@@ -10,7 +10,7 @@ use hay_common::ids::MemberId;
 use tokio::task::JoinHandle;
 
 use super::{Cluster, TIMEOUT, eventually};
-use crate::{DamagedMember, GroupDeps, ScrubProgress, StartError, finish_quarantine};
+use crate::{DamagedMember, GroupDeps, StartError, finish_quarantine};
 
 /// A damaged member that waits for a quorum.
 struct Waiting {
@@ -225,18 +225,15 @@ async fn scrub_reports_every_member() {
     cluster.network.run_older_release(&cluster.slots[older].address);
     cluster.kill(stopped).await;
     let mut scrubs = cluster.group(leader).scrub_members(true).await;
-    while scrubs.iter().any(|scrub| scrub.progress == ScrubProgress::Running) {
+    while scrubs.iter().any(|scrub| scrub.running) {
         scrubs = cluster.group(leader).scrub_members(false).await;
     }
     for (n, slot) in cluster.slots.iter().enumerate() {
-        match &scrubs.iter().find(|scrub| scrub.address == slot.address).unwrap().progress {
-            ScrubProgress::Unknown(_) if n == stopped => {}
-            ScrubProgress::Unsupported if n == older => {}
-            ScrubProgress::Done(result) if n != stopped && n != older => {
-                assert_eq!((&result.damage, &result.error), (&None, &None));
-                assert!(cluster.group(n).status().integrity.last_scrub_ms.is_some());
-            }
-            progress => panic!("member {n}: {progress:?}"),
+        let scrub = scrubs.iter().find(|scrub| scrub.address == slot.address).unwrap();
+        let outcome = (scrub.error.is_some(), scrub.skipped.is_some(), &scrub.damage);
+        assert_eq!(outcome, (n == stopped, n == older, &None), "member {n}: {scrub:?}");
+        if n != stopped && n != older {
+            assert!(cluster.group(n).status().integrity.last_scrub_ms.is_some());
         }
     }
     cluster.stop().await;

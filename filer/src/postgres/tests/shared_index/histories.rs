@@ -6,9 +6,8 @@ use hay_namespace::model::multi_tenant::{code, share_id};
 use hay_namespace::model::namespace_suite::{
     NAMESPACE, add_member, change_namespace, create, join, remove_member,
 };
-use hay_namespace::pending_renames::TreeView;
 use hay_namespace::query::{ChunkRange, resolve};
-use hay_namespace::rows::{ClockedRows, Order, Walk};
+use hay_namespace::rows::{ClockedRows, Order, TreeView, Walk};
 use hay_namespace::schema::shares::{SecretHash, SharingAnswer};
 use hay_namespace::shared_namespaces::NamespaceOp;
 use hay_namespace::shares::{ImportShared, Sharing, SharingChange};
