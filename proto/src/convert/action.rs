@@ -75,7 +75,7 @@ impl From<Action> for Op {
                 Self::ReportDamaged(v1::ReportDamaged { hash: hash.to_wire(), copy: copy.to_wire() })
             }
             Action::Administer(ref administer) => message_or_postcard(&action, administer, Self::Administer),
-            Action::SetPermission(ref set) => message_or_postcard(&action, set, Self::Permit),
+            Action::SetPermission(ref set) => message_or_postcard(&action, set, Self::SetPermission),
             Action::Sharing(ref sharing) => message_or_postcard(&action, sharing, Self::Sharing),
             Action::Upload(ref op) => message_or_postcard(&action, op, Self::Upload),
             Action::Presigned(event) => Self::Presigned(event.into()),

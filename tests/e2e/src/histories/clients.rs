@@ -100,7 +100,9 @@ impl Client {
         while !self.shared.stop.load(Ordering::SeqCst) {
             let file_key = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
             let invoked_at = self.tick();
-            let Some(step) = self.perform(file_key, last_seen.get(&file_key).copied().flatten()).await else {
+            let Some(step) =
+                self.perform(file_key.0, file_key.1, last_seen.get(&file_key).copied().flatten()).await
+            else {
                 continue;
             };
             let returned_at = step.is_answered().then(|| self.tick());
@@ -124,7 +126,7 @@ impl Client {
     }
 
     /// Performs one random operation. Returns `None` for an unanswered read, which carries no information.
-    async fn perform(&mut self, (directory, name): (u32, u8), last_seen: Option<Tag>) -> Option<Step> {
+    async fn perform(&mut self, directory: u32, name: u8, last_seen: Option<Tag>) -> Option<Step> {
         let path = format!("{}/d{directory}/f{name}", self.root);
         match self.random.random_range(0..11) {
             0..3 => {

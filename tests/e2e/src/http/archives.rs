@@ -21,7 +21,7 @@ const READERS: [(&str, &str); 6] = [
 ];
 
 /// Downloads the tenant's tree and returns the files that `reader` extracts.
-async fn extracted(api: &Api, (format, reader): (&str, &str)) -> BTreeMap<String, Vec<u8>> {
+async fn extracted(api: &Api, format: &str, reader: &str) -> BTreeMap<String, Vec<u8>> {
     let dir = tempfile::tempdir().unwrap();
     let (to, request) = (dir.path().join("to"), json!({ "path": "/", "format": format }).to_string());
     let archive = api.send(Method::POST, "/api/nfs/archive", &[], request).await.ok();
@@ -49,7 +49,7 @@ async fn http_archives_open_in_common_readers() {
         api.put(name, bytes.clone()).await.ok();
     }
     for reader in READERS {
-        assert!(extracted(&api, reader).await == files, "{reader:?}");
+        assert!(extracted(&api, reader.0, reader.1).await == files, "{reader:?}");
     }
 }
 
@@ -68,7 +68,7 @@ async fn http_archives_escape_and_list_unsafe_names() {
         api.put(path, path).await.ok();
     }
     for reader in READERS {
-        let mut files = extracted(&api, reader).await;
+        let mut files = extracted(&api, reader.0, reader.1).await;
         let (name, list) = files.pop_last().unwrap();
         assert!(name.starts_with("haystore-renamed-"), "{reader:?}: {name}");
         let list = String::from_utf8(list).unwrap();

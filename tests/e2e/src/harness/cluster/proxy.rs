@@ -188,13 +188,14 @@ async fn copy(
 ) -> io::Result<()> {
     // Buffer many segments, so that added latency does not limit throughput.
     let (segments, in_flight) = mpsc::channel(SEGMENTS_IN_FLIGHT_MAX);
-    let reading = read_segments(from, segments, pair, links.clone(), &condition);
+    let reading = read_segments(from.0, from.1, segments, pair, links.clone(), &condition);
     let delivering = deliver_segments(to, in_flight, pair, links, &condition);
     tokio::try_join!(reading, delivering).map(drop)
 }
 
 async fn read_segments(
-    (mut from, capture): (OwnedReadHalf, &Capture),
+    mut from: OwnedReadHalf,
+    capture: &Capture,
     segments: mpsc::Sender<Segment>,
     pair: &(String, String),
     links: watch::Receiver<Links>,
