@@ -10,34 +10,26 @@ export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc-ci.sh
 export RUST_TEST_THREADS=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
 # Every command selects the whole workspace. Another selection would change features and rebuild crates.
 all=(--locked --profile ci --workspace --features "hay-bucket/interop,hay-e2e/interop")
-logs=${CARGO_TARGET_DIR:-target}/ci
+logs=${CARGO_TARGET_DIR:-target}/ci/logs
 
-s3_tests() { HAY_BINARY=$logs/hay .cache/python/bin/python -B -m pytest --quiet --tb=short tests/s3 "$@"; }
-
-if [ "${1:-}" = interop ]; then
-    sh scripts/dependency-cache.sh restore ci || exit
-    cargo build "${all[@]}" --bins --test e2e || exit
-    cargo test "${all[@]}" --lib --test e2e --no-fail-fast interop || exit
-    s3_tests -m "interop and not soak"
-    exit
-fi
-
-# run_beside LOG BACKGROUND FOREGROUND: runs two functions at once, and prints the first one's output afterwards.
+# run_beside BACKGROUND FOREGROUND: runs two functions at once, and prints the first one's output afterwards.
 # A pipeline keeps both in the foreground, so Ctrl-C stops both. The delay lets the second one take and release
 # cargo's lock before a long build takes it.
 run_beside() {
-    { sleep 3; "$2"; } >"$1" 2>&1 | "$3"
+    { sleep 3; "$1"; } >"$logs/$1.out" 2>&1 | "$2"
     local statuses=("${PIPESTATUS[@]}")
-    cat "$1"
+    cat "$logs/$1.out"
     [ "${statuses[*]}" = "0 0" ]
 }
 
-# step NAME COMMAND...: if the command fails, records the name, and the name, seed and message of each failed test.
-# The record is printed last, because a CI service may keep only the end of the output.
+# step NAME COMMAND...: records the command's time. If it fails, also records the name, seed and message of each
+# failed test. The records are printed last, because a CI service may keep only the end of the output.
 step() {
-    local output=$logs/$1.log
+    local output=$logs/$1.log start=$SECONDS status
     "${@:2}" 2>&1 | tee "$output"
-    [ "${PIPESTATUS[0]}" = 0 ] && return
+    status=${PIPESTATUS[0]}
+    printf '%6d s  %s (from %d s)\n' $((SECONDS - start)) "$1" "$start" >>"$logs/times"
+    [ "$status" = 0 ] && return
     {
         echo "FAILED: $1"
         sed -nE '/^(---- .* stdout ----|seed: |FAILED |ERROR )/p; /^thread .* panicked at /{N;p}' "$output" |
@@ -46,38 +38,68 @@ step() {
     return 1
 }
 
+# The test runner reports times only as an unstable option. The variable that allows it reaches no compiler.
+rust_tests() {
+    cargo --config 'target."cfg(all())".runner = ["env", "RUSTC_BOOTSTRAP=1"]' test "${all[@]}" --no-fail-fast "$@" \
+        -Z unstable-options --report-time
+}
+
+s3_tests() {
+    HAY_BINARY=$logs/../hay .cache/python/bin/python -B -m pytest --quiet --tb=short --durations=10 tests/s3 "$@"
+}
+
+slowest_tests() {
+    awk '$1 == "test" && $3 == "waited" { waited[$2] = $4 }
+        $1 == "test" && $NF ~ /^<.*s>$/ { printf "%6d s  %s\n", substr($NF, 2) - waited[$2], $2 }
+        $2 == "call" && $1 ~ /s$/ { printf "%6d s  %s\n", $1, $3 }' "$logs"/*.log | sort -rn | head -n 15
+}
+
+finish() {
+    echo "Slowest tests:"
+    slowest_tests
+    echo "Steps, some of which ran at the same time ($SECONDS s in all):"
+    cat "$logs/times"
+    if [ -s "$logs/failed" ]; then
+        cat "$logs/failed" >&2
+        echo "To repeat one Rust test with the same build:" >&2
+        echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test ${all[*]} --tests TEST_NAME" >&2
+    fi
+    [ "$1" = 0 ] && echo "All tests and lints passed."
+}
+
 end_to_end() {
     local status=0 backend
-    step "end-to-end tests" cargo test "${all[@]}" --test e2e -- --skip interop || status=1
+    step "end-to-end tests" rust_tests --test e2e -- --skip interop || status=1
+    # Both runs are needed: the second covers PostgreSQL, HTTPS and a cluster.
     for backend in embedded postgres; do
         step "S3 tests ($backend)" s3_tests --backend $backend -m "not interop and not soak" || status=1
     done
     return $status
 }
 
-unit_tests() { step "unit tests" cargo test "${all[@]}" --lib --no-fail-fast -- --skip interop; }
+unit_tests() { step "unit tests" rust_tests --lib -- --skip interop; }
 clippy() { step "lints" nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
-
 crates() {
-    step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run &&
-        run_beside "$logs/clippy.log" clippy unit_tests
+    step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run || return
+    run_beside clippy unit_tests && step doctests cargo test "${all[@]}" --doc
 }
+
+services() { step "MinIO and Vault" rust_tests --lib --test e2e -- interop; }
+clients() { step "S3 clients" s3_tests -m "interop and not soak"; }
 
 cargo fmt --all --check || exit
 sh scripts/dependency-cache.sh restore ci || exit
-cargo build "${all[@]}" --bins --test e2e || exit
+rm -rf "$logs"
+mkdir -p "$logs"
+step build cargo build "${all[@]}" --bins --test e2e || exit
 
-: >"$logs/failed"
-echo "Running the end-to-end tests. The other tests write to $logs/crates.log, which is printed afterwards."
-run_beside "$logs/crates.log" crates end_to_end
-status=$?
-step doctests cargo test "${all[@]}" --doc || status=1
-sh scripts/dependency-cache.sh save ci
-
-if [ $status != 0 ]; then
-    cat "$logs/failed" >&2
-    echo "To repeat one test with the same build:" >&2
-    echo "  RUSTC_WORKSPACE_WRAPPER=\$PWD/scripts/rustc-ci.sh cargo test ${all[*]} --tests TEST_NAME" >&2
-    exit 1
+if [ "${1:-}" = interop ]; then
+    run_beside services clients
+    finish $?
+    exit
 fi
-echo "All tests and lints passed."
+echo "Running the end-to-end tests. The other tests write to $logs/crates.out, which is printed afterwards."
+run_beside crates end_to_end
+status=$?
+sh scripts/dependency-cache.sh save ci
+finish $status

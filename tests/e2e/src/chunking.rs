@@ -12,8 +12,8 @@ use reqwest::{Body, Method};
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, CommandOutput, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, eventually_async,
-    exclusive_permit, hay, hay_with_input, pattern_stream, seed, sha256_hex, test_size,
+    Api, CommandOutput, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, eventually_async, hay,
+    hay_with_input, load_permit, pattern_stream, seed, sha256_hex, test_size,
 };
 
 const MIB: u64 = 1 << 20;
@@ -67,7 +67,7 @@ fn prefixed_body(prefix: &'static [u8], pattern: Pattern) -> Body {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunking_by_content_stores_one_chunk_for_prepended_byte() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = start_server(StartOptions::default()).await;
     let (api, size) = (server.api(), test_size("HAY_CHUNKING_MIB", 64, 1024) * MIB);
     let pattern = Pattern::new(seed(), size);
@@ -111,7 +111,7 @@ fn put(server: &Server, file: &Path, target: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunking_by_content_is_independent_of_upload_method() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = start_server(StartOptions::default()).await;
     let (api, dir) = (server.api(), tempfile::tempdir().unwrap());
     let pattern = Pattern::new(seed(), 72 * MIB + 5);
@@ -212,7 +212,7 @@ async fn chunking_by_content_applies_to_resumable_uploads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunking_by_content_survives_kill_and_concurrent_completion() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut server = start_server(StartOptions::default()).await;
     let pattern = Pattern::new(seed(), 5 * CHUNK + 11);
     let bytes = pattern.bytes();

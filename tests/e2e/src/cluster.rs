@@ -28,11 +28,11 @@ mod scrub;
 mod tls;
 mod unreadable;
 
-use crate::harness::{Cluster, Pattern, Topology, exclusive_permit, seed};
+use crate::harness::{Cluster, Pattern, Topology, load_permit, seed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_files_round_trip_across_gateways() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let cluster = Cluster::start(Topology::DEFAULT).await;
     let seed = seed();
     let sizes = [0, 1, 4_096, 65_536, 65_537, 1 << 20, 8 << 20, (8 << 20) + 1, 40 << 20];

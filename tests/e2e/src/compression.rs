@@ -5,9 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use hay_common::limits::{CHUNK_BUDGET_BYTES, DOWNLOAD_BUDGET_BYTES};
 
-use crate::harness::{
-    Pattern, Server, StartOptions, etag_of, eventually, exclusive_permit, pattern_bytes, seed,
-};
+use crate::harness::{Pattern, Server, StartOptions, etag_of, eventually, load_permit, pattern_bytes, seed};
 
 const CHUNK: usize = 8 << 20;
 /// Timeout that detects deadlocked uploads. It is long because 200 MB take a while on a slow disk.
@@ -30,7 +28,7 @@ fn appended_bytes(server: &Server) -> (f64, f64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compression_is_transparent() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let sizes = [511, 512, 4096, 60_000, FRAME, FRAME + 1, 1_000_000, CHUNK, 2 * CHUNK + 12_345];
@@ -76,7 +74,7 @@ async fn compression_is_transparent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compression_stays_within_memory_budget() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = Server::start();
     let seed = seed();
     let uploads = (0..24).map(|n| {
@@ -101,7 +99,7 @@ async fn compression_stays_within_memory_budget() {
 
 #[tokio::test]
 async fn compression_preserves_range_reads() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = Server::start();
     let content = compressible_bytes(seed(), 2 * CHUNK + 3 * FRAME + 77);
     let api = server.api();

@@ -15,8 +15,8 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use crate::harness::{
-    ChildGuard, Pattern, START_TIMEOUT, Server, StartOptions, eventually_async, exclusive_permit, hay,
-    hay_binary, seed, test_size, wait_for_progress,
+    ChildGuard, Pattern, START_TIMEOUT, Server, StartOptions, eventually_async, hay, hay_binary, load_permit,
+    seed, test_size, wait_for_progress,
 };
 
 fn path_str(path: &Path) -> &str {
@@ -53,7 +53,7 @@ fn run_with_kills(args: &[&str], random: &mut StdRng) -> u32 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn convert_between_all_engines_survives_kills() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (temp_dir, seed) = (tempfile::tempdir().unwrap(), seed());
     let dir = temp_dir.path().join("data");
     let start = StartOptions { dir: Some(dir.clone()), ..StartOptions::default() };
@@ -105,7 +105,7 @@ async fn convert_between_all_engines_survives_kills() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn convert_builds_shared_content_index_under_writes() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (temp_dir, seed) = (tempfile::tempdir().unwrap(), seed());
     let url = create_database(temp_dir.path(), "postgres.url");
     let args =

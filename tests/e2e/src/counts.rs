@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::harness::{Api, Pattern, Server, exclusive_permit, hay, seed};
+use crate::harness::{Api, Pattern, Server, hay, load_permit, seed};
 use crate::staging::wait_for_staging;
 
 /// Background calls that do not depend on the number of requests. They are counted and bounded separately.
@@ -90,7 +90,7 @@ fn grantee(server: &Server, folder: &str) -> Api {
 
 #[tokio::test]
 async fn counts_of_internal_calls_are_bounded() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = Server::start();
     let api = &server.api();
     let seed = seed();

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use crate::harness::{
-    Api, Pattern, Server, StartOptions, compare_trees, eventually_async, exclusive_permit, hay, seed,
+    Api, Pattern, Server, StartOptions, compare_trees, eventually_async, hay, load_permit, seed,
 };
 
 /// The references of deleted large files are released in batches.
@@ -79,7 +79,7 @@ fn create_folder(root: &Path, seed: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dedup_stores_repeated_folder_once() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut server = Server::start_with(StartOptions::unstaged());
     let folder = tempfile::tempdir().unwrap();
     let source = folder.path().join("source");
@@ -135,7 +135,7 @@ async fn dedup_stores_repeated_folder_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dedup_reference_counts_are_exact_under_concurrency() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut server = Server::start();
     let seed = seed();
     let api = server.api();

@@ -12,8 +12,8 @@ use sha2::{Digest, Sha256};
 
 use crate::counts::assert_call_count;
 use crate::harness::{
-    Api, CommandOutput, Pattern, Server, StartOptions, eventually_async, exclusive_permit, hay,
-    regular_files, seed,
+    Api, CommandOutput, Pattern, Server, StartOptions, eventually_async, hay, load_permit, regular_files,
+    seed,
 };
 use crate::staging::wait_for_staging;
 
@@ -90,7 +90,7 @@ fn find_markers(dir: &Path, markers: &BTreeSet<Marker>) -> BTreeSet<(String, Mar
 
 #[tokio::test]
 async fn encryption_writes_no_plaintext_to_disk() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let ((_key_dir, keys), seed) = (create_key_file(), seed());
     let mut server = Server::start_with(options_with_keys(&keys));
     let api = server.api();
@@ -253,7 +253,7 @@ async fn encryption_secret_is_destroyed_with_tenant_but_imports_survive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn encryption_master_key_rotates_under_load() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let ((_key_dir, keys), seed) = (create_key_file(), seed());
     let old_key_line = std::fs::read_to_string(&keys).unwrap();
     let mut server = Server::start_with(options_with_keys(&keys));
@@ -398,7 +398,7 @@ async fn encryption_covers_backups_in_volumes() {
 
 #[tokio::test]
 async fn encryption_keeps_internal_calls_bounded() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let ((_key_dir, keys), seed) = (create_key_file(), seed());
     let server = Server::start_with(options_with_keys(&keys));
     let api = &server.api();

@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::harness::{
-    Api, Cluster, Topology, etag_of, eventually, exclusive_permit, hay, hay_binary, seed, shared_server,
-    test_size,
+    Api, Cluster, Topology, etag_of, eventually, hay, hay_binary, load_permit, seed, shared_server, test_size,
 };
 
 const FEED_TIMEOUT: Duration = Duration::from_secs(180);
@@ -175,7 +174,7 @@ async fn list_etags(api: &Api) -> BTreeMap<String, Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn feed_killed_readers_miss_and_repeat_nothing() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (rounds, seed) = (test_size("HAY_ROUNDS", 8, 100), seed());
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Topology::FILERS).await;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::harness::{
-    Pattern, Server, Stopwatch, compare_trees, exclusive_permit, hay, is_soak_run, regular_files, same_bytes,
+    Pattern, Server, Stopwatch, compare_trees, hay, is_soak_run, load_permit, regular_files, same_bytes,
     seed, test_size,
 };
 
@@ -79,7 +79,7 @@ fn round_trip(server: &Server, source: &Path, name: &str, download_path: &Path) 
 
 #[tokio::test]
 async fn files_from_real_system_round_trip() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let temp_dir = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let mut server = Server::start();
     let min_files = test_size("HAY_FILES", 1_000, 20_000) as usize;
@@ -142,7 +142,7 @@ pub(crate) fn make_large(path: &Path, bytes: u64, seed: u64) {
 
 #[tokio::test]
 async fn files_large_file_round_trips() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let temp_dir = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let server = Server::start();
     let credentials = server.credentials();

@@ -6,9 +6,7 @@ mod start;
 
 use std::time::Duration;
 
-use crate::harness::{
-    Api, Pattern, Response, Server, StartOptions, eventually_async, exclusive_permit, seed,
-};
+use crate::harness::{Api, Pattern, Response, Server, StartOptions, disk_permit, eventually_async, seed};
 use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
@@ -85,7 +83,7 @@ async fn wait_until_readable(server: &Server, stored: &[StoredFile]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_refuses_writes_until_space_is_freed() {
-    let _permit = exclusive_permit().await;
+    let _permit = disk_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
     let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
@@ -181,7 +179,7 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_keeps_reserve_under_concurrent_writers() {
-    let _permit = exclusive_permit().await;
+    let _permit = disk_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
     let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };

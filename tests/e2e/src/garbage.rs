@@ -14,8 +14,8 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use crate::harness::{
-    Api, CommandOutput, Pattern, Server, StartOptions, cluster_permit, eventually, eventually_async,
-    exclusive_permit, hay, pattern_bytes, pattern_stream, seed, test_size,
+    Api, CommandOutput, Pattern, Server, StartOptions, cluster_permit, eventually, eventually_async, hay,
+    load_permit, pattern_bytes, pattern_stream, seed, test_size,
 };
 use crate::uploads;
 
@@ -168,7 +168,7 @@ async fn churn(api: Api, seed: u64, writer: u64, rounds: &AtomicU64, stop: &Atom
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_collection_spares_rewritten_and_merged_contents() {
     const WRITERS: u64 = 8;
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut options = StartOptions::unstaged();
     options.args.extend(["--merge-every", "50ms"].map(str::to_owned));
     let (server, seed) = (start(options), seed());
@@ -208,7 +208,7 @@ async fn garbage_collection_spares_rewritten_and_merged_contents() {
 /// A kill during deletes or garbage collection loses no data and leaks none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_collection_resumes_after_kill() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (mut server, seed) = (start(StartOptions::default()), seed());
     let mut random = StdRng::seed_from_u64(seed);
     let mut live_files = Vec::new();
@@ -234,7 +234,7 @@ async fn garbage_collection_resumes_after_kill() {
 /// Two tenants each upload their own copy of a file. After merging and compaction, the disk holds it once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_collection_of_merged_copies_keeps_both_files() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut options = StartOptions::unstaged();
     let fast_merge = ["--merge-every", "1s", "--background-rate", "0"];
     options.args.extend(fast_merge.map(str::to_owned));

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Api, Response, Server, exclusive_permit, hay, seed, shared_server, test_size};
+use crate::harness::{Api, Response, Server, hay, load_permit, seed, shared_server, test_size};
 
 fn admin(server: &Server, args: &[&str]) -> String {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok().text()
@@ -169,7 +169,7 @@ async fn hostile_tenant_with_many_tokens_cannot_take_all_permits() {
     const PERMITS: usize = 1_024;
     /// The gateway's limit on streams per HTTP/2 connection.
     const STREAMS: usize = 64;
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = Server::start();
     let (greedy_tenant, other) = (tenant(&server, "many-tokens"), tenant(&server, "one-token"));
     let mut tokens = vec![greedy_tenant.token().unwrap().to_owned()];

@@ -10,8 +10,8 @@ use reqwest::Method;
 use serde_json::{Map, Value};
 
 use crate::harness::{
-    Api, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, exclusive_permit, hay, is_soak_run,
-    seed, test_size,
+    Api, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, hay, is_soak_run, load_permit, seed,
+    test_size,
 };
 
 /// Number of uploads of each kind whose responses and work are compared.
@@ -77,7 +77,7 @@ async fn usage(api: &Api) -> String {
 
 #[tokio::test]
 async fn indistinguishable_by_responses_work_usage_and_quota() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (server, seed) = (Server::start_with(StartOptions::unstaged()), seed());
     let (victim, prober) = (tenant(&server, "other"), tenant(&server, "own"));
     // A small chunk, a large chunk and two chunks.
@@ -184,7 +184,7 @@ async fn indistinguishable_by_put_latency() {
     if !is_soak_run() {
         return;
     }
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let [other_tenant, same_tenant] =
         compare_latencies(&Server::start(), test_size("HAY_SAMPLES", 0, 10_000), seed).await;

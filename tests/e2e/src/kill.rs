@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::harness::{
-    CommandOutput, Pattern, Server, StartOptions, exclusive_permit, hay, pattern_bytes, seed, test_size,
+    CommandOutput, Pattern, Server, StartOptions, hay, load_permit, pattern_bytes, seed, test_size,
 };
 use history::History;
 use load::Load;
@@ -29,7 +29,7 @@ async fn kill_nine_keeps_acknowledged_files_on_other_engines() {
 }
 
 async fn kill_during_writes(args: &[&str], rounds: u64) {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
@@ -69,7 +69,7 @@ fn admin(server: &Server, args: &[&str]) -> CommandOutput {
 /// Every volume is eventually sealed and then compacted repeatedly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_during_compaction_keeps_acknowledged_files() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let rounds = test_size("HAY_ROUNDS", 3, 50);
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
@@ -103,7 +103,7 @@ async fn kill_nine_during_compaction_keeps_acknowledged_files() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_term_under_load_drains_requests() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let mut history = History::new(seed);
@@ -123,7 +123,7 @@ async fn kill_term_under_load_drains_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_term_waits_for_an_upload_and_a_download() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let upload = Pattern::new(seed, 21 << 20);
@@ -167,7 +167,7 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_during_the_first_start_leaves_a_usable_directory() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut random = StdRng::seed_from_u64(seed());
     let temp_dir = tempfile::tempdir().unwrap();
     for round in 0..test_size("HAY_ROUNDS", 4, 20) {

@@ -7,7 +7,7 @@ use hay_common::metric_catalog::{DEPRECATED_NAMES, help_texts};
 
 use crate::harness::{
     Cluster, Metrics, RawConnection, START_TIMEOUT, Server, StartOptions, Topology, cluster_permit,
-    eventually, exclusive_permit, free_address, hay, shared_server,
+    eventually, free_address, hay, load_permit, shared_server,
 };
 use crate::rules::product_code;
 
@@ -120,7 +120,7 @@ async fn metrics_show_a_dead_volume_server_and_a_lost_quorum() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_list_shows_every_role_and_names_an_unreachable_server() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut cluster =
         Cluster::start(Topology { filers: 1, gateways: 1, volume_servers: 2, ..Topology::FILERS }).await;
     let environment = cluster.environment();

@@ -11,8 +11,8 @@ use reqwest::{Body, Method};
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, CommandOutput, Pattern, Server, StartOptions, cluster_permit, eventually_async, exclusive_permit,
-    hay, pattern_stream, seed, shared_server,
+    Api, CommandOutput, Pattern, Server, StartOptions, cluster_permit, eventually_async, hay, load_permit,
+    pattern_stream, seed, shared_server,
 };
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -44,7 +44,7 @@ fn quota_bytes_used(usage: &Value) -> u64 {
 #[tokio::test]
 async fn quota_is_exact_under_concurrent_writes() {
     const QUOTA: u64 = 40_000_003;
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let server = Server::start();
     let api = tenant(&server, "full", &["--bytes", &QUOTA.to_string()]);
@@ -174,7 +174,7 @@ async fn quota_refusals_store_no_data() {
 /// regardless of its quota, by repeating uploads that fail.
 #[tokio::test]
 async fn quota_limits_garbage_from_refused_uploads() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = Server::start();
     let api = tenant(&server, "careless", &["--bytes", "20MB"]);
     let wrong_digest = [("x-haystore-sha256", "00".repeat(32))];

@@ -10,8 +10,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, Cluster, Pattern, Response, Stopwatch, Topology, cluster_permit, eventually_async, exclusive_permit,
-    hay, seed, shared_server, test_size,
+    Api, Cluster, Pattern, Response, Stopwatch, Topology, cluster_permit, eventually_async, hay, load_permit,
+    seed, shared_server, test_size,
 };
 
 const GATEWAYS: usize = 3;
@@ -184,7 +184,7 @@ const CHUNK: u64 = 8 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revocation_ends_running_download() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let server = shared_server();
     let [owner, partner] = ["long-owner", "long-friend"].map(|name| {
         let admin = server.credentials();

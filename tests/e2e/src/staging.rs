@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Pattern, Server, StartOptions, eventually_async, exclusive_permit, seed};
+use crate::harness::{Pattern, Server, StartOptions, eventually_async, load_permit, seed};
 
 const PACK_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -38,7 +38,7 @@ async fn assert_intact(server: &Server, seed: u64, files: std::ops::Range<u64>) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn staging_survives_kills_and_is_packed_after_restart() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (mut server, seed) = (Server::start(), seed());
     let is_enabled = |staging: &Value| staging["bytes_max"] == 8192;
     for round in 0..5 {

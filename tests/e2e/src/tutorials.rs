@@ -88,9 +88,9 @@ struct Reader {
 impl Reader {
     fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
-        let release = home.path().join("target/release");
-        std::fs::create_dir_all(&release).unwrap();
-        std::os::unix::fs::symlink(hay_binary(), release.join("hay")).unwrap();
+        let target = home.path().join("target");
+        std::fs::create_dir_all(&target).unwrap();
+        std::os::unix::fs::symlink(hay_binary(), target.join("hay")).unwrap();
         let server = Server::start_with(StartOptions {
             dir: Some(home.path().join("data")),
             ..StartOptions::default()
@@ -100,7 +100,7 @@ impl Reader {
 
     fn shell(&self, script: &str) -> String {
         let path =
-            format!("{}/target/release:{}", self.home.path().display(), std::env::var("PATH").unwrap());
+            format!("{}/target:{}", self.home.path().display(), std::env::var("PATH").unwrap());
         let mut shell = Command::new("bash");
         shell.args(["-c", script]).current_dir(self.home.path()).env("PATH", path);
         shell.env_remove("HAY_SERVER").env_remove("HAY_TOKEN").env_remove("HAY_CREDENTIALS");

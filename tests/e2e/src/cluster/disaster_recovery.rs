@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::healing::without_healing;
 use super::members::admin;
 use crate::harness::{
-    Cluster, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, exclusive_permit, hay, seed,
+    Cluster, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, hay, load_permit, seed,
 };
 
 async fn store_files(cluster: &Cluster, name: &str, seed: u64) -> Vec<(String, Pattern)> {
@@ -49,7 +49,7 @@ async fn restart_gateways(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_new_masters_adopt_existing_volumes() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let files = store_files(&cluster, "before", seed).await;

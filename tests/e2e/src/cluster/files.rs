@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::files::{create_edge_cases, make_large, sample};
 use crate::harness::{
-    Cluster, Stopwatch, Topology, compare_trees, exclusive_permit, hay, regular_files, same_bytes, seed,
-    test_size,
+    Cluster, Stopwatch, Topology, compare_trees, hay, load_permit, regular_files, same_bytes, seed, test_size,
 };
 
 type Environment = [(&'static str, String); 2];
@@ -36,7 +35,7 @@ fn cycle(temp_dir: &Path, number: usize, environment: &Environment) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_real_files_round_trip_during_rolling_restart() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let temp_dir = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let files = test_size("HAY_FILES", 600, 20_000) as usize;
     let bytes = test_size("HAY_LARGE_BYTES", (80 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);

@@ -11,8 +11,8 @@ use hay_proto::v1;
 
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Metrics, START_TIMEOUT, Topology, eventually_async, exclusive_permit, hay_with_timeout,
-    is_soak_run, test_size,
+    Api, Cluster, Metrics, START_TIMEOUT, Topology, eventually_async, hay_with_timeout, is_soak_run,
+    load_permit, test_size,
 };
 
 const SERVER: &str = "volume-server-1";
@@ -85,7 +85,7 @@ async fn wait_until_close(description: &str, expected: f64, allowance: f64, meas
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_volume_server_memory_and_disk_match_benchmark() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     // Few enough to fit in one volume of the default size, so that none is sealed early.
     let batches = test_size("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH_NEEDLES;
     let (needles, temp_dir) = ((batches * BATCH_NEEDLES) as f64, tempfile::tempdir().unwrap());

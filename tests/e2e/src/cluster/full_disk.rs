@@ -2,13 +2,13 @@
 
 use super::faults::assert_progress;
 use crate::full_disk::small_disk::SmallDisk;
-use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually_async, exclusive_permit, seed};
+use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, disk_permit, eventually_async, seed};
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_tolerates_full_volume_server() {
-    let _permit = exclusive_permit().await;
+    let _permit = disk_permit().await;
     // With one replica, only the client can route around the full server.
     for replicas in [1, 2] {
         let disk = SmallDisk::new(4 << 30, 64 << 20);
@@ -30,7 +30,7 @@ async fn cluster_tolerates_full_volume_server() {
 /// The full server is the primary of some volumes and the second replica of others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_507_names_the_full_replica() {
-    let _permit = exclusive_permit().await;
+    let _permit = disk_permit().await;
     let disk = SmallDisk::new(4 << 30, 64 << 20);
     let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
     let cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
@@ -61,7 +61,7 @@ async fn cluster_507_names_the_full_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_status_is_critical_while_writes_are_refused() {
-    let _permit = exclusive_permit().await;
+    let _permit = disk_permit().await;
     let disk = SmallDisk::new(4 << 30, 64 << 20);
     let topology = Topology { filers: 1, gateways: 1, ..Topology::FILERS };
     let mut cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;

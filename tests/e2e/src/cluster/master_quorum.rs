@@ -9,7 +9,7 @@ use super::faults::assert_progress;
 use super::master_failover::{wait_for_new_volumes, writable_volumes};
 use super::members::leader;
 use crate::harness::{
-    Api, Cluster, START_TIMEOUT, Topology, eventually_async, exclusive_permit, recovery_timeout, seed,
+    Api, Cluster, START_TIMEOUT, Topology, eventually_async, load_permit, recovery_timeout, seed,
 };
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
@@ -25,7 +25,7 @@ async fn wait_for_status(api: &Api, path: &str, expect_ok: bool, description: &s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_serves_reads_and_leased_writes_without_master_quorum() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Topology::DEFAULT).await;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::members::admin;
 use crate::garbage::wait_for_gc;
 use crate::harness::{
-    Cluster, START_TIMEOUT, Topology, eventually, exclusive_permit, seed, test_size, wait_for_progress,
+    Cluster, START_TIMEOUT, Topology, eventually, load_permit, seed, test_size, wait_for_progress,
 };
 use crate::kill::history::History;
 use crate::kill::load::Load;
@@ -44,7 +44,7 @@ fn seal_and_reconcile(cluster: &Cluster, args: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_reconciler_reclaims_orphans_after_filer_crashes() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;

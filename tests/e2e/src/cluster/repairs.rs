@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::healing::without_healing;
 use super::members::admin;
-use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually, exclusive_permit, seed};
+use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually, load_permit, seed};
 
 fn volumes(cluster: &Cluster) -> Vec<Value> {
     let report = admin(cluster, &["--json", "volume", "list"]).ok().json();
@@ -61,7 +61,7 @@ async fn assert_files_intact(cluster: &Cluster, files: &[(String, Pattern)], con
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_repair_restores_replicas_of_lost_server() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let mut cluster = Cluster::start_with(Topology::DEFAULT, without_healing).await;
     let mut files = Vec::new();

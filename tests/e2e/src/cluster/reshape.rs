@@ -14,8 +14,7 @@ use serde_json::Value;
 use super::members::{admin, leader};
 use crate::harness::{
     ChildGuard, Cluster, CommandOutput, Condition, Link, Pattern, START_TIMEOUT, Stopwatch, Topology,
-    cluster_permit, eventually, eventually_async, exclusive_permit, hay_binary, regular_files, seed,
-    test_size,
+    cluster_permit, eventually, eventually_async, hay_binary, load_permit, regular_files, seed, test_size,
 };
 use load::{Files, Load};
 
@@ -223,7 +222,7 @@ async fn drain(cluster: &mut Cluster, name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_is_reshaped_under_load_and_faults() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let topology = Topology { replicas: 1, ..Topology::DEFAULT };
     let mut cluster = Cluster::start_with(topology, |process| {

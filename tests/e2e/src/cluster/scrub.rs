@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::healing::without_healing;
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Metrics, Pattern, START_TIMEOUT, Topology, eventually, exclusive_permit, seed,
+    Api, Cluster, Metrics, Pattern, START_TIMEOUT, Topology, eventually, load_permit, seed,
 };
 
 const VICTIM: &str = "volume-server-1";
@@ -75,7 +75,7 @@ fn corrupt_needle_count(cluster: &Cluster) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
     let mut cluster = Cluster::start_with(topology, without_healing).await;

@@ -9,6 +9,7 @@ mod endpoint;
 mod failure;
 mod metrics;
 mod nginx;
+mod permits;
 mod ports;
 mod raw;
 mod runbook;
@@ -32,6 +33,7 @@ pub use content::{Pattern, etag_of, pattern_bytes, pattern_stream, seed, sha256_
 pub use endpoint::Endpoint;
 pub use metrics::Metrics;
 pub use nginx::start_nginx;
+pub use permits::{cluster_permit, disk_permit, load_permit};
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};
 pub use runbook::Runbook;
@@ -43,20 +45,6 @@ pub use wait::{Stopwatch, eventually, eventually_async, wait_for_progress};
 /// The root of the workspace.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/e2e")
-}
-
-/// Number of mostly idle clusters that may run concurrently.
-const CONCURRENT_CLUSTERS_MAX: u32 = 2;
-static PERMITS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(CONCURRENT_CLUSTERS_MAX as usize);
-
-/// Exclusive permit for tests that load the machine, which would otherwise distort each other's timing.
-pub async fn exclusive_permit() -> tokio::sync::SemaphorePermit<'static> {
-    PERMITS.acquire_many(CONCURRENT_CLUSTERS_MAX).await.expect("never closed")
-}
-
-/// Permit for tests with a mostly idle cluster. In a soak run it is exclusive, because timings matter there.
-pub async fn cluster_permit() -> tokio::sync::SemaphorePermit<'static> {
-    PERMITS.acquire_many(if is_soak_run() { CONCURRENT_CLUSTERS_MAX } else { 1 }).await.expect("never closed")
 }
 
 /// Whether this is a full-size run (`make soak`).

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 
-use crate::harness::{Server, etag_of, exclusive_permit, shared_server};
+use crate::harness::{Server, etag_of, load_permit, shared_server};
 
 const KEY: &str = "idempotency-key";
 
@@ -111,7 +111,7 @@ async fn http_idempotency_concurrent_retries_apply_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_idempotency_survives_crash() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut server = Server::start();
     let api = server.api();
     api.put_with("file", &[(KEY, "before the crash")], "first").await.ok();

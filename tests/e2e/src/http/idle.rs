@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::harness::{Pattern, Server, Stopwatch, exclusive_permit, seed};
+use crate::harness::{Pattern, Server, Stopwatch, load_permit, seed};
 
 /// A gateway's connection limit, so that each further connection must evict one.
 const CONNECTIONS: u64 = 10_000;
@@ -61,7 +61,7 @@ fn median_latency(server: &Server, seed: u64) -> Duration {
 
 #[tokio::test]
 async fn http_idle_connections_use_little_memory_and_block_no_client() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (server, seed, count) = (Server::start(), seed(), connection_budget());
     let (baseline, before) = (median_latency(&server, seed), server.memory_bytes("VmRSS"));
     let stopwatch = Stopwatch::start();

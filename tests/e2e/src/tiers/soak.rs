@@ -13,7 +13,7 @@ use self::load::{Load, ROOT};
 use self::site::{Event, Site};
 use self::space::{check_causes, check_sizes, check_volume_files};
 use super::admin::list;
-use crate::harness::{Stopwatch, exclusive_permit, seed, test_size};
+use crate::harness::{Stopwatch, load_permit, seed, test_size};
 
 /// The events that every run has, before the wipe.
 const FIRST_EVENTS: [Event; 5] =
@@ -61,7 +61,7 @@ fn check_settled(site: &Site) -> Result<Value, String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tiers_cluster_ends_healthy_after_mixed_faults() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let seed = seed();
     let half = Duration::from_secs(test_size("HAY_SECONDS", 0, 480)) / 2;
     let mut site = Site::start(seed).await;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{MIB, begin, complete, run, send, tenant};
 use crate::harness::{
-    Api, ChildGuard, Pattern, Server, eventually_async, exclusive_permit, hay, hay_binary, seed, sha256_hex,
+    Api, ChildGuard, Pattern, Server, eventually_async, hay, hay_binary, load_permit, seed, sha256_hex,
     shared_server,
 };
 
@@ -29,7 +29,7 @@ async fn wait_for_chunks(api: &Api) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_by_hay_put_resume_after_either_side_is_killed() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let mut server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), 24 * CHUNK as u64 + 11));

@@ -16,8 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{send, upload_status};
 use crate::harness::{
-    Api, Cluster, Pattern, Topology, eventually_async, exclusive_permit, hay_binary, pattern_bytes,
-    regular_files, same_bytes, seed, test_size,
+    Api, Cluster, Pattern, Topology, eventually_async, hay_binary, load_permit, pattern_bytes, regular_files,
+    same_bytes, seed, test_size,
 };
 
 const CHUNK: u64 = 8 << 20;
@@ -216,7 +216,7 @@ async fn send_missing_chunk(api: &Api, file: Pattern) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_and_downloads_survive_gateway_and_client_kills() {
-    let _permit = exclusive_permit().await;
+    let _permit = load_permit().await;
     let (bytes, kills) = (test_size("HAY_BIG_BYTES", 256 << 20, 5 << 30), test_size("HAY_ROUNDS", 4, 40));
     let (file, dir) = (Pattern::new(seed(), bytes + 11), tempfile::tempdir().unwrap());
     let (source, download_dir) = (dir.path().join("source"), dir.path().join("back"));

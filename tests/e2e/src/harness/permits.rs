@@ -1,0 +1,39 @@
+//! Limits how many clusters and how much load run at once.
+
+use std::io::Write;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{Stopwatch, is_soak_run};
+
+/// The machine's capacity, in mostly idle clusters.
+const CAPACITY: u32 = 4;
+static PERMITS: Semaphore = Semaphore::const_new(CAPACITY as usize);
+
+/// For a test with a mostly idle cluster or a browser.
+pub async fn cluster_permit() -> SemaphorePermit<'static> {
+    acquire(1).await
+}
+
+/// For a test that keeps a core busy.
+pub async fn load_permit() -> SemaphorePermit<'static> {
+    acquire(CAPACITY / 2).await
+}
+
+/// For a test that fills a disk. Only root can mount one. An emulated disk shares its free space with other tests.
+pub async fn disk_permit() -> SemaphorePermit<'static> {
+    acquire(if rustix::process::geteuid().is_root() { CAPACITY / 2 } else { CAPACITY }).await
+}
+
+/// In a soak run every permit is exclusive, because timings matter there.
+async fn acquire(count: u32) -> SemaphorePermit<'static> {
+    let watch = Stopwatch::start();
+    let permit = PERMITS.acquire_many(if is_soak_run() { CAPACITY } else { count }).await.unwrap();
+    if watch.seconds() >= 1.0 {
+        // `scripts/test.sh` subtracts this from the test's time. The test runner would capture `eprintln`.
+        let name = std::thread::current().name().unwrap_or_default().to_owned();
+        let line = format!("test {name} waited {:.0} s for a permit\n", watch.seconds());
+        std::io::stderr().write_all(line.as_bytes()).unwrap();
+    }
+    permit
+}
