@@ -12,21 +12,22 @@ CARGO = cargo --locked
 INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build install package image check test test-interop test-kubernetes soak bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes soak bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
 
-run: build ## Start a server on ./data, store and read back a folder, and keep serving
+run: build-quick ## Start a server on ./data, store and read back a folder, and keep serving
 	@HTTP='$(HTTP)' S3='$(S3)' DIR='$(DIR)' ONCE='$(ONCE)' sh scripts/run.sh
 
-cluster: build ## Start a cluster on loopback, store and read back a folder, and keep serving
+cluster: build-quick ## Start a cluster on loopback, store and read back a folder, and keep serving
 	@DIR='$(CLUSTER_DIR)' ONCE='$(ONCE)' sh scripts/cluster.sh
 
-build: setup ## Build target/release/hay
-	@sh scripts/dependency-cache.sh restore release
-	$(CARGO) build --release -p hay-cli
-	@sh scripts/dependency-cache.sh save release
+build: ## Build target/release/hay, fully optimised
+	@bash scripts/build.sh release
+
+build-quick:
+	@bash scripts/build.sh ci
 
 # A finished build is not repeated as root: under sudo, root has neither the toolchain nor the caches.
 install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and systemd units under PREFIX
@@ -41,7 +42,7 @@ image: ## Build the container image from source, with podman, buildah or docker
 check: setup-tests ## Test and lint one crate with few seeds: make check P=filer [T=FILTER]
 	@sh scripts/check.sh '$(P)' '$(T)'
 
-test: lint-scripts ## Lint and test everything, as CI does
+test: lint-scripts ## Run the lints and tests that need only Debian, crates.io and PyPI
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	@bash scripts/test.sh
 

@@ -3,7 +3,7 @@
 # MASTERS, VOLUME_SERVERS, FILERS and GATEWAYS set the process counts, and REPLICAS the replicas per volume.
 set -eu
 cd "$(dirname "$0")/.."
-hay=$PWD/target/release/hay
+hay=$PWD/target/hay
 dir=$DIR
 masters=${MASTERS:-3}
 volume_servers=${VOLUME_SERVERS:-3}
@@ -107,7 +107,7 @@ until "$hay" wait --timeout 2s 2>"$work/wait.err"; do
     gone=$(ended)
     if [ "$left" -le 0 ] || [ -n "$gone" ]; then
         cat "$work/wait.err" >&2
-        echo "The cluster did not come up.${gone:+ Ended: $gone} The last words of each:" >&2
+        echo "The cluster did not come up.${gone:+ Ended: $gone} The end of each log:" >&2
         tail -n 3 "$dir"/*.log >&2
         exit 1
     fi
@@ -129,9 +129,9 @@ echo "Gateways are at      http://127.0.0.1:$((port + 41)) and the ports after i
 echo "The credentials are  $HAY_CREDENTIALS"
 echo "Try, in another terminal:"
 echo "    export HAY_CREDENTIALS=$HAY_CREDENTIALS HAY_SERVER=$HAY_SERVER"
-echo "    target/release/hay cluster status"
-echo "    target/release/hay cluster members"
-echo "    kill -9 the process of a volume server, and go on reading and writing"
+echo "    target/hay cluster status"
+echo "    target/hay cluster members"
+echo "    kill -9 the process of a volume server, and keep reading and writing"
 echo "Ctrl-C stops it; what is stored stays in $dir."
 told=""
 while sleep 2; do

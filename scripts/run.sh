@@ -2,7 +2,7 @@
 # Starts a server, shows that it works on a real folder, and keeps it running. Called by `make run`.
 set -eu
 cd "$(dirname "$0")/.."
-hay=$PWD/target/release/hay
+hay=$PWD/target/hay
 work=$(mktemp -d)
 server=""
 finish() {
@@ -67,9 +67,9 @@ echo "Haystore is at       http://$HTTP"
 echo "Its credentials are  $DIR/credentials.toml"
 echo "Open that address in a browser for the console, and sign in with the token in that file."
 echo "Three commands to try, in another terminal:"
-echo "    target/release/hay ls /haystore"
-echo "    target/release/hay put README.md /hello.md && target/release/hay cat /hello.md"
-echo "    target/release/hay cluster status"
+echo "    target/hay ls /haystore"
+echo "    target/hay put README.md /hello.md && target/hay cat /hello.md"
+echo "    target/hay cluster status"
 echo "The same files through the S3 API, with the AWS CLI:"
 echo "    . $s3_env && aws --endpoint-url http://$S3 s3 ls s3://haystore/"
 echo "Ctrl-C stops it; what is stored stays in $DIR."

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
 # outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
+# `setup.sh packages` leaves out RocksDB, so that the caller can compile it beside the Rust code.
 # `setup.sh bench` installs only the system packages that `make bench` runs.
 # `setup.sh soak` adds Java and Maven, for the S3 clients that only `make soak` runs.
 # It does nothing if everything is present.
@@ -25,7 +26,7 @@ else
     # bindgen needs libclang and its headers.
     need libclang-dev ls -d /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/llvm-*/lib/clang/*/include
 fi
-if [ "$mode" != build ]; then
+if [ "$mode" != build ] && [ "$mode" != packages ]; then
     need nginx test -x /usr/sbin/nginx
     need postgresql ls /usr/lib/postgresql/*/bin/initdb
 fi
@@ -79,51 +80,24 @@ fi
 [ "$mode" != bench ] || exit 0
 command -v cargo >/dev/null 2>&1 || { echo "cargo is missing: install Rust 1.95 or later (https://rustup.rs)" >&2; exit 1; }
 
-# RocksDB: about 7 minutes of C++ on two cores, once for each version and compiler.
+# RocksDB is compiled once for each version, compiler and build script.
 version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p;}' Cargo.lock)
 [ -n "$version" ] || { echo "Cargo.lock names no librocksdb-sys: the checkout is damaged" >&2; exit 1; }
-compiler=$(g++ -dumpfullversion)-$(uname -m)
-cache="${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}/rocksdb-$version-g++$compiler"
-# One process builds the library while the others wait. The lock is released when the process exits.
+recipe=g++$(g++ -dumpfullversion)-$(uname -m)-$(sha256sum <scripts/build-rocksdb.sh | cut -c1-8)
+cache="${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}/rocksdb-$version-$recipe"
+mkdir -p "$cache" .cache
+[ "$(readlink .cache/rocksdb)" = "$cache" ] || ln -sfn "$cache" .cache/rocksdb
+[ "$mode" != packages ] || exit 0
 if [ ! -f "$cache/librocksdb.a" ]; then
-    mkdir -p "$(dirname "$cache")"
+    # One process builds the library while the others wait.
     exec 9>"$cache.lock"
     flock 9
+    if [ ! -f "$cache/librocksdb.a" ]; then
+        echo "Compiling RocksDB $version once into $cache"
+        sh scripts/build-rocksdb.sh "$cache" 9>&-
+    fi
+    exec 9>&-
 fi
-if [ ! -f "$cache/librocksdb.a" ]; then
-    echo "Building RocksDB $version once into $cache: about 7 minutes on 2 cores."
-    source=$(cargo metadata --locked --format-version 1 | tr , '\n' \
-        | sed -n 's|^"manifest_path":"\(.*/librocksdb-sys-[^/]*\)/Cargo.toml".*|\1|p')
-    [ -n "$source" ] || { echo "cargo does not say where the sources of librocksdb-sys are" >&2; exit 1; }
-    rm -rf "$cache.build"
-    mkdir -p "$cache.build"
-    cp -R "$source" "$cache.build/source"
-    chmod -R u+w "$cache.build/source"
-    # Two thirds of the compile time go into parsing the same headers for each file. A unity build in sixteen
-    # groups avoids that.
-    (
-        cd "$cache.build/source"
-        mkdir rocksdb/groups
-        grep '[.]cc' rocksdb_lib_sources.txt | grep -v util/build_version.cc | tr -d ' \r' | sed 's/.*/#include "&"/' >groups
-        split -n l/16 --additional-suffix=.cc groups rocksdb/groups/
-        (cd rocksdb && ls groups/*.cc) >rocksdb_lib_sources.txt
-        printf '\n[workspace]\n' >>Cargo.toml
-    )
-    cp Cargo.lock "$cache.build/source/Cargo.lock"
-    # The optimisation that RocksDB's own build takes, and no debug information.
-    ROCKSDB_COMPILE=1 CARGO_PROFILE_RELEASE_OPT_LEVEL=2 cargo build --quiet --release --manifest-path "$cache.build/source/Cargo.toml" \
-        --no-default-features --features bindgen-runtime,lz4,zstd --target-dir "$cache.build" 9>&-
-    built=$(find "$cache.build/release/build" -name librocksdb.a | head -n 1)
-    [ -n "$built" ] || { echo "the build left no librocksdb.a in $cache.build" >&2; exit 1; }
-    mkdir -p "$cache"
-    # The rename is atomic, so an interrupted build leaves no partial library.
-    cp "$built" "$cache/librocksdb.a.$$"
-    mv "$cache/librocksdb.a.$$" "$cache/librocksdb.a"
-    rm -rf "$cache.build"
-fi
-exec 9>&-
-mkdir -p .cache
-ln -sfn "$cache" .cache/rocksdb
 
 [ "$mode" = tests ] || exit 0
 
