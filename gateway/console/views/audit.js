@@ -5,21 +5,12 @@ import { openDialog } from '../components/dialog.js';
 import { Card, Page } from '../components/layout.js';
 import { Empty } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
-import { call } from '../lib/api.js';
+import { call, send } from '../lib/api.js';
 import { formatTime } from '../lib/format.js';
 import { html, useState } from '../lib/preact.js';
-import { refresh, usePages, useSettled } from '../lib/query.js';
+import { refresh, usePages, useQuery, useSettled } from '../lib/query.js';
 import { me } from '../lib/session.js';
-import {
-  ACTIONS,
-  CATEGORIES,
-  OUTCOMES,
-  RecordDialog,
-  actionOf,
-  actorOf,
-  outcomeOf,
-  tenantOf,
-} from './account/audit-record.js';
+import { CATEGORIES, OUTCOMES, RecordDialog, actionOf, actorOf, outcomeOf, tenantOf } from './account/audit-record.js';
 import { useTenant } from './account/tenant-picker.js';
 
 const PAGE_SIZE = 50;
@@ -83,8 +74,21 @@ async function loadPage(tenant, { path, period, from, to, action, outcome, strea
   return { items, next: { after } };
 }
 
+/**
+ * The label of each action that the server knows.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Record<string, string>>}
+ */
+async function loadActions(signal) {
+  const { components } = await (await send('GET openapi.json', { signal })).json();
+  /** @type {Api.Action[]} */
+  const actions = components.schemas.Action.enum;
+  return Object.fromEntries(actions.sort().map((action) => [action, actionOf({ action })]));
+}
+
 /** @type {(props: { filters: Filters, onChange: (filters: Filters) => void }) => View} */
 const FilterBar = ({ filters, onChange }) => {
+  const actions = useQuery(loadActions, []).data ?? {};
   /** @type {(name: keyof Filters) => object} */
   const bind = (name) => ({
     value: filters[name],
@@ -105,7 +109,7 @@ const FilterBar = ({ filters, onChange }) => {
         placeholder="Path or name starts with…"
         ...${bind('path')}
       />
-      ${select('action', 'Action', 'All actions', ACTIONS)} ${select('outcome', 'Outcome', 'All outcomes', OUTCOMES)}
+      ${select('action', 'Action', 'All actions', actions)} ${select('outcome', 'Outcome', 'All outcomes', OUTCOMES)}
       ${select('stream', 'Category', 'All categories', CATEGORIES)}
       ${select('period', 'Time range', 'All time', PERIODS)}
       ${filters.period === 'custom' &&

@@ -99,8 +99,7 @@ impl Reader {
     }
 
     fn shell(&self, script: &str) -> String {
-        let path =
-            format!("{}/target:{}", self.home.path().display(), std::env::var("PATH").unwrap());
+        let path = format!("{}/target:{}", self.home.path().display(), std::env::var("PATH").unwrap());
         let mut shell = Command::new("bash");
         shell.args(["-c", script]).current_dir(self.home.path()).env("PATH", path);
         shell.env_remove("HAY_SERVER").env_remove("HAY_TOKEN").env_remove("HAY_CREDENTIALS");

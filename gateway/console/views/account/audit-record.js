@@ -6,46 +6,16 @@ import { Facts } from '../../components/layout.js';
 import { capitalize, formatCount } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 
-/** @type {Record<Api.Action, string>} */
-export const ACTIONS = {
+/**
+ * The labels that differ from the action's name.
+ * @type {Partial<Record<Api.Action, string>>}
+ */
+const ACTIONS = {
   add_member: 'Add group member',
-  add_identity: 'Add identity',
-  administer: 'Administer',
-  begin_backup: 'Begin backup',
-  configure_bucket: 'Configure bucket',
-  configure_object: 'Configure object',
-  create_group: 'Create group',
-  create_key: 'Create key',
-  create_link: 'Create link',
-  create_namespace: 'Create namespace',
-  create_share: 'Create share',
-  create_tenant: 'Create tenant',
-  create_user: 'Create user',
-  delete_group: 'Delete group',
-  delete_namespace: 'Delete namespace',
-  delete_tenant: 'Delete tenant',
-  delete_user: 'Delete user',
-  grant_permission: 'Grant permission',
-  import_share: 'Import share',
-  join_namespace: 'Join namespace',
-  leave_namespace: 'Leave namespace',
-  read: 'Read',
-  release_backup: 'Release backup',
   remove_member: 'Remove group member',
-  remove_identity: 'Remove identity',
-  rename_tenant: 'Rename tenant',
-  resume_tenant: 'Resume tenant',
-  revoke_key: 'Revoke key',
-  revoke_permission: 'Revoke permission',
-  revoke_share: 'Revoke share',
-  rotate_key: 'Rotate key',
   set_charging: 'Set charging policy',
   set_chunking: 'Set chunking policy',
   set_encryption: 'Set encryption policy',
-  set_quota: 'Set quota',
-  set_role: 'Set role',
-  suspend_tenant: 'Suspend tenant',
-  write: 'Write',
 };
 
 /** @type {Record<Api.Outcome, string>} */
@@ -64,7 +34,7 @@ export const CATEGORIES = {
 /** @type {(text: string) => View} */
 const muted = (text) => html`<span class="muted">${text}</span>`;
 
-/** @type {(record: Api.Record) => string} */
+/** @type {(record: Pick<Api.Record, 'action'>) => string} */
 export const actionOf = ({ action }) =>
   action ? (ACTIONS[action] ?? capitalize(action.replaceAll('_', ' '))) : 'Unreadable record';
 

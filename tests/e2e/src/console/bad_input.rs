@@ -84,6 +84,9 @@ async fn check_names(browser: &Browser, url: &str, long_path: &str) {
         browser.shows_in("table", &[MARKUP, REVERSED[1], long_path]).await;
         assert_inert_and_fitting(browser).await;
     }
+    browser
+        .until("return document.querySelector('option[value=add_member]')?.text == 'Add group member'")
+        .await;
     browser.press_near(long_path, "Grant permission").await;
     browser.shows_in("dialog", &[long_path]).await;
     assert_inert_and_fitting(browser).await;
