@@ -96,7 +96,8 @@ export async function send(route, options = {}) {
   if (body !== undefined && !isFile) headers.set('Content-Type', 'application/json');
   const timeout = new AbortController();
   const timer = ['GET', 'HEAD'].includes(method) ? setTimeout(() => timeout.abort(), READ_TIMEOUT_MS) : undefined;
-  const signals = AbortSignal.any(signal ? [signal, timeout.signal] : [timeout.signal]);
+  // The upload page also runs in browsers without `AbortSignal.any`.
+  const signals = signal ? (AbortSignal.any?.([signal, timeout.signal]) ?? signal) : timeout.signal;
   const init = { method, headers, body: isFile ? body : JSON.stringify(body), signal: signals };
   const response = await fetch(url, { ...init, cache: 'no-store' }).catch(() => null);
   clearTimeout(timer);

@@ -127,6 +127,9 @@ export class Upload {
   async run(owner) {
     this.#enter('running');
     const conditions = this.#consent ?? (settings.conflictPolicy() === 'replace' ? {} : ONLY_IF_NEW);
+    // The user may have changed the policy since an attempt that sent nothing.
+    if (this.sentBytes === 0 && this.#transport && !this.#transport.hasConditions(conditions))
+      this.#restart(this.#consent);
     const transport = (this.#transport ??= new Transport(this.file, this.path, conditions));
     const { signal } = (this.#controller = new AbortController());
     let [retries, furthest] = [0, this.sentBytes];
@@ -238,7 +241,11 @@ async function add(folder, found) {
   if (!settings.keepsFinished && [...queue.values()].every(({ isFinished }) => isFinished)) queue.clear();
   let [count, isReserved] = [0, false];
   for await (const [file, name] of found) {
-    if (session.value !== owner) return;
+    // The console's queue ends with the session. The upload page's queue waits for the tenant's next token.
+    if (session.value !== owner && !settings.keepsFinished) return;
+    if (session.value && session.value.me.tenant !== owner?.me.tenant) {
+      return settings.onNotAdded('Some files were not added, because another tenant signed in. Add them again.');
+    }
     count++;
     // Such a name would select another tenant's tree.
     if (folder === '/' && name.startsWith('tenant:')) {

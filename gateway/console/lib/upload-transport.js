@@ -109,6 +109,14 @@ export class Transport {
   }
 
   /**
+   * @param {Record<string, string>} conditions
+   * @returns {boolean}
+   */
+  hasConditions(conditions) {
+    return JSON.stringify(conditions) === JSON.stringify(this.#conditions);
+  }
+
+  /**
    * Makes one attempt to send what the server does not have yet.
    * @param {Session} owner The session whose token the attempt uses, even if another begins meanwhile.
    * @param {AbortSignal} signal
