@@ -111,10 +111,14 @@ def test_native_folders_go_with_their_last_object_and_do_not_keep_a_bucket(tenan
         with fails("BucketNotEmpty"):
             s3.delete_bucket(Bucket=bucket)
         s3.delete_object(Bucket=bucket, Key=key)
-    assert tenant.keys(bucket) == ["granted/", "marker/", "shared/"]
-    with fails("BucketNotEmpty"):
-        s3.delete_bucket(Bucket=bucket)
-    s3.delete_object(Bucket=bucket, Key="marker/")
+    # A folder below a grant stays, because the grantee may have a link to it.
+    assert tenant.keys(bucket) == ["granted/x/", "marker/", "shared/"]
+    tenant.file("PUT", f"{bucket}/empty/")
+    for key in ["granted/x/", "granted/", "marker/", "shared/"]:
+        with fails("BucketNotEmpty"):
+            s3.delete_bucket(Bucket=bucket)
+        s3.delete_object(Bucket=bucket, Key=key)
+    assert tenant.keys(bucket) == ["empty/"]
     s3.delete_bucket(Bucket=bucket)
     tenant.file("GET", f"{bucket}/", expect=404)
 
