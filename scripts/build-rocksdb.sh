@@ -54,6 +54,10 @@ set -- -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include cstdint 
 printf '%s\n' O2-*.cc O0-*.cc | xargs -P "$(nproc)" -I UNIT sh -c \
     'g++ "$@" "-${0%-*}" -c "$0" && echo "     RocksDB $(ls ./*.o | wc -l) of $(ls ./*.cc | wc -l) units compiled"' UNIT "$@"
 ld -r -o rocksdb.o O2-*.o O0-*.o
-ar rcs librocksdb.a rocksdb.o
+# GNU ld reads this library after the Rust crates, and has by then dropped the codecs' files that only RocksDB calls.
+gcc -O2 -fPIC -c "$lz4/liblz4/lib/lz4.c" "$lz4/liblz4/lib/lz4hc.c"
+gcc -O0 -fPIC -c "$zstd"/zstd/lib/dictBuilder/*.c "$zstd/zstd/lib/common/pool.c" "$zstd/zstd/lib/common/xxhash.c"
+rm O?-*.o
+ar rcs librocksdb.a ./*.o
 # The rename is atomic, so an interrupted build leaves no partial library.
 mv librocksdb.a "$output/"
