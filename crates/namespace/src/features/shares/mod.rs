@@ -1,6 +1,6 @@
 //! Sharing between tenants by reference (docs/design/sharing.md).
 //!
-//! A tenant shares a file or directory and hands out the share's *reference*, a secret string. Another tenant
+//! A tenant shares a file or directory and hands out the share's reference, a secret string. Another tenant
 //! imports with that reference and gets its own entries on the same copies. No bytes move, and the owner's
 //! later changes do not affect the importer. The owner can still revoke the share: imported entries record
 //! their share, and each read checks whether it is revoked. Revocation writes one row and takes effect with

@@ -1,7 +1,4 @@
 //! Adds chunks to an upload, either as a numbered piece in any order or as a sequential continuation.
-//!
-//! A *piece* is the unit that the client sends, which error messages call a chunk, as the HTTP API does. It
-//! is stored as one or more storage chunks.
 
 use std::cmp::Ordering;
 
