@@ -320,14 +320,16 @@ impl Group {
     }
 
     /// Waits until the group has stopped, for any reason. A stopped group does nothing until the next start.
-    /// If a restart can repair the damage that stopped it, [`Group::wait_damaged`] resolves first.
+    /// If a restart can repair the damage that stopped it, only [`Group::wait_damaged`] resolves. A caller that
+    /// polls both in turn therefore cannot miss the restart.
     pub async fn wait_stopped(&self) {
         // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
         // It closes when openraft stops, even after a panic.
         let mut metrics = self.inner.raft.server_metrics();
         while metrics.changed().await.is_ok() {}
         if self.inner.health.response().is_some() {
-            self.inner.health.wait_for(|damage| damage.response != Response::Undecided).await;
+            let is_final = |response| matches!(response, Response::ReadOnly | Response::OutOfService);
+            self.inner.health.wait_for(|damage| is_final(damage.response)).await;
         }
     }
 

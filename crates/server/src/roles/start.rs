@@ -108,7 +108,6 @@ pub async fn run_member_until_shutdown(
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let signal = tokio::select! {
-        // Damage can stop the group, so it takes precedence over `failure`.
         biased;
         signal = stop.wait() => signal,
         damage = wait_damaged(group) => return restart(&damage, &mut stop, shutdown).await,

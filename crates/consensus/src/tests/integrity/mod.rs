@@ -208,8 +208,10 @@ async fn damage_found_by_a_command_or_the_scrub_is_repaired_by_a_restart() {
         } else {
             group.propose(SCAN).await.unwrap_err();
             member.acknowledged.push(SCAN);
-            group.wait_stopped().await;
-            assert!(group.wait_damaged().now_or_never().is_some(), "the damage is known first");
+            let mut metrics = group.inner.raft.server_metrics();
+            while metrics.changed().await.is_ok() {}
+            group.wait_damaged().await;
+            assert!(group.wait_stopped().now_or_never().is_none(), "the caller must restart, not exit");
         }
         assert!(matches!(group.propose(command(0)).await, Err(ProposeError::NotLeader { .. })));
         assert!(matches!(group.read_barrier().await, Err(ReadError::NotLeader { .. })));
