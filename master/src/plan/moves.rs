@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::FILL_FAILURES_MAX;
+use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveOptions, MoveReason, Tier};
 
 use super::actions::Plan;
 use super::growth::is_usable;
 use super::placement::{domains, shared_domains};
+use super::repair_plan::Irreparable;
 use super::replicas::{has_sealed, reports, sources};
 use super::slots::Slots;
 use super::tiers::{has_archived_objects, has_no_bucket_garbage};
@@ -291,6 +292,9 @@ pub(super) fn best_transfers(
     goal: &Goal,
     leaving_members: &[NodeId],
 ) -> Result<Vec<Transfer>, String> {
+    if volume.members.len() >= REPLICAS_MAX {
+        return Err(Irreparable::TooManyMembers.to_string());
+    }
     let bytes = bytes_in_tier(view, id, volume, &goal.tier);
     let requested_target = goal.target.filter(|target| !volume.has_member(*target));
     let members: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();

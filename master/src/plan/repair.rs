@@ -133,6 +133,9 @@ impl<'a> Planner<'a> {
         if !is_empty_plan || counted >= self.plan.target_replicas {
             return Ok(self.plan);
         }
+        if self.volume.members.len() >= REPLICAS_MAX {
+            return Err(Irreparable::TooManyMembers);
+        }
         let state = self.view.state;
         let has_conflict = (!state.skipped_ids.is_empty() || state.losses.abandoned.contains_key(&self.id))
             && self.view.state.nodes.keys().any(|node| self.has_conflicting_data(*node));

@@ -1,6 +1,7 @@
 //! The result of planning a [repair](super::repair()).
 
 use hay_common::ids::NodeId;
+use hay_common::limits::REPLICAS_MAX;
 
 /// One backfill in a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +67,12 @@ pub enum Irreparable {
     /// No server can take a new replica.
     #[error("no volume server has enough space above its free-space reserve for another replica")]
     NoTarget,
+    /// A replica is replaced by adding another first, and the volume can have no more members.
+    #[error(
+        "it has {REPLICAS_MAX} replicas, so none can be added; lower the count with `hay volume set-replicas`, and \
+         raise it again afterwards"
+    )]
+    TooManyMembers,
     /// The servers that could take a replica hold other data under the same id.
     #[error(
         "the volume servers with enough space already hold other data under this volume id; merge it first \

@@ -18,6 +18,7 @@ pub(super) enum Problem {
     LostNeedles,
     NoTarget,
     ConflictingData,
+    TooManyMembers,
     Failing,
     NoProgress,
     Mixed,
@@ -67,6 +68,7 @@ impl Problem {
                     .to_owned()
             }
             Self::ConflictingData => Irreparable::ConflictingData.to_string(),
+            Self::TooManyMembers => Irreparable::TooManyMembers.to_string(),
             Self::RolledBack => format!(
                 "every available replica is shorter than it was; restore the newer directory, or accept the loss \
                  with `hay volume abandon {id}`"

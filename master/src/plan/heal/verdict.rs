@@ -97,6 +97,7 @@ impl Case<'_> {
         let mut plan = match repair_with(view, id, targets, &kept) {
             Ok(plan) => plan,
             Err(Irreparable::ConflictingData) => return Verdict::Blocked(Problem::ConflictingData),
+            Err(Irreparable::TooManyMembers) => return Verdict::Blocked(Problem::TooManyMembers),
             Err(_) if self.replicas.iter().all(|replica| self.is_last_evidence(replica.node)) => {
                 return Verdict::Blocked(Problem::Corrupt);
             }

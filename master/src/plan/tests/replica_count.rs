@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::{SURPLUS_SCRUB_AGE_MAX, SURPLUS_SCRUBS_PER_SERVER};
 use crate::plan::replica_count::surplus_member;
+use crate::plan::{Irreparable, MoveRejection, resolve_goal};
 
 impl World {
     fn set_all_counts(&mut self, replicas: u8) -> CountChange {
@@ -51,6 +52,30 @@ fn raised_count_seals_the_volumes_and_repair_adds_replicas() {
     }
     world.settle();
     assert_eq!(plan_count(&world.view(), None, 2).unwrap(), CountChange::default());
+}
+
+#[test]
+fn volume_with_the_highest_count_names_the_way_to_replace_a_replica() {
+    let mut world = World::with_data(17, 16);
+    let (&volume, known) = world.state.volumes.iter().next().unwrap();
+    let spare = (0..17).map(node_id).find(|node| !known.has_member(*node)).unwrap();
+    let lost = (0..17).find(|n| known.has_member(node_id(*n))).unwrap();
+    world.change_report(lost, volume, |report| report.state = VolumeState::Sealed);
+    world.settle();
+    let refusal = MoveRejection::Blocked(Irreparable::TooManyMembers.to_string());
+    assert_eq!(resolve_goal(&world.view(), volume, &spare.to_string()), Err(refusal));
+
+    world.paused.insert(lost);
+    world.now += HEARTBEAT_TIMEOUT;
+    world.servers.remove(&lost);
+    world.report_equal_replicas();
+    assert_eq!(repair(&world.view(), volume), Err(Irreparable::TooManyMembers));
+    world.commit_command(Command::SetReplicas { replicas: 15, volumes: vec![volume] });
+    world.now += Duration::from_secs(3600);
+    world.report_equal_replicas();
+    let (epoch, node) = (world.state.volumes[&volume].epoch, node_id(lost));
+    let removal = Command::RemoveLostSurplus { volume, epoch, node };
+    assert_eq!(plan_surplus(&world.view(), VolumeId(0)).commands, [removal]);
 }
 
 #[test]
