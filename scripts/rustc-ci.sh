@@ -4,7 +4,7 @@
 case " $* " in
     *" --test "*)
         case ${CARGO_PKG_NAME#hay-} in
-            api | bench | client | consensus | gateway | http-client | metadata | proto | s3 | server)
+            api | bench | client | consensus | filer | gateway | http-client | metadata | proto | s3 | server)
                 exec "$@" -Copt-level=0 -Cdebug-assertions=off
                 ;;
         esac

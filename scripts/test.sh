@@ -68,26 +68,29 @@ finish() {
 }
 
 end_to_end() {
-    local status=0 backend
+    local status=0
     step "end-to-end tests" rust_tests --test e2e -- --skip interop || status=1
-    # Both runs are needed: the second covers PostgreSQL, HTTPS and a cluster.
-    for backend in embedded postgres; do
-        step "S3 tests ($backend)" s3_tests --backend $backend -m "not interop and not soak" || status=1
-    done
+    step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
+    # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make soak` runs them all.
+    step "S3 tests (postgres)" s3_tests --backend postgres -m "not interop and not soak" \
+        -k "test_agreement.py or test_listing.py or test_lock.py or test_objects.py or test_versions.py" || status=1
     return $status
 }
 
-unit_tests() { step "unit tests" rust_tests --lib -- --skip interop; }
+# Cargo runs one crate's tests at a time, and many of them wait for timers. Two runs keep the cores busy.
+store_tests() { step "unit tests of the stores" rust_tests --lib -- --skip interop store:: postgres::; }
+other_tests() { step "other unit tests" rust_tests --lib -- --skip interop --skip store:: --skip postgres::; }
 clippy() { step "lints" nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
+store_tests_and_lints() { run_beside clippy store_tests; }
 crates() {
     step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run || return
-    run_beside clippy unit_tests && step doctests cargo test "${all[@]}" --doc
+    run_beside store_tests_and_lints other_tests && step doctests cargo test "${all[@]}" --doc
 }
 
 services() { step "MinIO and Vault" rust_tests --lib --test e2e -- interop; }
 clients() { step "S3 clients" s3_tests -m "interop and not soak"; }
 
-cargo fmt --all --check || exit
+[ "${1:-}" = interop ] || cargo fmt --all --check || exit
 sh scripts/dependency-cache.sh restore ci || exit
 rm -rf "$logs"
 mkdir -p "$logs"

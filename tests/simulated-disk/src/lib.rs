@@ -59,7 +59,7 @@ use parking_lot::Mutex;
 pub use choices::{Choices, explore};
 pub use faults::{Failure, FaultRates, Misreads};
 pub use file::BLOCK_BYTES;
-pub use fuzz::{damage, each_seed, seed_count};
+pub use fuzz::{damage, each_seed, is_soak_run, seed_count, soak_cases};
 pub use image::Image;
 pub use process::Call;
 

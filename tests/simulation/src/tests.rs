@@ -197,7 +197,7 @@ fn check_seed(seed: u64) -> Result<RunStats, String> {
 #[test]
 fn faults_lose_no_acknowledged_write_and_writes_resume() {
     let first = env_number("HAY_FIRST_SEED").unwrap_or(1);
-    let is_soak = std::env::var_os("HAY_SOAK").is_some();
+    let is_soak = hay_simulated_disk::is_soak_run();
     let count = env_number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(4 * SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
     for_each_seed(first..first + count, |seed| match check_seed(seed) {

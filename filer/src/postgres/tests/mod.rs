@@ -236,7 +236,7 @@ fn shared_namespaces_on_postgres() {
 
 #[test]
 fn resumable_uploads_on_postgres() {
-    for (is_distributed, seed) in [(false, 200), (true, 201)] {
+    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(false, 200), (true, 201)]) {
         let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
         upload_history::UploadHistory::new(&mut engine, seed).run(100);
     }
@@ -244,7 +244,7 @@ fn resumable_uploads_on_postgres() {
 
 #[test]
 fn s3_versions_and_parts_on_postgres() {
-    for (is_distributed, seed) in [(false, 13), (true, 14)] {
+    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(true, 14), (false, 13)]) {
         let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
         let mut history = s3_suite::S3History::new(&mut engine, seed);
         history.run(50);
@@ -254,7 +254,7 @@ fn s3_versions_and_parts_on_postgres() {
 
 #[test]
 fn manifest_dedup_on_postgres() {
-    for (is_distributed, seed) in [(false, 400), (true, 401)] {
+    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(false, 400), (true, 401)]) {
         let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
         leaf_suite::run_leaf_history(&mut engine, seed, 12);
         leaf_suite::check_revoked_leaves(&mut TestEngine::new(engine.mode));

@@ -95,7 +95,7 @@ fn is_corrupt<T>(result: Result<T, StateError>, context: &str) -> bool {
 
 /// The bytes of a file to flip. A table's filter, index and footer are at its end.
 fn offsets(path: &Path, len: usize) -> Vec<usize> {
-    let is_soak = std::env::var_os("HAY_SOAK").is_some();
+    let is_soak = hay_simulated_disk::is_soak_run();
     let spread = |from: usize, count: usize| (from..len).step_by((len - from) / count + 1);
     match path.file_name().unwrap().to_str().unwrap() {
         name if name.starts_with("MANIFEST") || name == "CURRENT" => (0..len).collect(),

@@ -365,7 +365,7 @@ proptest! {
 /// 1,000 servers in two zones and 50 racks. Each volume has a replica in each zone, and the last rack is empty.
 #[test]
 fn large_cluster_is_planned_in_one_pass() {
-    let volumes: u32 = if std::env::var_os("HAY_SOAK").is_some() { 1_000_000 } else { 20_000 };
+    let volumes: u32 = if hay_simulated_disk::is_soak_run() { 1_000_000 } else { 20_000 };
     let node = |n: u32| NodeId::from_random(u128::from(n) + 1);
     let mut world = World::new(0, 2);
     let mut reports = vec![Vec::new(); 1_000];

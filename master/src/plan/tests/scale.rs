@@ -77,7 +77,7 @@ fn with_lost_rack(servers: usize, volumes: usize) -> World {
 
 #[test]
 fn lost_rack_is_planned_with_bounded_work() {
-    let is_soak_run = std::env::var("HAY_SOAK").is_ok_and(|value| value == "1");
+    let is_soak_run = hay_simulated_disk::is_soak_run();
     let (servers, volumes) = if is_soak_run { (1_000, 1_000_000) } else { (400, 16_000) };
     let mut world = with_lost_rack(servers, volumes);
     let clock = SystemClock::shared();

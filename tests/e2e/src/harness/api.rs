@@ -76,7 +76,9 @@ impl Response {
 }
 
 fn builder() -> reqwest::ClientBuilder {
-    reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).pool_idle_timeout(POOL_IDLE_TIMEOUT)
+    // Parsing the system's root certificates would take longer than most requests.
+    let builder = reqwest::Client::builder().tls_certs_only([]);
+    builder.no_proxy().timeout(REQUEST_TIMEOUT).pool_idle_timeout(POOL_IDLE_TIMEOUT)
 }
 
 impl Api {

@@ -60,9 +60,11 @@ pub fn pattern_bytes(seed: u64, offset: u64, len: usize) -> Vec<u8> {
     // Mix the seed first, so that nearby seeds do not give shifted copies of each other.
     let seed = u64::from_le_bytes(word(seed, u64::MAX / 3));
     let skip = (offset % 8) as usize;
-    let words = (skip + len).div_ceil(8) as u64;
-    let mut out = Vec::with_capacity(words as usize * 8);
-    (0..words).for_each(|n| out.extend_from_slice(&word(seed, offset / 8 + n)));
+    let mut words = vec![[0; 8]; (skip + len).div_ceil(8)];
+    for (n, slot) in words.iter_mut().enumerate() {
+        *slot = word(seed, offset / 8 + n as u64);
+    }
+    let mut out = words.into_flattened();
     out.drain(..skip);
     out.truncate(len);
     out

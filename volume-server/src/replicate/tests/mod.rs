@@ -29,6 +29,7 @@ use hay_common::random::SeededRandom;
 use hay_proto::rpc::lease::LeaseToken;
 use hay_proto::rpc::{Guard, Peer, Role, direct_volume};
 use hay_proto::v1;
+use hay_simulated_disk::is_soak_run;
 
 use super::status::Membership;
 use super::{Confirmation, Member};
@@ -60,10 +61,6 @@ struct TestCluster {
     class: SizeClass,
     /// The number of servers, counted from the first, that hold the volume.
     holders: usize,
-}
-
-fn is_soak_run() -> bool {
-    std::env::var_os("HAY_SOAK").is_some()
 }
 
 fn address(n: usize) -> String {

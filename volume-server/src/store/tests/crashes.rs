@@ -21,7 +21,9 @@ async fn truncated_last_batch_keeps_earlier_needles() {
     for volume in [SMALL, LARGE] {
         let (dir, last, end) = prepared(volume).await;
         let original = std::fs::read(vol(dir.path(), volume)).unwrap();
-        for cut in last..=end {
+        // An odd step meets every alignment.
+        let step = if hay_simulated_disk::is_soak_run() { 1 } else { 5 };
+        for cut in (last..end).step_by(step).chain([end]) {
             let copy = crash_copy(dir.path());
             let mut bytes = original[..cut as usize].to_vec();
             if volume == SMALL {

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use hay_common::process::anonymous_bytes;
 use hay_kv::{Batch, Engine, LevelDb, RocksDb};
+use hay_simulated_disk::is_soak_run;
 
 use super::checks::{check, errors, repair};
 use super::*;
@@ -58,9 +59,12 @@ fn store_tests_pass_with_leveldb_index() {
 }
 
 fn run_store_tests(mode: IndexMode) {
-    let modules =
-        ["basic", "compactions", "rebuilds", "scrubs", "fills", "crashes", "model", "known_bugs", "killed"];
-    let modules = modules.map(|module| format!("store::tests::{module}::"));
+    let mut modules = vec!["basic", "compactions", "rebuilds", "scrubs", "fills", "crashes", "known_bugs"];
+    // Both engines are behind one trait, so `make test` runs the random histories on one of them.
+    if is_soak_run() || mode == IndexMode::RocksDb {
+        modules.extend(["model", "killed"]);
+    }
+    let modules: Vec<_> = modules.iter().map(|module| format!("store::tests::{module}::")).collect();
     let mut tests: Vec<_> = modules.iter().map(String::as_str).collect();
     // Skip tests that inspect checkpoint files, or that restart once per byte, which is slow when each
     // startup opens a database.
@@ -194,7 +198,7 @@ async fn check_index_corruption(mode: IndexMode) {
             // Skip the text log and the lock file.
             continue;
         }
-        for at in (0..len).step_by(len / 4 + 1) {
+        for at in (0..len).step_by(len / if is_soak_run() { 8 } else { 2 } + 1) {
             let copy = crash_copy(dir.path());
             let path = index(copy.path(), mode).join(&name);
             let mut bytes = std::fs::read(&path).unwrap();

@@ -256,12 +256,14 @@ async fn wait_for_link(
 
 /// Returns the name of the process that owns the socket connected from `from` to `to`.
 fn caller_of(from: SocketAddr, to: SocketAddr, processes: &Mutex<HashMap<u32, String>>) -> Option<String> {
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let inode = table.lines().skip(1).find_map(|line| {
+    // The kernel formats only the part of the table that is read.
+    let table = io::BufReader::new(std::fs::File::open("/proc/net/tcp").ok()?);
+    let (from, to) = (hex(from), hex(to));
+    let inode = io::BufRead::lines(table).map_while(Result::ok).find_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let (local, remote) = (fields.next()?, fields.next()?);
         let inode = fields.nth(6)?;
-        (local == hex(from) && remote == hex(to)).then(|| format!("socket:[{inode}]"))
+        (local == from && remote == to).then(|| format!("socket:[{inode}]"))
     })?;
     let processes: Vec<_> = processes.lock().unwrap().iter().map(|(p, n)| (*p, n.clone())).collect();
     processes.into_iter().find(|(pid, _)| owns_socket(*pid, &inode)).map(|(_, name)| name)

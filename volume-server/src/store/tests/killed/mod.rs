@@ -241,7 +241,7 @@ fn kill(mut child: ChildGuard, dir: &Path, pause: Duration) -> bool {
 
 #[test]
 fn kills_during_compaction_lose_nothing_acknowledged() {
-    let default_rounds = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 10 };
+    let default_rounds = if hay_simulated_disk::is_soak_run() { 500 } else { 10 };
     let rounds = std::env::var("HAY_ROUNDS").map_or(default_rounds, |text| text.parse().unwrap());
     let seed = std::env::var("HAY_SEED")
         .map_or_else(|_| u64::from(std::process::id()), |text| text.parse().unwrap());

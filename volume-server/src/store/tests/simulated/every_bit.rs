@@ -1,5 +1,5 @@
 //! Flips every bit of every file, one at a time. The offline check must report it, and a server must lose
-//! only what the flip hits.
+//! only what the flip hits. `make test` flips one bit of each byte, and `make soak` all eight.
 
 use std::ffi::OsStr;
 
@@ -63,6 +63,9 @@ fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
     for name in paths {
         let path = Path::new(DIR).join(name);
         for bit in 8 * from as u64..8 * image.len_of(&path) {
+            if !hay_simulated_disk::is_soak_run() && bit % 8 != bit / 8 % 8 {
+                continue;
+            }
             check_bit_flip(machine, &image, &path, bit)
                 .unwrap_or_else(|violation| panic!("bit {bit} of {name}: {violation}"));
             count += 1;
