@@ -13,18 +13,22 @@ from . import chart, machine, table
 from .errors import BenchError
 from .machine import progress
 from .results import Results, merge
-from .rows import GIB, ROWS, Row, disk_bytes_needed, resolve
+from .rows import GIB, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
 from .runner import Runner
 from .servers import postgres_programs
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGE = ROOT / "docs/benchmarks.md"
-CHART = ROOT / "docs/benchmarks.svg"
+# For the sections that have a chart: its file, its description and what draws it.
+CHARTS = {
+    "server": ("benchmarks.svg", "Bar chart of the table below", chart.render),
+    "cluster": ("benchmarks-cluster.svg", "The ratios of the table below, by file size", chart.render_ratios),
+}
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def parse_arguments() -> argparse.Namespace:
-    names = [row.name for row in ROWS]
+    names = [*SECTIONS, *(row.name for row in ROWS)]
     parser = argparse.ArgumentParser(
         prog="python3 -m bench", description="Compares Haystore with other stores under wrk."
     )
@@ -37,7 +41,7 @@ def parse_arguments() -> argparse.Namespace:
     option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
     option("--scale", type=float, default=1.0, help="multiply the file counts by this, for a smoke run")
     option("--dir", type=Path, default=Path("/var/tmp"), help="where to keep the data (default: /var/tmp)")
-    option("--no-docs", action="store_true", help="leave docs/ unchanged, as a partial or scaled run does")
+    option("--no-docs", action="store_true", help="leave docs/ unchanged, as a scaled run does")
     option("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; combine saved results")
     arguments = parser.parse_args()
     if arguments.slice < 1 or arguments.pairs < 1 or not 0 < arguments.scale <= 10:
@@ -55,12 +59,16 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
     }
     if arguments.baseline:
         programs["baseline"] = arguments.baseline.resolve()
-    names = arguments.rows or [row.name for row in ROWS if not row.is_large]
+    names = arguments.rows or SECTIONS
     rows = [
         resolve(row, set(programs), arguments.scale)
         for row in ROWS
-        if row.name in names or (row.is_large and arguments.large)
+        if row.name in names or (arguments.large if row.is_large else row.section in names)
     ]
+    if os.geteuid() != 0:
+        for row in [row for row in rows if row.condition == "limited" and row.name not in names]:
+            progress(f"Leaving out {row.name}, because only root can set its memory limit")
+            rows.remove(row)
     for program in {side.system.program for row in rows for side in row.sides}:
         machine.version(program, programs[program])
     tools = [
@@ -102,7 +110,6 @@ def measure(arguments: argparse.Namespace) -> Results:
                     runner.keep_only([])
                 (output / "results.json").write_text(results.to_json())
                 (output / "table.md").write_text(table.render(results), encoding="utf-8")
-                (output / "chart.svg").write_text(chart.render(results), encoding="utf-8")
                 runner.keep_only(rows[index + 1 :])
         finally:
             for number in STOP_SIGNALS:
@@ -115,10 +122,20 @@ def measure(arguments: argparse.Namespace) -> Results:
 
 
 def write_docs(results: Results) -> None:
-    section = f"![Bar chart of the table below]({CHART.name})\n\n{table.render(results)}"
-    PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section), encoding="utf-8")
-    CHART.write_text(chart.render(results), encoding="utf-8")
-    progress(f"Wrote {PAGE.relative_to(ROOT)} and {CHART.relative_to(ROOT)}")
+    """Rewrites each section of the page whose rows have all been measured."""
+    measured = {row.name: row for row in results.rows}
+    for section in SECTIONS:
+        rows = [row for row in ROWS if row.section == section]
+        if any(row.name not in measured and not row.is_large for row in rows):
+            continue
+        part = Results(results.setup, [measured[row.name] for row in rows if row.name in measured])
+        text = table.render(part)
+        if section in CHARTS:
+            name, description, draw = CHARTS[section]
+            PAGE.with_name(name).write_text(draw(part), encoding="utf-8")
+            text = f"![{description}]({name})\n\n{text}"
+        PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section, text), encoding="utf-8")
+        progress(f"Wrote the {section} section of {PAGE.relative_to(ROOT)}")
 
 
 def main() -> int:
@@ -131,9 +148,7 @@ def main() -> int:
             print(table.render(results), end="")
         else:
             results = measure(arguments)
-        if arguments.no_docs or arguments.rows or results.setup.scale != 1:
-            progress("Done; docs/ is unchanged")
-        else:
+        if not arguments.no_docs and results.setup.scale == 1:
             write_docs(results)
     except (BenchError, OSError) as error:
         print(f"error: {error}", file=sys.stderr)

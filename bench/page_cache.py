@@ -33,6 +33,14 @@ def pinned(directory: Path) -> Iterator[None]:
         yield
 
 
+def evict(directory: Path) -> None:
+    """Removes the files under `directory` from the page cache."""
+    os.sync()
+    for path in [path for path in directory.rglob("*") if path.is_file()]:
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def _lock(descriptor: int, mappings: ExitStack) -> bool:
     size = os.fstat(descriptor).st_size
     if size == 0:

@@ -11,9 +11,11 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from . import memory_limit
 from .errors import BenchError
 
 T = TypeVar("T")
@@ -36,9 +38,10 @@ def free_address() -> str:
     return f"127.0.0.1:{free_port()}"
 
 
-@dataclass(frozen=True)
+@dataclass
 class Process:
     name: str
+    spawn: Callable[[], subprocess.Popen[bytes]]
     child: subprocess.Popen[bytes]
     stop_signal: signal.Signals
     # Whether its CPU time counts towards the reported CPU per request.
@@ -48,8 +51,10 @@ class Process:
 class Group:
     """The processes of one system, and the directory that holds their data and logs."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, memory_limit_bytes: int = 0) -> None:
         directory.mkdir()
+        name = f"{directory.parent.name}-{directory.name}"
+        self.control_group = memory_limit.create(name, memory_limit_bytes) if memory_limit_bytes else None
         self.directory = directory
         self.processes: list[Process] = []
         # Files that the processes create outside the directory.
@@ -65,8 +70,22 @@ class Group:
         is_metered: bool = True,
         stop_signal: signal.Signals = signal.SIGKILL,
     ) -> None:
-        child = self._spawn(name, command, environment or {}, unprivileged)
-        self.processes.append(Process(name, child, stop_signal, is_metered))
+        if self.control_group:
+            command = [*memory_limit.entering(self.control_group), *command]
+        spawn = partial(self._spawn, name, command, environment or {}, unprivileged)
+        self.processes.append(Process(name, spawn, spawn(), stop_signal, is_metered))
+
+    def restart(self, while_stopped: Callable[[], None]) -> None:
+        """Shuts the processes down cleanly, and starts them again."""
+        for process in reversed(self.processes):
+            process.child.terminate()
+            try:
+                process.child.wait(START_SECONDS_MAX)
+            except subprocess.TimeoutExpired as error:
+                raise BenchError(f"{process.name} did not stop within {START_SECONDS_MAX} s") from error
+        while_stopped()
+        for process in self.processes:
+            process.child = process.spawn()
 
     def run(self, name: str, command: Sequence[object], *, unprivileged: bool = False) -> None:
         self.start(name, command, unprivileged=unprivileged, stop_signal=signal.SIGTERM)
@@ -120,6 +139,8 @@ class Group:
             except subprocess.TimeoutExpired:
                 os.killpg(process.child.pid, signal.SIGKILL)
                 process.child.wait()
+        if self.control_group:
+            self.control_group.rmdir()
         for file in self.outside_files:
             file.unlink(missing_ok=True)
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -128,7 +149,7 @@ class Group:
         self, name: str, command: Sequence[object], environment: dict[str, str], unprivileged: bool
     ) -> subprocess.Popen[bytes]:
         user = _unprivileged_user() if unprivileged else None
-        with (self.directory / f"{name}.log").open("wb") as log:
+        with (self.directory / f"{name}.log").open("ab") as log:
             # The caller's variables could configure a server. A separate session keeps Ctrl-C from it.
             return subprocess.Popen(
                 [str(word) for word in command],

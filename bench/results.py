@@ -63,10 +63,12 @@ class RowResult:
         pairs = zip(self.sides[0].slices, peer.slices, strict=True)
         if self.metric == "cpu":
             return median(own.cpu_us / other.cpu_us for own, other in pairs)
+        if self.metric == "p99":
+            return median(own.p99_us / other.p99_us for own, other in pairs)
         return median(own.rate / other.rate for own, other in pairs)
 
     def meets(self, peer: SideResult, required: float) -> bool:
-        return self.ratio(peer) <= required if self.metric == "cpu" else self.ratio(peer) >= required
+        return self.ratio(peer) >= required if self.metric == "throughput" else self.ratio(peer) <= required
 
 
 @dataclass(frozen=True)

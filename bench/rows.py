@@ -7,7 +7,18 @@ KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
-Metric = Literal["throughput", "cpu"]
+Metric = Literal["throughput", "cpu", "p99"]
+# The state of the store during a row. Only "warm" and "busy" lock the files in the page cache.
+Condition = Literal["warm", "busy", "restarted", "limited"]
+# The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
+SECTIONS = ("server", "cluster", "disk")
+
+# A "busy" row is measured while other clients read large files.
+BUSY_CONNECTIONS = 64
+BUSY_FILES = 64
+BUSY_FILE_BYTES = 4 * MIB
+# In a "limited" row, this covers all of a system's processes and their page cache.
+MEMORY_LIMIT_BYTES = 512 * MIB
 
 
 @dataclass(frozen=True)
@@ -21,12 +32,17 @@ class System:
 
 HAYSTORE = System("Haystore", "haystore", "hay")
 POSTGRES = System("Haystore on PostgreSQL", "haystore-postgres", "hay")
+THREE_FILERS = System("Haystore", "haystore-three-filers", "hay")
 CLUSTER = System("Haystore", "haystore-cluster", "hay")
+CACHED_CLUSTER = System("Haystore with its read cache", "haystore-cached-cluster", "hay")
 BASELINE = System("Baseline", "haystore", "baseline")
 BASELINE_POSTGRES = System("Baseline on PostgreSQL", "haystore-postgres", "baseline")
+BASELINE_THREE_FILERS = System("Baseline", "haystore-three-filers", "baseline")
 BASELINE_CLUSTER = System("Baseline", "haystore-cluster", "baseline")
 SEAWEEDFS = System("SeaweedFS, inline", "seaweedfs", "weed")
 MINIO = System("MinIO", "minio", "minio")
+SEAWEEDFS_CLUSTER = System("SeaweedFS", "seaweedfs-cluster", "weed")
+MINIO_CLUSTER = System("MinIO", "minio-cluster", "minio")
 NGINX = System("nginx", "nginx", "nginx")
 HAYSTORE_S3 = System("Haystore", "haystore-s3", "hay")
 SEAWEEDFS_S3 = System("SeaweedFS", "seaweedfs-s3", "weed")
@@ -36,7 +52,7 @@ MINIO_S3 = System("MinIO", "minio-s3", "minio")
 @dataclass(frozen=True)
 class Side:
     system: System
-    # Bound on the ratio of the row's first side to this one: a minimum for throughput, a maximum for CPU.
+    # Bound on the ratio of the row's first side to this one: a minimum for throughput, otherwise a maximum.
     required: float | None = None
     # Replace the row's values for this side.
     files: int = 0
@@ -57,10 +73,30 @@ class Row:
     connections: int = 16
     metric: Metric = "throughput"
     is_large: bool = False
+    condition: Condition = "warm"
+    section: str = "server"
 
 
 def _s3_sides(required: float) -> tuple[Side, ...]:
     return Side(HAYSTORE_S3), Side(SEAWEEDFS_S3, required), Side(MINIO_S3, required)
+
+
+def size_name(size_bytes: int) -> str:
+    return f"{size_bytes // MIB} MiB" if size_bytes >= MIB else f"{size_bytes // KIB} KiB"
+
+
+def _cluster_rows(size_bytes: int, get: float | None = None, put: float | None = None) -> tuple[Row, Row]:
+    """The GET and the PUT row of one size. `get` and `put` are the required ratios to SeaweedFS."""
+    size, connections = size_name(size_bytes), 16 if size_bytes <= MIB else 4
+    suffix = size.replace(" ", "").lower().removesuffix("ib")
+
+    def row(method: Literal["GET", "PUT"], required: float | None, files: int) -> Row:
+        sides = Side(CLUSTER), Side(SEAWEEDFS_CLUSTER, required), Side(MINIO_CLUSTER), Side(BASELINE_CLUSTER)
+        name = f"cluster-{method.lower()}-{suffix}"
+        title = f"{size} {method}" + (f", {connections} clients" if connections != 16 else "")
+        return Row(name, title, method, size_bytes, suffix, sides, files, connections, section="cluster")
+
+    return row("GET", get, min(2_000, 256 * MIB // size_bytes)), row("PUT", put, 0)
 
 
 ROWS = (
@@ -117,8 +153,8 @@ ROWS = (
         "4 KiB PUT, three filers, two replicas; CPU of the filers",
         "PUT",
         4 * KIB,
-        "cluster",
-        (Side(CLUSTER), Side(BASELINE_CLUSTER, 0.5)),
+        "three-filers",
+        (Side(THREE_FILERS), Side(BASELINE_THREE_FILERS, 0.5)),
         metric="cpu",
     ),
     Row(
@@ -146,6 +182,57 @@ ROWS = (
     Row("s3-list-50k", "S3: keys listed", "LIST", KIB, "s3-list", _s3_sides(3), files=50_000),
     Row(
         "s3-list-1m", "S3: keys listed", "LIST", KIB, "s3-list", _s3_sides(3), files=1_000_000, is_large=True
+    ),
+    *_cluster_rows(4 * KIB, get=2.6, put=2.5),
+    *_cluster_rows(64 * KIB),
+    *_cluster_rows(256 * KIB, get=1.2),
+    *_cluster_rows(MIB, get=1.0, put=1.5),
+    *_cluster_rows(16 * MIB, get=1.0),
+    *_cluster_rows(64 * MIB),
+    Row(
+        "cached-get",
+        "1 MiB GET",
+        "GET",
+        MIB,
+        "cached",
+        (Side(CACHED_CLUSTER), Side(CLUSTER)),
+        files=32,
+        section="cluster",
+    ),
+    Row(
+        "busy-get",
+        f"4 KiB GET, 4 clients, while {BUSY_CONNECTIONS} others read {size_name(BUSY_FILE_BYTES)} files",
+        "GET",
+        4 * KIB,
+        "busy",
+        (Side(CLUSTER), Side(SEAWEEDFS_CLUSTER, 1.0), Side(BASELINE_CLUSTER)),
+        files=2_000,
+        connections=4,
+        metric="p99",
+        condition="busy",
+        section="cluster",
+    ),
+    Row(
+        "restarted-get",
+        "16 KiB GET after a restart",
+        "GET",
+        16 * KIB,
+        "restarted",
+        (Side(HAYSTORE), Side(SEAWEEDFS)),
+        files=50_000,
+        condition="restarted",
+        section="disk",
+    ),
+    Row(
+        "limited-get",
+        f"64 KiB GET in {size_name(MEMORY_LIMIT_BYTES)} of memory",
+        "GET",
+        64 * KIB,
+        "limited",
+        (Side(HAYSTORE), Side(SEAWEEDFS)),
+        files=10 * MEMORY_LIMIT_BYTES // (64 * KIB),
+        condition="limited",
+        section="disk",
     ),
 )
 

@@ -13,7 +13,7 @@ from .errors import BenchError
 from .machine import progress
 from .processes import Group
 from .results import RowResult, SideResult, Slice
-from .rows import Row, Side
+from .rows import MEMORY_LIMIT_BYTES, Row, Side
 from .servers import LAUNCHERS
 from .store import Store
 
@@ -46,17 +46,19 @@ class Runner:
         progress(f"{row.name}: {title}")
         for side in row.sides:
             with _blaming(side.system.label):
-                self._store(side)
+                self._store(row, side)
         sides = []
         for side in row.sides:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
             with _blaming(label):
-                store = self._store(side)
+                store = self._store(row, side)
                 store.wait_for_volumes()
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
                 store.fill(side.files, row.size_bytes)
+                if row.condition == "busy":
+                    store.add_busy_files()
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
-                if row.method != "PUT":
+                if row.method != "PUT" and row.condition in ("warm", "busy"):
                     pins.enter_context(page_cache.pinned(store.group.directory))
                 store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
@@ -69,7 +71,7 @@ class Runner:
                     measured = self._slice(store, row, seed=pair + 1)
                 result.slices.append(measured)
                 progress(
-                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
+                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU, p99 {measured.p99_us / 1000:,.1f} ms"
                 )
         return RowResult(row.name, title, row.size_bytes, row.metric, [result for _, result in sides])
 
@@ -87,10 +89,11 @@ class Runner:
             for log in group.directory.glob("*.log"):
                 shutil.copy(log, destination / name)
 
-    def _store(self, side: Side) -> Store:
+    def _store(self, row: Row, side: Side) -> Store:
         name = store_name(side)
         if name not in self.stores:
-            group = self.groups[name] = Group(self.directory / name)
+            limit_bytes = MEMORY_LIMIT_BYTES if row.condition == "limited" else 0
+            group = self.groups[name] = Group(self.directory / name, limit_bytes)
             endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
             group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
             self.stores[name] = Store(side.system.label, group, endpoint, self.pool_file, self.pool)
@@ -102,6 +105,8 @@ class Runner:
             servers = [store.group.cpu_seconds(metered_only=True), store.group.cpu_seconds()]
             return [*servers, children.ru_utime + children.ru_stime, machine.steal_seconds()]
 
+        if row.condition == "restarted":
+            store.restart()
         before = counters()
         summary, numbers = store.run_slice(row, self.slice_seconds, seed)
         ended = time.monotonic()

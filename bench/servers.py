@@ -5,6 +5,7 @@ import re
 import secrets
 import signal
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from .client import Endpoint, send
@@ -89,24 +90,27 @@ def _s3_endpoint(group: Group, address: str, key: tuple[str, str]) -> Endpoint:
     return endpoint
 
 
-def haystore_cluster(group: Group, hay: Path) -> Endpoint:
-    """A master, three volume servers, three filers and a gateway. Only the filers are metered."""
+def haystore_cluster(group: Group, hay: Path, filer_count: int = 1, has_read_cache: bool = False) -> Endpoint:
+    """A master, three volume servers, the filers and a gateway. If there are several filers, only they are metered."""
     group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
     master, gateway = free_address(), free_address()
-    filers = {free_address(): free_address() for _ in range(3)}
+    filers = {free_address(): free_address() for _ in range(filer_count)}
 
     def start(role: str, name: str, flags: str) -> None:
         command = [hay, role, *flags.split(), "--cluster-key", "cluster.key"]
-        group.start(name, command, is_metered=role == "filer")
+        # A baseline may not know the flag.
+        environment = {"HAY_READ_CACHE_SIZE": "0"} if role == "gateway" and not has_read_cache else {}
+        group.start(name, command, environment=environment, is_metered=role == "filer" or filer_count == 1)
 
     start("master", "master", f"--dir master --listen {master} --replicas 2")
     peers = ",".join(filers)
-    for n, (filer, operations) in enumerate(filers.items()):
+    for n in range(3):
         start(
             "volume-server",
             f"volume-server-{n}",
             f"--dir volume-server-{n} --listen {free_address()} --masters {master} --rack rack-{n}",
         )
+    for n, (filer, operations) in enumerate(filers.items()):
         flags = (
             f"--dir filer-{n} --listen {filer} --operations {operations} --masters {master} --peers {peers}"
         )
@@ -118,7 +122,9 @@ def haystore_cluster(group: Group, hay: Path) -> Endpoint:
         if not re.search(rb"^hay_filer_stage_bytes_max\S* [1-9]", metrics, re.MULTILINE):
             raise BenchError("the filers do not stage small files")
 
-    group.wait_for(require_staging)
+    # A single filer tolerates fewer failures than two replicas, and so stages nothing.
+    if filer_count > 1:
+        group.wait_for(require_staging)
     return _haystore_endpoint(group, gateway)
 
 
@@ -157,7 +163,7 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     (group.directory / "data").mkdir()
     flags = "-dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none"
     # The filer writes its change log to volumes. At the default size, too few would fit on a small disk.
-    flags += " -master.volumeSizeLimitMB=1024 -volume.max=100"
+    flags += " -master.volumeSizeLimitMB=1024 -volume.max=100 -volume.preStopSeconds=0"
     flags += f" -filer -filer.saveToFilerLimit=8192 -filer.localSocket=filer.sock {more_flags}"
     for role in ("master", "volume", "filer"):
         group.outside_files.append(Path(f"/tmp/seaweedfs-{role}-grpc-{ports[f'{role}.port.grpc']}.sock"))
@@ -167,21 +173,44 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
 
 
-def minio_s3(group: Group, program: Path) -> Endpoint:
-    address, user, password = free_address(), "bench", secrets.token_hex(16)
+def seaweedfs_cluster(group: Group, weed: Path) -> Endpoint:
+    """A master, three volume servers and a filer, with two replicas."""
+
+    def start(role: str, name: str, flags: str) -> str:
+        port, grpc_port = free_port(), free_port()
+        (group.directory / name).mkdir()
+        group.outside_files.append(Path(f"/tmp/seaweedfs-{role}-grpc-{grpc_port}.sock"))
+        flags += f" -ip=127.0.0.1 -ip.bind=127.0.0.1 -port={port} -port.grpc={grpc_port}"
+        group.start(name, [weed, role, *flags.split()])
+        return f"127.0.0.1:{port}.{grpc_port}"
+
+    flags = "-mdir=master -telemetry=false -peers=none -volumeSizeLimitMB=1024 -defaultReplication=001"
+    master = start("master", "master", flags)
+    for n in range(3):
+        start("volume", f"volume-{n}", f"-dir=volume-{n} -max=100 -master={master}")
+    filer = start("filer", "filer", f"-defaultStoreDir=filer -localSocket=filer.sock -master={master}")
+    return Endpoint(filer.rpartition(".")[0], "/bench", sync_query="?fsync=true")
+
+
+def minio_s3(group: Group, program: Path, nodes: int = 1) -> Endpoint:
+    """Each node has one drive. Four nodes use erasure coding that stores twice the data, like two replicas."""
+    addresses, user, password = [free_address() for _ in range(nodes)], "bench", secrets.token_hex(16)
     environment = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password}
     environment |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off"}
-    group.start(
-        "minio",
-        [program, "server", "--quiet", "--address", address, group.directory / "data"],
-        environment=environment,
-    )
-    return _s3_endpoint(group, address, (user, password))
+    drives = [f"{group.directory}/data"]
+    if nodes > 1:
+        drives = [f"http://{address}{group.directory}/data-{n}" for n, address in enumerate(addresses)]
+        # A distributed MinIO otherwise refuses drives on the root file system.
+        environment["MINIO_CI_CD"] = "on"
+    for n, address in enumerate(addresses):
+        command = [program, "server", "--quiet", "--address", address, *drives]
+        group.start(f"minio-{n}", command, environment=environment)
+    return _s3_endpoint(group, addresses[0], (user, password))
 
 
-def minio(group: Group, program: Path) -> Endpoint:
+def minio(group: Group, program: Path, nodes: int = 1) -> Endpoint:
     """MinIO for unsigned requests."""
-    signed = minio_s3(group, program)
+    signed = minio_s3(group, program, nodes)
     statement = {
         "Effect": "Allow",
         "Principal": {"AWS": ["*"]},
@@ -209,6 +238,10 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "haystore": haystore,
     "haystore-postgres": haystore_postgres,
     "haystore-cluster": haystore_cluster,
+    "haystore-cached-cluster": partial(haystore_cluster, has_read_cache=True),
+    "haystore-three-filers": partial(haystore_cluster, filer_count=3),
+    "seaweedfs-cluster": seaweedfs_cluster,
+    "minio-cluster": partial(minio, nodes=4),
     "seaweedfs": seaweedfs,
     "minio": minio,
     "haystore-s3": haystore_s3,

@@ -3,14 +3,15 @@
 import os
 import random
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import contents, listing, wrk
+from . import contents, listing, page_cache, wrk
 from .client import Endpoint
 from .errors import BenchError
 from .machine import progress
 from .processes import Group
-from .rows import KIB, MIB, Row
+from .rows import BUSY_CONNECTIONS, BUSY_FILE_BYTES, BUSY_FILES, KIB, MIB, Row
 
 FILL_CONNECTIONS = 64
 FILL_BYTES_IN_FLIGHT = 128 * MIB
@@ -23,6 +24,9 @@ SAMPLE_FILES = 8
 SAMPLE_BYTES = 64 * MIB
 # Measured writes are numbered from here, above all files that are read.
 FIRST_WRITE = 500_000_000
+FIRST_BUSY_FILE = 400_000_000
+# The other clients of a busy row start this long before a slice, and end as long after it.
+BUSY_MARGIN_SECONDS = 1
 # A system has settled once it uses at most this much CPU time in one window.
 QUIET_WINDOW_SECONDS = 0.2
 QUIET_CPU_SECONDS = 0.025
@@ -51,6 +55,15 @@ class Store:
         if files:
             self._verify([0, files - 1], size_bytes)
 
+    def add_busy_files(self) -> None:
+        settings = self._put_settings(FIRST_BUSY_FILE, BUSY_FILE_BYTES, "")
+        wrk.run_counted(self.endpoint, "put.lua", 4, BUSY_FILES, settings)
+
+    def restart(self) -> None:
+        """Restarts with an empty page cache, and waits until a file can be read."""
+        self.group.restart(lambda: page_cache.evict(self.group.directory))
+        self.group.wait_for(lambda: self.endpoint.send("GET", "/ready"))
+
     def wait_for_volumes(self) -> None:
         """SeaweedFS creates the volumes on first use, which inline files would put off into a slice."""
         self.group.wait_for(lambda: self.endpoint.send("PUT", "/ready", self.pool[: 64 * KIB]))
@@ -74,11 +87,7 @@ class Store:
         if row.method == "LIST":
             return listing.list_all(self.endpoint, self.files), range(self.files)
         if row.method == "GET":
-            settings: wrk.Settings = {"files": self.files, "seed": seed}
-            summary = wrk.run_timed(
-                self.endpoint, "get.lua", row.connections, seconds, settings, row.size_bytes
-            )
-            return summary, range(self.files)
+            return self._read(row, seconds, seed), range(self.files)
         first = self.next_write
         settings = self._put_settings(first, row.size_bytes, self.endpoint.sync_query)
         summary = wrk.run_timed(self.endpoint, "put.lua", row.connections, seconds, settings, 0)
@@ -103,6 +112,23 @@ class Store:
         if not is_quiet:
             progress(f"  {self.label}: still busy after {seconds_max:g} s")
         return is_quiet
+
+    def _read(self, row: Row, seconds: int, seed: int) -> wrk.Summary:
+        def read(files: range, size_bytes: int, connections: int, seconds: int) -> wrk.Summary:
+            settings = {"first": files.start, "files": len(files), "seed": seed}
+            return wrk.run_timed(self.endpoint, "get.lua", connections, seconds, settings, size_bytes)
+
+        if row.condition != "busy":
+            return read(range(self.files), row.size_bytes, row.connections, seconds)
+        large = range(FIRST_BUSY_FILE, FIRST_BUSY_FILE + BUSY_FILES)
+        with ThreadPoolExecutor() as threads:
+            longer = seconds + 2 * BUSY_MARGIN_SECONDS
+            others = threads.submit(read, large, BUSY_FILE_BYTES, BUSY_CONNECTIONS, longer)
+            time.sleep(BUSY_MARGIN_SECONDS)
+            summary = read(range(self.files), row.size_bytes, row.connections, seconds)
+            rate = others.result().requests * BUSY_FILE_BYTES / MIB / others.result().seconds
+        progress(f"  {self.label}: the other clients read {rate:,.0f} MiB/s")
+        return summary
 
     def _verify(self, numbers: list[int], size_bytes: int) -> None:
         for number in numbers:

@@ -6,8 +6,7 @@ from .errors import BenchError
 from .results import Results, RowResult, SideResult
 from .rows import GIB, MIB
 
-BEGIN = "<!-- make bench: begin -->"
-END = "<!-- make bench: end -->"
+RATIO_SUFFIXES = {"throughput": "", "cpu": " (CPU)", "p99": " (p99)"}
 
 
 def throughput(row: RowResult, side: SideResult) -> str:
@@ -21,10 +20,10 @@ def cpu(side: SideResult) -> str:
 
 
 def _comparison(row: RowResult, peer: SideResult) -> list[str]:
-    ratio = f"{row.ratio(peer):.2f}" + (" (CPU)" if row.metric == "cpu" else "")
+    ratio = f"{row.ratio(peer):.2f}" + RATIO_SUFFIXES[row.metric]
     if peer.required is None:
         return [ratio, ""]
-    bound = f"{'≤' if row.metric == 'cpu' else '≥'} {peer.required:g}"
+    bound = f"{'≥' if row.metric == 'throughput' else '≤'} {peer.required:g}"
     return (
         [ratio, f"{bound}, met"]
         if row.meets(peer, peer.required)
@@ -44,7 +43,8 @@ def render(results: Results) -> str:
                 side.label,
                 throughput(row, side),
                 f"{side.p99_us / 1000:,.1f} ms",
-                cpu(side),
+                # The CPU time of such a row is mostly that of the other clients' requests.
+                "" if row.metric == "p99" else cpu(side),
             ]
             cells += _comparison(row, side) if index else ["", ""]
             lines.append(f"| {' | '.join(cells)} |")
@@ -58,10 +58,11 @@ def render(results: Results) -> str:
     return "\n".join([*lines, "", textwrap.fill(caption, 110, break_on_hyphens=False)]) + "\n"
 
 
-def insert(page: str, section: str) -> str:
-    """Replaces the text between the page's markers."""
-    before, begin, rest = page.partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not begin or not end:
-        raise BenchError(f"the benchmarks page lacks the lines {BEGIN} and {END}; add them")
-    return f"{before}{BEGIN}\n\n{section}\n{END}{after}"
+def insert(page: str, section: str, text: str) -> str:
+    """Replaces the text between the markers of a section of the page."""
+    begin, end = (f"<!-- make bench {section}: {word} -->" for word in ("begin", "end"))
+    before, has_begin, rest = page.partition(begin)
+    _, has_end, after = rest.partition(end)
+    if not has_begin or not has_end:
+        raise BenchError(f"the benchmarks page lacks the lines {begin} and {end}; add them")
+    return f"{before}{begin}\n\n{text}\n{end}{after}"

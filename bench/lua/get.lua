@@ -1,13 +1,14 @@
--- Reads random files among the first `files`. With `count`, reads that many, evenly spaced, and checks each size.
+-- Reads random files among the `files` that are numbered from `first`. With `count`, reads that many, evenly
+-- spaced, and checks each size.
 local common = require("common")
 
 function init(args)
   local settings = common.settings(args)
-  local files, count = settings.files, settings.count
+  local first, files, count = settings.first or 0, settings.files, settings.count
 
   if count then
     common.drive(settings, function(n)
-      return settings.head("GET", math.floor(n * files / count)) .. "\r\n"
+      return settings.head("GET", first + math.floor(n * files / count)) .. "\r\n"
     end, function(status, body)
       common.require_success(status, body)
       if #body ~= settings.size then common.fail("a body has " .. #body .. " bytes, not " .. settings.size) end
@@ -15,7 +16,7 @@ function init(args)
   else
     math.randomseed(settings.seed)
     common.drive(settings, function()
-      return settings.head("GET", math.random(0, files - 1)) .. "\r\n"
+      return settings.head("GET", first + math.random(0, files - 1)) .. "\r\n"
     end)
   end
 end

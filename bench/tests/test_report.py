@@ -30,6 +30,8 @@ class Statistics(unittest.TestCase):
         self.assertEqual([ROW.meets(PEER, bound) for bound in (1.9, 2, 2.1)], [True, True, False])
         by_cpu = replace(ROW, metric="cpu")
         self.assertEqual([by_cpu.meets(PEER, bound) for bound in (0.4, 0.5, 0.6)], [False, True, True])
+        by_p99 = replace(ROW, metric="p99")
+        self.assertEqual([by_p99.meets(PEER, bound) for bound in (0.9, 1)], [False, True])
 
     def test_results_survive_json(self) -> None:
         results = Results(SETUP, [ROW])
@@ -54,9 +56,22 @@ class Output(unittest.TestCase):
         self.assertIn("Versions: Own 1.0, A & B 1.0, wrk 4.1.0.", " ".join(lines))
 
     def test_insert_replaces_only_the_marked_text(self) -> None:
-        page = f"top\n{table.BEGIN}\nold\n{table.END}\nbottom\n"
-        self.assertEqual(table.insert(page, "new\n"), f"top\n{table.BEGIN}\n\nnew\n\n{table.END}\nbottom\n")
-        self.assertRaises(BenchError, table.insert, f"{table.END}\n{table.BEGIN}\n", "new\n")
+        begin, end = "<!-- make bench disk: begin -->", "<!-- make bench disk: end -->"
+        page = f"top\n{begin}\nold\n{end}\nbottom\n"
+        self.assertEqual(table.insert(page, "disk", "new\n"), f"top\n{begin}\n\nnew\n\n{end}\nbottom\n")
+        self.assertRaises(BenchError, table.insert, f"{end}\n{begin}\n", "disk", "new\n")
+        self.assertRaises(BenchError, table.insert, page, "cluster", "new\n")
+
+    def test_ratio_chart_has_logarithmic_axes(self) -> None:
+        def row(size_bytes: int, peer_requests: int) -> RowResult:
+            sides = [side("Haystore", None, 400), side("MinIO", None, peer_requests)]
+            return RowResult(f"cluster-get-{size_bytes}", "", size_bytes, "throughput", sides)
+
+        rows = [row(4 * KIB, 100), row(64 * KIB, 200), row(MIB, 400), ROW]
+        shapes = ElementTree.fromstring(chart.render_ratios(Results(SETUP, rows)))
+        line = next(shape for shape in shapes if shape.get("class") == "MinIO GET")
+        equal = next(shape for shape in shapes if shape.get("class") == "equal")
+        self.assertEqual((line.get("points"), equal.get("y1")), ("70,130 310,200 550,270", "270"))
 
     def test_chart_is_xml_with_proportional_bars(self) -> None:
         shapes = ElementTree.fromstring(chart.render(Results(SETUP, [ROW])))
