@@ -74,7 +74,7 @@ fn volume_with_the_highest_count_names_the_way_to_replace_a_replica() {
     world.now += Duration::from_secs(3600);
     world.report_equal_replicas();
     let (epoch, node) = (world.state.volumes[&volume].epoch, node_id(lost));
-    let removal = Command::RemoveLostSurplus { volume, epoch, node };
+    let removal = Command::RemoveSurplus { volume, epoch, node };
     assert_eq!(plan_surplus(&world.view(), VolumeId(0)).commands, [removal]);
 }
 
