@@ -100,14 +100,15 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     }
     disk.leave_free(HEADROOM);
     println!("{} bytes free before filling the disk", disk.free());
-    write_until_full(
-        &server.api(),
-        &mut stored,
-        seed.wrapping_add(1_000),
-        &[5 * MIB, 100_000, 9 * MIB, 3_000],
-        2_000,
-    )
-    .await;
+    // The first refusal can leave room for another chunk, because the server estimates the space between checks.
+    for round in 1..=100 {
+        let sizes = [5 * MIB, 100_000, 9 * MIB, 3_000];
+        write_until_full(&server.api(), &mut stored, seed.wrapping_add(round * 2_000), &sizes, 2_000).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if server.api().status().await["health"] == "critical" {
+            break;
+        }
+    }
     println!("{} files filled the disk; {} bytes free", stored.len(), disk.free());
     assert!(stored.len() > 25, "writes were refused long before the reserve was reached");
     wait_for_health(&server.api(), "critical", "writes are refused").await;
