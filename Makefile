@@ -46,9 +46,8 @@ test: lint-scripts ## Run the lints and tests that need only Debian, crates.io a
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	@bash scripts/test.sh
 
-test-interop: setup-tests setup-interop lint-console ## Test against MinIO, Vault, S3 clients and Helm, and lint the console, as CI does after make test
+test-interop: setup-tests setup-interop ## Test against MinIO, Vault, S3 clients and Helm, and lint the console, as CI does after make test
 	@$(INTEROP) bash scripts/test.sh interop
-	@sh scripts/check-chart.sh
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh

@@ -8,8 +8,11 @@ set -u
 cd "$(dirname "$0")/.." || exit
 export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc-ci.sh
 export RUST_TEST_THREADS=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
-# Every command selects the whole workspace. Another selection would change features and rebuild crates.
-all=(--locked --profile ci --workspace --features "hay-bucket/interop,hay-e2e/interop")
+# All commands must enable the same features, or they would rebuild crates.
+options=(--locked --profile ci --features "hay-bucket/interop,hay-e2e/interop")
+all=("${options[@]}" --workspace)
+# This selection has those features too. Its unit tests fill the cores while the last crates of `hay` compile.
+first=("${options[@]}" -p hay-cli -p hay-e2e -p hay-bucket -p hay-filer -p hay-volume-server)
 logs=${CARGO_TARGET_DIR:-target}/ci/logs
 
 # run_beside BACKGROUND FOREGROUND: runs two functions at once, and prints the first one's output afterwards.
@@ -87,14 +90,18 @@ crates() {
     run_beside store_tests_and_lints other_tests && step doctests cargo test "${all[@]}" --doc
 }
 
-services() { step "MinIO and Vault" rust_tests --lib --test e2e -- interop; }
+services() {
+    step "MinIO and Vault" rust_tests --lib --test e2e -- interop &&
+        step "console lints" sh scripts/lint-console.sh &&
+        step "Helm chart" sh scripts/check-chart.sh
+}
 clients() { step "S3 clients" s3_tests -m "interop and not soak"; }
 
 [ "${1:-}" = interop ] || cargo fmt --all --check || exit
 sh scripts/dependency-cache.sh restore ci || exit
 rm -rf "$logs"
 mkdir -p "$logs"
-step build cargo build "${all[@]}" --bins --test e2e || exit
+step build cargo build "${first[@]}" --bins --tests || exit
 
 if [ "${1:-}" = interop ]; then
     run_beside services clients

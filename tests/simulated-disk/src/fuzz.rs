@@ -18,12 +18,12 @@ pub fn soak_cases<T, const N: usize>(all: [T; N]) -> impl Iterator<Item = T> {
     all.into_iter().take(if is_soak_run() { N } else { 1 })
 }
 
-/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a quarter.
+/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a tenth.
 pub fn seed_count(full: u64) -> u64 {
     match (is_soak_run(), std::env::var_os("HAY_QUICK").is_some()) {
         (true, _) => full,
         (false, true) => full.div_ceil(20),
-        (false, false) => full.div_ceil(4),
+        (false, false) => full.div_ceil(10),
     }
 }
 

@@ -198,7 +198,7 @@ fn check_seed(seed: u64) -> Result<RunStats, String> {
 fn faults_lose_no_acknowledged_write_and_writes_resume() {
     let first = env_number("HAY_FIRST_SEED").unwrap_or(1);
     let is_soak = hay_simulated_disk::is_soak_run();
-    let count = env_number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(4 * SEEDS) });
+    let count = env_number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(10 * SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
     for_each_seed(first..first + count, |seed| match check_seed(seed) {
         Ok(stats) => {

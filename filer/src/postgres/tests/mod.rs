@@ -121,7 +121,7 @@ fn run_random_histories(seeds: std::ops::Range<u64>) -> usize {
 
 #[test]
 fn random_histories_match_the_model_on_postgres() {
-    let seeds_per_thread = hay_simulated_disk::seed_count(16);
+    let seeds_per_thread = if hay_simulated_disk::is_soak_run() { 16 } else { 2 };
     let halves = std::thread::scope(|threads| {
         let halves = [1000..1000 + seeds_per_thread, 1000 + seeds_per_thread..1000 + 2 * seeds_per_thread]
             .map(|seeds| threads.spawn(|| run_random_histories(seeds)));

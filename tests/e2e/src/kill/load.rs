@@ -10,7 +10,7 @@ use reqwest::Body;
 use tokio::task::JoinHandle;
 
 use super::history::{History, PathState, State};
-use crate::harness::{Api, Pattern, pattern_stream};
+use crate::harness::{Api, Pattern, is_soak_run, pattern_stream};
 
 const WRITERS: u64 = 12;
 const PATHS_PER_WRITER: u64 = 40;
@@ -129,8 +129,10 @@ impl Writer {
             5..15 => self.random.random_range(1..100),
             15..55 => self.random.random_range(100..10_000),
             55..80 => self.random.random_range(10_000..300_000),
+            // Whole chunks take most of the CPU time, so `make test` writes fewer.
+            92..98 if !is_soak_run() => self.random.random_range(10_000..300_000),
             80..92 => self.random.random_range(300_000..2_000_000),
-            92..97 => 8 << 20,
+            92..97 | 98 => 8 << 20,
             _ => (8 << 20) + self.random.random_range(1..10_000_000),
         };
         Some(Pattern::new(self.next_content_seed, len))
