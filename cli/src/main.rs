@@ -1,6 +1,4 @@
 //! The `hay` binary.
-//!
-//! It uses the system allocator, on which the memory bounds rely. docs/benchmarks.md compares it with others.
 
 use std::process::ExitCode;
 

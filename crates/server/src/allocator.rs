@@ -1,19 +1,31 @@
-//! Configures the system allocator to return freed memory to the kernel.
+//! The memory allocators (docs/design/gateway-and-rpc.md).
 //!
-//! By default, glibc creates up to eight arenas per core, and raises its mmap threshold when the first large
-//! block is freed. A server that moves 8 MiB chunks on many threads then retains several times the memory it
-//! uses (docs/design/gateway-and-rpc.md). Both settings are therefore fixed at startup.
+//! Rust code uses jemalloc, which reuses large buffers instead of returning each to the kernel. RocksDB and the other
+//! C libraries keep the system's allocator.
+
+use std::ptr::null_mut;
+
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// A background thread returns memory that has been free for a second. Each arena keeps its own free memory, so there
+/// are few. The variable `_RJEM_MALLOC_CONF` overrides these settings.
+#[expect(unsafe_code, reason = "jemalloc reads its settings from this symbol")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+#[used]
+static SETTINGS: &[u8; 78] =
+    b"narenas:2,dirty_decay_ms:1000,background_thread:true,max_background_threads:1\0";
 
 /// `M_MMAP_THRESHOLD` and `M_ARENA_MAX` from glibc's malloc.h.
 const M_MMAP_THRESHOLD: i32 = -3;
 const M_ARENA_MAX: i32 = -8;
-/// Freed blocks of at least this size return to the kernel. Buffers of partial chunks grow past it, and
-/// hundreds of stalled uploads leave holes of different sizes: a 2 MiB threshold wasted 90 MiB.
+/// glibc returns freed blocks of at least this size to the kernel. By default it raises the threshold when the first
+/// large block is freed, and creates up to eight arenas per core, which retains several times the memory in use.
 const MMAP_THRESHOLD_BYTES: i32 = 512 << 10;
 /// Few arenas suffice, because at most one thread per core allocates at a time.
 const ARENAS: i32 = 2;
 
-/// Applies the allocator settings. Must be called at the start of `main`, before any thread is spawned.
+/// Applies the settings of glibc's allocator. Must be called at the start of `main`, before any thread is spawned.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "mallopt has no safe wrapper")]
 pub fn tune() {
@@ -28,23 +40,25 @@ pub fn tune() {
     }
 }
 
-/// Returns free pages within the heap to the kernel; glibc would otherwise keep them for reuse. Call this
-/// only after freeing a lot of memory, because it scans all free blocks and may block other allocations.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
-pub fn trim() {
-    unsafe extern "C" {
-        /// `int malloc_trim(size_t pad)` from malloc.h. Returns 1 if memory was released.
-        fn malloc_trim(pad: usize) -> i32;
-    }
-    // SAFETY: the signature matches malloc.h (one integer by value), and the function is thread-safe.
-    let _ = unsafe { malloc_trim(0) };
-}
-
 /// Does nothing: other C libraries have no such settings.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub fn tune() {}
 
-/// See [`tune`].
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub fn trim() {}
+/// Returns free pages to the kernel now. Call this only after freeing a lot of memory, because it may block other
+/// allocations.
+#[expect(unsafe_code, reason = "these functions have no safe wrappers")]
+pub fn trim() {
+    // Arena 4096 stands for all arenas.
+    let command = c"arena.4096.purge";
+    // SAFETY: the name ends in a zero byte, and this command neither reads nor writes a value.
+    let _ = unsafe { tikv_jemalloc_sys::mallctl(command.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        unsafe extern "C" {
+            /// `int malloc_trim(size_t pad)` from malloc.h. Returns 1 if memory was released.
+            fn malloc_trim(pad: usize) -> i32;
+        }
+        // SAFETY: the signature matches malloc.h (one integer by value), and the function is thread-safe.
+        let _ = unsafe { malloc_trim(0) };
+    }
+}

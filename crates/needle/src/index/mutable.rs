@@ -15,10 +15,10 @@ use smallvec::SmallVec;
 pub(crate) type Entry = [u8; ENTRY_BYTES];
 pub(crate) const ENTRY_BYTES: usize = 9;
 
-/// Entries per block. With the allocator's 8-byte header, a block is a multiple of its 16-byte granularity.
-const BLOCK_ENTRIES: usize = 40;
+/// Entries per block. A block nearly fills jemalloc's size class of 320 bytes.
+const BLOCK_ENTRIES: usize = 35;
 /// Blocks per list before it is split.
-const LIST_BLOCKS: usize = 13;
+const LIST_BLOCKS: usize = 15;
 /// The length at which lists are split.
 const LIST_MAX: usize = LIST_BLOCKS * BLOCK_ENTRIES;
 /// Maximum lists per shard. Enough for a volume full of the smallest needles.

@@ -208,8 +208,8 @@ proptest! {
 /// test.
 #[test]
 fn memory_per_needle_stays_within_bounds() {
-    /// The allocator adds 8 bytes to each block of 360.
-    const GROWING_BYTES_MAX: f64 = 12.0 * 360.0 / 368.0;
+    /// The allocator rounds each block of 315 bytes up to 320.
+    const GROWING_BYTES_MAX: f64 = 12.0 * 315.0 / 320.0;
     let mut index = Index::new();
     let mut bytes_max: [f64; 2] = [0.0; 2];
     for n in 0..if cfg!(miri) { 0 } else { 1_200_000 } {

@@ -321,7 +321,7 @@ async fn measure_index_memory() {
 fn many_needles_take_little_memory() {
     let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "300000".to_owned());
     let test = "store::tests::index_modes::measure_index_memory";
-    // Use the same allocator settings as `hay`.
+    // The engines allocate with glibc. Use the settings that `hay` gives it.
     for mode in ON_DISK {
         run(
             mode,
