@@ -26,6 +26,11 @@ struct Service {
 }
 
 impl Service {
+    /// Whether it has the method `Read`, which `rpc::reads` implements.
+    fn is_volume(&self) -> bool {
+        self.name == "Volume"
+    }
+
     fn server_trait(&self) -> String {
         format!("v1::{}_server::{}", self.module, self.name)
     }
@@ -199,17 +204,21 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
     } else {
         (String::new(), String::new(), "_bulk")
     };
+    let (reads_field, reads_init) = match service.is_volume() {
+        true => ("reads: ReadChannels, ", "reads: ReadChannels::beside(&small), "),
+        false => ("", ""),
+    };
     let small_init = configured("small");
     writeln!(
         out,
         "/// Network client for the `{name}` service. Small unary calls are multiplexed over one stream.
         /// Streaming calls use the bulk connection.
-        pub struct Remote{name} {{ multiplexer: Multiplexer, small: {client}<UnaryChannel>{bulk_field} }}
+        pub struct Remote{name} {{ {reads_field}multiplexer: Multiplexer, small: {client}<UnaryChannel>{bulk_field} }}
         impl Remote{name} {{
             /// Creates a client that uses `small` for unary calls and `bulk` for streaming calls.
             pub fn new(small: UnaryChannel, {bulk}: Channel) -> Self {{
                 let multiplexer = Multiplexer::new(small.clone(), \"/haystore.v1.{name}/Carry\");
-                Self {{ multiplexer, small: {small_init}{bulk_init} }}
+                Self {{ {reads_init}multiplexer, small: {small_init}{bulk_init} }}
             }}
         }}
         #[tonic::async_trait]
@@ -228,6 +237,9 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
                     Dispatch::OwnStream(request) => self.small.clone().{function}(attach_request_id(request)).await,
                 }}"
             )?,
+            (false, true) if service.is_volume() && name == "Read" => {
+                writeln!(out, "        self.reads.read(attach_request_id(request)).await")?;
+            }
             (false, true) => {
                 writeln!(out, "        self.bulk.clone().{function}(attach_request_id(request)).await.map(boxed)")?;
             }
@@ -268,6 +280,7 @@ fn write_dispatcher(out: &mut String, service: &Service) -> std::fmt::Result {
 fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
     let service_trait = service.object_safe_trait();
+    let volume = if service.is_volume() { "Some(layered.clone())" } else { "None" };
     writeln!(
         out,
         "/// Returns an in-process `{name}` client that calls as `peer`. Calls pass through the client
@@ -288,7 +301,7 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
             let service = v1::{module}_server::{name}Server::from_arc(layered.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
-            Gate::new(service, guard, dispatcher_for_{module}(layered))
+            Gate::new(service, guard, dispatcher_for_{module}(layered.clone()), {volume})
         }}"
     )
 }

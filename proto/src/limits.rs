@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{KIB, MIB, RPC_MESSAGE_BYTES_MAX};
+use hay_common::limits::{KIB, MIB, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
 
 /// Maximum internal calls in flight per service. Further calls are rejected as overloaded.
 pub const RPC_CALLS_MAX: usize = 8_192;
@@ -28,6 +28,8 @@ pub const RPC_UNPACED_BYTES_MAX: usize = 64 * KIB;
 /// with its own overhead. A peer can make the receiver buffer this many bytes before anything is known about
 /// the call.
 pub const RPC_FRAME_BYTES: u32 = 256 << 10;
+/// The frame size that a caller accepts in a reply. A part of a read then arrives in one buffer.
+pub const RPC_REPLY_FRAME_BYTES: u32 = RPC_BULK_PART_BYTES as u32;
 /// Flow-control window of one HTTP/2 connection.
 pub const RPC_CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Maximum bytes of multiplexed calls queued for a connection. Further calls use their own stream.
@@ -49,8 +51,10 @@ pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2 * 3600);
 pub const TLS_CERTIFICATE_TTL: Duration = Duration::from_secs(3600);
 /// An accepted connection is closed unless it completes a TLS handshake, or starts plaintext, within this time.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = RPC_CONNECT_TIMEOUT;
-/// Read buffer of a TLS connection. rustls alone would read 4 KiB per system call.
-pub const TLS_READ_BUFFER_BYTES: usize = 64 * KIB;
+/// Read buffer of a TLS connection that carries small messages.
+pub const TLS_READ_BUFFER_BYTES: usize = 32 * KIB;
+/// The most that a TLS connection reads or writes in one system call. It covers a frame of [`RPC_FRAME_BYTES`].
+pub const TLS_BULK_BUFFER_BYTES: usize = 272 * KIB;
 /// Interval between reads of an operator's certificate files.
 pub const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between log lines about failed handshakes, in each direction.

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::gate::Gate;
 use super::layer::{Layer, Layered, Payload, Stack};
 use super::multiplex::{Dispatch, Dispatcher, Multiplexer};
+use super::reads::ReadChannels;
 use super::sign::{ClientLayer, Credentials, attach_request_id};
 use super::transport::Channels;
 use super::{BoxStream, DynFiler, DynMaster, DynRaft, DynVolume, Guard, Peer, UnaryChannel};

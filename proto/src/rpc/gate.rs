@@ -3,11 +3,12 @@
 //! memory before it calls a handler.
 
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::Either;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either};
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
@@ -15,7 +16,7 @@ use tonic::server::NamedService;
 
 use super::multiplex::{self, Dispatcher};
 use super::tls::CertifiedRoles;
-use super::{Guard, Peer};
+use super::{DynVolume, Guard, Peer, reads};
 
 /// The multiplexing method, which every service has and the gate handles itself
 /// (`haystore/v1/multiplex.proto`).
@@ -31,12 +32,19 @@ pub struct Gate<S> {
     service: S,
     guard: Arc<Guard>,
     dispatcher: Dispatcher,
+    /// The service itself, if it is a volume server. Its reads bypass tonic.
+    volume: Option<DynVolume>,
 }
 
 impl<S> Gate<S> {
     /// Wraps `service`. `guard` verifies credentials, and `dispatcher` dispatches multiplexed calls.
-    pub(super) fn new(service: S, guard: Arc<Guard>, dispatcher: Dispatcher) -> Self {
-        Self { service, guard, dispatcher }
+    pub(super) fn new(
+        service: S,
+        guard: Arc<Guard>,
+        dispatcher: Dispatcher,
+        volume: Option<DynVolume>,
+    ) -> Self {
+        Self { service, guard, dispatcher, volume }
     }
 }
 
@@ -46,7 +54,7 @@ where
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<S::Future, Ready<Result<Response<Body>, Infallible>>>;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, Infallible>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.service.poll_ready(context)
@@ -60,11 +68,14 @@ where
             }
             Ok((peer, _)) => {
                 request.extensions_mut().insert(Verified(peer));
-                return Either::Left(self.service.call(request));
+                return match self.volume.as_ref().filter(|_| request.uri().path() == reads::READ_PATH) {
+                    Some(volume) => Either::Right(reads::serve(volume.clone(), request).map(Ok).boxed()),
+                    None => Either::Left(self.service.call(request)),
+                };
             }
             Err(status) => status.into_http(),
         };
-        Either::Right(ready(Ok(response)))
+        Either::Right(ready(Ok(response)).boxed())
     }
 }
 

@@ -22,6 +22,7 @@ pub mod lease;
 mod multiplex;
 pub mod permissions;
 mod read_only;
+mod reads;
 pub mod secrets;
 mod sign;
 mod status;

@@ -19,7 +19,8 @@ use crate::limits::{
     RPC_STREAM_WINDOW_BYTES,
 };
 
-/// The connections to one peer. There are two, so that bulk streams cannot block small calls.
+/// The connections to one peer. Streams have their own, so that they cannot block small calls. A volume server's
+/// client opens two more like `small`, for reads (see `reads`).
 #[derive(Debug, Clone)]
 pub struct Channels {
     /// For unary calls.

@@ -32,7 +32,7 @@ use super::multiplex::{ConnectionDriver, StreamDriver};
 use super::tls::refusal;
 use super::transport::{AddressError, authority};
 use crate::limits::{
-    RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
+    RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_KEEPALIVE, RPC_REPLY_FRAME_BYTES,
     RPC_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
 };
 
@@ -42,7 +42,7 @@ pub struct UnaryChannel(Arc<Inner>);
 
 struct Inner {
     authority: Authority,
-    open: Box<dyn Fn() -> BoxFuture<'static, Result<Connected, Status>> + Send + Sync>,
+    open: Arc<dyn Fn() -> BoxFuture<'static, Result<Connected, Status>> + Send + Sync>,
     /// The connection that is open or being opened.
     current: Mutex<Option<Opening>>,
 }
@@ -88,8 +88,14 @@ impl UnaryChannel {
         F: Future<Output = io::Result<S>> + Send + 'static,
     {
         let (authority, address) = (authority(address)?, address.to_owned());
-        let open = Box::new(move || open(dial(address.clone()), RPC_KEEPALIVE).boxed());
+        let open = Arc::new(move || open(dial(address.clone()), RPC_KEEPALIVE).boxed());
         Ok(Self(Arc::new(Inner { authority, open, current: Mutex::new(None) })))
+    }
+
+    /// Creates a channel with its own connection to the same peer.
+    pub(super) fn another(&self) -> Self {
+        let Inner { authority, open, .. } = &*self.0;
+        Self(Arc::new(Inner { authority: authority.clone(), open: open.clone(), current: Mutex::new(None) }))
     }
 
     /// Returns a connection that is ready for a request.
@@ -125,7 +131,7 @@ impl UnaryChannel {
         Uri::from_parts(parts).map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn send(self, request: Request<Body>) -> Result<Response<Reply>, Status> {
+    pub(super) async fn send(self, request: Request<Body>) -> Result<Response<Reply>, Status> {
         let (mut head, mut body) = request.into_parts();
         head.uri = self.absolute_uri(head.uri)?;
         // The message is already in memory as one or a few frames, and is sent as fast as the peer accepts
@@ -177,7 +183,9 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         })?;
         let mut builder = h2::client::Builder::new();
         builder.enable_push(false).initial_window_size(RPC_STREAM_WINDOW_BYTES);
-        builder.initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES).max_frame_size(RPC_FRAME_BYTES);
+        builder
+            .initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES)
+            .max_frame_size(RPC_REPLY_FRAME_BYTES);
         let (requests, mut connection) = builder.handshake(socket).await.map_err(connection_error)?;
         let pings = connection.ping_pong();
         let (drivers, new_streams) = mpsc::channel(RPC_STREAM_DEPTH);

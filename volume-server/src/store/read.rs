@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Buf, Bytes};
 use hay_common::disk::read_exact_at;
 use hay_common::ids::{Cookie, NeedleKey};
+use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_needle::{
     BLOCK_BYTES, Candidates, NeedleError, NeedleHeader, NeedlePrefix, PREFIX_BYTES_MAX, Slot, prefix_len,
 };
@@ -49,9 +50,9 @@ impl Span {
     }
 }
 
-/// Larger records are read on a blocking thread even if cached. Copying and checksumming them would block an
-/// async thread for longer than the hand-off takes.
-const INLINE_BYTES_MAX: usize = 256 << 10;
+/// Larger records are read on a blocking thread even if cached. This covers one part of a stream, whose length the
+/// index may overestimate. Copying and checksumming a part takes less time than sending it.
+const INLINE_BYTES_MAX: usize = 3 * RPC_BULK_PART_BYTES / 2;
 /// The largest read that polls the page cache repeatedly. Each poll copies the bytes that have arrived so
 /// far.
 const POLL_BYTES_MAX: usize = 16 << 10;

@@ -1,15 +1,17 @@
 //! Volume server calls and the conversions of their messages.
 
 use bytes::Bytes;
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use hay_common::checksum::crc32c_append;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
-use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, RPC_MULTIPLEXED_BYTES_MAX};
+use hay_common::limits::{
+    LIST_NEEDLES_PAGE_MAX, RPC_BULK_PART_BYTES, RPC_MULTIPLEXED_BYTES_MAX, RPC_TIMEOUT,
+};
 use hay_common::model::{Codec, LeasedVolume};
 use hay_common::tiers::Tier;
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
-use hay_proto::rpc::{BoxStream, DynVolume, in_process, to_failure, use_own_stream};
+use hay_proto::rpc::{BoxStream, DynVolume, in_process, set_timeout, to_failure};
 use hay_proto::v1::{self, append_part::Part};
 use tonic::Request;
 
@@ -137,15 +139,22 @@ fn read_item(range: NeedleRange, weight: u32) -> v1::ReadItem {
     }
 }
 
-pub(crate) async fn read_batch(
+/// Reads a range into one buffer. A range that would delay small calls uses the streaming call's connection.
+pub(crate) async fn read_whole(
     server: &DynVolume,
     range: NeedleRange,
     weight: u32,
 ) -> Result<Bytes, Failure> {
-    let mut request = Request::new(v1::ReadBatchRequest { items: vec![read_item(range, weight)] });
     if range.length as usize > RPC_MULTIPLEXED_BYTES_MAX {
-        use_own_stream(&mut request);
+        // Boxed, because a future is as large as its largest state and gets moved.
+        let parts: Vec<Bytes> = Box::pin(read_stream(server, range, weight)).await?.try_collect().await?;
+        return Ok(match parts.as_slice() {
+            // The usual case, unless the volume server is short of memory.
+            [only] => only.clone(),
+            several => Bytes::from(several.concat()),
+        });
     }
+    let request = Request::new(v1::ReadBatchRequest { items: vec![read_item(range, weight)] });
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
     let result = single_result(reply.into_inner().results, "read_batch")?;
     match result.failure {
@@ -172,8 +181,12 @@ pub(crate) async fn read_stream(
     range: NeedleRange,
     weight: u32,
 ) -> Result<Parts, Failure> {
-    let reply =
-        server.read(Request::new(read_item(range, weight))).await.map_err(|status| to_failure(&status))?;
+    let mut request = Request::new(read_item(range, weight));
+    // The caller receives one part at once, so it cannot be the cause of a delay.
+    if range.length as usize <= RPC_BULK_PART_BYTES {
+        set_timeout(&mut request, RPC_TIMEOUT);
+    }
+    let reply = server.read(request).await.map_err(|status| to_failure(&status))?;
     let mut parts = reply.into_inner();
     // The server sends the first part after verifying the needle. Waiting for it lets the caller retry
     // earlier failures on another replica.

@@ -73,7 +73,7 @@ impl VolumeClient {
         }
         let addresses = addresses.into();
         match addresses.all() {
-            [only] => self.record_outcome(only, self.read_batch(only, range).await),
+            [only] => self.record_outcome(only, self.read_from(only, range).await),
             // Boxed, because a future is as large as its largest state and gets moved.
             _ => Box::pin(self.read_hedged(&addresses, range)).await,
         }
@@ -83,7 +83,7 @@ impl VolumeClient {
     async fn read_hedged(&self, addresses: &ReplicaAddresses, range: NeedleRange) -> Result<Bytes, Failure> {
         let order = self.peers.order(addresses, range.key);
         let Some((first, others)) = order.split_first() else { return Err(no_replica(range.volume)) };
-        let mut call = pin!(self.read_batch(first, range));
+        let mut call = pin!(self.read_from(first, range));
         self.hedges.record_call(range.length as usize);
         match tokio::time::timeout(READ_HEDGE_AFTER, call.as_mut()).await {
             Ok(Ok(data)) => Ok(data),
@@ -94,8 +94,8 @@ impl VolumeClient {
         }
     }
 
-    async fn read_batch(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
-        grpc::volume::read_batch(&self.peers.volume(address)?, range, self.weight).await
+    async fn read_from(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
+        grpc::volume::read_whole(&self.peers.volume(address)?, range, self.weight).await
     }
 
     /// Returns the tier that a read of the needle would touch now, without reading it or counting as a read.
@@ -147,7 +147,7 @@ impl VolumeClient {
             if let Some(&address) = should_start.then(|| others.next()).flatten() {
                 tried.push(address);
                 let call =
-                    self.with_failover_timeout(address, others.len() == 0, self.read_batch(address, range));
+                    self.with_failover_timeout(address, others.len() == 0, self.read_from(address, range));
                 calls.push(call.map(move |read| (address, read)).boxed());
             }
             let outcome = match others.len() {

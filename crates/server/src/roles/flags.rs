@@ -29,7 +29,7 @@ pub struct ProcessFlags {
     /// such traffic
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
-    /// Number of worker threads; 0 uses half the cores
+    /// Number of worker threads; 0 uses all cores for a gateway, and half of them for the other roles
     #[arg(long, value_name = "N", default_value_t = 0, env = "HAY_WORKERS")]
     pub workers: usize,
     /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info

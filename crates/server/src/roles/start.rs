@@ -54,7 +54,12 @@ where
     F: Future<Output = anyhow::Result<()>>,
 {
     // Roles often share a machine, and one thread serves a role faster than two that keep waking each other.
-    let workers = if flags.workers == 0 { (process::cores() / 2).max(1) } else { flags.workers };
+    // Only a gateway has enough work for each byte to gain from all cores.
+    let workers = match (flags.workers, role) {
+        (0, Role::Gateway) => process::cores(),
+        (0, _) => (process::cores() / 2).max(1),
+        (workers, _) => workers,
+    };
     process::run(flags.log_format, workers, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;

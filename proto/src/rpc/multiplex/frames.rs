@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::limits::RPC_ENVELOPE_BYTES;
 
-const HEAD_BYTES: usize = 5;
+pub(in crate::rpc) const HEAD_BYTES: usize = 5;
 /// Protobuf tag of length-delimited field 2, which is `message` in both calls and replies.
 const MESSAGE_KEY: u8 = 2 << 3 | 2;
 
@@ -29,7 +29,7 @@ impl<M: Message> Encoded for M {
 }
 
 /// Appends `message` to a stream.
-pub(super) fn put(out: &mut BytesMut, message: &impl Message) {
+pub(in crate::rpc) fn put(out: &mut BytesMut, message: &impl Message) {
     put_head(out, message.encoded_len());
     message.append_to(out);
 }

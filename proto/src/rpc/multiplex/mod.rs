@@ -16,8 +16,9 @@ use crate::v1::{MultiplexedCall, MultiplexedReply, ReplyTrailer};
 pub use client::use_own_stream;
 pub(super) use client::{Dispatch, Multiplexer};
 pub(super) use driver::{ConnectionDriver, StreamDriver};
-pub(super) use server::{Dispatcher, serve};
+pub(super) use frames::{HEAD_BYTES, put};
+pub(super) use server::{Dispatcher, serve, trailers};
 
-const CONTENT_TYPE_GRPC: &str = "application/grpc";
+pub(super) const CONTENT_TYPE_GRPC: &str = "application/grpc";
 /// Initial capacity of a send buffer. It grows to the size of a batch and is reused.
 const BUFFER_BYTES: usize = 16 * KIB;

@@ -279,6 +279,6 @@ fn trailer_fields(status: &Status) -> Vec<ReplyTrailer> {
     trailer_fields.collect()
 }
 
-fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
+pub(in crate::rpc) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     Ok(Frame::trailers(headers(status)))
 }

@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
+use super::read_buffer::BufferedSocket;
 use super::roles::callers;
 use super::{
     ALPN_ADDRESS_THEN_HTTP2, ALPN_HTTP2, CertifiedRoles, InternalTls, Socket, TlsError, certificate_problem,
 };
-use crate::limits::{TLS_HANDSHAKE_TIMEOUT, TLS_READ_BUFFER_BYTES};
+use crate::limits::{TLS_BULK_BUFFER_BYTES, TLS_HANDSHAKE_TIMEOUT};
 use crate::rpc::dial;
 use crate::rpc::guard::count_auth_failure;
 
@@ -111,7 +112,8 @@ impl InternalTls {
             return Ok(Some(Accepted { socket: Box::new(socket), roles: None, _plaintext: count }));
         }
         let acceptor = TlsAcceptor::from(Arc::new(self.server_config().map_err(io::Error::other)?));
-        let mut stream = acceptor.accept(BufReader::with_capacity(TLS_READ_BUFFER_BYTES, socket)).await?;
+        let mut stream = acceptor.accept(BufferedSocket::new(socket)).await?;
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BULK_BUFFER_BYTES));
         let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let roles = leaf.map(CertifiedRoles::of);
         if !roles.is_some_and(|roles| callers(self.role).iter().any(|role| roles.contains(*role))) {

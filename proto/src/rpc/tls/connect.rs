@@ -7,17 +7,18 @@ use std::sync::Arc;
 use hay_common::error::ErrorCode;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, InvalidMessage};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
+use super::read_buffer::BufferedSocket;
 use super::{
     ALPN_ADDRESS_THEN_HTTP2, ALPN_HTTP2, InternalTls, Socket, TlsError, TlsMode, certificate_problem,
     dns_name,
 };
-use crate::limits::TLS_READ_BUFFER_BYTES;
+use crate::limits::TLS_BULK_BUFFER_BYTES;
 use crate::rpc::{CODE_KEY, Role, dial};
 
 /// One end of a connection rejected the other's certificate.
@@ -119,8 +120,8 @@ impl InternalTls {
     ) -> io::Result<(Box<dyn Socket>, Option<String>)> {
         let connector = TlsConnector::from(Arc::new(self.client_config().map_err(io::Error::other)?));
         let name = ServerName::try_from(dns_name(server)).map_err(io::Error::other)?;
-        let mut stream =
-            connector.connect(name, BufReader::with_capacity(TLS_READ_BUFFER_BYTES, socket)).await?;
+        let mut stream = connector.connect(name, BufferedSocket::new(socket)).await?;
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BULK_BUFFER_BYTES));
         let mut advertised = None;
         if stream.get_ref().1.alpn_protocol() == Some(ALPN_ADDRESS_THEN_HTTP2) {
             let mut text = vec![0; usize::from(stream.read_u16().await?)];

@@ -5,6 +5,7 @@ mod accept;
 mod connect;
 mod derived;
 mod files;
+mod read_buffer;
 mod roles;
 #[cfg(test)]
 mod tests;
