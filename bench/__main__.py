@@ -126,7 +126,8 @@ def write_docs(results: Results) -> None:
     measured = {row.name: row for row in results.rows}
     for section in SECTIONS:
         rows = [row for row in ROWS if row.section == section]
-        if any(row.name not in measured and not row.is_large for row in rows):
+        if missing := [row.name for row in rows if row.name not in measured and not row.is_large]:
+            progress(f"The {section} section is unchanged, because {missing[0]} was not measured")
             continue
         part = Results(results.setup, [measured[row.name] for row in rows if row.name in measured])
         text = table.render(part)

@@ -99,7 +99,7 @@ def haystore_cluster(group: Group, hay: Path, filer_count: int = 1, has_read_cac
     def start(role: str, name: str, flags: str) -> None:
         command = [hay, role, *flags.split(), "--cluster-key", "cluster.key"]
         # A baseline may not know the flag.
-        environment = {"HAY_READ_CACHE_SIZE": "0"} if role == "gateway" and not has_read_cache else {}
+        environment = {"HAY_READ_CACHE_MB": "0"} if role == "gateway" and not has_read_cache else {}
         group.start(name, command, environment=environment, is_metered=role == "filer" or filer_count == 1)
 
     start("master", "master", f"--dir master --listen {master} --replicas 2")

@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 use crate::auth::Authenticated;
 use crate::chunk_codec::ChunkCodec;
 use crate::config::{GatewayConfig, GatewayDeps};
+use crate::download::cache::ReadCache;
 use crate::download::weights::Weights;
 use crate::encryption::Secrets;
 use crate::fair_share::FairLimit;
@@ -59,6 +60,7 @@ pub(crate) struct App {
     pub(crate) writer: Writer,
     pub(crate) uploads: UploadMemory,
     pub(crate) downloads: DownloadMemory,
+    pub(crate) read_cache: Option<ReadCache>,
     pub(crate) archives: ArchiveMemory,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) chunk_codec: Arc<ChunkCodec>,
@@ -126,6 +128,7 @@ impl App {
         Arc::new(Self {
             uploads: UploadMemory::new(config.ledger(), deps.clock.clone(), buffers.clone(), spill),
             downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone()),
+            read_cache: ReadCache::new(config.read_cache_bytes),
             archives: ArchiveMemory::default(),
             response_memory: ResponseMemory::new(config.response_budget_bytes, buffers.clone()),
             chunk_codec: ChunkCodec::new(&config, buffers.clone()),

@@ -72,6 +72,8 @@ pub struct GatewayConfig {
     pub free_space_reserve_bytes: u64,
     /// Memory budget for download read-ahead, in bytes.
     pub download_budget_bytes: usize,
+    /// Size of the cache of needles that are read repeatedly, in bytes. 0 disables it.
+    pub read_cache_bytes: usize,
     /// Memory budget for large responses that are built in memory, in bytes.
     pub response_budget_bytes: usize,
     /// Minimum rate of a request body, in bytes per second. Slower bodies are evicted.
@@ -117,6 +119,7 @@ impl Default for GatewayConfig {
             spill_bytes_max: SPILL_BYTES_MAX,
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             download_budget_bytes: DOWNLOAD_BUDGET_BYTES,
+            read_cache_bytes: 0,
             response_budget_bytes: RESPONSE_BUDGET_BYTES,
             body_bytes_per_s_min: BODY_BYTES_PER_S_MIN,
             body_rate_window: BODY_RATE_WINDOW,

@@ -63,6 +63,7 @@ pub use cors::{CorsOrigin, ParseCorsOriginError};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
+pub use limits::READ_CACHE_BYTES;
 pub use oidc::{Algorithm, OidcConfig, OidcConfigError, ParseAlgorithmError};
 pub use openapi::openapi;
 pub use outbound::{CaBundle, CaBundleError};
@@ -197,8 +198,11 @@ async fn spill_dir(config: &GatewayConfig, deps: &GatewayDeps) -> Result<Option<
 }
 
 async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
-    let metrics_upkeep = async {
+    let upkeep = async {
         loop {
+            if let Some(cache) = &app.read_cache {
+                cache.free_expired(app.deps.clock.monotonic());
+            }
             // For the operations port, which renders the metrics without calling the gateway.
             routes::health::sample_metrics(&app);
             tokio::time::sleep(METRICS_UPKEEP).await;
@@ -223,7 +227,7 @@ async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
         () = shutdown.cancelled() => {}
         () = backups => {}
         () = certificate_reload => {}
-        () = metrics_upkeep => {}
+        () = upkeep => {}
         () = app.issuers.refresh_periodically() => {}
         () = encryption::rewrap_periodically(&app) => {}
         () = encryption::monitor(&app) => {}

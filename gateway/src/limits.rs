@@ -85,6 +85,14 @@ pub const BODY_SPILL_AFTER_IDLE: Duration = Duration::from_millis(10);
 /// Size of the one buffer that any download may hold regardless of the budget. Shorter ranges are read at
 /// once.
 pub const DOWNLOAD_PIECE_BYTES: usize = 64 * KIB;
+/// Default size of a separate gateway's read cache.
+pub const READ_CACHE_BYTES: usize = 64 * MIB;
+/// How long the read cache serves a needle before it reads it again.
+pub const READ_CACHE_AGE_MAX: Duration = Duration::from_secs(10);
+/// What the read cache charges for a needle besides its data.
+pub const READ_CACHE_ENTRY_BYTES: usize = 512;
+/// The number of uncached needles whose last read is remembered. Each takes about 130 bytes.
+pub const READ_CACHE_CANDIDATES_MAX: usize = 16_384;
 /// Manifest entries that all downloads together may prefetch, so that a large file can be read to its end
 /// even if it is deleted meanwhile. Covers 512 GiB of data in about 9 MiB.
 pub const DOWNLOAD_PREFETCH_CHUNKS_MAX: usize = 64 * 1024;

@@ -14,6 +14,11 @@ pub(crate) trait Downloader: Send + Sync + 'static {
     /// See [`App::read_weight`].
     fn read_weight(&self, app: &App) -> impl Future<Output = u32> + Send;
 
+    /// The hash of the caller's token, if its reads may use the read cache.
+    fn cache_owner(&self) -> Option<[u8; 32]> {
+        None
+    }
+
     /// Returns up to `count` chunks of a manifest, starting with chunk `first_number`.
     fn read_manifest(
         &self,
@@ -43,6 +48,10 @@ pub(crate) trait Downloader: Send + Sync + 'static {
 impl Downloader for Authenticated {
     fn read_weight(&self, app: &App) -> impl Future<Output = u32> + Send {
         app.read_weight(self)
+    }
+
+    fn cache_owner(&self) -> Option<[u8; 32]> {
+        Some(self.token_hash())
     }
 
     async fn read_manifest(

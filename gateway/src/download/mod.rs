@@ -4,6 +4,7 @@
 //! A *part* is the data of one internal RPC message. A *piece* is one buffer handed to the HTTP connection:
 //! a whole part, or a smaller copy from it when memory is scarce.
 
+pub(crate) mod cache;
 pub(crate) mod downloader;
 pub(crate) mod multipart;
 pub(crate) mod plan;

@@ -1,15 +1,17 @@
 //! Reads a range of one chunk, with retries and failover between replicas and copies.
 
+mod cached;
 mod encoded;
 
 use std::ops::Range;
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
+use hay_client::VolumeClient;
 use hay_client::filer::{ChunkRange, HintUse};
 use hay_client::volume::{Data, NeedleRange, Parts};
-use hay_client::{ReplicaAddresses, VolumeClient};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
@@ -17,6 +19,7 @@ use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::retry::RetryPolicy;
 
+use super::cache::CachedNeedle;
 use super::downloader::Downloader;
 use super::plan::ChunkSlice;
 use crate::app::App;
@@ -88,11 +91,11 @@ pub(crate) struct Reader<'a, C = Authenticated> {
     range: ChunkSlice,
     /// How many times the read counts towards the chunk's heat, the read frequency that decides its tier.
     weight: u32,
-    /// Whether the range is larger than one RPC part.
-    is_bulk: bool,
     /// Set for a slow client: each part is fetched separately, and no read stream stays open.
     fetch_by_part: bool,
     stream: Option<Parts>,
+    /// `None` until the read cache has been asked. The reference is weak, so that a stalled client holds no memory.
+    cached: Option<Weak<CachedNeedle>>,
     /// The frame table of a compressed chunk, once it has been read.
     frames: Option<Frames>,
     /// If nonzero, selects the single replica to try next after a decoding failure.
@@ -111,11 +114,11 @@ impl<'a, C: Downloader> Reader<'a, C> {
             app,
             caller,
             source,
-            is_bulk: range.end.saturating_sub(range.start) as usize > RPC_BULK_PART_BYTES,
             range,
             weight: 0,
             fetch_by_part: false,
             stream: None,
+            cached: None,
             frames: None,
             replica_index: 0,
             is_unverified: source.is_hinted,
@@ -207,11 +210,15 @@ impl<'a, C: Downloader> Reader<'a, C> {
         if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
             return Ok(bytes);
         }
+        let part_end = self.range.start.saturating_add(1).next_multiple_of(RPC_BULK_PART_BYTES as u32);
+        if let Some(bytes) = self.cached_bytes(self.range.start..part_end.min(self.range.end)).await {
+            return Ok(bytes);
+        }
         if self.fetch_by_part {
             let part_end = self.range.start.saturating_add(RPC_BULK_PART_BYTES as u32);
             let range = self.needle_range(self.range.start..part_end.min(self.range.end))?;
             let replicas = self.app.deps.master.locate(range.volume).await?;
-            return read_part(self.volumes(), replicas, range).await;
+            return self.volumes().read_whole(replicas, range).await;
         }
         if self.stream.is_none() {
             let range = self.needle_range(self.range.start..self.range.end)?;
@@ -240,6 +247,9 @@ impl<'a, C: Downloader> Reader<'a, C> {
             return self.check_length(bytes);
         }
         let range = self.needle_range(self.range.start..self.range.end)?;
+        if let Some(bytes) = self.cached_bytes(self.range.start..self.range.end).await {
+            return Ok(bytes);
+        }
         let replicas = self.app.deps.master.locate(range.volume).await?;
         let bytes = self.volumes().read_whole(&replicas, range).await?;
         self.check_length(bytes)
@@ -379,6 +389,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
 
     /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
+        self.stop_using_cache();
         if self.is_unverified && self.replace_hint().await? {
             (self.replica_index, self.attempt, self.failing_since) = (0, 0, None);
             return Ok(());
@@ -423,25 +434,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
 
 /// Reads a range of up to one RPC part in one call, and streams a larger one. No piece exceeds one part.
 async fn read(app: &App, volumes: VolumeClient, range: NeedleRange) -> Result<Data, Failure> {
-    let replicas = app.deps.master.locate(range.volume).await?;
-    match range.length as usize <= RPC_BULK_PART_BYTES {
-        true => volumes.read_whole(&replicas, range).await.map(Data::Whole),
-        false => volumes.read_parts(&replicas, range).await.map(Data::Parts),
-    }
-}
-
-/// Reads up to one RPC part into one buffer, over the bulk connection.
-async fn read_part(
-    volumes: VolumeClient,
-    replicas: ReplicaAddresses,
-    range: NeedleRange,
-) -> Result<Bytes, Failure> {
-    let parts: Vec<Bytes> = volumes.read_parts(replicas, range).await?.try_collect().await?;
-    Ok(match parts.as_slice() {
-        // The usual case, unless the volume server is short of memory.
-        [only] => only.clone(),
-        several => Bytes::from(several.concat()),
-    })
+    volumes.read(&app.deps.master.locate(range.volume).await?, range).await
 }
 
 /// Asks the filer for the chunk's current location.

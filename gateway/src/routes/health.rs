@@ -126,6 +126,9 @@ pub(crate) fn sample_metrics(app: &App) {
     gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.partial_headers.peak()) as f64);
     gauge!("hay_gateway_spilled_bytes").set(app.uploads.spilled_bytes() as f64);
     counter!("hay_gateway_spills_total").absolute(app.uploads.spill_count());
+    if let Some(cache) = &app.read_cache {
+        gauge!("hay_gateway_read_cache_bytes").set(cache.used_bytes() as f64);
+    }
     let in_flight = app.config.requests_max.saturating_sub(app.requests.available_permits());
     let receiving = app.config.bodies_max.saturating_sub(app.bodies.available_permits());
     app.meters.requests.set((in_flight + receiving) as f64);

@@ -21,6 +21,7 @@ mod master_failover;
 mod master_quorum;
 mod members;
 mod orphans;
+mod reads;
 pub(crate) mod repairs;
 mod reshape;
 mod restarts;

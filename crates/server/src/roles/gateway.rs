@@ -11,7 +11,7 @@ use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::address::parse_listen_address;
 use hay_common::disk::{DirLock, Disk};
 use hay_common::units::parse_size;
-use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners};
+use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
 use hay_proto::rpc::Role;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -75,6 +75,10 @@ pub struct GatewayArgs {
     /// Stop spilling uploads when the spill directory's disk has less free space than this
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
     pub free_space_reserve: u64,
+    /// Size of the cache of contents that are read repeatedly, in MiB; 0 disables it [default: 64, or less under a
+    /// memory limit]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(..=1 << 20), env = "HAY_READ_CACHE_MB")]
+    pub read_cache_mb: Option<u32>,
     /// The schedule of metadata backups.
     #[command(flatten)]
     pub backups: BackupFlags,
@@ -145,7 +149,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         // The gateway already checks the filers and masters itself.
         ready: Vec::new(),
     };
-    let metrics = env.metrics;
+    let (metrics, memory) = (env.metrics, crate::process::memory_limit());
     let mut config = GatewayConfig {
         certificate,
         allow_insecure_http: args.process.insecure_no_tls,
@@ -161,7 +165,8 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         tenant_weights,
         default_weight: args.weights.default_weight,
         s3: args.s3.config(),
-        ..GatewayConfig::within(crate::process::memory_limit())
+        read_cache_bytes: args.read_cache_mb.map_or(memory.scale(READ_CACHE_BYTES), |mb| (mb as usize) << 20),
+        ..GatewayConfig::within(memory)
     };
     if restored.is_some() {
         // Reads with a weight would move data between tiers.

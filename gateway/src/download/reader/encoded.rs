@@ -11,7 +11,7 @@ use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, LocatedChunk};
 
-use super::{Reader, read_part};
+use super::Reader;
 use crate::download::downloader::Downloader;
 use crate::encryption::format::{FrameSpan, frame_aligned_end, plaintext_bytes};
 use crate::limits::DOWNLOAD_PIECE_BYTES;
@@ -89,18 +89,17 @@ impl<C: Downloader> Reader<'_, C> {
         self.app.chunk_codec.decrypt(key, params, span, raw).await
     }
 
-    /// Reads stored bytes without decoding. Large reads use the bulk connection, as for plain chunks, so that
-    /// they do not delay small calls.
+    /// Reads stored bytes without decoding.
     async fn read_raw(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
         if let Some(bytes) = self.staged_bytes(stored.clone())? {
             return Ok(bytes);
         }
+        if let Some(bytes) = self.cached_bytes(stored.clone()).await {
+            return Ok(bytes);
+        }
         let range = self.needle_range(stored)?;
         let replicas = self.replicas(range.volume).await?;
-        match self.is_bulk && range.length as usize > DOWNLOAD_PIECE_BYTES {
-            true => read_part(self.volumes(), replicas, range).await,
-            false => self.volumes().read_whole(replicas, range).await,
-        }
+        self.volumes().read_whole(replicas, range).await
     }
 
     /// Returns the replicas to read from. After data that passed its server's checksum fails to decode,

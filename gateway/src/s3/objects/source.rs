@@ -85,6 +85,10 @@ impl Downloader for OpenObject {
         app.read_weight(&self.source.request.caller)
     }
 
+    fn cache_owner(&self) -> Option<[u8; 32]> {
+        self.source.request.caller.cache_owner()
+    }
+
     async fn read_manifest(
         &self,
         _: &App,

@@ -188,7 +188,13 @@ impl Cluster {
                 let operations_address = free_address();
                 args.extend(["--cluster-key".into(), key.to_str().unwrap().to_owned()]);
                 args.extend(["--operations".into(), operations_address.to_string()]);
-                Process::new(&name, args, operations_address, dir.join(format!("{name}.log")))
+                let mut process =
+                    Process::new(&name, args, operations_address, dir.join(format!("{name}.log")));
+                if name.starts_with("gateway") {
+                    // Most tests read a file to learn whether the volume servers can serve it.
+                    process.variables.push(("HAY_READ_CACHE_MB".to_owned(), "0".to_owned()));
+                }
+                process
             })
             .collect();
         let mut cluster = Self {
