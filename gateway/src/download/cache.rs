@@ -54,7 +54,8 @@ struct State {
 }
 
 struct Candidate {
-    /// [`State::missed_bytes`] at its last read. It is admitted if it would still be cached had it been then.
+    /// [`State::missed_bytes`] at its last read. It is admitted only if that count has since grown by no more than
+    /// the capacity.
     missed_bytes: u64,
     uncounted_weight: u32,
 }
@@ -183,7 +184,7 @@ impl CachedNeedle {
     }
 
     /// Returns `range` of the stored bytes, or `None` if the needle is shorter. A range is copied if it is less than
-    /// half of a part, which it would keep in memory without paying for it.
+    /// half of a part, because a slice would keep the whole part in memory outside any budget.
     pub(crate) fn read(&self, range: Range<u32>) -> Option<Bytes> {
         let parts = self.parts.get()?.as_ref()?;
         let (start, end) = (range.start as usize, range.end as usize);
