@@ -27,7 +27,7 @@ unused=$unused'|^utilities/(agg_merge|backup|blob_db|cache_dump|cassandra|debug|
 unused=$unused'|^utilities/(option|persistent_cache|secondary_index|simulator_cache|sorted_run_builder)'
 unused=$unused'|^utilities/transactions/[^s]|^util/build_version'
 # These files parse options or implement features that are switched off, so optimising them gains nothing.
-idle='^(options|trace_replay|utilities)/|^table/(cuckoo|plain|sst_file_writer)|^cache/(clock|compressed|secondary|tiered)'
+idle='^(options|trace_replay|utilities)/|^table/(cuckoo|plain)|^cache/(compressed|secondary|tiered)'
 idle=$idle'|^env/(env_chroot|env_encryption|fs_on_demand|fs_remap|file_system_tracer|mock_env)|^memtable/(hash|vector|wbwi)'
 idle=$idle'|^db/(blob/|wide/|external_sst|import_column|forward_iterator|transaction_log|compaction/compaction_service)'
 idle=$idle'|^db/compaction/compaction_picker_(fifo|universal)|^db/db_impl/(compacted|db_impl_(follower|readonly|secondary))'
@@ -42,7 +42,8 @@ grep -Ev "$idle" "$work/sources" | units O2 6
 { grep -E "$idle" "$work/sources"; echo build_version.cc; } | units O0 2
 
 cd "$work"
-set -- -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include cstdint \
+# With -fPIC alone, the compiler would not inline a function that another library could replace.
+set -- -std=c++20 -fPIC -fno-semantic-interposition -ffunction-sections -fdata-sections -w -include cstdint \
     -I"$crate" -I"$crate/rocksdb" -I"$crate/rocksdb/include" -I"$lz4/liblz4/lib" -I"$zstd/zstd/lib" \
     -DNDEBUG -DLZ4 -DZSTD -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX \
     -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT \
