@@ -48,7 +48,7 @@ pub(crate) async fn read_md5(
                 let mut chunks = ChunkIterator::begin(app, range).await?;
                 while let Some(located) = chunks.next().await? {
                     let mut reader = range.reader(app, located);
-                    while let Some(part) = next_part(app, &mut reader).await? {
+                    while let Some(part) = next_part(&mut reader).await? {
                         md5.update(&part).await?;
                     }
                 }

@@ -263,7 +263,7 @@ pub(super) async fn read_into(
 ) -> Result<(), Failure> {
     let expected_length = buffer.len() + chunk_slice.end.saturating_sub(chunk_slice.start) as usize;
     let mut reader = Reader::new(app, &source.caller, &source.file, chunk_slice);
-    while let Some(mut bytes) = next_part(app, &mut reader).await? {
+    while let Some(mut bytes) = next_part(&mut reader).await? {
         buffer.fill_from(&mut bytes, expected_length, None).await.map_err(buffer_failure)?;
     }
     match buffer.len() == expected_length {

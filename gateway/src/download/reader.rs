@@ -8,7 +8,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use hay_client::VolumeClient;
 use hay_client::filer::{ChunkRange, HintUse};
 use hay_client::volume::{Data, NeedleRange, Parts};
@@ -25,6 +25,7 @@ use super::plan::ChunkSlice;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::READ_RETRY_TIMEOUT;
+use crate::memory::downloads::PartMemory;
 
 /// Backoff for a temporarily unreadable range, for up to [`READ_RETRY_TIMEOUT`]. The location may be stale,
 /// or the only live server may be restarting.
@@ -173,7 +174,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     }
 
     /// Memory needed to read the remainder. One read never uses more than one RPC part of it.
-    pub(crate) fn memory_needed(&self) -> usize {
+    fn memory_needed(&self) -> usize {
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
         match copy.codec {
             Codec::PLAIN => self.remaining() as usize,
@@ -182,16 +183,31 @@ impl<'a, C: Downloader> Reader<'a, C> {
         }
     }
 
+    /// Reserves memory for the next part. A reader that must wait closes its stream first, because the unread
+    /// data could block the readers that hold the memory.
+    pub(crate) async fn reserve(&mut self) -> PartMemory {
+        let (memory, bytes) = (&self.app.downloads, self.memory_needed());
+        // A task that has used up its time slice would otherwise seem to lack memory.
+        if let Some(reservation) = tokio::task::unconstrained(memory.reserve(bytes)).now_or_never() {
+            return reservation;
+        }
+        self.suspend();
+        memory.reserve(bytes).await
+    }
+
     /// Takes the open read stream from the volume server.
     pub(crate) fn take_stream(&mut self) -> Option<Parts> {
         self.stream.take()
     }
 
-    /// Closes the read stream because the client has stalled, and fetches the rest part by part. Unread data
+    /// Closes the read stream because the download must wait, and fetches the rest part by part. Unread data
     /// occupies the connection that all reads from that volume server share, so a few stalled streams would
     /// block the others.
     pub(crate) fn suspend(&mut self) {
-        self.stream = None;
+        if self.stream.take().is_some() {
+            // The volume server has already counted the whole range for tiering.
+            self.weight = 0;
+        }
         self.fetch_by_part = true;
     }
 

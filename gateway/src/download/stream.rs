@@ -143,7 +143,7 @@ impl<C: Downloader> Download<C> {
                 }
             };
             let Ok(slot) = slot else { return Ok(false) };
-            let reservation = self.app.downloads.reserve(reader.memory_needed()).await;
+            let reservation = reader.reserve().await;
             let Some(part) = reader.next().await? else { break };
             match reservation {
                 PartMemory::ReadAhead(mut reservation) => {

@@ -471,3 +471,27 @@ async fn stalled_download_closes_its_read_stream() {
     }
     assert_eq!(received, 32 << 20);
 }
+
+#[tokio::test(start_paused = true)]
+async fn download_that_waits_for_memory_closes_its_read_stream() {
+    let services = FakeServices::default();
+    let app = app(&services);
+    let open_streams = || Arc::strong_count(&services.0.lock().open_reads) - 1;
+    let moment = Duration::from_millis(5);
+    let mut stream = download(&app, &services).start().await.unwrap();
+    tokio::time::sleep(moment).await;
+    let mut all_memory = Vec::new();
+    while let Ok(reservation) = tokio::time::timeout(moment, app.downloads.reserve(1)).await {
+        all_memory.push(reservation);
+    }
+    assert_eq!(open_streams(), 1, "the download waits for its client");
+    let parts = [stream.next().await.unwrap().unwrap(), stream.next().await.unwrap().unwrap()];
+    tokio::time::sleep(moment).await;
+    assert_eq!(open_streams(), 0, "the download waits for memory");
+    drop(all_memory);
+    let mut received: usize = parts.into_iter().map(|part| part.len()).sum();
+    while let Some(piece) = stream.next().await {
+        received += piece.unwrap().len();
+    }
+    assert_eq!(received, 32 << 20);
+}

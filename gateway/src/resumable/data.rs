@@ -93,14 +93,11 @@ pub(super) fn reader<'a, C: Downloader>(
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub(crate) async fn next_part(
-    app: &App,
-    reader: &mut Reader<'_, impl Downloader>,
-) -> Result<Option<Bytes>, Failure> {
+pub(crate) async fn next_part(reader: &mut Reader<'_, impl Downloader>) -> Result<Option<Bytes>, Failure> {
     if reader.remaining() == 0 {
         return Ok(None);
     }
-    let reservation = app.downloads.reserve(reader.memory_needed()).await;
+    let reservation = reader.reserve().await;
     Ok(reader.next().await?.map(|part| attach_guard(part, reservation)))
 }
 
@@ -137,7 +134,7 @@ pub(super) async fn read_all(
             let hash = located.chunk.hash;
             let mut reader = reader(app, caller, &source, located);
             let mut digest = for_rechunking.then(|| StreamingDigest::new(Digest::FixedChunkHash));
-            while let Some(mut part) = next_part(app, &mut reader).await? {
+            while let Some(mut part) = next_part(&mut reader).await? {
                 if let Some(mut chunk_digest) = digest.take() {
                     part = Bytes::copy_from_slice(&part);
                     chunk_digest.update(part.clone()).await?;
@@ -209,7 +206,7 @@ pub(super) async fn last_chunk(
     let source = source_of(upload);
     for located in fragments {
         let mut reader = reader(app, caller, &source, located);
-        while let Some(mut part) = next_part(app, &mut reader).await? {
+        while let Some(mut part) = next_part(&mut reader).await? {
             buffer.fill_from(&mut part, bytes, None).await.map_err(buffer_failure)?;
         }
     }

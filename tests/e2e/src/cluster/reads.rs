@@ -1,4 +1,4 @@
-//! The read path of a cluster: its allocations, and the gateway's read cache.
+//! The read path of a cluster: its allocations, concurrent downloads, and the gateway's read cache.
 
 use super::members::admin;
 use crate::harness::{
@@ -42,6 +42,22 @@ async fn cluster_get_allocates_less_than_three_times_the_file_in_each_process() 
             assert!((0.5..3.0).contains(&ratio), "{name}, {file_mib} MiB: {ratio:.2}");
         }
     }
+}
+
+/// The downloads need more than the gateway's read-ahead memory, and more than the flow-control window of its
+/// connection to the volume server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_downloads_that_wait_for_memory_do_not_block_the_others() {
+    let _permit = cluster_permit().await;
+    let cluster = Cluster::start_with(TOPOLOGY, |_| {}).await;
+    let (api, content) = (cluster.api(0), Pattern::new(seed(), 4 * MIB).bytes());
+    api.put("file", content.clone()).await.ok();
+    let downloads = (0..96).map(|_| async {
+        for _ in 0..2 {
+            assert!(api.get("file").await.ok().body == content);
+        }
+    });
+    futures::future::join_all(downloads).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
