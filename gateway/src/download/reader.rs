@@ -18,6 +18,7 @@ use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::model::{Codec, CopyState, LocatedChunk, Location};
 use hay_common::retry::RetryPolicy;
+use tokio::sync::mpsc::{Permit, Sender};
 
 use super::cache::CachedNeedle;
 use super::downloader::Downloader;
@@ -40,6 +41,9 @@ const DAMAGED_ATTEMPTS_MAX: u32 = 4;
 
 /// How long a response waits for a damaged copy to be reported to the filer.
 const DAMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a read stream stays open for a stalled receiver.
+const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Identifies the file being downloaded, so that its chunks can be located again.
 #[derive(Debug, Clone)]
@@ -195,6 +199,21 @@ impl<'a, C: Downloader> Reader<'a, C> {
         memory.reserve(bytes).await
     }
 
+    /// Waits until `queue` can take the next part, or returns `None` if it is closed. `is_slow` records whether
+    /// its receiver has ever stalled. No stream stays open for such a receiver.
+    pub(crate) async fn wait_for_receiver<'q, T>(
+        &mut self,
+        queue: &'q Sender<T>,
+        is_slow: &mut bool,
+    ) -> Option<Permit<'q, T>> {
+        if !*is_slow && let Ok(slot) = tokio::time::timeout(STALLED_READ_TIMEOUT, queue.reserve()).await {
+            return slot.ok();
+        }
+        *is_slow = true;
+        self.suspend();
+        queue.reserve().await.ok()
+    }
+
     /// Takes the open read stream from the volume server.
     pub(crate) fn take_stream(&mut self) -> Option<Parts> {
         self.stream.take()
@@ -203,7 +222,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     /// Closes the read stream because the download must wait, and fetches the rest part by part. Unread data
     /// occupies the connection that all reads from that volume server share, so a few stalled streams would
     /// block the others.
-    pub(crate) fn suspend(&mut self) {
+    fn suspend(&mut self) {
         if self.stream.take().is_some() {
             // The volume server has already counted the whole range for tiering.
             self.weight = 0;

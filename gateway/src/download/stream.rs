@@ -30,9 +30,6 @@ use crate::memory::downloads::{PartMemory, attach_guard};
 /// read-ahead pool is full. The remainder is dropped and read again later.
 const TRANSIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a read stream stays open for a stalled client.
-const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// A download in progress.
 pub(crate) struct Download<C = Authenticated> {
     pub(crate) app: Arc<App>,
@@ -129,20 +126,9 @@ impl<C: Downloader> Download<C> {
     ) -> Result<bool, Failure> {
         let weight = self.caller.read_weight(&self.app).await;
         let mut reader = Reader::new(&self.app, &self.caller, &self.source, range).with_weight(weight);
-        if *is_slow {
-            reader.suspend();
-        }
         while reader.remaining() > 0 {
             // Wait for the client before reserving memory, so that a stalled client holds none.
-            let slot = match tokio::time::timeout(STALLED_READ_TIMEOUT, sender.reserve()).await {
-                Ok(slot) => slot,
-                Err(_) => {
-                    *is_slow = true;
-                    reader.suspend();
-                    sender.reserve().await
-                }
-            };
-            let Ok(slot) = slot else { return Ok(false) };
+            let Some(slot) = reader.wait_for_receiver(sender, is_slow).await else { return Ok(false) };
             let reservation = reader.reserve().await;
             let Some(part) = reader.next().await? else { break };
             match reservation {

@@ -1,6 +1,5 @@
 //! Tests of files that are deleted during a download.
 
-use hay_common::ids::ManifestId;
 use hay_common::limits::REFS_PER_ROW_MAX;
 
 use super::*;

@@ -23,7 +23,7 @@ use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::clock::{ManualClock, SystemClock};
 use hay_common::disk::RealDisk;
 use hay_common::error::ErrorCode;
-use hay_common::ids::{ClusterId, ContentHash, Cookie, CopyId, VolumeId};
+use hay_common::ids::{ClusterId, ContentHash, Cookie, CopyId, ManifestId, VolumeId};
 use hay_common::manifest::content_hash;
 use hay_common::model::{Chunk, Codec, Copy, CopyState, LocatedChunk, Location};
 use hay_common::random::SeededRandom;
@@ -50,6 +50,7 @@ use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::oidc::{Issuers, OidcConfig};
 use crate::operations::copy::Destination;
 use crate::operations::put::PutParams;
+use crate::resumable::data::{UploadData, read_all};
 use crate::tokens::Tokens;
 use services::{ADDRESS, FakeServices, REPLICA};
 
@@ -385,8 +386,8 @@ async fn failed_read_is_retried() {
     assert_eq!(failure.code, ErrorCode::ShareWithdrawn);
 }
 
-/// Returns a download of four 8 MiB chunks.
-fn download(app: &Arc<App>, services: &FakeServices) -> Download {
+/// Stores four 8 MiB chunks.
+fn large_chunks(services: &FakeServices) -> Vec<LocatedChunk> {
     let chunk_bytes = 8 << 20;
     let located = |number: u32| {
         let bytes = Bytes::from(vec![number as u8; chunk_bytes]);
@@ -409,7 +410,11 @@ fn download(app: &Arc<App>, services: &FakeServices) -> Download {
             key_material: None,
         }
     };
-    let plan = Plan::new(0, 4 * chunk_bytes as u64, (0..4).map(located).collect());
+    (0..4).map(located).collect()
+}
+
+fn download(app: &Arc<App>, services: &FakeServices) -> Download {
+    let plan = Plan::new(0, 32 << 20, large_chunks(services));
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None, is_hinted: false };
     Download { app: app.clone(), caller: caller(), source, plan }
 }
@@ -492,6 +497,29 @@ async fn download_that_waits_for_memory_closes_its_read_stream() {
     let mut received: usize = parts.into_iter().map(|part| part.len()).sum();
     while let Some(piece) = stream.next().await {
         received += piece.unwrap().len();
+    }
+    assert_eq!(received, 32 << 20);
+}
+
+/// The receiver of a rechunked upload stalls while it waits for upload memory.
+#[tokio::test(start_paused = true)]
+async fn reread_of_an_upload_closes_its_read_stream_for_a_stalled_receiver() {
+    let services = FakeServices::default();
+    let (app, caller) = (app(&services), caller());
+    let open_streams = || Arc::strong_count(&services.0.lock().open_reads) - 1;
+    let chunks = large_chunks(&services);
+    services.0.lock().manifest_chunks = chunks.into_iter().map(Into::into).collect();
+    let data = UploadData { manifest: ManifestId::from_random(1), chunks: 4, bytes: 32 << 20 };
+    let (parts, mut receiver) = tokio::sync::mpsc::channel(1);
+    tokio::spawn(async move { read_all(&app, &caller, data, &parts, false).await.unwrap() });
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    assert_eq!(open_streams(), 1, "the first chunk is being read");
+    tokio::time::sleep(TEST_TIMEOUT).await;
+    assert_eq!(open_streams(), 0, "the receiver has stalled");
+    let mut received = 0;
+    while let Some(part) = receiver.recv().await {
+        assert!(part.iter().all(|b| usize::from(*b) == received >> 23), "at {received}");
+        received += part.len();
     }
     assert_eq!(received, 32 << 20);
 }

@@ -1,6 +1,6 @@
 //! Tests of read weights, of reads from an unreachable bucket, and of the tiers of a file.
 
-use hay_common::ids::{ManifestId, TenantId};
+use hay_common::ids::TenantId;
 use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::tiers::Tier;
 

@@ -110,7 +110,7 @@ pub(crate) async fn next_part(reader: &mut Reader<'_, impl Downloader>) -> Resul
 /// # Errors
 /// Returns `upload_conflict` if the upload changed, `unavailable` during shutdown, `corrupt`, or any error
 /// from the filer or the volume servers.
-pub(super) async fn read_all(
+pub(crate) async fn read_all(
     app: &App,
     caller: &impl Downloader,
     data: UploadData,
@@ -120,6 +120,7 @@ pub(super) async fn read_all(
     let source =
         FileRef { path: String::new(), content_hash: None, manifest: Some(data.manifest), is_hinted: false };
     let (mut number, count) = (0, u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX));
+    let mut is_slow = false;
     while number < data.chunks {
         let page = caller.read_manifest(app, data.manifest, number, count).await?;
         let Some(last) = page.last() else {
@@ -134,7 +135,9 @@ pub(super) async fn read_all(
             let hash = located.chunk.hash;
             let mut reader = reader(app, caller, &source, located);
             let mut digest = for_rechunking.then(|| StreamingDigest::new(Digest::FixedChunkHash));
-            while let Some(mut part) = next_part(&mut reader).await? {
+            while reader.remaining() > 0 {
+                let Some(slot) = reader.wait_for_receiver(parts, &mut is_slow).await else { return Ok(()) };
+                let Some(mut part) = next_part(&mut reader).await? else { break };
                 if let Some(mut chunk_digest) = digest.take() {
                     part = Bytes::copy_from_slice(&part);
                     chunk_digest.update(part.clone()).await?;
@@ -147,9 +150,7 @@ pub(super) async fn read_all(
                         return Err(Failure::new(ErrorCode::Corrupt, message));
                     }
                 }
-                if parts.send(part).await.is_err() {
-                    return Ok(());
-                }
+                slot.send(part);
             }
         }
     }
