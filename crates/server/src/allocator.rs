@@ -62,3 +62,17 @@ pub fn trim() {
         let _ = unsafe { malloc_trim(0) };
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    /// jemalloc's option `cache_oblivious` provides this. Without it, copying a buffer behind a short header in
+    /// another buffer is slow on some processors (docs/design/gateway-and-rpc.md).
+    #[test]
+    fn large_buffers_start_at_different_offsets_in_their_pages() {
+        let buffers: Vec<Vec<u8>> = (0..32).map(|_| Vec::with_capacity(256 << 10)).collect();
+        let offsets: HashSet<usize> = buffers.iter().map(|buffer| buffer.as_ptr().addr() % 4096).collect();
+        assert!(offsets.len() > 1, "{offsets:?}");
+    }
+}
