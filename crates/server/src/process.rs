@@ -19,6 +19,10 @@ use crate::open_files;
 /// hashing.
 const BLOCKING_THREADS_MAX: usize = 64;
 
+/// A busy worker looks for socket events after this many tasks. With tokio's default of 61, a small request waits
+/// behind that many pieces of large transfers at each of its calls.
+const TASKS_PER_EVENT_POLL: u32 = 7;
+
 /// How long shutdown waits for blocking calls to finish.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -71,6 +75,7 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .event_interval(TASKS_PER_EVENT_POLL)
         .thread_name("hay")
         .enable_all()
         .build()
