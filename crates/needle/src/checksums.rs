@@ -82,7 +82,7 @@ impl BlockChecksums {
         let blocks = self.blocks.iter().fold(0, |crc, block| shift_crc_by_block(crc) ^ block);
         match self.blocks.is_empty() {
             true => self.last,
-            false => crc32c::crc32c_combine(blocks, self.last, self.last_len),
+            false => shift_crc(blocks, self.last_len) ^ self.last,
         }
     }
 
@@ -99,12 +99,18 @@ impl BlockChecksums {
     }
 }
 
-/// Shifts a CRC32C past one block, for combining with that block's CRC32C. The operation is linear, so it
-/// takes four table lookups. The general combine function would cost as much as checksumming the block.
+/// Shifts a CRC32C past `length` bytes of one block, for combining with their CRC32C. Checksumming that many zeros
+/// is much faster than `crc32c_combine`.
+fn shift_crc(crc: u32, length: usize) -> u32 {
+    static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+    !crc32c_append(!crc, ZEROS.get(..length).unwrap_or(&ZEROS))
+}
+
+/// [`shift_crc`] for a whole block. The operation is linear, so it takes four table lookups.
 fn shift_crc_by_block(crc: u32) -> u32 {
     static BYTES: LazyLock<[[u32; 256]; 4]> = LazyLock::new(|| {
         std::array::from_fn(|byte| {
-            std::array::from_fn(|value| crc32c::crc32c_combine((value as u32) << (8 * byte), 0, BLOCK_BYTES))
+            std::array::from_fn(|value| shift_crc((value as u32) << (8 * byte), BLOCK_BYTES))
         })
     });
     let parts = BYTES.iter().zip(crc.to_le_bytes());
