@@ -9,12 +9,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from . import chart, machine, table
+from . import chart, machine, network, table
 from .errors import BenchError
 from .machine import progress
 from .results import Results, merge
-from .rows import GIB, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
-from .runner import Runner
+from .rows import GIB, MINIO_CLUSTER, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
+from .runner import STOP_SIGNALS, Runner
 from .servers import postgres_programs
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -24,7 +24,6 @@ CHARTS = {
     "server": ("benchmarks.svg", "Bar chart of the table below", chart.render),
     "cluster": ("benchmarks-cluster.svg", "The ratios of the table below, by file size", chart.render_ratios),
 }
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -89,6 +88,8 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
 
 def measure(arguments: argparse.Namespace) -> Results:
     rows, programs, results = plan(arguments)
+    if any(side.system == MINIO_CLUSTER for row in rows for side in row.sides):
+        network.provide_minio_host()
     output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
     output.mkdir(parents=True)
     progress(f"Results are saved in {output}")

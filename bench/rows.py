@@ -11,7 +11,7 @@ Metric = Literal["throughput", "cpu", "p99"]
 # The state of the store during a row. Only "warm" and "busy" lock the files in the page cache.
 Condition = Literal["warm", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
-SECTIONS = ("server", "cluster", "disk")
+SECTIONS = ("server", "cluster", "disk", "other")
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -40,6 +40,7 @@ BASELINE_POSTGRES = System("Baseline on PostgreSQL", "haystore-postgres", "basel
 BASELINE_THREE_FILERS = System("Baseline", "haystore-three-filers", "baseline")
 BASELINE_CLUSTER = System("Baseline", "haystore-cluster", "baseline")
 SEAWEEDFS = System("SeaweedFS, inline", "seaweedfs", "weed")
+SEAWEEDFS_VOLUMES = System("SeaweedFS", "seaweedfs", "weed")
 MINIO = System("MinIO", "minio", "minio")
 SEAWEEDFS_CLUSTER = System("SeaweedFS", "seaweedfs-cluster", "weed")
 MINIO_CLUSTER = System("MinIO", "minio-cluster", "minio")
@@ -99,53 +100,22 @@ def _cluster_rows(size_bytes: int, get: float | None = None, put: float | None =
     return row("GET", get, min(2_000, 256 * MIB // size_bytes)), row("PUT", put, 0)
 
 
-ROWS = (
-    Row(
-        "get-50k",
-        "1 KiB GET",
-        "GET",
-        KIB,
-        "1k",
-        (Side(HAYSTORE), Side(SEAWEEDFS), Side(BASELINE, 1.0)),
-        files=50_000,
-    ),
-    Row("get-500k", "1 KiB GET", "GET", KIB, "1k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.2)), files=500_000),
-    Row(
-        "get-5m",
-        "1 KiB GET",
-        "GET",
-        KIB,
-        "1k",
-        (Side(HAYSTORE), Side(HAYSTORE, 1.5, files=50_000, store="1k-small")),
-        files=5_000_000,
-        metric="cpu",
-        is_large=True,
-    ),
-    Row(
-        "get-4k",
-        "4 KiB GET",
-        "GET",
-        4 * KIB,
-        "4k",
-        (Side(HAYSTORE), Side(SEAWEEDFS, 1.5), Side(NGINX)),
-        files=2_000,
-    ),
+_OTHER_ROWS = (
     Row(
         "postgres-get",
         "4 KiB GET",
         "GET",
         4 * KIB,
-        "4k",
+        "postgres",
         (Side(POSTGRES), Side(HAYSTORE), Side(BASELINE_POSTGRES, 2.0)),
         files=2_000,
     ),
-    Row("put-4k", "4 KiB PUT", "PUT", 4 * KIB, "4k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.3))),
     Row(
         "postgres-put",
         "4 KiB PUT",
         "PUT",
         4 * KIB,
-        "4k",
+        "postgres",
         (Side(POSTGRES), Side(HAYSTORE), Side(BASELINE_POSTGRES, 2.0)),
     ),
     Row(
@@ -183,6 +153,40 @@ ROWS = (
     Row(
         "s3-list-1m", "S3: keys listed", "LIST", KIB, "s3-list", _s3_sides(3), files=1_000_000, is_large=True
     ),
+)
+
+ROWS = (
+    Row(
+        "get-50k",
+        "1 KiB GET",
+        "GET",
+        KIB,
+        "1k",
+        (Side(HAYSTORE), Side(SEAWEEDFS), Side(BASELINE, 1.0)),
+        files=50_000,
+    ),
+    Row("get-500k", "1 KiB GET", "GET", KIB, "1k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.3)), files=500_000),
+    Row(
+        "get-5m",
+        "1 KiB GET",
+        "GET",
+        KIB,
+        "1k",
+        (Side(HAYSTORE), Side(HAYSTORE, 1.5, files=50_000, store="1k-small")),
+        files=5_000_000,
+        metric="cpu",
+        is_large=True,
+    ),
+    Row(
+        "get-4k",
+        "4 KiB GET",
+        "GET",
+        4 * KIB,
+        "4k",
+        (Side(HAYSTORE), Side(SEAWEEDFS, 1.5), Side(NGINX)),
+        files=2_000,
+    ),
+    Row("put-4k", "4 KiB PUT", "PUT", 4 * KIB, "4k", (Side(HAYSTORE), Side(SEAWEEDFS, 1.2), Side(BASELINE))),
     *_cluster_rows(4 * KIB, get=2.6, put=2.5),
     *_cluster_rows(64 * KIB),
     *_cluster_rows(256 * KIB, get=1.2),
@@ -218,7 +222,7 @@ ROWS = (
         "GET",
         16 * KIB,
         "restarted",
-        (Side(HAYSTORE), Side(SEAWEEDFS)),
+        (Side(HAYSTORE), Side(SEAWEEDFS_VOLUMES)),
         files=50_000,
         condition="restarted",
         section="disk",
@@ -229,11 +233,12 @@ ROWS = (
         "GET",
         64 * KIB,
         "limited",
-        (Side(HAYSTORE), Side(SEAWEEDFS)),
+        (Side(HAYSTORE), Side(SEAWEEDFS_VOLUMES)),
         files=10 * MEMORY_LIMIT_BYTES // (64 * KIB),
         condition="limited",
         section="disk",
     ),
+    *(replace(row, section="other") for row in _OTHER_ROWS),
 )
 
 

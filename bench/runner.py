@@ -3,6 +3,7 @@
 import os
 import resource
 import shutil
+import signal
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -19,6 +20,8 @@ from .store import Store
 
 SETTLE_AFTER_FILL_SECONDS_MAX = 30
 SETTLE_AFTER_SLICE_SECONDS_MAX = 5
+# The servers must be stopped after each of these, because they run in their own sessions.
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def store_name(side: Side) -> str:

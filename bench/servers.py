@@ -1,4 +1,4 @@
-"""How each system is configured and started. Every port is on loopback, and no server reports to its maker."""
+"""How each system is configured and started. All use the loopback device, and none reports to its maker."""
 
 import json
 import re
@@ -10,7 +10,11 @@ from pathlib import Path
 
 from .client import Endpoint, send
 from .errors import BenchError
+from .network import MINIO_HOST
 from .processes import Group, free_address, free_port
+
+# The number of unreplicated volumes that SeaweedFS creates at a time.
+SEAWEEDFS_FIRST_VOLUMES = 7
 
 NGINX_CONFIGURATION = """
 daemon off;
@@ -170,7 +174,20 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
     group.start(
         "weed", [weed, "server", *flags.split(), *(f"-{name}={port}" for name, port in ports.items())]
     )
+    _create_seaweedfs_volumes(group, f"127.0.0.1:{ports['master.port']}")
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
+
+
+def _create_seaweedfs_volumes(group: Group, master: str) -> None:
+    """The first assignment creates the volumes. That takes ten seconds, during which concurrent writes fail."""
+
+    def require_volumes() -> None:
+        layouts = json.loads(send(master, "GET", "/dir/status"))["Topology"]["Layouts"] or []
+        if sum(len(layout["writables"] or []) for layout in layouts) < SEAWEEDFS_FIRST_VOLUMES:
+            raise BenchError("SeaweedFS has not created its volumes")
+
+    group.wait_for(lambda: send(master, "GET", "/dir/assign"))
+    group.wait_for(require_volumes)
 
 
 def seaweedfs_cluster(group: Group, weed: Path) -> Endpoint:
@@ -194,7 +211,12 @@ def seaweedfs_cluster(group: Group, weed: Path) -> Endpoint:
 
 def minio_s3(group: Group, program: Path, nodes: int = 1) -> Endpoint:
     """Each node has one drive. Four nodes use erasure coding that stores twice the data, like two replicas."""
-    addresses, user, password = [free_address() for _ in range(nodes)], "bench", secrets.token_hex(16)
+    host = MINIO_HOST if nodes > 1 else "127.0.0.1"
+    addresses, user, password = (
+        [f"{host}:{free_port()}" for _ in range(nodes)],
+        "bench",
+        secrets.token_hex(16),
+    )
     environment = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password}
     environment |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CALLHOME_ENABLE": "off"}
     drives = [f"{group.directory}/data"]

@@ -19,6 +19,7 @@ need() {
 if [ "$mode" = bench ]; then
     need wrk command -v wrk
     need python3 command -v python3
+    need iproute2 command -v ip
 else
     need g++ command -v g++
     # LevelDB is built with cmake.
