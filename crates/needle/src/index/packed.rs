@@ -14,6 +14,9 @@ use super::mutable::{Entry, hash_of, location_of};
 const ENTRY_BITS: usize = 52;
 const ENTRY_MASK: u64 = (1 << ENTRY_BITS) - 1;
 const TAG_BITS: u32 = 13;
+/// Entries per page. A page nearly fills jemalloc's size class of 8 KiB. One allocation for all entries would be
+/// rounded up and padded by several kilobytes, in each of a volume's shards.
+const PAGE_ENTRIES: usize = 1258;
 /// Average number of entries per bucket.
 const BUCKET_ENTRIES: usize = 6;
 /// Buckets per group. A group has about 100 entries, and never more than 255.
@@ -30,8 +33,9 @@ struct Group {
 
 #[derive(Debug, Clone)]
 pub(super) struct Packed {
-    /// Bit-packed, little endian, and padded so that the last entry can be loaded with an 8-byte read.
-    entries: Box<[u8]>,
+    /// The entries, bit-packed and little endian. Each page is padded so that its last entry can be loaded with an
+    /// 8-byte read.
+    pages: Box<[Box<[u8]>]>,
     groups: Box<[Group]>,
     buckets: usize,
 }
@@ -45,8 +49,10 @@ impl Packed {
     /// Packs `len` sorted entries. Returns `None` if the hashes are so skewed that a group overflows.
     pub fn from_sorted(len: usize, entries: impl Iterator<Item = Entry>) -> Option<Self> {
         let buckets = len.div_ceil(BUCKET_ENTRIES).max(1);
+        let page =
+            |first: usize| vec![0; ((len - first).min(PAGE_ENTRIES) * ENTRY_BITS).div_ceil(8) + 8].into();
         let mut packed = Self {
-            entries: vec![0; (len * ENTRY_BITS).div_ceil(8) + 8].into(),
+            pages: (0..len).step_by(PAGE_ENTRIES).map(page).collect(),
             groups: vec![Group::default(); buckets.div_ceil(GROUP_BUCKETS)].into(),
             buckets,
         };
@@ -72,7 +78,8 @@ impl Packed {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.entries.len() + size_of_val(&*self.groups)
+        self.pages.iter().map(|page| size_of_val(page) + page.len()).sum::<usize>()
+            + size_of_val(&*self.groups)
     }
 
     /// Returns the bucket and tag. The mapping preserves hash order, so sorted entries arrive in bucket
@@ -82,19 +89,23 @@ impl Packed {
         ((scaled >> 32) as usize, scaled as u32 >> (u32::BITS - TAG_BITS))
     }
 
-    fn bit_position(n: usize) -> (usize, usize) {
-        (n * ENTRY_BITS / 8, n * ENTRY_BITS % 8)
+    /// Returns the page, byte and bit at which entry `n` starts.
+    fn position(n: usize) -> (usize, usize, usize) {
+        let bit = n % PAGE_ENTRIES * ENTRY_BITS;
+        (n / PAGE_ENTRIES, bit / 8, bit % 8)
     }
 
     fn get(&self, n: usize) -> u64 {
-        let (byte, shift) = Self::bit_position(n);
-        let bytes = self.entries.get(byte..).and_then(|bytes| bytes.first_chunk::<8>());
+        let (page, byte, shift) = Self::position(n);
+        let bytes = self.pages.get(page).and_then(|page| page.get(byte..)?.first_chunk::<8>());
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes) >> shift & ENTRY_MASK)
     }
 
     fn set(&mut self, n: usize, word: u64) {
-        let (byte, shift) = Self::bit_position(n);
-        if let Some(bytes) = self.entries.get_mut(byte..).and_then(|bytes| bytes.first_chunk_mut::<8>()) {
+        let (page, byte, shift) = Self::position(n);
+        if let Some(bytes) =
+            self.pages.get_mut(page).and_then(|page| page.get_mut(byte..)?.first_chunk_mut::<8>())
+        {
             let others = u64::from_le_bytes(*bytes) & !(ENTRY_MASK << shift);
             *bytes = (others | word << shift).to_le_bytes();
         }
@@ -112,8 +123,7 @@ impl Packed {
     /// cache, and in sequence they would cost half as much as a system call. Nothing depends on the value
     /// read here.
     fn prefetch(&self, bucket: usize) {
-        let estimate = bucket * BUCKET_ENTRIES * ENTRY_BITS / 8;
-        black_box(self.entries.get(estimate).copied());
+        black_box(self.get(bucket * BUCKET_ENTRIES));
     }
 
     /// Returns the entry number, length class / 2 and offset / 8 of each entry that may match `hash`. Removed
@@ -133,9 +143,10 @@ impl Packed {
 
     /// Returns offset / 8 of every live entry.
     pub fn live_offset_units(&self) -> impl Iterator<Item = u32> + '_ {
-        // The last entry is followed by 8 bytes of padding and too few spare bits for another entry.
-        let entry_count = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
-        (0..entry_count).map(|n| self.get(n) as u32).filter(|offset_units| *offset_units != 0)
+        // Entries after the last one read as zero.
+        (0..self.buckets * BUCKET_ENTRIES)
+            .map(|n| self.get(n) as u32)
+            .filter(|offset_units| *offset_units != 0)
     }
 
     /// Returns the removed entry's length class / 2. Its slot is not reclaimed, because compaction runs

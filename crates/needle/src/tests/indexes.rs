@@ -88,6 +88,22 @@ fn packed_index_allows_removal_but_not_insertion() {
     assert!((0..10_000).all(|n| lookup(&index, n).is_some() == (n % 3 != 0)));
 }
 
+/// Each shard has about 1,900 entries, which take two pages.
+#[test]
+fn packed_entries_are_found_and_removed_on_every_page() {
+    let count = if cfg!(miri) { 100 } else { 500_000 };
+    let mut index = index_with(count);
+    pack(&mut index);
+    for n in (0..count).step_by(3) {
+        assert!(index.remove(name(n), offset(n)).is_some(), "{n}");
+    }
+    (0..count).for_each(|n| assert_eq!(lookup(&index, n).is_some(), n % 3 != 0, "{n}"));
+    let mut offsets = Vec::new();
+    (0..Index::SHARDS).for_each(|shard| index.for_each_offset(shard, &mut |offset| offsets.push(offset)));
+    offsets.sort_unstable();
+    assert!(offsets.into_iter().eq((0..count).filter(|n| n % 3 != 0).map(offset)));
+}
+
 #[test]
 fn digests_ignore_insertion_order() {
     let one = index_with(5000);
