@@ -7,6 +7,7 @@ import signal
 import sys
 import tempfile
 import time
+from dataclasses import replace
 from pathlib import Path
 
 from . import chart, machine, network, table
@@ -68,6 +69,15 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
         for row in [row for row in rows if row.condition == "limited" and row.name not in names]:
             progress(f"Leaving out {row.name}, because only root can set its memory limit")
             rows.remove(row)
+    if any(side.system == MINIO_CLUSTER for row in rows for side in row.sides):
+        try:
+            network.provide_minio_host()
+        except PermissionError:
+            progress("Leaving out MinIO's cluster, because in a container it needs CAP_SYS_ADMIN")
+            rows = [
+                replace(row, sides=tuple(side for side in row.sides if side.system != MINIO_CLUSTER))
+                for row in rows
+            ]
     for program in {side.system.program for row in rows for side in row.sides}:
         machine.version(program, programs[program])
     tools = [
@@ -88,8 +98,6 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
 
 def measure(arguments: argparse.Namespace) -> Results:
     rows, programs, results = plan(arguments)
-    if any(side.system == MINIO_CLUSTER for row in rows for side in row.sides):
-        network.provide_minio_host()
     output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
     output.mkdir(parents=True)
     progress(f"Results are saved in {output}")

@@ -19,10 +19,8 @@ def provide_minio_host() -> None:
     if not _IS_CONTAINER:
         return
     if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
-        raise BenchError(
-            f"cannot create a network namespace for MinIO's cluster: {os.strerror(ctypes.get_errno())}; "
-            "run as root with CAP_SYS_ADMIN, or outside a container"
-        )
+        number = ctypes.get_errno()
+        raise OSError(number, f"cannot create a network namespace: {os.strerror(number)}")
     for command in ("link set lo up", f"address add {MINIO_HOST}/32 dev lo"):
         if subprocess.run(["ip", *command.split()], check=False).returncode != 0:
             raise BenchError(f"`ip {command}` failed in the new network namespace; run outside a container")
