@@ -8,6 +8,7 @@ ONCE ?=
 PREFIX ?= /usr/local
 DESTDIR ?=
 IMAGE ?= haystore
+PGO ?= 0
 CARGO = cargo --locked
 INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
@@ -23,8 +24,8 @@ run: build-quick ## Start a server on ./data, store and read back a folder, and 
 cluster: build-quick ## Start a cluster on loopback, store and read back a folder, and keep serving
 	@DIR='$(CLUSTER_DIR)' ONCE='$(ONCE)' sh scripts/cluster.sh
 
-build: ## Build target/release/hay, fully optimised
-	@bash scripts/build.sh release
+build: ## Build target/release/hay, fully optimised [PGO=1 adds profile-guided optimisation]
+	@bash $(if $(filter-out 0,$(PGO)),scripts/build-pgo.sh,scripts/build.sh release)
 
 build-quick:
 	@bash scripts/build.sh ci
@@ -33,7 +34,10 @@ build-quick:
 install: $(if $(SUDO_USER),,build) ## Install hay, man pages, completions and systemd units under PREFIX
 	@sh scripts/install.sh '$(PREFIX)' '$(DESTDIR)'
 
-package: build ## Write a tarball, a .deb and the debug symbols to target/package
+# As a prerequisite, the build would be skipped after another target had run it without PGO.
+package: PGO = 1
+package: ## Write a tarball, a .deb and the debug symbols to target/package [PGO=0 is quicker]
+	@$(MAKE) --no-print-directory build PGO='$(PGO)'
 	@sh scripts/package.sh
 
 image: ## Build the container image from source, with podman, buildah or docker

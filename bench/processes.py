@@ -75,14 +75,17 @@ class Group:
         spawn = partial(self._spawn, name, command, environment or {}, unprivileged)
         self.processes.append(Process(name, spawn, spawn(), stop_signal, is_metered))
 
-    def restart(self, while_stopped: Callable[[], None]) -> None:
-        """Shuts the processes down cleanly, and starts them again."""
+    def shut_down(self) -> None:
+        """Stops the processes cleanly."""
         for process in reversed(self.processes):
             process.child.terminate()
             try:
                 process.child.wait(START_SECONDS_MAX)
             except subprocess.TimeoutExpired as error:
                 raise BenchError(f"{process.name} did not stop within {START_SECONDS_MAX} s") from error
+
+    def restart(self, while_stopped: Callable[[], None]) -> None:
+        self.shut_down()
         while_stopped()
         for process in self.processes:
             process.child = process.spawn()

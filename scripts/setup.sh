@@ -2,7 +2,7 @@
 # Installs what a build needs on a fresh Debian 12: system packages, and RocksDB's static library in a cache
 # outside the tree. `setup.sh tests` adds the linters and the programs that tests start.
 # `setup.sh packages` leaves out RocksDB, so that the caller can compile it beside the Rust code.
-# `setup.sh bench` installs only the system packages that `make bench` runs.
+# `setup.sh bench` installs only the system packages that `make bench` runs. `setup.sh bench N` adds LLVM N's tools.
 # `setup.sh soak` adds Java and Maven, for the S3 clients that only `make soak` runs.
 # It does nothing if everything is present.
 set -eu
@@ -20,6 +20,7 @@ if [ "$mode" = bench ]; then
     need wrk command -v wrk
     need python3 command -v python3
     need iproute2 command -v ip
+    [ -z "${2:-}" ] || need "llvm-$2" command -v "llvm-profdata-$2"
 else
     need g++ command -v g++
     # LevelDB is built with cmake.
