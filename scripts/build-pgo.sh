@@ -21,7 +21,7 @@ fi
 sh scripts/setup.sh bench "$llvm"
 sh scripts/setup.sh
 
-# build FLAG [LINK_FLAG]. With --target, FLAG does not apply to build scripts and macros. Both builds must use the
+# build FLAG [LINK_FLAG...]. With --target, FLAG does not apply to build scripts and macros. Both builds must use the
 # same cargo profile, because it is part of the symbol names that the recorded profile refers to.
 build() {
     cargo rustc --locked --release -p hay-cli --bin hay --target "$host" --target-dir "$work" \
@@ -30,8 +30,9 @@ build() {
 
 # Crates that were compiled with an earlier profile can never be used again.
 rm -rf "${work:?}/$host" "$work/profiles"
-# Optimising at link time would take minutes, and changes no counter.
-build "-Cprofile-generate=$work/profiles" -Copt-level=0
+# Optimising at link time would take minutes, and changes no counter. rustc keeps unused functions in an
+# instrumented binary, and those of RocksDB refer to files that build-rocksdb.sh leaves out.
+build "-Cprofile-generate=$work/profiles" -Copt-level=0 -Clink-arg=-Wl,--gc-sections
 python3 -B -m bench.train "$work/$host/release/hay"
 "$profdata" merge --output "$work/profiles/hay.profdata" "$work"/profiles/*.profraw
 build "-Cprofile-use=$work/profiles/hay.profdata"
