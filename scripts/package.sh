@@ -3,7 +3,6 @@
 set -eu
 umask 022
 cd "$(dirname "$0")/.."
-command -v dpkg-shlibdeps >/dev/null || { echo "dpkg-shlibdeps is missing: install the package dpkg-dev" >&2; exit 1; }
 target=${CARGO_TARGET_DIR:-target}
 hay=$target/release/hay
 out=$target/package
