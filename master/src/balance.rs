@@ -11,8 +11,10 @@ use crate::limits::{
 };
 use crate::moves::{MoveError, planned_jobs};
 use crate::plan::{
-    BalancePlan, BalanceRequest, View, balance_blocker, describe_job, is_rebalancing, plan_balance, survey,
+    BalancePlan, BalanceRequest, Plan, View, balance_blocker, describe_job, is_rebalancing, plan_balance,
+    shard_move_job, start_command, survey,
 };
+use crate::planner::execute;
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
 impl MasterCore {
@@ -26,8 +28,17 @@ impl MasterCore {
         let plan = self.preview_balance(true);
         let mut balance = self.with_view(|view| {
             let mut balance = running_balance(view);
+            let shards = view.state.coding.rebuilds.iter().filter(|(_, rebuild)| rebuild.is_move);
+            balance.moves.extend(
+                shards.map(|((id, _), rebuild)| shard_move_job(view, *id, rebuild.target, JobState::Copying)),
+            );
             match &plan {
-                Ok(plan) => balance.moves.extend(planned_jobs(view, &plan.moves)),
+                Ok(plan) => {
+                    let shards = plan.shard_moves.iter().map(|(id, rebuild)| {
+                        shard_move_job(view, id.volume, rebuild.target, JobState::Planned)
+                    });
+                    balance.moves.extend(planned_jobs(view, &plan.moves).chain(shards));
+                }
                 Err(problem) => balance.problem = Some(problem.clone()),
             }
             truncate(Balance { dry_run, ..balance })
@@ -103,7 +114,7 @@ impl MasterCore {
             }
             BalanceRequest { is_manual, per_server: BALANCE_MOVES_PER_SERVER, limit }
         };
-        let Ok(BalancePlan { moves, unfinished, examined }) = self.balance_plan(request) else {
+        let Ok(BalancePlan { moves, shard_moves, unfinished, examined }) = self.balance_plan(request) else {
             return Vec::new();
         };
         let is_finished = request.is_manual && unfinished.is_empty();
@@ -117,6 +128,10 @@ impl MasterCore {
             }
             history.next_balance_plan = now + pause.saturating_sub(URGENT_PLAN_EVERY);
             history.uneven_tiers = unfinished;
+        }
+        let commands = shard_moves.into_iter().map(|(id, rebuild)| start_command(id, rebuild)).collect();
+        if let Err(error) = execute(self, Plan { commands, ..Plan::default() }).await {
+            tracing::warn!(%error, "shard move not started");
         }
         if is_finished {
             match self.change(&Command::SetBalancing(false)).await {

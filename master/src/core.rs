@@ -7,7 +7,7 @@ use hay_common::clock::SharedClock;
 use hay_common::ids::VolumeId;
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, VolumeState};
-use hay_common::tiers::{BUCKET_LABEL, Tier};
+use hay_common::tiers::{CODED_LABEL, CODED_TARGET, Tier, holds_stubs};
 use hay_consensus::Group;
 use hay_jobs::JobBoard;
 use hay_proto::rpc::credential::ClusterKey;
@@ -24,7 +24,7 @@ use crate::live::{LiveState, VolumeReport};
 use crate::machine::SharedState;
 use crate::plan::{
     HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View, covers_all_size_classes,
-    divergent, select_with_fallback, shortage,
+    divergent, select_with_fallback, shortage, volume_coding,
 };
 use crate::state::{Command, Configuration, Member, MemberRole, Outcome, State, Volume};
 
@@ -59,7 +59,10 @@ fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
 
 /// The name under which users know the tier with this label.
 pub(crate) fn tier_name(label: &str) -> String {
-    Tier::from_label(label).map_or(label, |tier| tier.name()).to_owned()
+    match label {
+        CODED_LABEL => CODED_TARGET.to_owned(),
+        _ => Tier::from_label(label).map_or(label, |tier| tier.name()).to_owned(),
+    }
 }
 
 fn page_size(limit: usize) -> usize {
@@ -425,8 +428,8 @@ impl MasterCore {
                 Some(bucket) if bucket.stored_bytes > 0 => {
                     (bucket.stored_bytes, bucket.stored_bytes.saturating_sub(bucket.live_bytes))
                 }
-                // The garbage in the bucket is not known yet, so a compaction must not skip the volume.
-                _ if volume.class.tier == BUCKET_LABEL => (report.size_bytes, report.garbage_bytes.max(1)),
+                // The garbage behind the stubs is not known yet, so a compaction must not skip the volume.
+                _ if holds_stubs(&volume.class.tier) => (report.size_bytes, report.garbage_bytes.max(1)),
                 // The reported garbage is rounded up.
                 _ => (report.size_bytes, report.garbage_bytes.min(report.size_bytes)),
             })
@@ -467,7 +470,10 @@ impl MasterCore {
             needles: reports().map(|report| report.needles).max().unwrap_or(0),
             garbage_bytes: sizes().map(|(_, garbage)| garbage).max().unwrap_or(0),
             collection: volume.class.collection.clone(),
-            tier: tier_name(&volume.class.tier),
+            tier: Tier::from_label(&volume.class.tier)
+                .map_or(&*volume.class.tier, |tier| tier.name())
+                .to_owned(),
+            coding: is_leader.then(|| volume_coding(&view, id)).flatten(),
             read_only_reason: reports()
                 .find_map(|report| report.read_only_reason.clone())
                 .unwrap_or_default(),

@@ -48,8 +48,7 @@ fn plan_request(view: &View<'_>, name: &str, cancel: bool) -> Result<Vec<NodeId>
         check_reported(view)?;
     }
     if !cancel && !nodes.is_empty() {
-        let is_dead =
-            |node: &NodeId| view.state.volume_count_on(*node) > 0 && !view.live.alive(*node, view.now);
+        let is_dead = |node: &NodeId| view.state.holds_data(*node) && !view.live.alive(*node, view.now);
         let refusal = |shortfall| match nodes.iter().any(is_dead) {
             true => MaintenanceError::CannotDrainDead(view.state.peer(named).address, shortfall),
             false => MaintenanceError::CannotDrain(view.state.peer(named).address, shortfall),

@@ -182,6 +182,9 @@ pub enum RepairError {
     /// The volume cannot be repaired in its current state.
     #[error("volume {0} cannot be repaired: {1}")]
     Irreparable(VolumeId, Irreparable),
+    /// No lost shard of the volume can be rebuilt now.
+    #[error("volume {0} cannot be repaired: {1}")]
+    Shards(VolumeId, String),
     /// The map change that starts the repair failed.
     #[error("cannot start the repair")]
     Change(#[from] ChangeError),
@@ -190,6 +193,7 @@ pub enum RepairError {
 impl From<RepairError> for Failure {
     fn from(error: RepairError) -> Self {
         let code = match &error {
+            RepairError::Shards(..) => ErrorCode::PreconditionFailed,
             RepairError::NotLeader => ErrorCode::NotLeader,
             RepairError::Irreparable(_, Irreparable::Unknown) => ErrorCode::NotFound,
             // An identical retry would be rejected again.

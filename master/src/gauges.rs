@@ -2,7 +2,7 @@
 //! zero, so that sums over all masters are correct.
 
 use hay_common::ids::NodeId;
-use hay_common::tiers::Tier;
+use hay_common::tiers::{ErasureStatus, Tier};
 use metrics::gauge;
 
 use crate::core::MasterCore;
@@ -23,6 +23,8 @@ struct Totals {
     servers_down: usize,
     moves: u32,
     is_full: bool,
+    failed_disks: usize,
+    erasure: ErasureStatus,
     space: Vec<Space>,
 }
 
@@ -34,6 +36,8 @@ impl MasterCore {
         gauge!("hay_master_volume_servers", "state" => "down").set(totals.servers_down as f64);
         gauge!("hay_master_moves").set(totals.moves);
         gauge!("hay_master_storage_full").set(u8::from(totals.is_full));
+        gauge!("hay_master_disks_failed").set(totals.failed_disks as f64);
+        publish_erasure_gauges(&totals.erasure);
         for tier in Tier::ALL {
             let space = || totals.space.iter().filter(|space| space.tier == tier);
             let used_bytes: u64 = space().map(|space| space.used_bytes).fold(0, u64::saturating_add);
@@ -51,6 +55,18 @@ pub(crate) fn publish_volume_gauges(survey: &Survey) {
     gauge!("hay_master_volumes_unreadable").set(survey.unreadable as f64);
 }
 
+fn publish_erasure_gauges(status: &ErasureStatus) {
+    gauge!("hay_master_coded_volumes", "state" => "healthy").set(status.volumes - status.volumes_degraded);
+    gauge!("hay_master_coded_volumes", "state" => "degraded")
+        .set(status.volumes_degraded - status.volumes_unreadable);
+    gauge!("hay_master_coded_volumes", "state" => "unreadable").set(status.volumes_unreadable);
+    gauge!("hay_master_shards", "state" => "intact").set(status.shards - status.shards_lost);
+    gauge!("hay_master_shards", "state" => "lost").set(status.shards_lost);
+    gauge!("hay_master_shards", "state" => "rebuilding").set(status.shards_rebuilding);
+    gauge!("hay_master_coded_tolerated_failures").set(status.tolerated_failures.unwrap_or(0));
+    gauge!("hay_master_coded_saved_bytes").set(status.saved_bytes as f64);
+}
+
 /// Publishes the gauges of repairs.
 pub(crate) fn publish_repair_gauges(summary: &RepairSummary) {
     gauge!("hay_master_repairs", "state" => "running").set(summary.running);
@@ -61,23 +77,29 @@ pub(crate) fn publish_repair_gauges(summary: &RepairSummary) {
 fn totals(view: &View<'_>) -> Totals {
     let servers = || view.state.nodes.keys().copied();
     let is_up = |node: &NodeId| view.live.alive(*node, view.now);
-    let is_down = |node: &NodeId| !is_up(node) && view.state.volume_count_on(*node) > 0;
-    let (moves, space) = if view.tiering().is_some() || view.state.moves.in_use {
+    let is_down = |node: &NodeId| !is_up(node) && view.state.holds_data(*node);
+    let (moves, erasure, space) = if view.tiering().is_some() || view.state.moves.in_use {
         let status = tier_status(view);
         let space = status.tiers.iter().map(|usage| Space {
             tier: usage.tier,
             used_bytes: usage.used_bytes,
             capacity_bytes: usage.capacity_bytes.unwrap_or(0),
         });
-        (status.jobs, space.collect())
+        (status.jobs, status.erasure.unwrap_or_default(), space.collect())
     } else {
         // The tier status visits every volume, which a cluster without moves need not pay for.
-        (0, servers().filter(is_up).filter_map(|node| disk_space(view, node)).collect())
+        (
+            0,
+            ErasureStatus::default(),
+            servers().filter(is_up).filter_map(|node| disk_space(view, node)).collect(),
+        )
     };
     Totals {
         servers_up: servers().filter(is_up).count(),
         servers_down: servers().filter(is_down).count(),
         moves,
+        erasure,
+        failed_disks: view.live.failed_disks(view.now).len(),
         is_full: storage_full(view).is_some(),
         space,
     }

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::core::MasterCore;
 use crate::heartbeat::Session;
-use crate::plan::{cancel_repair, repair};
+use crate::plan::cancel_repair;
 use crate::state::Peer;
 use convert::{encode_adopted, encode_faults, encode_lease, encode_page, encode_repair, encode_volume};
 use streams::{changes, command_stream, process_reports};
@@ -101,7 +101,7 @@ impl master_server::Master for MasterCore {
         let (lost_server, cancel) = (request.lost_server.as_str(), request.cancel);
         let plan = match lost_server {
             _ if cancel => self.repair(volume, cancel_repair, request.dry_run).await,
-            "" => self.repair(volume, repair, request.dry_run).await,
+            "" => self.repair_now(volume, request.dry_run).await,
             server => self.repair_without(volume, server, request.dry_run).await,
         };
         let plan = plan.map_err(|error| self.to_error_status(error.into()))?;

@@ -196,12 +196,16 @@ fn progress(view: &View<'_>) -> RepairProgress {
     let unsealed = view.state.open_volumes().filter(|(id, _)| raised.contains(id)).count();
     let starts_in = summary.starts_at.filter(|_| summary.running == 0).map(|at| at.saturating_sub(view.now));
     RepairProgress {
-        running: summary.running,
-        waiting: summary.waiting + summary.held_back + volume_count(unsealed),
+        running: summary.running
+            + view.state.coding.rebuilds.values().filter(|rebuild| !rebuild.is_move).count() as u32,
+        waiting: summary.waiting
+            + summary.held_back
+            + volume_count(unsealed)
+            + view.live.shards.summary.waiting,
         done_bytes: history.finished_bytes + summary.copied_bytes,
         remaining_bytes: summary.remaining_bytes,
         starts_in_ms: starts_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-        problem: summary.problem.clone(),
+        problem: summary.problem.clone().or_else(|| view.live.shards.summary.problem.clone()),
         ..RepairProgress::default()
     }
 }

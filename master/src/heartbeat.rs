@@ -62,10 +62,7 @@ impl Session {
                 session
             }
         };
-        let known = core.shared.state.read().nodes.get(&node).is_some_and(|known| *known == report.info);
-        if !known {
-            self.register(node, &report.info).await?;
-        }
+        self.register(node, &report.info).await?;
         let sequence = report.sequence;
         let reported: Vec<VolumeId> = report.volumes.iter().map(|volume| volume.id).collect();
         let outcome = {
@@ -110,7 +107,8 @@ impl Session {
 
     async fn register(&self, node: NodeId, info: &Node) -> Result<(), HeartbeatError> {
         let known = self.core.shared.state.read().nodes.get(&node).cloned();
-        if known.as_ref() == Some(info) {
+        // The planner records the host, once all masters support that.
+        if known.is_some_and(|known| Node { host: info.host.clone(), ..known } == *info) {
             return Ok(());
         }
         self.core.change(&Command::Register { node, info: info.clone() }).await?;

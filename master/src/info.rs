@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
+use hay_common::tiers::VolumeCoding;
 
 /// A granted write lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +72,8 @@ pub struct VolumeInfo {
     pub tier: String,
     /// Why it rejects appends although it is not sealed.
     pub read_only_reason: String,
+    /// Its shards. Only the leader knows their state, so other masters omit them.
+    pub coding: Option<VolumeCoding>,
 }
 
 /// One page of the volume map.

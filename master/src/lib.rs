@@ -60,6 +60,7 @@ pub mod plan;
 mod planner;
 mod replica_count;
 mod servers;
+mod shards;
 mod standalone_id;
 mod start;
 pub mod state;

@@ -173,3 +173,6 @@ pub const BALANCE_RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
 pub const BALANCE_CANCELLED_PAUSE: Duration = Duration::from_hours(1);
 /// Pause after a balance plan, for each replica that it examined.
 pub const BALANCE_PAUSE_PER_REPLICA: Duration = Duration::from_micros(50);
+
+/// Shards on one server. A full report lists them all in one message.
+pub(crate) const SHARDS_PER_SERVER_MAX: usize = 32 * 1024;

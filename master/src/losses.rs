@@ -7,7 +7,7 @@ use hay_common::model::VolumeState;
 use crate::core::MasterCore;
 use crate::error::{ChangeError, MapError};
 use crate::limits::FAULT_PAGE_VOLUMES_MAX;
-use crate::moves::STATE_VERSION;
+use crate::moves::LOSSES_VERSION;
 use crate::plan::{FaultPage, Unabandonable, fault_page, plan_abandonment};
 use crate::state::{Command, Rejection, State};
 
@@ -86,7 +86,7 @@ impl MasterCore {
         }
         // An older master would stop at the first such command in the log.
         if self.shared.state.read().losses.abandoned.is_empty() {
-            self.check_version(STATE_VERSION).await.map_err(AbandonError::Unsupported)?;
+            self.check_version(LOSSES_VERSION).await.map_err(AbandonError::Unsupported)?;
         }
         if let Some(seal @ Command::Seal { .. }) = plan()?.filter(|_| !dry_run) {
             match self.change(&seal).await {

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::tiers::{Job, JobAction, JobList, JobState, Tier, TierStatus};
+use hay_common::tiers::{Job, JobAction, JobList, JobState, TierStatus};
 use metrics::counter;
 
-use crate::core::MasterCore;
+use crate::core::{MasterCore, tier_name};
 use crate::error::ChangeError;
 use crate::limits::{
     JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY,
@@ -22,8 +22,10 @@ use crate::plan::{
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
-/// The version that this master announces to the others. Version 4 supports giving up volumes and lost members.
-pub(crate) const STATE_VERSION: u8 = 4;
+/// The version that this master announces to the others. Version 5 supports hosts and erasure coding.
+pub(crate) const STATE_VERSION: u8 = 5;
+/// The first version that supports giving up volumes and lost members.
+pub(crate) const LOSSES_VERSION: u8 = 4;
 /// The first version that supports maintenance commands.
 pub(crate) const MAINTENANCE_VERSION: u8 = 3;
 /// The first version that supports moves.
@@ -115,7 +117,7 @@ impl MasterCore {
     }
 
     async fn begin_move(&self, volume: VolumeId, goal: Goal) -> Result<(), ChangeError> {
-        let (to, reason) = (Tier::from_label(&goal.tier).map(Tier::name), goal.reason.name());
+        let (to, reason) = (tier_name(&goal.tier), goal.reason.name());
         self.change(&Command::Move { volume, step: MoveStep::Begin(goal) }).await?;
         tracing::info!(%volume, to, reason, "move started");
         Ok(())
@@ -238,6 +240,7 @@ impl MasterCore {
         let mut plan = plan_tiers(&self.view(&state, &live), self.clock.wall_ms(), scope, MOVES_PER_SERVER);
         plan.moves.truncate(MOVES_MAX.saturating_sub(running));
         if is_full_plan {
+            live.moves.coding_blocker = plan.coding_blocker;
             (schedule.last_full_plan, schedule.backlog) =
                 (Some(now), plan.more.then_some(running + plan.moves.len()));
         }

@@ -15,12 +15,13 @@ use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::format::comma_list;
 use crate::heal::HealSchedule;
-use crate::limits::SURVEY_EVERY;
+use crate::limits::{SURVEY_EVERY, VERSION_CHECK_RETRY};
 use crate::mixed::ReconcileState;
-use crate::moves::Schedule;
-use crate::plan::{catch_up, decide};
+use crate::moves::{STATE_VERSION, Schedule};
+use crate::plan::{Plan, catch_up, decide, host_changes};
 use crate::replica_count::SurplusScan;
-use crate::state::{Command, Outcome};
+use crate::shards::ShardSchedule;
+use crate::state::{Command, Outcome, ShardStep};
 
 /// Delay after a rejected or failed change, so that a persistent fault does not cause a busy loop.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -45,6 +46,7 @@ impl PlannerError {
             | Command::Remove { volume, .. }
             | Command::Backfilled { volume, .. }
             | Command::PartlyBackfilled { volume, .. }
+            | Command::Shard { volume, .. }
             | Command::Move { volume, .. } => Self::ChangeVolume(*volume, error),
             _ => Self::Change(error),
         }
@@ -74,6 +76,9 @@ struct TermState {
     heal: HealSchedule,
     moves: Schedule,
     surplus: SurplusScan,
+    shards: ShardSchedule,
+    /// When to check again whether all masters support hosts.
+    next_host_check: Duration,
 }
 
 impl Job for Planner {
@@ -94,18 +99,19 @@ impl Job for Planner {
             self.last_planned = Some(self.core.clock.monotonic());
             return Ok(Next::Standby(HEARTBEAT_INTERVAL));
         }
-        let mut executed = execute_plans(&self.core).await;
+        let mut executed = execute_plans(&self.core, &mut self.term_state.next_host_check).await;
         let is_healing = self.core.heal(&mut self.term_state.heal).await;
+        let has_more_shards = self.core.maintain_shards(&mut self.term_state.shards).await;
         self.core.remove_surplus(&mut self.term_state.surplus).await;
         if self.core.start_due_moves(&mut self.term_state.moves).await {
-            executed = executed.and(execute_plans(&self.core).await);
+            executed = executed.and(execute_plans(&self.core, &mut self.term_state.next_host_check).await);
         }
         let now = self.core.clock.monotonic();
         self.last_planned = Some(now);
         let next = self.survey_if_due(now, progress).await;
         configured.map_err(PlannerError::Configure)?;
         executed?;
-        Ok(if is_healing { Next::Continue } else { next })
+        Ok(if has_more_shards? || is_healing { Next::Continue } else { next })
     }
 
     async fn wakeup(&mut self) {
@@ -213,39 +219,62 @@ impl Planner {
 }
 
 /// Plans and executes until there is nothing left to propose, or a command fails.
-async fn execute_plans(core: &MasterCore) -> Result<(), PlannerError> {
+async fn execute_plans(core: &MasterCore, next_host_check: &mut Duration) -> Result<(), PlannerError> {
     // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
     // are invalid.
     while core.is_leader() {
-        let (plan, version) = {
+        let (plan, version, is_first_host) = {
             let (state, live) = (core.shared.state.read(), core.live.lock());
-            (decide(&core.view(&state, &live)), state.version)
-        };
-        {
-            let now = core.clock.monotonic();
-            let mut live = core.live.lock();
-            plan.server_commands.into_iter().for_each(|(node, command)| live.send(node, command, now));
-            live.mark_confirmed(version);
-            for (volume, reason) in plan.aborted {
-                metrics::counter!("hay_master_moves_failed_total").increment(1);
-                tracing::warn!(%volume, reason, "move aborted");
-                live.moves.record_failure(volume, reason, now);
+            let view = core.view(&state, &live);
+            // A server's host is recorded before any volume is placed on it.
+            let commands = if view.now < *next_host_check { Vec::new() } else { host_changes(&view) };
+            match commands.is_empty() {
+                true => (decide(&view), state.version, false),
+                false => (Plan { commands, ..Plan::default() }, 0, state.hosts.is_empty()),
             }
+        };
+        if is_first_host && core.check_version(STATE_VERSION).await.is_err() {
+            *next_host_check = core.clock.monotonic() + VERSION_CHECK_RETRY;
+            continue;
         }
-        if plan.commands.is_empty() {
+        let is_last = plan.commands.is_empty();
+        core.live.lock().mark_confirmed(version);
+        execute(core, plan).await?;
+        if is_last {
             break;
         }
-        // Propose the commands concurrently, so that they share a log entry.
-        let outcomes = join_all(plan.commands.iter().map(|command| core.change(command))).await;
-        let mut result = Ok(());
-        for (command, outcome) in plan.commands.iter().zip(outcomes) {
-            let outcome = outcome.map_err(|error| PlannerError::of_command(command, error));
-            result = result.and(outcome.map(|outcome| record_applied(core, command, &outcome)));
-        }
-        core.notify();
-        result?;
     }
     Ok(())
+}
+
+/// Sends a plan's commands to the servers, and proposes its changes.
+pub(crate) async fn execute(core: &MasterCore, plan: Plan) -> Result<(), PlannerError> {
+    {
+        let now = core.clock.monotonic();
+        let mut live = core.live.lock();
+        plan.server_commands.into_iter().for_each(|(node, command)| live.send(node, command, now));
+        for (volume, reason) in plan.aborted {
+            metrics::counter!("hay_master_moves_failed_total").increment(1);
+            tracing::warn!(%volume, reason, "move aborted");
+            live.moves.record_failure(volume, reason, now);
+        }
+        for (volume, target, reason) in plan.failed_rebuilds {
+            tracing::warn!(%volume, %target, reason, "shard rebuild aborted");
+            live.shards.record_failure(volume, target, now);
+        }
+    }
+    if plan.commands.is_empty() {
+        return Ok(());
+    }
+    // Propose the commands concurrently, so that they share a log entry.
+    let outcomes = join_all(plan.commands.iter().map(|command| core.change(command))).await;
+    let mut result = Ok(());
+    for (command, outcome) in plan.commands.iter().zip(outcomes) {
+        let outcome = outcome.map_err(|error| PlannerError::of_command(command, error));
+        result = result.and(outcome.map(|outcome| record_applied(core, command, &outcome)));
+    }
+    core.notify();
+    result
 }
 
 /// Updates the soft state after a planned command has been applied, and logs the change.
@@ -266,6 +295,13 @@ fn record_applied(core: &MasterCore, command: &Command, outcome: &Outcome) {
             core.record_repair(*volume, *target, matches!(command, Command::Backfilled { .. }));
         }
         (Command::Move { volume, step }, _) => core.record_move_step(*volume, step),
+        (Command::Shard { volume, step: ShardStep::Rebuild { number, rebuild, .. } }, _) => {
+            tracing::info!(%volume, shard = number, target = %rebuild.target, "shard rebuild started");
+        }
+        (Command::Shard { volume, step: ShardStep::Commit { number, rebuild } }, _) => {
+            metrics::counter!("hay_master_shards_rebuilt_total").increment(u64::from(!rebuild.is_move));
+            tracing::info!(%volume, shard = number, target = %rebuild.target, "shard rebuild committed");
+        }
         (Command::Opened { volume, .. }, _) => tracing::debug!(%volume, "volume opened for writes"),
         (Command::Seal { volume, .. }, _) => tracing::debug!(%volume, "sealing volume"),
         (Command::Sealed { volume, epoch }, _) => tracing::info!(%volume, %epoch, "volume sealed"),

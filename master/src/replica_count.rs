@@ -11,7 +11,7 @@ use crate::core::MasterCore;
 use crate::limits::{SET_REPLICAS_BATCH_VOLUMES, URGENT_PLAN_EVERY, VERSION_CHECK_RETRY};
 use crate::live::ServerCommand;
 use crate::maintenance::{MaintenanceError, check_reported, volume_count};
-use crate::moves::STATE_VERSION;
+use crate::moves::LOSSES_VERSION;
 use crate::plan::{CountChange, SurplusPlan, View, plan_count, plan_surplus};
 use crate::state::Command;
 
@@ -68,7 +68,8 @@ impl MasterCore {
                 *self.previous_replicas.lock() = None;
                 // Include volumes that were created since planning. No more can get the old count.
                 let state = self.shared.state.read();
-                let differing = state.volumes.iter().filter(|(_, volume)| volume.class.replicas != replicas);
+                let differing =
+                    state.volumes.iter().filter(|(id, volume)| state.full_replicas(**id, volume) != replicas);
                 to_set = differing.map(|(id, _)| *id).collect();
             }
             for batch in to_set.chunks(SET_REPLICAS_BATCH_VOLUMES) {
@@ -102,7 +103,7 @@ impl MasterCore {
         self.commit_removals(&others).await;
         // These delete nothing, so they are still safe after the delay of the check.
         if !lost.is_empty() {
-            match self.check_version(STATE_VERSION).await {
+            match self.check_version(LOSSES_VERSION).await {
                 Ok(()) => self.commit_removals(&lost).await,
                 Err(reason) => {
                     tracing::debug!(

@@ -81,7 +81,7 @@ fn find_removable(view: &View<'_>, name: &str) -> Result<Peer, ForgetError> {
     if view.live.alive(node, view.now) {
         return Err(ForgetError::Alive(node));
     }
-    match view.state.volumes_on(node).count() {
+    match view.state.volume_count_on(node) + view.state.coding.volumes_on(node).len() {
         0 => Ok(view.state.peer(node)),
         volumes => Err(ForgetError::HasReplicas { node, volumes }),
     }

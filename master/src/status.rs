@@ -16,8 +16,8 @@ use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    bucket_warning, dead_empty_servers, excluded, returned_volumes, select, shortage, stale_replicas,
-    storage_full, survey, unknown_volumes,
+    bucket_warning, dead_empty_servers, excluded, foreign_shard_warnings, returned_volumes, select, shortage,
+    stale_replicas, storage_full, survey, unknown_volumes, unmapped_volumes,
 };
 use crate::state::State;
 
@@ -89,6 +89,8 @@ impl MasterCore {
             NodeStatus {
                 node: *id,
                 address: info.address.clone(),
+                host: info.host.clone(),
+                shards: state.coding.volumes_on(*id).len() as u32,
                 rack: info.rack.clone(),
                 zone: info.zone.clone(),
                 tier: tier_name(&info.tier),
@@ -318,18 +320,35 @@ fn warnings(
             )
         }),
         poorly_spread,
-        divergent,
-        incomplete,
+(survey.sharing_hosts > 0).then(|| format!("{} replicas that share a host; add a host or free space on another, and run `hay volume balance`", pluralize(survey.sharing_hosts as u64, "volume has", "volumes have"))),
+(survey.misplaced_stripes > 0).then(|| format!("{} too many shards on one host, rack or zone; they move once another host has space", pluralize(survey.misplaced_stripes as u64, "coded volume has", "coded volumes have"))),
+divergent, incomplete,
         mixed_warning(view).filter(|_| group.leading),
         dead_empty_servers,
         bucket_warning(view).filter(|_| group.leading),
     ];
-    let bucket_warnings = if group.leading { bucket_problems(view) } else { Vec::new() };
+    let storage_warnings = if group.leading {
+        [failed_disk_warnings(view), bucket_problems(view), foreign_shard_warnings(view)].concat()
+    } else {
+        Vec::new()
+    };
     general_warnings
         .into_iter()
         .flatten()
-        .chain(bucket_warnings)
+        .chain(storage_warnings)
         .chain(stale_replicas.iter().map(|stale_replicas| stale_replicas_warning(view, stale_replicas)))
+        .collect()
+}
+
+fn failed_disk_warnings(view: &View<'_>) -> Vec<String> {
+    let failed = view.live.failed_disks(view.now).into_iter().take(STATUS_VOLUMES_MAX);
+    failed
+        .map(|(reporter, disk)| {
+            // With disks as failure domains, the reporter's host also names its own directory.
+            let host =
+                view.live.node(reporter).and_then(|live| live.host.split(':').next()).unwrap_or_default();
+            format!("the disk {} on {host} is out of service: {}", disk.dir, disk.reason)
+        })
         .collect()
 }
 
@@ -341,6 +360,7 @@ fn has_unmapped_data(view: &View<'_>) -> bool {
             .any(|(_, live_node)| live_node.volumes.get(id).is_some_and(|report| report.needles > 0))
     };
     unknown_volumes(view).into_iter().any(has_needles)
+        || unmapped_volumes(view).keys().any(|id| !view.state.losses.abandoned.contains_key(id))
 }
 
 /// Whether the cold tier holds volumes, and its bucket fails or has lost objects.

@@ -6,10 +6,11 @@ mod bindings;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "haystore/v1/types.proto",
     "haystore/v1/multiplex.proto",
     "haystore/v1/scrub.proto",
+    "haystore/v1/erasure.proto",
     "haystore/v1/tiers.proto",
     "haystore/v1/maintenance.proto",
     "haystore/v1/volume.proto",

@@ -19,6 +19,7 @@ mod caller;
 mod cluster;
 mod encoded;
 mod encryption;
+mod erasure;
 mod feed;
 mod files;
 mod jobs;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::{COMMAND_RESEND_INTERVAL, HEARTBEAT_COMMANDS_QUEUED_MAX};
 use hay_common::model::SizeClass;
+use hay_common::tiers::ShardCommand;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -32,6 +33,7 @@ pub(crate) enum QueuedCommand {
     Fill(Fill),
     /// Also runs as a separate task. It passes through the queue so that it cannot overtake a fill.
     CleanUp(CleanupCommand),
+    Shard(ShardCommand),
     /// Applies the master's statements of each volume's current epoch and members.
     Confirm(Vec<Confirmation>),
     /// Retries the confirmations that failed.
@@ -168,6 +170,7 @@ impl CommandQueue {
             QueuedCommand::Fill(fill) if !self.replication.is_fill_due(&fill) => return,
             QueuedCommand::Fill(fill) => return self.replication.fill(fill, stopped),
             QueuedCommand::CleanUp(command) => return self.replication.clean_up(command, stopped),
+            QueuedCommand::Shard(command) => return self.replication.execute_shard_command(command, stopped),
             QueuedCommand::Confirm(confirmations) => {
                 return confirmations.into_iter().for_each(|confirmation| self.confirm(stream, confirmation));
             }

@@ -3,7 +3,7 @@
 //!
 //! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use hay_common::limits::{
 };
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_common::tiers::{ShardId, ShardReport};
 use hay_proto::rpc::DynMaster;
 use tokio::sync::{mpsc, watch};
 
@@ -93,6 +94,7 @@ pub(crate) struct Heartbeat {
     sequence: u64,
     /// The volumes as last reported on this stream.
     reported: HashMap<VolumeId, VolumeInfo>,
+    reported_shards: BTreeMap<ShardId, ShardReport>,
 }
 
 impl Heartbeat {
@@ -118,6 +120,7 @@ impl Heartbeat {
             instance,
             sequence: 0,
             reported,
+            reported_shards: BTreeMap::new(),
         }
     }
 
@@ -228,7 +231,11 @@ impl Heartbeat {
             }
             Command::Seal { volume, epoch } => QueuedCommand::Seal { volume, epoch },
             Command::Fill(fill) => QueuedCommand::Fill(fill),
-            Command::Confirm(confirmations) => {
+            Command::Shard(command) => QueuedCommand::Shard(command),
+            Command::Confirm(confirmations, layouts) => {
+                if let Some(coded) = &self.replication.tiers.coded {
+                    coded.set_layouts(layouts);
+                }
                 let pending: Vec<Confirmation> = confirmations
                     .into_iter()
                     .filter(|confirmation| self.replication.record_confirmation(confirmation))
@@ -265,6 +272,14 @@ impl Heartbeat {
         let parts = parts(volumes, HEARTBEAT_VOLUMES_MAX).into_iter().enumerate();
         let mut reports: Vec<Report> =
             parts.map(|(n, part)| self.message(full && n == 0, part, digest)).collect();
+        let before = std::mem::replace(&mut self.reported_shards, self.store.shards.reports());
+        if let Some(first) = reports.first_mut() {
+            let changed =
+                self.reported_shards.values().filter(|shard| full || before.get(&shard.id) != Some(shard));
+            first.shards = changed.cloned().collect();
+            first.removed_shards =
+                before.into_keys().filter(|id| !self.reported_shards.contains_key(id)).collect();
+        }
         if let Some(last) = reports.last_mut() {
             last.removed = removed;
             // The deletions of old replicas and bucket objects that have finished after volume moves.
@@ -285,6 +300,9 @@ impl Heartbeat {
             tier: self.config.tier.clone(),
             volumes,
             removed: Vec::new(),
+            shards: Vec::new(),
+            removed_shards: Vec::new(),
+            host: self.replication.tiers.role.host.clone(),
             space: self.store.space(),
             reserve_bytes: self.config.store.reserve_bytes,
             digest,

@@ -2,8 +2,8 @@
 //!
 //! `store` manages the volumes of one directory and does no networking. `server` is the core that implements
 //! the service trait. `heartbeat` reports to the masters, and `command_queue` executes their commands.
-//! `maintenance` compacts and scrubs volumes, and `tiers` implements storage tiering. Wire types stay in
-//! `grpc`.
+//! `maintenance` compacts and scrubs volumes, `tiers` implements storage tiering, and `erasure` erasure coding.
+//! Wire types stay in `grpc`.
 //!
 //! # Terms
 //!
@@ -24,6 +24,7 @@
 
 mod command_queue;
 mod config;
+mod erasure;
 mod grpc;
 mod heartbeat;
 mod limits;
@@ -39,4 +40,5 @@ pub use config::VolumeServerConfig;
 pub use limits::INDEX_CACHE_BYTES;
 pub use maintenance::{Maintenance, TaskError, TaskKind, TaskState, TaskStatus};
 pub use server::{Deps, StartError, VolumeServer};
+pub use store::check_shards;
 pub use tiers::{Promoted, TierRole};

@@ -10,7 +10,7 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::random::SharedRandom;
-use hay_common::tiers::Tier;
+use hay_common::tiers::{CODED_LABEL, CODED_TARGET, Tier};
 use hay_jobs::JobBoard;
 use hay_proto::rpc::DynMaster;
 use hay_proto::rpc::credential::PublicKey;
@@ -111,8 +111,13 @@ impl VolumeServer {
         role: TierRole,
     ) -> Result<Arc<Self>, StartError> {
         if role.configured {
-            let tier =
-                if role.draining { "retired" } else { Tier::from_label(&config.tier).map_or("", Tier::name) };
+            let tier = if role.draining {
+                "retired"
+            } else if config.tier == CODED_LABEL {
+                CODED_TARGET
+            } else {
+                Tier::from_label(&config.tier).map_or("", Tier::name)
+            };
             config.store.gauge_labels.push(metrics::Label::new("tier", tier));
         }
         let Deps { disk, clock, random, lease_key, master, peers } = deps;
@@ -121,24 +126,24 @@ impl VolumeServer {
         let (label, restores_index) = (config.tier.clone(), role.restores_index);
         let open = move || {
             let store = Arc::new(Store::open(store_config, disk, store_clock.clone(), store_random.clone())?);
-            Ok((Tiers::open(role, &label, store.clone(), store_clock, store_random), store))
+            let peers = peers(store.node());
+            Ok((
+                Tiers::open(role, &label, store.clone(), peers.clone(), store_clock, store_random),
+                store,
+                peers,
+            ))
         };
         let opened =
             hay_blocking::blocking(host_disk.as_ref(), open).await.map_err(|_| StartError::Thread)?;
-        let (tiers, store) = opened.map_err(StartError::Store)?;
+        let (tiers, store, peers) = opened.map_err(StartError::Store)?;
         if let Some(cold) = tiers.cold.as_ref().filter(|_| restores_index) {
             Box::pin(cold.restore()).await.map_err(StartError::Restore)?;
         }
         let (stop, stopped) = watch::channel(false);
         let (last_contact_tx, last_contact) = watch::channel(None);
         let (rejection_tx, rejection) = watch::channel(None);
-        let replication = Replication::new(
-            store.clone(),
-            tiers.clone(),
-            peers(store.node()),
-            clock.clone(),
-            last_contact.clone(),
-        );
+        let replication =
+            Replication::new(store.clone(), tiers.clone(), peers, clock.clone(), last_contact.clone());
         let status = HeartbeatStatus { last_contact: last_contact_tx, rejection: rejection_tx };
         let maintenance = Maintenance::new(replication.clone(), clock.clone(), &config.store);
         let queue = CommandQueue::new(replication.clone());

@@ -13,6 +13,8 @@ use crate::jobs::BackgroundJob;
 pub struct NodeStatus {
     pub node: NodeId,
     pub address: String,
+    /// Its failure domain within the rack. Empty if unknown.
+    pub host: String,
     pub rack: String,
     pub zone: String,
     pub tier: String,
@@ -27,6 +29,8 @@ pub struct NodeStatus {
     pub total_bytes: u64,
     /// Number of volumes on the server.
     pub volumes: u32,
+    /// Number of shards of erasure-coded volumes on the server.
+    pub shards: u32,
     /// Why the server gets no new volumes, if it is ineligible.
     pub no_new_volumes: Option<String>,
 }

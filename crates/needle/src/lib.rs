@@ -12,6 +12,7 @@
 mod checkpoint;
 mod checksums;
 mod codec;
+pub mod erasure;
 mod file_header;
 mod index;
 mod limits;

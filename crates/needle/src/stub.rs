@@ -67,19 +67,33 @@ impl Stub {
 
     /// The part of the object to fetch for a range of the data: the whole blocks that contain it.
     pub fn extent(&self, range: &Range<usize>) -> Range<u64> {
-        let start = range.start / BLOCK_BYTES * BLOCK_BYTES;
-        let end = range.end.next_multiple_of(BLOCK_BYTES).min(self.length as usize);
-        u64::from(self.offset) + start as u64..u64::from(self.offset) + end as u64
+        block_extent(self.offset.into(), self.length, range)
     }
 
     /// Verifies the fetched [`Stub::extent`] of `range`, and returns the position of `range` within it.
     pub fn verify(&self, range: &Range<usize>, fetched: &[u8]) -> Option<Range<usize>> {
-        let (extent, skipped) = (self.extent(range), range.start % BLOCK_BYTES);
-        let checksums = self.checksums.get(range.start / BLOCK_BYTES..)?;
-        let is_intact = fetched.len() as u64 == extent.end - extent.start
-            && fetched.chunks(BLOCK_BYTES).zip(checksums).all(|(block, sum)| crc32c(block) == *sum);
-        is_intact.then_some(skipped..skipped + range.len())
+        verify_blocks(&self.checksums, self.length, range, fetched)
     }
+}
+
+/// The whole blocks that contain `range` of a needle whose `length` bytes start at `offset`.
+pub(crate) fn block_extent(offset: u64, length: u32, range: &Range<usize>) -> Range<u64> {
+    let start = range.start / BLOCK_BYTES * BLOCK_BYTES;
+    let end = range.end.next_multiple_of(BLOCK_BYTES).min(length as usize);
+    offset + start as u64..offset + end as u64
+}
+
+pub(crate) fn verify_blocks(
+    checksums: &[u32],
+    length: u32,
+    range: &Range<usize>,
+    fetched: &[u8],
+) -> Option<Range<usize>> {
+    let (extent, skipped) = (block_extent(0, length, range), range.start % BLOCK_BYTES);
+    let checksums = checksums.get(range.start / BLOCK_BYTES..)?;
+    let is_intact = fetched.len() as u64 == extent.end - extent.start
+        && fetched.chunks(BLOCK_BYTES).zip(checksums).all(|(block, sum)| crc32c(block) == *sum);
+    is_intact.then_some(skipped..skipped + range.len())
 }
 
 #[cfg(test)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, Incarnation, NodeId, VolumeId};
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX};
-use hay_common::tiers::VolumeTiering;
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX, NODE_TEXT_BYTES_MAX};
+use hay_common::tiers::{StripeId, VolumeTiering};
 use hay_proto::convert::{ConvertError, WireId, optional, size_class, volume_state};
 use hay_proto::v1::{self, heartbeat_command};
 
 use crate::adopt::Adopted;
 use crate::info::{MapPage, VolumeInfo, WriteLease};
-use crate::live::{Confirmed, Report, ServerCommand, VolumeReport};
+use crate::live::{Confirmed, Report, ServerCommand, ShardChanges, VolumeReport};
 use crate::plan::{FaultPage, Repair};
 use crate::state::{MemberRole, Node, Peer, State};
 
@@ -21,7 +21,10 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
     let cluster = ClusterId::from_wire("heartbeat_report.cluster", &report.cluster)?;
     let partial = report.volumes.len() == HEARTBEAT_VOLUMES_MAX;
     let node = NodeId::from_wire("heartbeat_report.node", &report.node)?;
-    let info = Node { address: report.address, rack: report.rack, zone: report.zone, tier: report.tier };
+    let mut host = report.host;
+    host.truncate(host.floor_char_boundary(NODE_TEXT_BYTES_MAX));
+    let info =
+        Node { address: report.address, host, rack: report.rack, zone: report.zone, tier: report.tier };
     let volumes = report.volumes.into_iter().map(decode_volume).collect::<Result<_, _>>()?;
     let report = Report {
         full: report.full,
@@ -29,6 +32,10 @@ pub(super) fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, R
         info,
         volumes,
         removed: report.removed.into_iter().map(VolumeId).collect(),
+        shards: ShardChanges {
+            changed: report.shards.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+            removed: report.removed_shards.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        },
         free_bytes: report.free_bytes,
         reserve_bytes: report.free_space_reserve_bytes.unwrap_or(FREE_SPACE_RESERVE_BYTES),
         total_bytes: report.total_bytes,
@@ -70,6 +77,7 @@ fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError>
         tiering: VolumeTiering {
             heat: report.heat.unwrap_or_default().into(),
             bucket: report.bucket.map(Into::into),
+            stripe: report.stripe.map(StripeId),
         },
     })
 }
@@ -98,7 +106,10 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             accept_loss,
             move_options,
             bytes_per_s,
+            stripe,
         } => Command::Fill(v1::FillVolume {
+            index_source: stripe.as_ref().map_or(0, |(_, source)| v1::IndexSource::from(*source).into()),
+            stripe: stripe.map(|(layout, _)| layout.into()),
             volume: volume.0,
             epoch: epoch.0,
             class: v1::SizeClass::from(class).into(),
@@ -123,6 +134,7 @@ pub(super) fn encode_command(server_command: ServerCommand, lease_key: Bytes) ->
             Command::Purge(v1::PurgeVolume { volume: volume.0, epoch: epoch.0 })
         }
         ServerCommand::Scrub { volume } => Command::Scrub(v1::ScrubVolume { volume: volume.0 }),
+        ServerCommand::Shard(command) => command.into(),
         ServerCommand::FullReport => Command::FullReport(v1::FullReport {}),
         ServerCommand::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
             sequence,
@@ -149,6 +161,7 @@ fn encode_confirmed(confirmed: Confirmed) -> v1::ConfirmedVolume {
         filling: matches!(confirmed.role, Some(MemberRole::Backfilling | MemberRole::RepairingInPlace)),
         members: encode_peers(confirmed.members),
         dropped: confirmed.dropped,
+        stripe: confirmed.stripe.map(|layout| (*layout).into()),
     }
 }
 
@@ -248,6 +261,7 @@ pub(super) fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
         garbage_bytes: volume.garbage_bytes,
         collection: volume.collection,
         tier: volume.tier,
+        coding: volume.coding.map(Into::into),
         read_only_reason: volume.read_only_reason,
     }
 }

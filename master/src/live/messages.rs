@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
-use hay_common::tiers::{Cleanup, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
+use hay_common::tiers::{
+    Cleanup, HeatSettings, IndexSource, MoveOptions, ServerTiering, ShardCommand, StripeLayout, VolumeTiering,
+};
 
+use super::ShardChanges;
 use crate::state::{MemberRole, Node, Peer};
 
 /// One server's report of one volume.
@@ -67,6 +70,7 @@ pub struct Report {
     pub volumes: Vec<VolumeReport>,
     /// Volumes that the server no longer has.
     pub removed: Vec<VolumeId>,
+    pub shards: ShardChanges,
     /// Free disk space, including the reserve.
     pub free_bytes: u64,
     /// The free-space reserve.
@@ -102,6 +106,8 @@ pub struct Confirmed {
     pub members: Vec<Peer>,
     /// The map version of this entry.
     pub changed_version: u64,
+    /// Set for an index server.
+    pub stripe: Option<Box<StripeLayout>>,
 }
 
 /// A command from the master to a volume server.
@@ -137,7 +143,11 @@ pub enum ServerCommand {
         move_options: Option<MoveOptions>,
         /// The rate limit of a repair. A move has its own in `move_options`.
         bytes_per_s: u64,
+        /// Set for an index server.
+        stripe: Option<(StripeLayout, IndexSource)>,
     },
+    /// Rebuild or delete a shard.
+    Shard(ShardCommand),
     /// Delete the replica on a server that has left the volume, once the current members have their replicas.
     Release {
         volume: VolumeId,

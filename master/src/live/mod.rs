@@ -8,6 +8,7 @@ mod messages;
 mod moves;
 mod repairs;
 mod reported_volumes;
+mod shards;
 mod suspicion;
 mod tiering;
 
@@ -35,12 +36,15 @@ use crate::state::NewVolume;
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
 pub use repairs::{RepairHistory, RepairSummary};
+pub use shards::{RebuildSummary, ReportedShards, ShardChanges, ShardHistory};
 
 /// Placeholder epoch under which sent purge commands are tracked. Under their real epoch they could collide
 /// with a release command for the same volume.
 const PURGE_EPOCH: Epoch = Epoch(0);
 /// The same for scrub commands.
 const SCRUB_EPOCH: Epoch = Epoch(u64::MAX);
+/// Confirmations of coded volumes in one message. Each lists up to 25 addresses.
+const CODED_CONFIRMATIONS_MAX: usize = 512;
 
 /// A server that has reported in the current term.
 #[derive(Debug)]
@@ -61,6 +65,9 @@ pub struct LiveNode {
     pub total_bytes: u64,
     /// The volumes that it has reported.
     pub volumes: ReportedVolumes,
+    pub shards: ReportedShards,
+    /// The host that it has reported, which the planner records in the state.
+    pub host: String,
     /// Whether all parts of a full report have arrived on this stream.
     pub has_full_report: bool,
     /// The volumes listed so far by a multi-part full report. No volume is treated as missing until the last
@@ -164,6 +171,7 @@ pub struct LiveState {
     changed_volumes: BTreeSet<VolumeId>,
     pub moves: MoveHistory,
     pub repairs: RepairHistory,
+    pub shards: ShardHistory,
 }
 
 impl LiveState {
@@ -194,6 +202,8 @@ impl LiveState {
                 node,
                 self.nodes.remove(&node).map(|live_node| live_node.volumes),
             ),
+            shards: ReportedShards::default(),
+            host: String::new(),
             has_full_report: false,
             full_report_ids: None,
             failure_reports_trusted_from: Duration::MAX,
@@ -262,6 +272,8 @@ impl LiveState {
         live_node.disk_free_bytes = report.free_bytes;
         live_node.total_bytes = report.total_bytes;
         live_node.tiering = report.tiering;
+        live_node.host = report.info.host;
+        live_node.shards.update(report.full, report.shards, &mut self.changed_volumes);
         live_node.finished_cleanups.retain(|_, at| now.saturating_sub(*at) < CLEANUP_RETENTION);
         live_node
             .finished_cleanups
@@ -527,6 +539,14 @@ impl LiveState {
 
     /// Queues a command. If the queue is full, the command is dropped and resent later.
     pub fn send(&mut self, node: NodeId, command: ServerCommand, now: Duration) {
+        if let ServerCommand::Confirm(volumes) = &command
+            && volumes.len() > CODED_CONFIRMATIONS_MAX
+            && volumes.iter().any(|volume| volume.stripe.is_some())
+        {
+            return volumes
+                .chunks(CODED_CONFIRMATIONS_MAX)
+                .for_each(|part| self.send(node, ServerCommand::Confirm(part.to_vec()), now));
+        }
         let Some(live_node) = self.nodes.get_mut(&node) else { return };
         if let ServerCommand::Create { volume, epoch, .. }
         | ServerCommand::Seal { volume, epoch }
@@ -541,6 +561,10 @@ impl LiveState {
         }
         if let ServerCommand::Purge { volume, .. } = &command {
             live_node.sent.insert((*volume, PURGE_EPOCH), now);
+        }
+        if let ServerCommand::Shard(command) = &command {
+            live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
+            live_node.sent.insert(shards::tracking_key(command), now);
         }
         if let ServerCommand::Scrub { volume } = &command {
             live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);

@@ -19,6 +19,8 @@ pub struct MoveHistory {
     pub pressured: BTreeSet<NodeId>,
     /// Why no move can start, if some master does not support moves.
     pub version_problem: Option<String>,
+    /// Why the last full plan left an idle volume replicated.
+    pub coding_blocker: Option<String>,
     /// The tiers in which balancing has started and not finished.
     pub uneven_tiers: BTreeSet<String>,
     /// No balance plan is made before this time.

@@ -128,6 +128,7 @@ impl ReportedVolumes {
                 report.may_lack_needles(),
                 report.object_problem().is_some(),
                 report.names_digest,
+                report.tiering.stripe,
             )
         };
         let new_health = health(&report);

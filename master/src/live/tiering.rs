@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{Cleanup, ServerTiering};
+use hay_common::tiers::{Cleanup, FailedDisk, ServerTiering};
 
 use super::{LiveState, PURGE_EPOCH};
 
@@ -18,11 +18,40 @@ impl LiveState {
         self.tiering(node).is_some_and(|tiering| tiering.draining)
     }
 
-    /// Whether two servers are directories of one process, and so fail together.
+    /// Whether two servers are directories of one process.
     pub fn share_process(&self, one: NodeId, other: NodeId) -> bool {
         let process =
             |node| self.tiering(node).map(|tiering| tiering.process).filter(|process| *process != 0);
         process(one).is_some() && process(one) == process(other)
+    }
+
+    /// Equal for the directories of one process, unless each disk is a failure domain.
+    pub fn failure_unit(&self, node: NodeId) -> Result<(u128, &str), NodeId> {
+        let process = self.tiering(node).map(|tiering| tiering.process).filter(|process| *process != 0);
+        process.zip(self.nodes.get(&node).map(|live_node| live_node.host.as_str())).ok_or(node)
+    }
+
+    /// Whether two servers must never hold replicas of the same volume.
+    pub fn fail_together(&self, one: NodeId, other: NodeId) -> bool {
+        self.failure_unit(one) == self.failure_unit(other)
+    }
+
+    /// The most replicas of one volume that these servers can hold.
+    pub fn count_independent(&self, nodes: impl IntoIterator<Item = NodeId>) -> usize {
+        nodes.into_iter().map(|node| self.failure_unit(node)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The failed directories of all running processes, each with a server of its process.
+    pub fn failed_disks(&self, now: Duration) -> Vec<(NodeId, &FailedDisk)> {
+        let mut processes = BTreeSet::new();
+        let running =
+            self.nodes.keys().filter(|node| self.is_connected(**node) && self.is_responsive(**node, now));
+        let reports = running
+            .filter_map(|node| Some((*node, self.tiering(*node)?)))
+            .filter(|(_, tiering)| processes.insert(tiering.process));
+        reports
+            .flat_map(|(node, tiering)| tiering.disks.failed.iter().map(move |disk| (node, disk)))
+            .collect()
     }
 
     /// Number of reporting servers beyond the first of each process. A process with three tier directories

@@ -11,11 +11,12 @@ use super::decide::seal;
 use super::faults::{Reach, has_fault};
 use super::mixed::is_awaiting_report;
 use super::replicas::reports;
+use super::shards::health::is_serving;
 use super::view::View;
 use crate::live::VolumeReport;
 use crate::state::{Command, State, Volume};
 
-/// Why a loss may not be permanent, or cannot be accepted yet. Each variant has a server's address.
+/// Why a loss may not be permanent, or cannot be accepted yet. A text is a server's address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unabandonable {
     #[error(
@@ -40,6 +41,10 @@ pub enum Unabandonable {
     Archived(String),
     #[error("volume server {0} runs an older release that cannot give up needles; upgrade it")]
     OldServer(String),
+    #[error(
+        "its shards are readable, and only their index is lost; run `hay volume repair ID` to restore it"
+    )]
+    Restorable,
 }
 
 /// The next command that abandons a volume, or `None` if there is nothing to give up. After a seal, the caller must
@@ -55,7 +60,9 @@ pub fn plan_abandonment(view: &View<'_>, id: VolumeId) -> Result<Option<Command>
     // The target of an unfinished copy may hold the last instance of some needles.
     let survivors = volume.members.iter().filter_map(|member| {
         let report = view.live.report(member.node, id, view.now)?;
-        (member.role.serves_reads() || report.needles > 0).then_some((member.node, report))
+        // The stubs of an unfinished coding point to nothing.
+        let has_data = !view.state.is_index_server(member.node) || view.state.stripe(id).is_some();
+        (has_data && (member.role.serves_reads() || report.needles > 0)).then_some((member.node, report))
     });
     let (survivors, reports): (Vec<NodeId>, Vec<&VolumeReport>) = survivors.unzip();
     if let Some((node, _)) = survivors.iter().zip(reports).find(|(_, report)| !report.can_accept_loss) {
@@ -74,7 +81,11 @@ pub fn plan_abandonment(view: &View<'_>, id: VolumeId) -> Result<Option<Command>
 fn check_permanent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<(), Unabandonable> {
     let address = |node: NodeId| view.state.peer(node).address;
     let has_lost_objects = reports(view, id, volume).any(|report| report.object_problem().is_some());
-    for node in volume.members.iter().map(|member| member.node) {
+    if is_serving(view, id) && !view.state.mixed.contains(&id) {
+        return Err(Unabandonable::Restorable);
+    }
+    let holders = view.state.stripe(id).into_iter().flat_map(|stripe| stripe.holders.iter().copied());
+    for node in volume.members.iter().map(|member| member.node).chain(holders) {
         match Reach::of(view, node) {
             Reach::Absent if view.live.alive(node, view.now) => {
                 return Err(Unabandonable::NotDead(address(node)));

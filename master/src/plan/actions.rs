@@ -14,4 +14,6 @@ pub struct Plan {
     pub server_commands: Vec<(NodeId, ServerCommand)>,
     /// Copies that `commands` abort, each with the reason.
     pub aborted: Vec<(VolumeId, String)>,
+    /// Rebuilds of shards that `commands` cancel, each with its target and error.
+    pub failed_rebuilds: Vec<(VolumeId, NodeId, String)>,
 }

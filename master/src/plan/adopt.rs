@@ -13,6 +13,8 @@ use hay_common::model::{SizeClass, VolumeState};
 
 use super::abandon::is_abandoned_file;
 use super::replicas::{ReplicaState, replica_states};
+use super::shards::adopt::{adopt_from_shards, indexed_stripes, unmapped_volumes};
+use super::shards::health::is_serving;
 use super::view::View;
 use crate::live::VolumeReport;
 use crate::state::{Command, State, Volume};
@@ -35,6 +37,19 @@ pub enum SkipReason {
     /// It already has the maximum number of members.
     #[error("the volume already has the maximum number of replicas")]
     TooManyReplicas,
+    /// Only shards are left, and no server can restore their index.
+    #[error(
+        "only its shards are left, and no server can take their index; set tiering.erasure on the volume servers"
+    )]
+    NoIndexServer,
+    /// A volume can have only one stripe.
+    #[error(
+        "two erasure-coded volumes have this id; decode the one in the map with `hay volume move` and try again"
+    )]
+    TwoStripes,
+    /// An index server has not read its stubs yet.
+    #[error("a server is still reading the volume's index; try again")]
+    IndexUnread,
 }
 
 /// The adoption of one volume.
@@ -66,7 +81,14 @@ pub struct Plan {
 /// If these masters heard from an empty server first, they may already have assigned all reported ids
 /// themselves. A duplicate id then triggers the skip instead.
 pub fn skip_ids(view: &View<'_>) -> Option<Command> {
-    let upto = view.live.nodes().map(|(_, live_node)| live_node.volumes.highest()).max()?;
+    let upto = view
+        .live
+        .nodes()
+        .map(|(_, live_node)| {
+            let last_shard = live_node.shards.files.keys().next_back();
+            live_node.volumes.highest().max(last_shard.map_or(VolumeId(0), |shard| shard.volume))
+        })
+        .max()?;
     let last = view.state.last_volume;
     let has_duplicate_id = || view.state.skipped_ids.is_empty() && !duplicate_ids(view).is_empty();
     if upto.0 <= last && !has_duplicate_id() {
@@ -89,6 +111,11 @@ pub(super) fn may_assign_ids(view: &View<'_>) -> bool {
 fn duplicate_ids<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
     let mut found = BTreeMap::new();
     for (node, live_node) in view.live.nodes().filter(|(node, _)| view.live.is_reporting(*node, view.now)) {
+        if live_node.shards.files.len() > view.state.coding.volumes_on(node).len() {
+            found.extend(
+                view.state.open_volumes().filter(|(id, _)| live_node.shards.of_volume(*id).next().is_some()),
+            );
+        }
         // Fast path, as in `stale_replicas`: this runs on every plan, and most servers hold no extra volumes.
         if live_node.volumes.count() <= view.state.volume_count_on(node) {
             continue;
@@ -118,7 +145,13 @@ fn holders<'a>(view: &View<'a>, is_wanted: impl Fn(NodeId, &VolumeReport) -> boo
     let mut holders = Holders::new();
     let live = view.live;
     for (node, live_node) in live.nodes().filter(|(node, _)| live.is_reporting(*node, view.now)) {
-        for report in live_node.volumes.all().filter(|report| is_wanted(node, report)) {
+        // An unfinished index may point to unfinished shards. Finished shards can restore it.
+        let is_index = view.state.is_index_server(node);
+        for report in live_node
+            .volumes
+            .all()
+            .filter(|report| !(is_index && report.backfilling) && is_wanted(node, report))
+        {
             holders.entry(report.id).or_default().push((node, report));
         }
     }
@@ -176,8 +209,17 @@ pub fn adoptions(view: &View<'_>) -> Plan {
             || is_missing_member(view, node, report)
             || is_abandoned_file(view.state, node, report)
     };
+    let from_shards =
+        unmapped_volumes(view).into_iter().map(|(id, stripe)| (id, adopt_from_shards(view, id, stripe)));
+    let mut found: BTreeMap<_, _> = from_shards.collect();
     for (id, holders) in holders(view, is_adoptable) {
-        match adoption(view, id, holders) {
+        // An empty file may be a volume that these masters created under the same id.
+        if !found.contains_key(&id) || holders.iter().any(|(_, report)| report.needles > 0) {
+            found.insert(id, adoption(view, id, holders));
+        }
+    }
+    for (id, adoption) in found {
+        match adoption {
             Ok(adoption) => plan.adopted.push(adoption),
             Err(reason) => plan.skipped.push((id, reason)),
         }
@@ -214,6 +256,7 @@ fn merge(view: &View<'_>, id: VolumeId, holders: &[(NodeId, &VolumeReport)]) -> 
     if volume.state != VolumeState::Sealed {
         return Err(SkipReason::Writable);
     }
+    check_one_stripe(view, id, holders)?;
     if view.state.backfills(id).next().is_some() {
         return Err(SkipReason::Repairing);
     }
@@ -255,6 +298,9 @@ fn adoption(
     holders.sort_by_key(|(node, report)| {
         (report.backfilling, Reverse(report.epoch), !report.is_healthy(), *node)
     });
+    let newest = holders.iter().find_map(|(_, report)| report.tiering.stripe);
+    holders.retain(|(_, report)| report.tiering.stripe.is_none() || report.tiering.stripe == newest);
+    check_one_stripe(view, id, &holders)?;
     let classes: BTreeSet<SizeClass> = holders.iter().map(|(_, report)| report.class).collect();
     let (Some(size), 1) = (classes.first().copied(), classes.len()) else {
         return Err(SkipReason::ClassMismatch);
@@ -299,6 +345,25 @@ fn adoption(
         is_under_replicated: present + chosen.iter().filter(|(_, report)| report.is_healthy()).count()
             < replicas,
     })
+}
+
+/// Checks that the new members and the present ones all point to the same shards, if to any.
+fn check_one_stripe(
+    view: &View<'_>,
+    id: VolumeId,
+    holders: &[(NodeId, &VolumeReport)],
+) -> Result<(), SkipReason> {
+    if holders
+        .iter()
+        .any(|(node, report)| view.state.is_index_server(*node) && report.tiering.bucket.is_none())
+    {
+        return Err(SkipReason::IndexUnread);
+    }
+    let mut stripes =
+        view.state.volumes.get(&id).map(|volume| indexed_stripes(view, id, volume)).unwrap_or_default();
+    stripes.extend(view.state.stripe(id).filter(|_| is_serving(view, id)).map(|stripe| stripe.id));
+    stripes.extend(holders.iter().filter_map(|(_, report)| report.tiering.stripe));
+    if stripes.len() > 1 { Err(SkipReason::TwoStripes) } else { Ok(()) }
 }
 
 /// Whether all replicas report the same needle digest and count. True for a single replica.

@@ -1,4 +1,4 @@
-//! Plans moves within a tier: first those that spread a volume over more zones or racks, then those that even
+//! Plans moves within a tier: first those that spread a volume over more failure domains, then those that even
 //! out the servers' utilisation, which is the size of their volumes divided by their capacity.
 //!
 //! Every balance move lowers the sum of `bytes² / capacity` over the tier's servers and keeps the volume's
@@ -11,14 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
-use hay_common::tiers::{BUCKET_LABEL, MoveReason};
+use hay_common::tiers::{BUCKET_LABEL, CODED_LABEL, MoveReason, ShardId};
 
 use self::tier::{Replica, Spread, TierLoad};
 use super::moves::copy_blocker;
 use super::replicas::reports;
+use super::shards::relocate::balance_shards;
 use super::view::View;
-use crate::limits::{BALANCE_AUTO_STOP_POINTS, BALANCE_AUTO_STOP_SHARE, BALANCE_MANUAL_STOP_SHARE};
-use crate::state::{Goal, MemberRole};
+use crate::limits::{
+    BALANCE_AUTO_STOP_POINTS, BALANCE_AUTO_STOP_SHARE, BALANCE_MANUAL_STOP_SHARE, BALANCE_START_POINTS,
+    BALANCE_START_SHORTFALL_BYTES,
+};
+use crate::state::{Goal, MemberRole, Rebuild};
 
 /// What a plan is for, and how large it may be.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +39,7 @@ pub struct BalanceRequest {
 pub struct BalancePlan {
     /// The moves to start, placement moves first.
     pub moves: Vec<(VolumeId, Goal)>,
+    pub shard_moves: Vec<(ShardId, Rebuild)>,
     /// The tiers that have moves planned or in progress, or that wait to repeat one. Automatic balancing
     /// continues in these until they are even.
     pub unfinished: BTreeSet<String>,
@@ -49,10 +54,12 @@ pub fn balance_blocker(view: &View<'_>, under_replicated: usize) -> Option<Strin
         return Some("a maintenance window is open; wait, or run `hay cluster maintenance --end`".to_owned());
     }
     // Waiting would not help the irreparable ones.
-    let under_replicated = under_replicated.saturating_sub(view.live.repairs.summary.irreparable as usize);
+    let under_replicated = under_replicated.saturating_sub(
+        (view.live.repairs.summary.irreparable + view.live.shards.summary.irreparable) as usize,
+    );
     let is_absent = |node: &&NodeId| {
         // A dead server no longer matters once its volumes have been repaired.
-        let is_missed = under_replicated > 0 && view.state.volume_count_on(**node) > 0;
+        let is_missed = under_replicated > 0 && view.state.holds_data(**node);
         (is_missed || view.live.alive(**node, view.now)) && !view.live.is_healthy(**node, view.now)
     };
     if let Some(node) = view.state.nodes.keys().find(is_absent) {
@@ -77,12 +84,32 @@ pub fn plan_balance(view: &View<'_>, request: BalanceRequest) -> BalancePlan {
     for tier in tiers.iter_mut().filter(|tier| tier.has_poor_spread(view)) {
         planner.correct_placement(tier);
     }
-    for tier in &mut tiers {
+    balance_shards(view, request.is_manual, &mut planner.plan);
+    for tier in tiers.iter_mut().filter(|tier| tier.label != CODED_LABEL) {
         if request.is_manual || view.live.moves.uneven_tiers.contains(tier.label) || tier.is_uneven() {
             planner.even_out(tier);
         }
     }
     planner.plan
+}
+
+/// Whether automatic balancing starts, given the used bytes and the capacity of each server.
+pub(super) fn is_uneven(mean: f64, mut servers: impl Iterator<Item = (u64, u64)> + Clone) -> bool {
+    let utilisations = || servers.clone().map(|(bytes, capacity)| bytes as f64 / capacity as f64);
+    let difference = utilisations().fold(0.0, f64::max) - utilisations().fold(f64::MAX, f64::min);
+    difference > BALANCE_START_POINTS
+        || servers.any(|(bytes, capacity)| {
+            let share = (mean * capacity as f64) as u64;
+            bytes < share / 2 && share - bytes >= BALANCE_START_SHORTFALL_BYTES
+        })
+}
+
+/// The difference in utilisation that balancing ignores.
+pub(super) fn tolerance(mean: f64, is_manual: bool) -> f64 {
+    match is_manual {
+        true => mean * BALANCE_MANUAL_STOP_SHARE,
+        false => BALANCE_AUTO_STOP_POINTS.min(mean * BALANCE_AUTO_STOP_SHARE),
+    }
 }
 
 struct Planner<'a> {
@@ -110,13 +137,14 @@ impl Planner<'_> {
             let mut sources: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
             sources.retain(|source| tier.can_send(*source));
             sources.sort_by_key(|source| Reverse(tier.rank(*source)));
-            // A new zone is worth more than a new rack.
-            let found = [Spread::MoreZones, Spread::MoreRacks].into_iter().find_map(|spread| {
-                sources.iter().find_map(|source| {
-                    let replica = Replica { id: *id, volume, source: *source, bytes };
-                    Some((replica, tier.find_target(self.view, replica, spread, f64::MAX)?))
-                })
-            });
+            // A new zone is worth more than a new rack, and that more than a new host.
+            let found =
+                [Spread::MoreZones, Spread::MoreRacks, Spread::MoreHosts].into_iter().find_map(|spread| {
+                    sources.iter().find_map(|source| {
+                        let replica = Replica { id: *id, volume, source: *source, bytes };
+                        Some((replica, tier.find_target(self.view, replica, spread, f64::MAX)?))
+                    })
+                });
             if let Some((replica, target)) = found {
                 self.add(tier, replica, target, MoveReason::Placement);
             }
@@ -139,10 +167,7 @@ impl Planner<'_> {
     /// replica at most once.
     fn move_from_fullest(&mut self, tier: &mut TierLoad<'_>, must_cross_mean: bool) {
         let mean = tier.mean;
-        let tolerance = match self.request.is_manual {
-            true => mean * BALANCE_MANUAL_STOP_SHARE,
-            false => BALANCE_AUTO_STOP_POINTS.min(mean * BALANCE_AUTO_STOP_SHARE),
-        };
+        let tolerance = tolerance(mean, self.request.is_manual);
         let mut sources: BTreeSet<_> = tier.nodes().map(|node| (tier.rank(node), node)).collect();
         let mut candidates: BTreeMap<NodeId, Vec<(u64, VolumeId)>> = BTreeMap::new();
         while let Some((_, source)) = sources.pop_last() {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::BUCKET_LABEL;
+use hay_common::tiers::{Scheme, holds_stubs};
 
 use super::moves::available_bytes;
 use super::view::View;
 use crate::core::tier_name;
+use crate::live::LiveState;
 use crate::state::Volume;
 
 /// Why the servers cannot hold the replicas.
@@ -27,10 +28,18 @@ pub enum Shortfall {
         "new volumes need {replicas} of one tier's servers, but {servers} would be available; add or start a server"
     )]
     NewVolumes { replicas: u8, servers: usize },
+    #[error(
+        "no other host can take a shard of volume {volume}: {scheme} needs {} hosts with free space, spread as now; \
+         add a host, or decode the volume with `hay volume move`",
+        scheme.shards()
+    )]
+    Shards { volume: VolumeId, scheme: Scheme },
 }
 
 /// The running servers that stay in service, by tier, each with the free space that is not reserved yet.
 pub(super) struct Capacity<'a> {
+    live: &'a LiveState,
+    in_service: BTreeSet<NodeId>,
     tiers: BTreeMap<&'a str, BTreeSet<(u64, NodeId)>>,
 }
 
@@ -44,13 +53,16 @@ impl<'a> Capacity<'a> {
                 tiers.entry(&info.tier).or_default().insert((available_bytes(view, *node), *node));
             }
         }
-        Self { tiers }
+        Self { live: view.live, in_service: tiers.values().flatten().map(|(_, node)| *node).collect(), tiers }
     }
 
     /// Checks that some tier can hold new volumes with this replica count.
     pub fn check_new_volumes(&self, replicas: u8) -> Result<(), Shortfall> {
-        let writable = self.tiers.iter().filter(|(tier, _)| **tier != BUCKET_LABEL);
-        let servers = writable.map(|(_, servers)| servers.len()).max().unwrap_or(0);
+        let writable = self.tiers.iter().filter(|(tier, _)| !holds_stubs(tier));
+        let servers = writable
+            .map(|(_, servers)| self.live.count_independent(servers.iter().map(|(_, node)| *node)))
+            .max()
+            .unwrap_or(0);
         (servers >= usize::from(replicas)).then_some(()).ok_or(Shortfall::NewVolumes { replicas, servers })
     }
 
@@ -64,11 +76,13 @@ impl<'a> Capacity<'a> {
         bytes: u64,
     ) -> Result<(), Shortfall> {
         let servers = self.tiers.entry(&volume.class.tier).or_default();
-        let is_new = |(_, node): &(u64, NodeId)| volume.replicas().all(|member| member != *node);
+        let staying = volume.replicas().filter(|member| self.in_service.contains(member));
+        let mut units: BTreeSet<_> = staying.map(|member| self.live.failure_unit(member)).collect();
+        let is_new = |(_, node): &(u64, NodeId)| units.insert(self.live.failure_unit(*node));
         let targets: Vec<_> = servers.iter().rev().copied().filter(is_new).take(copies).collect();
         let tier = || tier_name(&volume.class.tier);
         if targets.len() < copies {
-            return Err(Shortfall::Servers { volume: id, tier: tier(), replicas, servers: servers.len() });
+            return Err(Shortfall::Servers { volume: id, tier: tier(), replicas, servers: units.len() });
         }
         for (free, node) in targets {
             let left = free.checked_sub(bytes).ok_or_else(|| Shortfall::Space {

@@ -7,6 +7,7 @@ use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};
 use super::actions::Plan;
 use super::moves::is_in_tier;
 use super::replicas::has_sealed;
+use super::shards::health::lacks_shards;
 use super::view::View;
 use crate::live::ServerCommand;
 use crate::state::{Command, MoveStep, PendingDeletion};
@@ -56,7 +57,7 @@ pub(super) fn release_blocker(view: &View<'_>, id: VolumeId, node: NodeId) -> Op
 }
 
 /// Blocks deletion while any member is unhealthy, because the old data may then be the only intact copy.
-fn unhealthy_member_blocker(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
+pub(super) fn unhealthy_member_blocker(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
     let volume = view.state.volumes.get(&id)?;
     let is_healthy = |node: NodeId| {
         view.live.report(node, id, view.now).is_some_and(|report| {
@@ -64,6 +65,7 @@ fn unhealthy_member_blocker(view: &View<'_>, id: VolumeId) -> Option<&'static st
             has_sealed(report, volume.epoch)
                 && !report.needs_rebuild()
                 && has_objects
+                && !lacks_shards(view, id, node)
                 && !view.is_rolled_back(node, id)
         })
     };

@@ -32,6 +32,7 @@ fn unsent_confirmation(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Co
             // These masters never report a volume as dropped unless they created it.
             dropped,
             members: Vec::new(),
+            stripe: None,
             changed_version,
         };
         return (!view.live.was_confirmed(node, id, required_version)).then_some(unknown);
@@ -48,6 +49,12 @@ fn unsent_confirmation(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Co
         role: volume.members.iter().find(|member| member.node == node).map(|member| member.role),
         dropped: false,
         members: view.state.peers(volume),
+        stripe: view
+            .state
+            .is_index_server(node)
+            .then(|| view.state.stripe_layout(id))
+            .flatten()
+            .map(Box::new),
         changed_version: volume.changed_version,
     })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 use hay_common::model::VolumeState;
+use hay_common::tiers::IndexSource;
 
 use super::actions::Plan;
 use super::adopt::{empty_duplicates, may_assign_ids, skip_ids};
@@ -16,7 +17,7 @@ use super::last_resort::last_resort;
 use super::leftovers::forget_replaced;
 use super::replicas::{has_sealed, is_repairing_in_place, reports, sources};
 use super::view::{FillLevel, View};
-use super::{cleanup, confirm, moves};
+use super::{cleanup, confirm, moves, shards};
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
 use crate::state::{Command, Job, MemberRole, Volume};
@@ -49,6 +50,7 @@ pub fn decide(view: &View<'_>) -> Plan {
     }
     moves::advance(view, &mut plan);
     cleanup::advance(view, &mut plan);
+    shards::rebuild::advance(view, &mut plan);
     plan.commands.extend(remove_empty(view));
     plan.commands.extend(forget_replaced(view));
     for (node, mut confirmations) in confirm::changes(view) {
@@ -236,7 +238,8 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
     let sources = sources(view, id, volume, target);
     // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
     let can_rebuild_locally = accept_loss || report.is_some_and(VolumeReport::needs_rebuild);
-    if sources.is_empty() && !can_rebuild_locally
+    let stripe = shards::index::fill_stripe(view, id, volume, target);
+    if sources.is_empty() && !can_rebuild_locally && !matches!(stripe, Some((_, IndexSource::Restore)))
         || !view.live.is_command_due(target, id, volume.epoch, view.now)
     {
         return;
@@ -254,6 +257,7 @@ fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option
         mixed,
         accept_loss,
         move_options: None,
+        stripe,
         bytes_per_s: view.policy.healing.bytes_per_s,
     };
     plan.server_commands.push((target, backfill));

@@ -17,6 +17,8 @@ use super::last_resort::has_some_space;
 use super::moves::{awaits_bucket_check, best_transfers, bytes_in_tier, copy_blocker, is_in_tier};
 use super::placement::domains;
 use super::replica_count::surplus_member;
+use super::shards::cleanup::extra_shards;
+use super::shards::relocate::check_shard_drain;
 use super::view::{FillLevel, View};
 use crate::limits::{DRAIN_STEP_WORK, MOVES_PER_SERVER};
 use crate::live::VolumeReport;
@@ -74,6 +76,7 @@ pub fn check_drain(view: &View<'_>, nodes: &[NodeId]) -> Result<(), Shortfall> {
         let bytes = bytes_in_tier(view, id, volume, &volume.class.tier);
         capacity.reserve(id, volume, volume.class.replicas, copies, bytes)?;
     }
+    check_shard_drain(view, &leaving, 64 * DRAIN_STEP_WORK)?;
     capacity.check_new_volumes(view.state.configuration.replicas)
 }
 
@@ -153,7 +156,7 @@ fn volume_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<Stri
         return Some("it is sealed as soon as writers have another volume".to_owned());
     }
     if awaits_bucket_check(view, id, volume) {
-        return Some("it has not been compared with the bucket yet".to_owned());
+        return Some("its index has not been checked yet".to_owned());
     }
     view.live.moves.delay_reason(id, view.now).map(str::to_owned).or_else(|| copy_blocker(view, id, volume))
 }
@@ -208,19 +211,22 @@ fn pending_releases<'a>(view: &'a View<'_>, node: NodeId) -> impl Iterator<Item 
     view.state.moves.releases.keys().filter(move |(_, former)| *former == node).map(|(id, _)| *id)
 }
 
-/// The number and total size of the volumes that a server holds, including files that are not deleted yet.
+/// The number and total size of the volumes and shards that a server holds, including files that are not deleted yet.
 pub fn holdings(view: &View<'_>, node: NodeId) -> (usize, u64) {
     let size = |id: VolumeId| match view.live.node(node).and_then(|live_node| live_node.volumes.get(id)) {
         Some(report) => report.size_bytes,
         None => view.state.volumes.get(&id).map_or(0, |volume| view.size(id, volume)),
     };
     let ids = view.state.volumes_on(node).chain(pending_releases(view, node)).chain(stale_files(view, node));
-    ids.fold((0, 0), |(count, bytes), id| (count + 1, size(id).saturating_add(bytes)))
+    let shards = view.state.coding.volumes_on(node).len() + extra_shards(view, node).count();
+    let shard_bytes =
+        view.live.node(node).filter(|_| shards > 0).map_or(0, |live_node| live_node.shards.bytes);
+    ids.fold((shards, shard_bytes), |(count, bytes), id| (count + 1, size(id).saturating_add(bytes)))
 }
 
 /// Why a drain is not advancing.
 pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
-    if view.state.volume_count_on(node) > 0 && !view.live.alive(node, view.now) {
+    if view.state.holds_data(node) && !view.live.alive(node, view.now) {
         return Some(
             "the server does not respond; start it, or let repair replace its replicas. If a volume has no other \
              replica and the disk is lost, run `hay volume abandon ID`"
@@ -245,11 +251,16 @@ pub fn drain_problem(view: &View<'_>, node: NodeId) -> Option<String> {
     let mut replicas = view.state.volumes_on(node).take(searches);
     replicas
         .find_map(|id| Some(named(id, &replica_problem(id)?)))
+        .or_else(|| Some(check_shard_drain(view, &[node].into(), work_share(view)).err()?.to_string()))
         .or_else(|| {
             pending_releases(view, node).find_map(|id| Some(named(id, release_blocker(view, id, node)?)))
         })
         .or_else(|| {
             let problem = "the server has a file that is not one of its replicas; see `hay cluster status`";
-            stale_files(view, node).min().map(|id| named(id, problem))
+            let foreign = extra_shards(view, node).filter(|shard| view.state.is_foreign(shard.id));
+            stale_files(view, node)
+                .chain(foreign.map(|shard| shard.id.volume))
+                .min()
+                .map(|id| named(id, problem))
         })
 }

@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
+use super::shards::health::is_serving;
 use super::survey::HealthTracker;
 use super::view::View;
 use crate::limits::FAULT_QUOTE_CHARS_MAX;
@@ -61,6 +62,7 @@ enum Defect<'a> {
     FileMissing,
     BucketFails,
     Objects(&'a str),
+    Shards,
     RolledBack,
     Corrupt,
     Incomplete,
@@ -73,6 +75,9 @@ impl Defect<'_> {
             _ if reach == Reach::Absent => return Some(Defect::ServerAbsent),
             None => return Some(Defect::FileMissing),
             Some(_) if reach == Reach::BucketFails => return Some(Defect::BucketFails),
+            Some(_) if view.state.is_index_server(node) && !is_serving(view, id) => {
+                return Some(Defect::Shards);
+            }
             Some(report) => report,
         };
         // Cold replicas share their objects, so one server's finding applies to all.
@@ -90,7 +95,7 @@ impl Defect<'_> {
     }
 
     fn is_offline(self) -> bool {
-        matches!(self, Self::ServerAbsent | Self::FileMissing | Self::BucketFails)
+        matches!(self, Self::ServerAbsent | Self::FileMissing | Self::BucketFails | Self::Shards)
     }
 
     fn describe(self, address: &str) -> String {
@@ -99,6 +104,7 @@ impl Defect<'_> {
             Self::FileMissing => format!("volume server {address} has lost the file or cannot open it"),
             Self::BucketFails => format!("volume server {address} cannot use the bucket"),
             Self::Objects(problem) => problem.chars().take(FAULT_QUOTE_CHARS_MAX).collect(),
+            Self::Shards => "too few of its shards are available".to_owned(),
             Self::RolledBack => format!("the replica at {address} is shorter than it was"),
             Self::Corrupt => format!("the replica at {address} is corrupt"),
             Self::Incomplete => format!("the replica at {address} may have lost needles"),
@@ -154,9 +160,9 @@ fn awaited_server(view: &View<'_>) -> Option<String> {
     let is_taken = |address: &str| {
         servers.iter().any(|(node, info)| info.address == address && view.live.is_responsive(*node, view.now))
     };
-    let mut due = servers.iter().filter(|(node, _)| {
-        view.state.volume_count_on(**node) > 0 && view.live.is_report_due(**node, view.now)
-    });
+    let mut due = servers
+        .iter()
+        .filter(|(node, _)| view.state.holds_data(**node) && view.live.is_report_due(**node, view.now));
     due.find(|(_, info)| !is_taken(&info.address)).map(|(_, info)| info.address.clone())
 }
 

@@ -26,8 +26,8 @@ pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
 pub(super) fn candidates_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
     let mut tiers: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for node in candidates(view) {
-        // Only moves put volumes into the bucket.
-        if let Some(info) = view.state.nodes.get(&node).filter(|_| !view.state.is_bucket_server(node)) {
+        // Only moves create cold and coded volumes.
+        if let Some(info) = view.state.nodes.get(&node).filter(|_| !view.state.holds_stubs(node)) {
             tiers.entry(&info.tier).or_default().push(node);
         }
     }

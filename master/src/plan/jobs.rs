@@ -2,16 +2,20 @@
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
-use hay_common::tiers::{BUCKET_LABEL, COMPACTION_TARGET, Job, JobState, MoveReason, Tier};
-
-use super::cleanup::{purge_server, release_blocker};
-use super::moves::{
-    Next, available_bytes, best_transfers, bytes_in_tier, copy_blocker, data_bytes, misplaced_members,
-    next_step,
+use hay_common::tiers::{
+    CODED_LABEL, CODED_TARGET, COMPACTION_TARGET, Job, JobState, MoveReason, Tier, holds_stubs,
 };
+
+use super::cleanup::{purge_server, release_blocker, unhealthy_member_blocker};
+use super::moves::{
+    Next, available_bytes, best_transfers, bytes_in_tier, copies_left, copy_blocker, data_bytes,
+    eligible_targets, misplaced_members, next_step,
+};
+use super::shards::cleanup::unpurged_server;
 use super::slots::Slots;
 use super::tiers::{compaction_goal, tier_label};
 use super::view::View;
+use crate::core::tier_name;
 use crate::state::{Goal, Move, Volume};
 
 /// Why a requested move does not start.
@@ -20,7 +24,7 @@ pub enum MoveRejection {
     #[error("there is no such volume; see `hay volume list`")]
     UnknownVolume,
     #[error(
-        "{0:?} is neither hot, warm, cold, nor the id or address of exactly one volume server; see `hay cluster status`"
+        "{0:?} is neither hot, warm, coded, cold, nor the id or address of exactly one volume server; see `hay cluster status`"
     )]
     UnknownTarget(String),
     #[error("it is already there")]
@@ -39,7 +43,7 @@ fn tier_of(view: &View<'_>, node: NodeId) -> Tier {
 /// running job's if that already does what was requested.
 pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRejection> {
     let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
-    if to == COMPACTION_TARGET && volume.class.tier == BUCKET_LABEL {
+    if to == COMPACTION_TARGET && holds_stubs(&volume.class.tier) {
         return compaction_goal(view, id, volume);
     }
     let mut matching_servers =
@@ -49,6 +53,7 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
         matching_servers.next(),
         matching_servers.next(),
     ) {
+        _ if to.eq_ignore_ascii_case(CODED_TARGET) => (CODED_LABEL.to_owned(), None),
         (Some(tier), ..) => (tier_label(view.state, tier).to_owned(), None),
         (None, Some((node, info)), None) => (info.tier.clone(), Some(*node)),
         _ => return Err(MoveRejection::UnknownTarget(to.chars().take(80).collect())),
@@ -64,6 +69,14 @@ pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, Mov
     }
     if let Some(reason) = copy_blocker(view, id, volume) {
         return Err(MoveRejection::Blocked(reason));
+    }
+    let copies = copies_left(view, id, volume, &goal).map_err(MoveRejection::Blocked)?;
+    let servers = view.live.count_independent(eligible_targets(view, &goal.tier));
+    if view.state.stripe(id).is_some() && servers < copies {
+        return Err(MoveRejection::Blocked(format!(
+            "it needs {copies} healthy servers in the {} tier, but there are {servers}",
+            tier_name(&goal.tier)
+        )));
     }
     let is_within_tier = leaving_members.is_empty();
     if is_within_tier {
@@ -96,6 +109,8 @@ pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) 
         volume: id,
         from: leaving_members.first().map_or(to, |node| tier_of(view, *node)),
         to,
+        from_coded: leaving_members.first().is_some_and(|node| view.state.is_index_server(*node)),
+        to_coded: goal.tier == CODED_LABEL,
         server: goal.target.map(|node| view.state.peer(node).address),
         reason: Some(goal.reason),
         state: JobState::Planned,
@@ -113,9 +128,8 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
         description.server = Some(view.state.peer(transfer.target).address);
         if let Some(copy) = view.live.report(transfer.target, id, view.now) {
             let source = view.live.report(transfer.source, id, view.now);
-            // A bucket server stores only a small stub per needle, so its file size says nothing about
-            // progress. Count needles instead.
-            let (done, total) = match view.state.is_bucket_server(transfer.target) {
+            // The size of a file of stubs says nothing about progress. Count needles instead.
+            let (done, total) = match view.state.holds_stubs(transfer.target) {
                 true => (copy.needles, source.map_or(0, |source| source.needles)),
                 false => (copy.size_bytes, bytes_in_tier(view, id, volume, &job.goal.tier)),
             };
@@ -153,6 +167,8 @@ pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
                 .and_then(|volume| Tier::from_label(&volume.class.tier))
                 .unwrap_or(from),
             server: server.map(|node| view.state.peer(node).address),
+            from_coded: server.is_some_and(|node| view.state.is_index_server(node)),
+            to_coded: view.state.stripe(id).is_some(),
             reason: None,
             state: JobState::Releasing,
             done_bytes: 0,
@@ -170,5 +186,11 @@ pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
         let purge_server = purge_server(view, id);
         deletion_job(pending.job, id, Tier::Cold, purge_server.ok(), purge_server.err())
     });
-    running.chain(releases).chain(purges)
+    let shards = view.state.coding.purges.iter().map(move |(&(id, stripe), (job, holders))| {
+        let server = unpurged_server(view, id, stripe, holders);
+        let problem =
+            server.map_or_else(|| unhealthy_member_blocker(view, id), |node| release_blocker(view, id, node));
+        Job { from_coded: true, ..deletion_job(*job, id, Tier::Warm, server, problem) }
+    });
+    running.chain(releases).chain(purges).chain(shards)
 }

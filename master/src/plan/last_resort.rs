@@ -19,13 +19,17 @@ use crate::state::{NewVolume, Volume};
 /// ones.
 pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
     let replicas = usize::from(view.state.configuration.replicas);
-    if is_demoting(view) || candidates_by_tier(view).values().any(|servers| servers.len() >= replicas) {
+    if is_demoting(view)
+        || candidates_by_tier(view)
+            .values()
+            .any(|servers| view.live.count_independent(servers.iter().copied()) >= replicas)
+    {
         return Vec::new();
     }
     let is_eligible = |node: &NodeId| {
         matches!(excluded(view, *node), None | Some(Excluded::NoSpace))
             && view.live.is_healthy(*node, view.now)
-            && !view.state.is_bucket_server(*node)
+            && !view.state.holds_stubs(*node)
             && has_some_space(view, *node)
     };
     let servers: Vec<NodeId> = view.state.nodes.keys().copied().filter(is_eligible).collect();

@@ -1,6 +1,6 @@
 //! Selects the volumes for a write lease.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
@@ -220,17 +220,21 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let missing = SIZE_CLASSES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
     let required = usize::from(view.state.configuration.replicas);
     let mut tiers: BTreeMap<&str, TierCounts> = BTreeMap::new();
+    // The directories of one process can hold only one replica of a volume, so they count once.
+    let mut counted = BTreeSet::new();
     let (is_demoting, mut full) = (is_demoting(view), Vec::new());
     for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.is_reporting(**node, view.now)) {
         let reason = excluded(view, *node);
-        if reason == Some(Excluded::Draining) || view.state.is_bucket_server(*node) {
+        if reason == Some(Excluded::Draining) || view.state.holds_stubs(*node) {
             continue;
         }
         let tier = tiers.entry(&info.tier).or_default();
         let is_broken = matches!(reason, Some(Excluded::Broken(_)));
         let is_full = reason == Some(Excluded::NoSpace) && (is_demoting || !has_some_space(view, *node));
-        tier.available += usize::from(!is_broken);
-        tier.with_space += usize::from(!is_broken && !is_full);
+        let mut is_first =
+            |with_space| counted.insert((&info.tier, with_space, view.live.failure_unit(*node)));
+        tier.available += usize::from(!is_broken && is_first(false));
+        tier.with_space += usize::from(!is_broken && !is_full && is_first(true));
         full.extend(view.live.node(*node).filter(|_| is_full).map(|live| (*node, live)));
     }
     let Some((name, largest)) = tiers.iter().max_by_key(|(_, tier)| tier.available) else {

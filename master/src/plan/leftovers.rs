@@ -12,7 +12,7 @@ use crate::state::Command;
 
 /// Whether a server is dead and a member of no volume, so that removing it from the registry loses nothing.
 fn is_dead_and_empty(view: &View<'_>, node: NodeId) -> bool {
-    view.state.volume_count_on(node) == 0 && !view.live.alive(node, view.now)
+    !view.state.holds_data(node) && !view.live.alive(node, view.now)
 }
 
 /// Forgets dead servers without volumes whose place a new server has taken. If the old server returns, it is

@@ -3,21 +3,24 @@
 use std::cmp::Reverse;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
+use hay_common::limits::{FILL_FAILURES_MAX, HEARTBEAT_TIMEOUT, REPLICAS_MAX};
 use hay_common::model::VolumeState;
-use hay_common::tiers::{BUCKET_LABEL, Heat, MoveOptions, MoveReason, Tier};
+use hay_common::tiers::{BUCKET_LABEL, CODED_LABEL, Heat, MoveOptions, MoveReason, holds_stubs};
 
 use super::actions::Plan;
 use super::growth::is_usable;
 use super::placement::{domains, shared_domains};
 use super::repair_plan::Irreparable;
 use super::replicas::{has_sealed, reports, sources};
+use super::shards::placement::{Holders, new_shard_bytes};
+use super::shards::{health, index};
 use super::slots::Slots;
-use super::tiers::{has_archived_objects, has_no_bucket_garbage};
+use super::tiers::{Level, has_archived_objects, has_no_bucket_garbage};
 use super::view::View;
+use crate::core::tier_name;
 use crate::limits::COPY_START_TIMEOUT;
 use crate::live::{ServerCommand, VolumeReport};
-use crate::state::{Command, Goal, MemberRole, MoveStep, Transfer, Volume};
+use crate::state::{Command, Goal, MemberRole, MoveStep, ShardStep, Transfer, Volume};
 
 /// Upper bound on the bytes that a needle occupies in a file beside its data, or as a stub.
 const NEEDLE_OVERHEAD_BYTES: u64 = 128;
@@ -71,6 +74,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     // The servers of the repairs and of the moves visited so far, and those of all copies.
     let mut claimed = Slots::of_repairs(view);
     let mut busy = claimed.clone().with_moves(view);
+    let mut holders = None;
     for (id, job) in jobs {
         let Some(volume) = view.state.volumes.get(id).filter(|_| !job.paused) else { continue };
         let is_drain = Priority::of(&job.goal) == Priority::Drain;
@@ -87,6 +91,14 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
                 Next::Copy(transfer) => {
                     claimed.occupy(transfer);
                     busy.occupy(transfer);
+                    if starts_coding(view, *id, &job.goal) {
+                        let holders = holders.get_or_insert_with(|| Holders::of(view));
+                        let Ok(stripe) = holders.new_stripe(view, *id, volume) else { continue };
+                        holders.reserve(&stripe.holders, new_shard_bytes(view, *id, volume, stripe.scheme));
+                        let step = ShardStep::Encode { epoch: volume.epoch, transfer, stripe };
+                        plan.commands.push(Command::Shard { volume: *id, step });
+                        continue;
+                    }
                     Some(MoveStep::Copy { epoch: volume.epoch, transfer })
                 }
                 // End a blocked automatic move, so that its planner can choose again. A move that is half
@@ -101,6 +113,30 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
         };
         plan.commands.extend(step.map(|step| Command::Move { volume: *id, step }));
     }
+}
+
+/// Whether a move's next copy writes the volume's shards.
+pub(super) fn starts_coding(view: &View<'_>, id: VolumeId, goal: &Goal) -> bool {
+    goal.tier == CODED_LABEL && !view.state.coding.stripes.contains_key(&id)
+}
+
+/// The number of copies that a move has yet to make, or why the volume cannot be coded.
+pub(super) fn copies_left(
+    view: &View<'_>,
+    id: VolumeId,
+    volume: &Volume,
+    goal: &Goal,
+) -> Result<usize, String> {
+    let (leaving, is_coded) = (misplaced_members(view, volume, goal), goal.tier == CODED_LABEL);
+    if leaving.iter().all(|node| view.state.is_index_server(*node) == is_coded) {
+        return Ok(leaving.len());
+    }
+    let wanted = match view.state.coding.stripes.get(&id) {
+        None if is_coded => Holders::of(view).new_stripe(view, id, volume)?.indexes,
+        Some(stripe) if is_coded => stripe.indexes,
+        _ => view.state.full_replicas(id, volume),
+    };
+    Ok(usize::from(wanted).saturating_sub(volume.replicas().count() - leaving.len()).max(1))
 }
 
 /// Whether the target has finished and verified its copy.
@@ -120,7 +156,7 @@ fn rebalancing_blocker(view: &View<'_>, volume: &Volume, goal: &Goal) -> Option<
     } else if misplaced_members(view, volume, goal) != [source] || volume.has_member(target) {
         Some("the volume's servers have changed")
     } else if !domains(view, &after).is_at_least(domains(view, &before)) {
-        Some("the volume would be in fewer zones or racks")
+        Some("the volume would be in fewer zones, racks or hosts")
     } else {
         None
     }
@@ -174,7 +210,7 @@ pub(super) fn next_step(
         return Next::Blocked(reason);
     }
     if awaits_bucket_check(view, id, volume) {
-        return Next::Wait("the volume has not been compared with the bucket yet");
+        return Next::Wait("the volume's index has not been checked yet");
     }
     if goal.reason == MoveReason::Garbage && has_no_bucket_garbage(view, id, volume) {
         return Next::Finish;
@@ -191,6 +227,16 @@ pub(super) fn next_step(
     if has_pending_release {
         return Next::Wait("the data of an earlier move is being deleted");
     }
+    if starts_coding(view, id, goal)
+        && let Err(reason) = copies_left(view, id, volume, goal)
+    {
+        return Next::Blocked(reason);
+    }
+    let replaces_replica =
+        goal.tier == CODED_LABEL && leaving_members.iter().any(|node| !view.state.is_index_server(*node));
+    if replaces_replica && view.state.stripe(id).is_some() && !health::is_complete(view, id) {
+        return Next::Blocked("its full replicas stay until all shards are intact".to_owned());
+    }
     match best_transfers(view, id, volume, goal, &leaving_members) {
         Err(reason) => Next::Blocked(reason),
         Ok(found) => {
@@ -201,12 +247,12 @@ pub(super) fn next_step(
     }
 }
 
-/// Whether a cold volume has not been compared with the bucket since its server started, so that its size is
+/// Whether the stubs of a cold or coded volume have not been read since their server started, so that its size is
 /// unknown.
 pub(super) fn awaits_bucket_check(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     let is_unaudited =
         |node| view.live.report(node, id, view.now).is_some_and(|report| report.tiering.bucket.is_none());
-    volume.members.iter().any(|member| view.state.is_bucket_server(member.node) && is_unaudited(member.node))
+    volume.members.iter().any(|member| view.state.holds_stubs(member.node) && is_unaudited(member.node))
 }
 
 /// Why the volume cannot be copied safely now.
@@ -255,7 +301,7 @@ pub(super) fn data_bytes(view: &View<'_>, id: VolumeId, volume: &Volume) -> u64 
 /// The disk space that one replica needs in a tier.
 pub(super) fn bytes_in_tier(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &str) -> u64 {
     let bytes = data_bytes(view, id, volume);
-    if tier != BUCKET_LABEL {
+    if !holds_stubs(tier) {
         return bytes;
     }
     // A stub has four bytes for each 64 KiB of data.
@@ -312,7 +358,7 @@ pub(super) fn best_transfers(
             let mut members_after: Vec<NodeId> =
                 members.iter().copied().filter(|node| *node != source).collect();
             let Some(info) = view.state.nodes.get(&target) else { continue };
-            if members_after.iter().any(|node| view.live.share_process(*node, target)) {
+            if members_after.iter().any(|node| view.live.fail_together(*node, target)) {
                 continue;
             }
             let shared =
@@ -326,7 +372,7 @@ pub(super) fn best_transfers(
     }
     found.sort_by_key(|(rank, available, _)| (*rank, *available));
     let Some(best) = found.first().map(|(rank, ..)| *rank) else {
-        let tier = Tier::from_label(&goal.tier).map_or("target", Tier::name);
+        let tier = tier_name(&goal.tier);
         return Err(format!(
             "no server of the {tier} tier can take it: one must be healthy, have {} MiB free, and hold no file of \
              this volume; see `hay tier status`",
@@ -353,6 +399,17 @@ fn advance_copy(
     }
     // The target reports the volume as sealed only after reading its copy back.
     if let Some(copy) = report(target).filter(|report| has_sealed(report, epoch)) {
+        if view.state.is_index_server(target) && !view.state.is_index_server(source) {
+            let stripe = view.state.coding.stripes.get(&id).filter(|_| health::is_complete(view, id))?;
+            if stripe.data_bytes.is_none() {
+                let summary = stripe
+                    .shards(id)
+                    .find_map(|(shard, node)| view.live.shard(node, shard, view.now)?.summary)?;
+                let step = ShardStep::Verified { epoch, data_bytes: summary.data_bytes };
+                plan.commands.push(Command::Shard { volume: id, step });
+                return None;
+            }
+        }
         return (!copy.incomplete || report(source).is_some()).then_some(MoveStep::Commit { epoch });
     }
     // A replica is a source only once it has persisted the epoch.
@@ -364,7 +421,7 @@ fn advance_copy(
         let mut heat = report(source).map_or(Heat::default(), |report| report.tiering.heat);
         // A volume that moves to a faster tier stays there for a full idle period, unless it is only being
         // compacted.
-        if Tier::from_label(&goal.tier) < Tier::from_label(&volume.class.tier)
+        if Level::from_label(&goal.tier) < Level::from_label(&volume.class.tier)
             && goal.reason != MoveReason::Garbage
         {
             heat.written_ms = 0;
@@ -372,8 +429,8 @@ fn advance_copy(
         let bytes_per_s = view.tiering().unwrap_or_default().move_bytes_per_s;
         // The target reads the data from the first source, which must be the one that `Slots` counts.
         let mut sources = sources(view, id, volume, target);
-        let uses_bucket = |node| view.state.is_bucket_server(node);
-        sources.sort_by_key(|peer| (uses_bucket(peer.node) != uses_bucket(target), peer.node != source));
+        let form = |node| view.state.stub_label(node);
+        sources.sort_by_key(|peer| (form(peer.node) != form(target), peer.node != source));
         let backfill = ServerCommand::Backfill {
             volume: id,
             epoch,
@@ -383,6 +440,7 @@ fn advance_copy(
             size_bytes: bytes_in_tier(view, id, volume, &goal.tier),
             mixed: false,
             accept_loss: false,
+            stripe: index::fill_stripe(view, id, volume, target),
             move_options: Some(MoveOptions { bytes_per_s, heat }),
             bytes_per_s,
         };
@@ -416,6 +474,22 @@ fn copy_failure(
     if !view.live.is_reporting(target, view.now) {
         return None;
     }
+    let stripe = view
+        .state
+        .coding
+        .stripes
+        .get(&id)
+        .filter(|_| view.state.is_index_server(target) && !view.state.is_index_server(source));
+    let is_encoding = stripe.is_some_and(|stripe| stripe.data_bytes.is_none());
+    // A shard's report can arrive after that of the finished copy.
+    let is_written = !is_encoding
+        || report(target).is_some_and(|copy| {
+            has_sealed(copy, volume.epoch) && view.now > copy.digest_since + HEARTBEAT_TIMEOUT
+        });
+    let mut lost = stripe.into_iter().flat_map(|stripe| health::lost(view, id, stripe));
+    if let Some((_, node)) = lost.find(|(_, node)| is_written || !view.live.alive(*node, view.now)) {
+        return Some(format!("the shard at {} is unavailable or damaged", address(node)));
+    }
     // A server of an older version would not verify the copy.
     let Some(tiering) = view.live.tiering(target) else {
         return Some(format!("the target {} does not support moves", address(target)));
@@ -428,7 +502,7 @@ fn copy_failure(
         let problem = if is_full { "is full" } else { "cannot create the file; see its log" };
         return (is_full || is_late).then(|| format!("the target {} {problem}", address(target)));
     };
-    let is_permanent = is_full || tiering.bucket_problem.is_some();
+    let is_permanent = is_full || is_encoding || tiering.bucket_problem.is_some();
     if copy.needs_rebuild() || copy.backfill_failures >= if is_permanent { 1 } else { FILL_FAILURES_MAX } {
         let problem = copy.backfill_problem.as_ref().or(copy.read_only_reason.as_ref());
         return Some(format!(

@@ -8,16 +8,32 @@ use hay_common::model::SizeClass;
 
 use super::census::Census;
 use super::view::View;
-use crate::state::{FailureDomains, Node};
+use crate::state::{Command, FailureDomains, Node};
 
-/// Whether a server shares its zone, and whether it shares its rack, with any of `others`. Rack names are
-/// scoped to a zone.
+/// The commands that record the hosts which servers have reported.
+pub fn host_changes(view: &View<'_>) -> Vec<Command> {
+    let changed = view.live.nodes().filter(|(node, live)| {
+        !live.host.is_empty() && view.state.nodes.get(node).is_some_and(|info| info.host != live.host)
+    });
+    changed.map(|(node, live)| Command::SetHost { node, host: live.host.clone() }).collect()
+}
+
+/// Whether a server shares its zone, its rack and its host with any of `others`. Each name is scoped to the larger
+/// domain.
 pub(super) fn shared_domains<'a>(
     info: &Node,
     others: impl Iterator<Item = &'a Node> + Clone,
-) -> (bool, bool) {
-    let same_zone = |other: &&Node| other.zone == info.zone;
-    (others.clone().any(|o| same_zone(&o)), others.clone().any(|o| same_zone(&o) && o.rack == info.rack))
+) -> (bool, bool, bool) {
+    let in_zone = || others.clone().filter(|other| other.zone == info.zone);
+    let in_rack = || in_zone().filter(|other| other.rack == info.rack);
+    let shares_host = !info.host.is_empty() && in_rack().any(|other| other.host == info.host);
+    (in_zone().next().is_some(), in_rack().next().is_some(), shares_host)
+}
+
+/// Whether the servers have several hosts. Otherwise the cluster runs on one machine on purpose, or predates hosts.
+pub(super) fn has_several_hosts(view: &View<'_>) -> bool {
+    let mut hosts = view.state.hosts.values();
+    hosts.next().is_some_and(|first| hosts.any(|host| host != first))
 }
 
 /// The zones and racks that these servers occupy.
@@ -44,7 +60,7 @@ pub(super) fn is_poorly_spread(view: &View<'_>, nodes: &[NodeId], available: Fai
 ///
 /// - Fewest chosen servers that it must not be paired with.
 /// - Least suspected.
-/// - A separate zone, then a separate rack.
+/// - A separate zone, then a separate rack, then a separate host.
 /// - Fewest volumes shared with this primary.
 /// - Fewest ready volumes.
 /// - Most free space.
@@ -60,7 +76,9 @@ pub(super) fn placement(
     let mut placed = vec![primary];
     for _ in 1..view.state.configuration.replicas {
         let chosen = placed.iter().filter_map(|node| nodes.get(node));
-        let candidates = usable.iter().filter(|node| !placed.contains(*node)).filter_map(|node| {
+        let is_independent =
+            |node: &&NodeId| !placed.iter().any(|other| view.live.fail_together(*other, **node));
+        let candidates = usable.iter().filter(is_independent).filter_map(|node| {
             let info = nodes.get(node).filter(|info| info.tier == *tier)?;
             let free_gib = view.live.node(*node).map_or(0, |live| live.free_bytes / GIB);
             let shared = shared_domains(info, chosen.clone());

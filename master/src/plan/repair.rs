@@ -416,7 +416,7 @@ impl<'a> Planner<'a> {
             !volume.members.iter().any(|m| m.node == *node)
                 && !plan.steps.iter().any(|step| step.target == *node)
                 && !self.has_conflicting_data(*node)
-                && !remaining.iter().any(|other| view.live.share_process(*other, *node))
+                && !remaining.iter().any(|other| view.live.fail_together(*other, *node))
         };
         targets.choose(&volume.class.tier, view.size(self.id, volume), &infos, |node| is_new(&node))
     }

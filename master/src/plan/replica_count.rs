@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{GIB, PROPOSAL_COMMANDS_MAX};
+use hay_common::tiers::CODED_LABEL;
 
 use super::capacity::{Capacity, Shortfall};
 use super::heal::{Absences, is_expendable, is_usable_replica};
-use super::moves::{available_bytes, awaits_bucket_check, bytes_in_tier, is_in_tier};
+use super::moves::{available_bytes, awaits_bucket_check, bytes_in_tier, copy_blocker, is_in_tier};
 use super::placement::domains;
 use super::replicas::has_sealed;
 use super::view::View;
@@ -41,6 +42,17 @@ pub fn plan_count(view: &View<'_>, ids: Option<&[VolumeId]>, replicas: u8) -> Re
     let mut change = CountChange::default();
     for (&id, volume) in all.chain(named) {
         let (present, wanted) = (volume.replicas().count(), usize::from(replicas));
+        if let Some(stripe) = view.state.stripe(id).filter(|_| volume.class.tier == CODED_LABEL) {
+            // The count applies when the volume is decoded, which it is if its shards tolerate fewer failures.
+            let is_decoded = stripe.scheme.parity() + 1 < wanted;
+            change.to_set.extend((stripe.replicas != replicas).then_some(id));
+            change.pending += usize::from(is_decoded || stripe.replicas != replicas);
+            if is_decoded {
+                capacity.check_new_volumes(replicas)?;
+                change.copy_bytes += stripe.data_bytes.unwrap_or(0) * wanted as u64;
+            }
+            continue;
+        }
         if volume.class.replicas != replicas {
             change.to_set.push(id);
         } else if present == wanted {
@@ -139,7 +151,12 @@ pub(super) fn surplus_member(view: &View<'_>, id: VolumeId) -> Option<NodeId> {
         view.live.alive(node, view.now) && !view.live.is_responsive(node, view.now)
             || report(node).is_some_and(|report| report.is_healthy() && !has_sealed(report, volume.epoch))
     };
-    if !view.state.is_settled(id, volume)
+    // Coding and decoding change the number of members themselves.
+    let is_converting = view.state.stripe(id).is_some()
+        && view.state.moves.jobs.contains_key(&id)
+        && copy_blocker(view, id, volume).is_none();
+    if is_converting
+        || !view.state.is_settled(id, volume)
         || awaits_bucket_check(view, id, volume)
         || volume.replicas().any(is_undecided)
     {

@@ -127,14 +127,13 @@ pub(super) fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
     report.epoch >= epoch && report.state == VolumeState::Sealed && !report.backfilling
 }
 
-/// The reporting replicas from which `target` copies. A bucket server prefers other bucket servers, whose
-/// data is already uploaded. Any other target prefers replicas on disk, which need no requests to the bucket.
+/// The reporting replicas from which `target` copies. A server that holds stubs prefers those with the same kind,
+/// whose data is already in place. Any other target prefers full replicas.
 pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Vec<Peer> {
     let replicas =
         volume.members.iter().filter(|member| member.role == MemberRole::Replica).map(|member| member.node);
     let mut nodes: Vec<NodeId> =
         replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
-    let uses_bucket = |node: &NodeId| view.state.is_bucket_server(*node);
-    nodes.sort_by_key(|node| uses_bucket(node) != uses_bucket(&target));
+    nodes.sort_by_key(|node| view.state.stub_label(*node) != view.state.stub_label(target));
     nodes.into_iter().map(|node| view.state.peer(node)).collect()
 }

@@ -22,6 +22,8 @@ fn machine(info: &Node) -> Machine<'_> {
 /// The places that responsive servers occupy.
 pub(super) struct Successors<'a> {
     addresses: BTreeSet<&'a str>,
+    /// The servers whose own process reports their disks as failed or replaced.
+    lost_disks: BTreeSet<NodeId>,
     /// For each machine, the tiers in which every one of its processes has a responsive directory.
     tiers: BTreeMap<Machine<'a>, BTreeSet<&'a str>>,
 }
@@ -30,11 +32,15 @@ impl<'a> Successors<'a> {
     pub fn of(view: &View<'a>) -> Self {
         let is_responsive = |node: NodeId| view.live.is_responsive(node, view.now);
         let process = |node: NodeId| view.live.tiering(node).map(|tiering| tiering.process);
-        let mut addresses = BTreeSet::new();
+        let (mut addresses, mut lost_disks) = (BTreeSet::new(), BTreeSet::new());
         let mut process_tiers: BTreeMap<u128, BTreeSet<&str>> = BTreeMap::new();
         for (node, info) in view.state.nodes.iter().filter(|(node, _)| is_responsive(**node)) {
             addresses.insert(info.address.as_str());
-            if let Some(process) = process(*node).filter(|process| *process != 0) {
+            let Some(disks) = view.live.tiering(*node).map(|tiering| &tiering.disks) else { continue };
+            lost_disks.extend(
+                disks.failed.iter().filter_map(|disk| disk.node).chain(disks.replaced.iter().copied()),
+            );
+            if let Some(process) = process(*node).filter(|process| *process != 0 && !disks.is_opening) {
                 process_tiers.entry(process).or_default().insert(&info.tier);
             }
         }
@@ -47,15 +53,16 @@ impl<'a> Successors<'a> {
             let own = own.cloned().unwrap_or_default();
             tiers.entry(machine(info)).and_modify(|all| all.retain(|tier| own.contains(tier))).or_insert(own);
         }
-        Self { addresses, tiers }
+        Self { addresses, lost_disks, tiers }
     }
 
-    /// Whether another server has taken the place of a dead one.
+    /// Whether another server has taken the place of a dead one, or its disk is known to have failed.
     pub fn has_replaced(&self, view: &View<'_>, node: NodeId) -> bool {
         let Some(info) = view.state.nodes.get(&node) else { return false };
         // A process without tier settings has only one directory, whatever its tier.
         let may_be_additional = view.live.tiering(node).is_none_or(|tiering| tiering.configured);
         self.addresses.contains(info.address.as_str())
+            || self.lost_disks.contains(&node)
             || may_be_additional
                 && self.tiers.get(&machine(info)).is_some_and(|tiers| tiers.contains(info.tier.as_str()))
     }

@@ -9,8 +9,10 @@ use hay_common::model::VolumeState;
 
 use super::compare::{divergent, due_for_catch_up, is_divergent_now};
 use super::faults::{Reach, has_fault, was_empty};
-use super::placement::domains_by_tier;
+use super::placement::{domains_by_tier, has_several_hosts};
 use super::replicas::reports;
+use super::shards::placement::misplaced_shard;
+use super::shards::{adopt, health, index};
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
@@ -29,6 +31,10 @@ pub struct Survey {
     pub first_under_replicated: Vec<VolumeId>,
     /// Number of volumes whose replicas share zones or racks unnecessarily, given the available servers.
     pub poorly_spread: usize,
+    /// Number of volumes with two replicas on one host, in a cluster of several hosts.
+    pub sharing_hosts: usize,
+    /// Number of coded volumes with too many shards in one failure domain.
+    pub misplaced_stripes: usize,
     /// Number of sealed volumes whose replicas still differ after catch-up repairs should have run.
     pub divergent: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
@@ -46,14 +52,19 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
     let domains = domains_by_tier(view);
     let is_poor = |spread: &Spread| {
         let available = domains.get(spread.tier.as_str());
-        available.is_some_and(|available| available.allows_better_spread(spread.domains, spread.servers))
+        available.is_some_and(|available| available.allows_more_racks(spread.domains, spread.servers))
     };
     let is_awaited = |node: &NodeId| {
-        view.state.volume_count_on(*node) > 0
+        view.state.holds_data(*node)
             && view.live.alive(*node, view.now)
             && !(view.live.is_connected(*node) && view.live.is_responsive(*node, view.now))
     };
+    let has_hosts = has_several_hosts(view);
+    let sharing_hosts =
+        view.state.spreads().filter(|(spread, _)| has_hosts && spread.domains.hosts < spread.servers);
     Survey {
+        sharing_hosts: sharing_hosts.map(|(_, count)| count).sum(),
+        misplaced_stripes: health.misplaced_stripes.len(),
         unreadable: health.unreadable.len(),
         first_unreadable: health.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
         under_replicated: health.under_replicated.len(),
@@ -98,6 +109,13 @@ pub struct HealthTracker {
     queue: BTreeSet<QueuePosition>,
     /// The same volumes, with their number of healthy replicas.
     queued: BTreeMap<VolumeId, u8>,
+    /// Like `queue` and `queued`, for the planner of shards. A stripe counts as one replica more than the failures
+    /// that it tolerates.
+    shard_queue: BTreeSet<QueuePosition>,
+    shard_queued: BTreeMap<VolumeId, u8>,
+    misplaced_stripes: BTreeSet<VolumeId>,
+    /// The coded volumes that remain to be rechecked because the status of a shard's server changed.
+    shard_rechecks: BTreeSet<VolumeId>,
     /// The map version of the last change examined.
     version: u64,
     /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
@@ -140,6 +158,7 @@ impl HealthTracker {
             // On the first call, all volumes count as changed anyway.
             if self.statuses.insert(*node, status) != Some(status) && previous_version > 0 {
                 self.recheck_cursors.insert(*node, VolumeId(0));
+                self.shard_rechecks.extend(view.state.coding.volumes_on(*node));
             }
         }
         let changed = view.state.changed_after(previous_version).take(limit);
@@ -159,6 +178,7 @@ impl HealthTracker {
             }
             volume_ids.next().is_some()
         });
+        due.extend(std::iter::from_fn(|| self.shard_rechecks.pop_first()).take(budget));
         // An adoption can cancel out a removal in the count. Every adopted id is among the skipped ones.
         let may_have_adopted = self.version != previous_version && !view.state.skipped_ids.is_empty();
         let ids_without_volume = view.state.ids_without_volume();
@@ -168,10 +188,17 @@ impl HealthTracker {
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
             self.faulty.retain(|id| view.state.volumes.contains_key(id));
             self.incomplete.retain(|id| view.state.volumes.contains_key(id));
-            let removed = self.queued.keys().filter(|id| !view.state.volumes.contains_key(id));
+            let removed = self
+                .queued
+                .keys()
+                .chain(self.shard_queued.keys())
+                .filter(|id| !view.state.volumes.contains_key(id));
             due.extend(removed);
         }
-        due.iter().for_each(|id| self.recheck(view, *id));
+        for id in &due {
+            self.recheck(view, *id);
+            self.recheck_shards(view, *id);
+        }
         due.len()
     }
 
@@ -206,6 +233,32 @@ impl HealthTracker {
         }
     }
 
+    fn recheck_shards(&mut self, view: &View<'_>, id: VolumeId) {
+        if let Some(healthy_replicas) = self.shard_queued.remove(&id) {
+            self.shard_queue.remove(&QueuePosition { healthy_replicas, volume: id });
+            self.misplaced_stripes.remove(&id);
+        }
+        let Some(volume) = view.state.volumes.get(&id) else { return };
+        let stripe = view.state.stripe(id);
+        let is_degraded = stripe.is_some_and(|stripe| {
+            health::lost(view, id, stripe).next().is_some() || index::is_lost(view, id, volume)
+        });
+        let is_misplaced = stripe.is_some_and(|stripe| misplaced_shard(view, stripe).is_some());
+        self.under_replicated.extend(is_degraded.then_some(id));
+        self.misplaced_stripes.extend(is_misplaced.then_some(id));
+        if is_degraded || is_misplaced || adopt::lacks_stripe(view, id, volume) {
+            let healthy_replicas =
+                health::tolerated_failures(view, id).map_or(0, |failures| failures as u8 + 1);
+            self.shard_queued.insert(id, healthy_replicas);
+            self.shard_queue.insert(QueuePosition { healthy_replicas, volume: id });
+        }
+    }
+
+    /// Like `repair_queue`, for the planner of shards.
+    pub(super) fn shard_queue(&self, after: Option<QueuePosition>) -> impl Iterator<Item = QueuePosition> {
+        self.shard_queue.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).copied()
+    }
+
     /// The repair queue after a position, or from its start.
     pub(super) fn repair_queue(&self, after: Option<QueuePosition>) -> impl Iterator<Item = QueuePosition> {
         self.queue.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).copied()
@@ -221,13 +274,15 @@ impl HealthTracker {
         self.queued.contains_key(&id)
     }
 
-    pub(super) fn is_under_replicated(&self, id: VolumeId) -> bool {
+    pub fn is_under_replicated(&self, id: VolumeId) -> bool {
         self.under_replicated.contains(&id)
     }
 
     /// Whether no volumes remain to be rechecked.
     pub fn is_complete(&self, view: &View<'_>) -> bool {
-        self.recheck_cursors.is_empty() && self.version == view.state.version
+        self.recheck_cursors.is_empty()
+            && self.shard_rechecks.is_empty()
+            && self.version == view.state.version
     }
 
     /// The volumes that are due for a catch-up repair.
@@ -272,6 +327,7 @@ fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
             && reports(view, id, volume).any(VolumeReport::has_corrupt_needles)
     };
     let is_intact = |node: NodeId| match ServerStatus::of(view, node) {
+        _ if view.state.is_index_server(node) && health::tolerated_failures(view, id).is_none() => false,
         ServerStatus::Reporting(_) => {
             let report = view.live.report(node, id, view.now);
             report.is_some_and(|report| !report.has_corrupt_needles() && !is_partial_copy(report))

@@ -32,6 +32,7 @@ struct Rack<'a> {
 pub(super) struct Targets<'a> {
     /// The racks of each tier, by zone and rack name.
     tiers: BTreeMap<&'a str, BTreeMap<(&'a str, &'a str), Rack<'a>>>,
+    nodes: &'a BTreeMap<NodeId, Node>,
     /// The number of candidates examined so far.
     pub work: Cell<usize>,
 }
@@ -53,10 +54,10 @@ impl<'a> Targets<'a> {
             });
         }
         tiers.values_mut().flat_map(BTreeMap::values_mut).for_each(|rack| rack.candidates.sort_unstable());
-        Self { tiers, work: Cell::new(0) }
+        Self { tiers, nodes: &view.state.nodes, work: Cell::new(0) }
     }
 
-    /// Chooses an eligible server of `tier` with space for `bytes`. Prefers a different zone and rack from
+    /// Chooses an eligible server of `tier` with space for `bytes`. Prefers a different zone, rack and host from
     /// `others`, then an idle server, then the most free space.
     pub fn choose(
         &self,
@@ -65,9 +66,27 @@ impl<'a> Targets<'a> {
         others: &[&Node],
         is_eligible: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
+        let is_on_other_host =
+            |node| self.nodes.get(&node).is_some_and(|info| !shared_domains(info, others.iter().copied()).2);
+        let best = self.choose_by_rack(tier, bytes, others, &is_eligible)?;
+        if is_on_other_host(best) {
+            return Some(best);
+        }
+        self.choose_by_rack(tier, bytes, others, &|node| is_on_other_host(node) && is_eligible(node))
+            .or(Some(best))
+    }
+
+    fn choose_by_rack(
+        &self,
+        tier: &str,
+        bytes: u64,
+        others: &[&Node],
+        is_eligible: &dyn Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         let mut best: Option<((bool, bool), Candidate)> = None;
         for rack in self.tiers.get(tier)?.values() {
-            let shared = shared_domains(rack.location, others.iter().copied());
+            let (shares_zone, shares_rack, _) = shared_domains(rack.location, others.iter().copied());
+            let shared = (shares_zone, shares_rack);
             let examined = rack.candidates.iter().inspect(|_| self.work.set(self.work.get() + 1));
             let mut better =
                 examined.take_while(|candidate| best.is_none_or(|best| (shared, **candidate) < best));

@@ -7,19 +7,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::GIB;
-use hay_common::tiers::{BUCKET_LABEL, Heat, MoveReason, Tier, TieringPolicy};
+use hay_common::limits::{COMPACT_GARBAGE_PERCENT, GIB};
+use hay_common::tiers::{
+    BUCKET_LABEL, CODED_LABEL, Erasure, Heat, MoveReason, Tier, TieringPolicy, holds_stubs,
+};
 
 use super::jobs::MoveRejection;
 use super::moves::{
-    available_bytes, awaits_bucket_check, best_transfers, bytes_in_tier, copy_blocker, data_bytes,
-    eligible_targets, is_in_tier, misplaced_members,
+    available_bytes, awaits_bucket_check, best_transfers, bytes_in_tier, copies_left, copy_blocker,
+    data_bytes, eligible_targets, is_in_tier, misplaced_members,
 };
 use super::replicas::reports;
+use super::shards::health::{shard_bytes, tolerated_failures};
 use super::view::View;
 use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER};
 use crate::live::VolumeReport;
 use crate::state::{Goal, State, Volume};
+
+/// Where a volume can be, from the fastest and most expensive place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    Hot,
+    Warm,
+    Coded,
+    Cold,
+}
+
+impl Level {
+    const ALL: [Self; 4] = [Self::Hot, Self::Warm, Self::Coded, Self::Cold];
+
+    pub fn from_label(label: &str) -> Option<Self> {
+        Some(match Tier::from_label(label)? {
+            Tier::Hot => Self::Hot,
+            Tier::Warm if label == CODED_LABEL => Self::Coded,
+            Tier::Warm => Self::Warm,
+            Tier::Cold => Self::Cold,
+        })
+    }
+
+    fn label(self, state: &State) -> &'static str {
+        match self {
+            Self::Hot => Tier::Hot.name(),
+            Self::Warm => Tier::Warm.name(),
+            Self::Coded => CODED_LABEL,
+            Self::Cold => tier_label(state, Tier::Cold),
+        }
+    }
+}
 
 /// How much of the map a plan examines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +69,8 @@ pub struct TierPlan {
     pub moves: Vec<(VolumeId, Goal)>,
     /// Further volumes are due, but their servers have enough moves for now.
     pub more: bool,
+    /// Why the first volume that is due to be coded cannot be.
+    pub coding_blocker: Option<String>,
 }
 
 /// A directory's used bytes, and the most bytes that volumes may occupy in it.
@@ -62,7 +98,7 @@ pub fn pressured(view: &View<'_>, policy: &TieringPolicy) -> BTreeSet<NodeId> {
         let (used, usable) = usage(view, *node);
         let percent = if was_pressured { policy.relief_percent } else { policy.pressure_percent };
         view.live.is_reporting(*node, view.now)
-            && !view.state.is_bucket_server(*node)
+            && !view.state.holds_stubs(*node)
             && used > usable / 100 * percent
     };
     view.state.nodes.keys().copied().filter(is_pressured).collect()
@@ -89,7 +125,7 @@ pub(super) fn has_archived_objects(view: &View<'_>) -> bool {
     view.live.nodes().any(|(node, _)| has_archived(node) && view.live.is_reporting(node, view.now))
 }
 
-/// Whether all replicas are in the bucket and have found only live data there.
+/// Whether all replicas hold stubs, and have found no garbage behind them.
 pub(super) fn has_no_bucket_garbage(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     reports(view, id, volume).all(|report| {
         let bucket = report.tiering.bucket.as_ref();
@@ -97,11 +133,11 @@ pub(super) fn has_no_bucket_garbage(view: &View<'_>, id: VolumeId, volume: &Volu
     })
 }
 
-/// The goal of a compaction that an operator has requested for a volume in the bucket. Objects are immutable, so
+/// The goal of a compaction that an operator has requested for a cold or coded volume. Its data is immutable, so
 /// the live data moves to a faster tier, from where it is demoted again.
 pub(super) fn compaction_goal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<Goal, MoveRejection> {
     match view.state.moves.jobs.get(&id) {
-        Some(job) if job.goal.tier == BUCKET_LABEL => return Err(MoveRejection::Moving(job.job)),
+        Some(job) if holds_stubs(&job.goal.tier) => return Err(MoveRejection::Moving(job.job)),
         Some(job) => return Ok(job.goal.clone()),
         None => {}
     }
@@ -116,8 +152,13 @@ pub(super) fn compaction_goal(view: &View<'_>, id: VolumeId, volume: &Volume) ->
         target: None,
         reason: MoveReason::Garbage,
     };
-    let fits =
-        |goal: &Goal| best_transfers(view, id, volume, goal, &misplaced_members(view, volume, goal)).is_ok();
+    let fits = |goal: &Goal| {
+        (view.state.stripe(id).is_none()
+            || copies_left(view, id, volume, goal).is_ok_and(|copies| {
+                copies <= view.live.count_independent(eligible_targets(view, &goal.tier))
+            }))
+            && best_transfers(view, id, volume, goal, &misplaced_members(view, volume, goal)).is_ok()
+    };
     // A server may be about to delete its old replica. The job then waits for that.
     let is_freeing = |goal: &Goal| {
         view.state
@@ -148,7 +189,9 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
             .keys()
             .copied()
             .filter(is_urgent)
-            .flat_map(|node| view.state.volumes_on(node))
+            .flat_map(|node| {
+                view.state.volumes_on(node).chain(view.state.coding.volumes_on(node).iter().copied())
+            })
             .collect(),
     };
     let mut candidates: Vec<Candidate<'_>> =
@@ -157,24 +200,29 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
         one.read_rate.total_cmp(&other.read_rate).then(one.heat.written_ms.cmp(&other.heat.written_ms))
     });
 
+    for candidate in candidates.iter().filter(|candidate| candidate.must_be_decoded(view)) {
+        planner.add(candidate, MoveReason::Misplaced, [Level::Warm, Level::Hot]);
+    }
     for candidate in candidates.iter().filter(|candidate| candidate.is_misplaced(view)) {
         planner.add(
             candidate,
             MoveReason::Misplaced,
-            Tier::ALL.into_iter().filter(|tier| *tier >= candidate.tier),
+            Level::ALL.into_iter().filter(|tier| *tier >= candidate.tier),
         );
     }
     for node in pressured {
         let (used, usable) = usage(view, node);
         let excess = used.saturating_sub(usable / 100 * policy.relief_percent);
-        for candidate in candidates.iter().filter(|candidate| candidate.volume.has_member(node)) {
+        for candidate in candidates.iter().filter(|candidate| {
+            candidate.volume.has_member(node) || view.state.coding.volumes_on(node).contains(&candidate.id)
+        }) {
             if planner.outgoing_bytes.get(&node).is_some_and(|outgoing| *outgoing >= excess) {
                 break;
             }
             planner.add(
                 candidate,
                 MoveReason::Pressure,
-                Tier::ALL.into_iter().filter(|tier| *tier > candidate.tier),
+                Level::ALL.into_iter().filter(|tier| *tier > candidate.tier),
             );
         }
     }
@@ -188,7 +236,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
 struct Candidate<'a> {
     id: VolumeId,
     volume: &'a Volume,
-    tier: Tier,
+    tier: Level,
     heat: Heat,
     /// Reads per GiB per day.
     read_rate: f64,
@@ -197,7 +245,7 @@ struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     fn of(view: &View<'a>, id: VolumeId, wall_ms: u64) -> Option<Self> {
         let volume = view.state.volumes.get(&id)?;
-        let tier = Tier::from_label(&volume.class.tier)?;
+        let tier = Level::from_label(&volume.class.tier)?;
         let is_moving_or_delayed =
             view.state.moves.jobs.contains_key(&id) || view.live.moves.delay_reason(id, view.now).is_some();
         let is_empty = |report: &VolumeReport| {
@@ -209,6 +257,9 @@ impl<'a> Candidate<'a> {
             || reports(view, id, volume).all(is_empty)
             || copy_blocker(view, id, volume).is_some()
             || awaits_bucket_check(view, id, volume)
+            || tier == Level::Coded
+                && tolerated_failures(view, id).is_none()
+                && !view.state.losses.abandoned.contains_key(&id)
         {
             return None;
         }
@@ -228,20 +279,29 @@ impl<'a> Candidate<'a> {
         !self.volume.members.iter().all(|member| belongs(member.node))
     }
 
+    /// Whether a coded volume has been abandoned, or its replica count now promises more than its shards.
+    fn must_be_decoded(&self, view: &View<'_>) -> bool {
+        view.state.stripe(self.id).filter(|_| self.tier == Level::Coded).is_some_and(|stripe| {
+            tolerated_failures(view, self.id).is_none()
+                || stripe.scheme.parity() + 1 < usize::from(stripe.replicas)
+        })
+    }
+
     /// The time since the last write, or since the last read if reads are frequent enough to count.
     fn idle_time(&self, policy: &TieringPolicy, wall_ms: u64) -> Duration {
         let read_ms = if self.read_rate >= policy.demote_below as f64 { self.heat.read_ms } else { 0 };
         Duration::from_millis(wall_ms.saturating_sub(read_ms.max(self.heat.written_ms)))
     }
 
-    fn is_half_garbage(&self, view: &View<'_>) -> bool {
+    fn needs_compaction(&self, view: &View<'_>) -> bool {
+        let live_percent_max = if self.tier == Level::Coded { 100 - COMPACT_GARBAGE_PERCENT } else { 50 };
         let mut bucket_usages =
             reports(view, self.id, self.volume).map(|report| report.tiering.bucket.as_ref());
         bucket_usages.all(|bucket| {
             bucket.is_some_and(|bucket| {
                 bucket.problem.is_none()
                     && bucket.stored_bytes > 0
-                    && bucket.stored_bytes >= 2 * bucket.live_bytes
+                    && bucket.stored_bytes * live_percent_max >= bucket.live_bytes * 100
             })
         })
     }
@@ -290,12 +350,13 @@ impl<'a> Planner<'a> {
         let policy = self.policy;
         for candidate in candidates {
             let idle = candidate.idle_time(&policy, wall_ms);
-            let due = [(Tier::Cold, policy.cold_after), (Tier::Warm, policy.warm_after)].into_iter();
+            let coded = (Level::Coded, policy.erasure_after.unwrap_or(policy.warm_after));
+            let due = [(Level::Cold, policy.cold_after), coded, (Level::Warm, policy.warm_after)].into_iter();
             let due = due.filter(|(tier, after)| *tier > candidate.tier && idle >= *after);
             self.add(candidate, MoveReason::Idle, due.map(|(tier, _)| tier));
         }
-        for candidate in candidates.iter().filter(|candidate| candidate.is_half_garbage(self.view)) {
-            self.add(candidate, MoveReason::Garbage, [Tier::Warm, Tier::Hot]);
+        for candidate in candidates.iter().filter(|candidate| candidate.needs_compaction(self.view)) {
+            self.add(candidate, MoveReason::Garbage, [Level::Warm, Level::Hot]);
         }
         for candidate in
             candidates.iter().rev().take_while(|candidate| candidate.read_rate > policy.promote_above as f64)
@@ -307,16 +368,17 @@ impl<'a> Planner<'a> {
                 self.add(
                     candidate,
                     MoveReason::Popular,
-                    Tier::ALL.into_iter().filter(|tier| *tier < candidate.tier),
+                    Level::ALL.into_iter().filter(|tier| *tier < candidate.tier),
                 );
             }
         }
     }
 
     /// Plans a move to the first of `tiers` that has space for the volume.
-    fn add(&mut self, candidate: &Candidate<'_>, reason: MoveReason, tiers: impl IntoIterator<Item = Tier>) {
+    fn add(&mut self, candidate: &Candidate<'_>, reason: MoveReason, tiers: impl IntoIterator<Item = Level>) {
         let Candidate { id, volume, .. } = *candidate;
-        let mut tiers = tiers.into_iter().peekable();
+        let may_code = self.policy.erasure != Erasure::Off || candidate.tier == Level::Coded;
+        let mut tiers = tiers.into_iter().filter(|tier| may_code || *tier != Level::Coded).peekable();
         if tiers.peek().is_none() || self.chosen.contains(&id) {
             return;
         }
@@ -326,11 +388,15 @@ impl<'a> Planner<'a> {
             return;
         }
         for tier in tiers {
-            let tier = tier_label(self.view.state, tier).to_owned();
+            let tier = tier.label(self.view.state).to_owned();
             if tier == BUCKET_LABEL && self.view.state.moves.purges.contains_key(&id) {
                 continue;
             }
             let goal = Goal { tier, source: None, target: None, reason };
+            if let Err(reason) = copies_left(self.view, id, volume, &goal) {
+                self.plan.coding_blocker.get_or_insert_with(|| format!("volume {id}: {reason}"));
+                continue;
+            }
             let leaving_members = misplaced_members(self.view, volume, &goal);
             if let Some(targets) = self.targets(id, volume, &goal)
                 && best_transfers(self.view, id, volume, &goal, &leaving_members).is_ok()
@@ -361,7 +427,9 @@ impl<'a> Planner<'a> {
             .filter(|node| !is_replica(*node) && available(*node) >= bytes)
             .collect();
         nodes.sort_by_key(|node| std::cmp::Reverse(available(*node)));
-        nodes.get(..misplaced_members(view, volume, goal).len()).map(<[NodeId]>::to_vec)
+        let mut units = BTreeSet::new();
+        nodes.retain(|node| units.insert(view.live.failure_unit(*node)));
+        nodes.get(..copies_left(view, id, volume, goal).ok()?).map(<[NodeId]>::to_vec)
     }
 
     fn reserve(&mut self, id: VolumeId, volume: &Volume, goal: &Goal, targets: &[NodeId]) {
@@ -371,6 +439,10 @@ impl<'a> Planner<'a> {
         }
         for node in misplaced_members(self.view, volume, goal) {
             self.record_outgoing(id, node);
+        }
+        if let Some(stripe) = self.view.state.stripe(id).filter(|_| goal.tier != CODED_LABEL) {
+            let bytes = shard_bytes(self.view, id, stripe);
+            stripe.holders.iter().for_each(|node| *self.outgoing_bytes.entry(*node).or_default() += bytes);
         }
         if let Some(primary) = volume.members.first() {
             *self.moves_per_primary.entry(primary.node).or_default() += 1;

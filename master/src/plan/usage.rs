@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{EMPTY_BUCKET_PROBLEM, ServerTiering, Tier, TierStatus, TierUsage};
 
+use super::shards::status::erasure_status;
 use super::tiers::{Scope, plan_tiers, pressured};
 use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
@@ -30,6 +31,7 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     TierStatus {
         automatic: view.tiering().is_some(),
         tiers,
+        erasure: erasure_status(view),
         jobs: count(view.state.moves.jobs.len()),
         moved_bytes: total(|tiering| tiering.moved_bytes),
         bucket_requests: total(|tiering| tiering.bucket_requests),
@@ -67,7 +69,9 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
         let Some(live_node) = view.live.node(node) else { continue };
         let tiering = live_node.tiering.clone().unwrap_or_default();
         usage.reads += tiering.reads;
-        usage.servers += u32::from(!tiering.draining);
+        // An index server shares the disk of the data directory, so it adds no capacity.
+        let is_disk = !tiering.draining && !view.state.is_index_server(node);
+        usage.servers += u32::from(is_disk);
         if view.state.is_bucket_server(node) {
             let stored = live_node
                 .volumes
@@ -79,9 +83,10 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
             continue;
         }
         usage.promoted_bytes += tiering.promoted_bytes;
-        usage.used_bytes +=
-            tiering.promoted_bytes + live_node.volumes.all().map(|report| report.size_bytes).sum::<u64>();
-        if !tiering.draining {
+        usage.used_bytes += tiering.promoted_bytes
+            + live_node.shards.bytes
+            + live_node.volumes.all().map(|report| report.size_bytes).sum::<u64>();
+        if is_disk {
             *usage.capacity_bytes.get_or_insert(0) += live_node.total_bytes + tiering.promoted_capacity_bytes;
         }
     }
@@ -145,11 +150,12 @@ fn full_directories(view: &View<'_>) -> Vec<String> {
     let is_freeing_space = |node: &NodeId| {
         let moving = view.state.moves.jobs.keys().chain(planned.iter().map(|(id, _)| id));
         view.state.moves.releases.keys().any(|(_, former)| former == node)
+            || moving.clone().any(|id| view.state.coding.volumes_on(*node).contains(id))
             || moving.filter_map(|id| view.state.volumes.get(id)).any(|volume| volume.has_member(*node))
     };
     let stuck = pressured(view, &policy)
         .into_iter()
-        .filter(|node| !is_freeing_space(node) && view.state.volume_count_on(*node) > 0);
+        .filter(|node| !is_freeing_space(node) && view.state.holds_data(*node));
     stuck.map(|node| {
         let address = view.state.peer(node).address;
         format!("the directory of {address} is nearly full and no volume is leaving it; add space to a slower tier, or repair its volumes")
@@ -163,7 +169,9 @@ fn missing_promotion_cache_warning(view: &View<'_>) -> Option<String> {
             |hot: NodeId| view.live.tiering(hot).is_some_and(|tiering| tiering.promoted_capacity_bytes > 0);
         servers(view, Tier::Hot).any(|hot| has_cache(hot) && view.live.share_process(hot, node))
     };
-    let slower = servers(view, Tier::Warm).chain(servers(view, Tier::Cold));
+    let slower = servers(view, Tier::Warm)
+        .chain(servers(view, Tier::Cold))
+        .filter(|node| !view.state.is_index_server(*node));
     let count = slower.filter(|node| view.live.is_reporting(*node, view.now) && !promotes(*node)).count();
     (count > 0 && view.tiering().is_some_and(|policy| policy.promote_reads > 0)).then(|| {
         format!("{count} warm or cold directories are in a process without space for promoted copies, so only whole volumes move up from them")

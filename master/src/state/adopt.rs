@@ -183,6 +183,7 @@ impl State {
         self.moves = Moves { in_use: self.moves.in_use, ..Moves::default() };
         self.maintenance.balancing = false;
         self.losses.accepting.clear();
+        self.discard_unverified_stripes();
         let dropped = self.dropped_own_ids();
         self.dropped.extend(dropped);
         self.skip_ids(VolumeId(0))?;

@@ -37,6 +37,8 @@ impl State {
                 }
             }
             Command::Register { node, info } => self.register(node, info),
+            Command::SetHost { node, host } => self.set_host(node, host),
+            Command::Shard { volume, step } => self.shard_step(volume, step),
             Command::Create(volumes) => self.create(volumes),
             Command::Opened { volume, epoch } => self.opened(volume, epoch),
             Command::Seal { volume, epoch, fence } => self.seal(volume, epoch, fence),
@@ -95,7 +97,14 @@ impl State {
         result.unwrap_or_else(Outcome::Refused)
     }
 
-    fn register(&mut self, node: NodeId, info: Node) -> Result<Outcome, Rejection> {
+    fn set_host(&mut self, node: NodeId, host: String) -> Result<Outcome, Rejection> {
+        let info = self.nodes.get(&node).ok_or(Rejection::UnknownNode)?.clone();
+        self.hosts.insert(node, host);
+        self.register(node, info)
+    }
+
+    fn register(&mut self, node: NodeId, mut info: Node) -> Result<Outcome, Rejection> {
+        info.host = self.hosts.get(&node).cloned().unwrap_or_default();
         let texts = [&info.address, &info.rack, &info.zone, &info.tier];
         if info.address.is_empty() || texts.iter().any(|text| text.len() > NODE_TEXT_BYTES_MAX) {
             return Err(Rejection::Invalid);
@@ -122,17 +131,20 @@ impl State {
             }
             self.index.add(id, volume, &self.nodes);
         }
+        // Index servers need the address, and the survey checks the placement again.
+        self.coding.volumes_on(node).clone().into_iter().for_each(|id| self.change(id, |_| {}));
         Ok(Outcome::Done)
     }
 
     /// Removes a server that is a member of no volume. If it returns, it is registered again.
     fn forget(&mut self, node: NodeId) -> Result<Outcome, Rejection> {
-        if self.volumes_on(node).next().is_some() {
+        if self.holds_data(node) {
             return Err(Rejection::InUse);
         }
         self.nodes.remove(&node).ok_or(Rejection::UnknownNode)?;
         self.moves.releases.retain(|(_, former), _| *former != node);
         self.maintenance.draining.remove(&node);
+        self.hosts.remove(&node);
         Ok(Outcome::Done)
     }
 
@@ -370,6 +382,7 @@ impl State {
             if self.uses_bucket(&volume) {
                 self.schedule_purge(id, volume.epoch);
             }
+            self.end_stripe(id);
             self.moves.jobs.remove(&id);
         }
     }
@@ -380,6 +393,9 @@ impl State {
         if let Some(volume) = self.volumes.get_mut(&id) {
             self.index.remove(id, volume, &self.nodes);
             change(volume);
+        }
+        self.settle_coding(id);
+        if let Some(volume) = self.volumes.get_mut(&id) {
             self.version += 1;
             volume.changed_version = self.version;
             self.index.add(id, volume, &self.nodes);

@@ -10,6 +10,7 @@ use hay_common::model::SizeClass;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::coding::ShardStep;
 use super::model::{Class, Configuration, MoveStep, Node};
 
 /// The format of the original commands, and of outcomes, which never leave the process.
@@ -18,8 +19,10 @@ const FIRST_FORMAT: u8 = 1;
 const MAINTENANCE_FORMAT: u8 = 6;
 /// The format of the commands that give up a volume or a lost member.
 const LOSS_FORMAT: u8 = 7;
+/// The format of the commands about hosts and shards.
+const CODING_FORMAT: u8 = 8;
 /// The newest format.
-pub(crate) const FORMAT: u8 = LOSS_FORMAT;
+pub(crate) const FORMAT: u8 = CODING_FORMAT;
 
 /// A volume to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,6 +225,10 @@ pub enum Command {
     /// Like [`Command::RemoveSurplus`], but for a dead member whose file is not known to be redundant. Schedules no
     /// release, so the file is stale if its server returns.
     RemoveLostSurplus { volume: VolumeId, epoch: Epoch, node: NodeId },
+    /// Records a server's host.
+    SetHost { node: NodeId, host: String },
+    /// A change to the shards of a volume.
+    Shard { volume: VolumeId, step: ShardStep },
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
@@ -302,6 +309,7 @@ impl Command {
             | Self::RemoveSurplus { .. }
             | Self::ReleaseStale { .. } => MAINTENANCE_FORMAT,
             Self::DropLost { .. } | Self::AcceptLoss { .. } | Self::RemoveLostSurplus { .. } => LOSS_FORMAT,
+            Self::SetHost { .. } | Self::Shard { .. } => CODING_FORMAT,
             _ => FIRST_FORMAT,
         }
     }

@@ -1,7 +1,7 @@
 //! In-memory indexes over the volume map and the jobs, so that frequent queries do not scan every volume.
 //! They are not persisted.
 //!
-//! A volume's *spread* is the distribution of its members over zones and racks.
+//! A volume's *spread* is the distribution of its members over zones, racks and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,38 +10,47 @@ use hay_common::model::VolumeState;
 
 use super::model::{Job, Node, Volume};
 
-/// The numbers of distinct zones and racks among a set of servers. Rack names are scoped to a zone.
+/// The numbers of distinct zones, racks and hosts among a set of servers. Each name is scoped to the larger domain.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FailureDomains {
     zones: usize,
     racks: usize,
+    /// A server whose host is unknown counts as a host of its own.
+    pub hosts: usize,
 }
 
 impl FailureDomains {
-    /// Counts the zones and racks of `servers`.
+    /// Counts the domains of `servers`.
     pub fn of<'a>(servers: impl Iterator<Item = &'a Node>) -> Self {
         let (mut zones, mut racks) = (BTreeSet::new(), BTreeSet::new());
-        for info in servers {
+        let mut hosts = BTreeSet::new();
+        for (number, info) in servers.enumerate() {
+            hosts.insert((&info.zone, &info.rack, &info.host, info.host.is_empty().then_some(number)));
             zones.insert(info.zone.as_str());
             racks.insert((info.zone.as_str(), info.rack.as_str()));
         }
-        Self { zones: zones.len(), racks: racks.len() }
+        Self { zones: zones.len(), racks: racks.len(), hosts: hosts.len() }
     }
 
-    /// Whether `count` servers in the domains `occupied` share zones or racks unnecessarily, given that the
+    /// Whether `count` servers in the domains `occupied` share domains unnecessarily, given that the
     /// domains `self` are available.
     pub fn allows_better_spread(self, occupied: Self, count: usize) -> bool {
+        self.allows_more_racks(occupied, count) || occupied.hosts < self.hosts.min(count)
+    }
+
+    /// The same, for zones and racks only.
+    pub fn allows_more_racks(self, occupied: Self, count: usize) -> bool {
         occupied.zones < self.zones.min(count) || occupied.racks < self.racks.min(count)
     }
 
-    /// Whether these are at least as many zones, and at least as many racks, as `other`.
+    /// Whether these are at least as many domains of each kind as `other`.
     pub fn is_at_least(self, other: Self) -> bool {
-        self.zones >= other.zones && self.racks >= other.racks
+        self.zones >= other.zones && self.racks >= other.racks && self.hosts >= other.hosts
     }
 
-    /// Whether there is at most one zone and rack, so that no placement is better than another.
+    /// Whether there is at most one host, so that no placement is better than another.
     pub fn is_single(self) -> bool {
-        self.zones <= 1 && self.racks <= 1
+        self.hosts <= 1
     }
 }
 
@@ -50,16 +59,16 @@ impl FailureDomains {
 pub struct Spread {
     /// The volume's tier.
     pub tier: String,
-    /// Number of members.
+    /// Number of members, without the targets of copies.
     pub servers: usize,
-    /// The zones and racks that they occupy.
+    /// The domains that they occupy.
     pub domains: FailureDomains,
 }
 
 impl Spread {
     fn of(volume: &Volume, nodes: &BTreeMap<NodeId, Node>) -> Self {
-        let infos = volume.members.iter().filter_map(|member| nodes.get(&member.node));
-        let (tier, servers) = (volume.class.tier.clone(), volume.members.len());
+        let infos = volume.replicas().filter_map(|node| nodes.get(&node));
+        let (tier, servers) = (volume.class.tier.clone(), volume.replicas().count());
         Self { tier, servers, domains: FailureDomains::of(infos) }
     }
 }

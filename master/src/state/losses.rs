@@ -75,6 +75,7 @@ impl State {
         self.moves.jobs.remove(&id);
         self.moves.releases.retain(|(volume, _), _| *volume != id);
         self.moves.purges.remove(&id);
+        self.coding.purges.retain(|(volume, _), _| *volume != id);
         self.losses.accepting.remove(&id);
         self.losses.abandoned.insert(id, epoch);
     }

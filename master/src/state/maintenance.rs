@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::VolumeState;
-use hay_common::tiers::MoveReason;
+use hay_common::tiers::{CODED_LABEL, MoveReason};
 use serde::{Deserialize, Serialize};
 
 use super::{Class, MemberRole, Move, Outcome, PendingDeletion, Rejection, State, Volume};
@@ -77,7 +77,12 @@ impl State {
     pub(super) fn set_replicas(&mut self, replicas: u8, ids: &[VolumeId]) -> Result<Outcome, Rejection> {
         check_count(replicas)?;
         for id in ids {
-            let Some(volume) = self.volumes.get(id).filter(|volume| volume.class.replicas != replicas) else {
+            if let Some(stripe) = self.coding.stripes.get_mut(id) {
+                stripe.replicas = replicas;
+            }
+            let differs =
+                |volume: &&Volume| volume.class.replicas != replicas && volume.class.tier != CODED_LABEL;
+            let Some(volume) = self.volumes.get(id).filter(differs) else {
                 continue;
             };
             if replicas > volume.class.replicas {

@@ -6,6 +6,7 @@
 
 mod adopt;
 mod apply;
+mod coding;
 mod command;
 mod index;
 mod losses;
@@ -23,6 +24,7 @@ use std::ops::Bound;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 
+pub use coding::{Coding, Domain, Rebuild, ShardStep, Stripe};
 pub(crate) use command::FORMAT as COMMAND_FORMAT;
 pub use command::{Command, DecodeError, NewVolume, Outcome, Rejection};
 use index::Index;
@@ -64,6 +66,9 @@ pub struct State {
     pub moves: Moves,
     pub maintenance: Maintenance,
     pub losses: Losses,
+    /// The host of each server that has reported one. The first is recorded once all masters support this.
+    pub hosts: BTreeMap<NodeId, String>,
+    pub coding: Coding,
     /// Indexes derived from the other fields.
     #[serde(skip)]
     index: Index,
@@ -72,6 +77,10 @@ pub struct State {
 impl State {
     /// Rebuilds the indexes, which are not persisted.
     pub fn rebuild_index(&mut self) {
+        for (node, info) in &mut self.nodes {
+            info.host = self.hosts.get(node).cloned().unwrap_or_default();
+        }
+        self.coding.rebuild_index();
         self.index = Index::of(&self.volumes, &self.nodes, &self.jobs);
     }
 
@@ -100,6 +109,11 @@ impl State {
     /// Number of volumes of which a server is a member.
     pub fn volume_count_on(&self, node: NodeId) -> usize {
         self.index.by_server.get(&node).map_or(0, BTreeSet::len)
+    }
+
+    /// Whether a server is a member of a volume or holds a shard.
+    pub fn holds_data(&self, node: NodeId) -> bool {
+        self.volume_count_on(node) > 0 || !self.coding.volumes_on(node).is_empty()
     }
 
     /// The volumes with ids above `after` that have more replicas than their replica count, in id order.

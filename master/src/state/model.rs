@@ -90,6 +90,10 @@ impl Volume {
 pub struct Node {
     /// The address at which other services reach it.
     pub address: String,
+    /// The machine or disk that it fails with, or empty if unknown. It is stored in [`super::State::hosts`], because
+    /// the encoding of this record is fixed.
+    #[serde(skip)]
+    pub host: String,
     /// Its rack, a failure domain within the zone.
     pub rack: String,
     /// Its zone, the larger failure domain.

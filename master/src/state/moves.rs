@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::VolumeState;
-use hay_common::tiers::BUCKET_LABEL;
+use hay_common::tiers::{BUCKET_LABEL, holds_stubs};
 
 use super::{
     Goal, Member, MemberRole, Move, MoveStep, Outcome, PendingDeletion, Rejection, State, Transfer, Volume,
@@ -19,6 +19,15 @@ impl State {
     /// Whether the server keeps its data in the bucket.
     pub fn is_bucket_server(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|info| info.tier == BUCKET_LABEL)
+    }
+
+    /// The label of a server whose volumes hold stubs. Stubs can be copied only between servers with the same label.
+    pub fn stub_label(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node).map(|info| info.tier.as_str()).filter(|label| holds_stubs(label))
+    }
+
+    pub fn holds_stubs(&self, node: NodeId) -> bool {
+        self.stub_label(node).is_some()
     }
 
     /// Whether any member, even a backfilling one, may refer to objects in the bucket.
@@ -77,7 +86,12 @@ impl State {
         Ok(())
     }
 
-    fn begin_transfer(&mut self, id: VolumeId, epoch: Epoch, transfer: Transfer) -> Result<(), Rejection> {
+    pub(super) fn begin_transfer(
+        &mut self,
+        id: VolumeId,
+        epoch: Epoch,
+        transfer: Transfer,
+    ) -> Result<(), Rejection> {
         let Transfer { source, target } = transfer;
         let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         let job = self.moves.jobs.get(&id).filter(|job| !job.paused && job.transfer.is_none());
@@ -109,27 +123,28 @@ impl State {
         Ok(())
     }
 
-    fn transfer_at_epoch(&self, id: VolumeId, epoch: Epoch) -> Result<Transfer, Rejection> {
+    pub(super) fn transfer_at_epoch(&self, id: VolumeId, epoch: Epoch) -> Result<Transfer, Rejection> {
         let is_current = self.volumes.get(&id).is_some_and(|volume| volume.epoch == epoch);
         self.moves.jobs.get(&id).and_then(|job| job.transfer).filter(|_| is_current).ok_or(Rejection::Stale)
     }
 
     fn commit_transfer(&mut self, id: VolumeId, epoch: Epoch) -> Result<(), Rejection> {
-        let Transfer { source, target } = self.transfer_at_epoch(id, epoch)?;
+        let transfer @ Transfer { target, .. } = self.transfer_at_epoch(id, epoch)?;
+        let leaving = self.replaced_members(id, transfer)?;
         let tier_of = |node: NodeId| self.nodes.get(&node).map(|info| info.tier.clone());
         let mut members = self.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
         let all_in_target_tier =
-            members.all(|member| member.node == source || tier_of(member.node) == tier_of(target));
+            members.all(|member| leaving.contains(&member.node) || tier_of(member.node) == tier_of(target));
         let tier = tier_of(target).filter(|_| all_in_target_tier);
         self.change(id, |volume| {
             volume.epoch = next_epoch(epoch);
-            volume.members.retain(|member| member.node != source);
+            volume.members.retain(|member| !leaving.contains(&member.node));
             volume.members.iter_mut().filter(|m| m.node == target).for_each(|m| m.role = MemberRole::Replica);
             if let Some(tier) = tier {
                 volume.class.tier = tier;
             }
         });
-        self.end_transfer(id, Some(source));
+        self.end_transfer(id, leaving);
         Ok(())
     }
 
@@ -154,22 +169,27 @@ impl State {
         self.end_transfer(id, Some(target));
     }
 
-    /// Ends the running copy, and schedules the deletion of the replica on `former_member`.
-    fn end_transfer(&mut self, id: VolumeId, former_member: Option<NodeId>) {
+    /// Ends the running copy, and schedules the deletion of the replicas on `former_members`.
+    fn end_transfer(&mut self, id: VolumeId, former_members: impl IntoIterator<Item = NodeId>) {
         let (Some(job), Some(volume)) = (self.moves.jobs.get_mut(&id), self.volumes.get(&id)) else { return };
         job.transfer = None;
-        if let Some(node) = former_member {
+        for node in former_members {
             self.moves.releases.insert((id, node), PendingDeletion { job: job.job, epoch: volume.epoch });
         }
     }
 
     /// Schedules the deletion of a volume's objects, because its last member in the bucket left in `epoch`.
     pub(super) fn schedule_purge(&mut self, id: VolumeId, epoch: Epoch) {
-        let job = self.moves.jobs.get(&id).map(|job| job.job).unwrap_or_else(|| {
+        let job = self.deletion_job(id);
+        self.moves.purges.insert(id, PendingDeletion { job, epoch });
+    }
+
+    /// The job number under which a deletion is listed: that of the volume's move, or a new one.
+    pub(super) fn deletion_job(&mut self, id: VolumeId) -> u64 {
+        self.moves.jobs.get(&id).map(|job| job.job).unwrap_or_else(|| {
             self.last_job += 1;
             self.last_job
-        });
-        self.moves.purges.insert(id, PendingDeletion { job, epoch });
+        })
     }
 }
 

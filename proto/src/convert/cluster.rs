@@ -85,6 +85,8 @@ impl From<NodeStatus> for v1::NodeStatus {
         Self {
             node: node.node.to_wire(),
             address: node.address,
+            host: node.host,
+            shards: node.shards,
             rack: node.rack,
             zone: node.zone,
             tier: node.tier,
@@ -106,6 +108,8 @@ impl TryFrom<v1::NodeStatus> for NodeStatus {
         Ok(Self {
             node: NodeId::from_wire("node_status.node", &node.node)?,
             address: node.address,
+            host: node.host,
+            shards: node.shards,
             rack: node.rack,
             zone: node.zone,
             tier: node.tier,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_common::ids::{Epoch, VolumeId};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::tiers::{
-    BucketUse, Cleanup, CleanupKind, Heat, HeatSettings, Job, JobAction, JobList, JobState, MoveOptions,
-    MoveReason, ServerTiering, Tier, TierStatus, TierUsage,
+    BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, Heat, HeatSettings, Job, JobAction, JobList,
+    JobState, MoveOptions, MoveReason, ServerTiering, Tier, TierStatus, TierUsage,
 };
 
-use super::{ConvertError, array, unknown};
+use super::{ConvertError, WireId, array, optional, unknown};
 use crate::v1;
 
 /// Finds the variant with this name.
@@ -66,6 +66,10 @@ impl From<ServerTiering> for v1::ServerTiering {
             bucket_problem: server.bucket_problem,
             bucket_warning: server.bucket_warning,
             has_archived_objects: server.has_archived_objects,
+            accepts_shards: server.accepts_shards,
+            is_opening: server.disks.is_opening,
+            failed_disks: server.disks.failed.into_iter().map(Into::into).collect(),
+            replaced_servers: server.disks.replaced.iter().map(|node| node.to_wire()).collect(),
         }
     }
 }
@@ -74,6 +78,7 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
     type Error = ConvertError;
 
     fn try_from(server: v1::ServerTiering) -> Result<Self, ConvertError> {
+        let node = |id: &Bytes| NodeId::from_wire("server_tiering.replaced_servers", id);
         Ok(Self {
             process: u128::from_be_bytes(array("server_tiering.process", &server.process)?),
             configured: server.configured,
@@ -88,6 +93,12 @@ impl TryFrom<v1::ServerTiering> for ServerTiering {
             bucket_problem: server.bucket_problem,
             bucket_warning: server.bucket_warning,
             has_archived_objects: server.has_archived_objects,
+            accepts_shards: server.accepts_shards,
+            disks: DiskReport {
+                is_opening: server.is_opening,
+                failed: server.failed_disks.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+                replaced: server.replaced_servers.iter().map(node).collect::<Result<_, _>>()?,
+            },
         })
     }
 }
@@ -169,6 +180,8 @@ impl From<Job> for v1::Job {
             exact_reason: job.reason.map(|reason| reason.name().to_owned()),
             state: job.state.name().to_owned(),
             id: job.id,
+            from_coded: job.from_coded,
+            to_coded: job.to_coded,
             server: job.server,
             done_bytes: job.done_bytes,
             total_bytes: job.total_bytes,
@@ -192,6 +205,8 @@ impl TryFrom<v1::Job> for Job {
                 .or(job.reason.map(reason).transpose()?),
             state: by_name("job.state", &JobState::ALL, JobState::name, &job.state)?,
             id: job.id,
+            from_coded: job.from_coded,
+            to_coded: job.to_coded,
             server: job.server,
             done_bytes: job.done_bytes,
             total_bytes: job.total_bytes,
@@ -258,6 +273,7 @@ impl From<TierStatus> for v1::TierStatusReply {
             moved_bytes: status.moved_bytes,
             bucket_requests: status.bucket_requests,
             problems: status.problems,
+            erasure: status.erasure.map(Into::into),
         }
     }
 }
@@ -273,6 +289,25 @@ impl TryFrom<v1::TierStatusReply> for TierStatus {
             moved_bytes: status.moved_bytes,
             bucket_requests: status.bucket_requests,
             problems: status.problems,
+            erasure: status.erasure.map(Into::into),
         })
+    }
+}
+
+impl From<FailedDisk> for v1::FailedDisk {
+    fn from(disk: FailedDisk) -> Self {
+        Self {
+            dir: disk.dir,
+            reason: disk.reason,
+            node: disk.node.map(|node| node.to_wire()).unwrap_or_default(),
+        }
+    }
+}
+
+impl TryFrom<v1::FailedDisk> for FailedDisk {
+    type Error = ConvertError;
+
+    fn try_from(disk: v1::FailedDisk) -> Result<Self, ConvertError> {
+        Ok(Self { dir: disk.dir, reason: disk.reason, node: optional("failed_disk.node", &disk.node)? })
     }
 }

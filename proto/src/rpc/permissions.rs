@@ -22,7 +22,7 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::VolumeAppendBatch => &[Gateway, Filer],
         Rpc::VolumeAppend => &[Gateway],
         // Volume servers replicate appends to each other and copy needles for repair.
-        Rpc::VolumeReplicateBatch | Rpc::VolumeReplicate => &[VolumeServer],
+        Rpc::VolumeReplicateBatch | Rpc::VolumeReplicate | Rpc::VolumeShard => &[VolumeServer],
         // The filer compares the needles with its metadata.
         Rpc::VolumeListNeedles => &[VolumeServer, Filer],
         Rpc::VolumeReadBatch | Rpc::VolumeRead => &[Gateway, VolumeServer, Filer],
@@ -115,6 +115,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
         | Rpc::VolumeListNeedles
         | Rpc::VolumeChore
         | Rpc::VolumeDeleteBatch
+        | Rpc::VolumeShard
         | Rpc::FilerWhoami
         | Rpc::FilerBegin
         | Rpc::FilerCommitBatch

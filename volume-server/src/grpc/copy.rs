@@ -13,11 +13,14 @@ use tonic::Request;
 
 use crate::store::Name;
 
-/// What a source returns for a needle whose data is in the bucket: the data, or the stub that points to it.
+/// What a source returns for a needle that it holds as a stub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ColdNeedleForm {
     Data,
+    /// The stub if it points to the bucket, and otherwise the data.
     Stub,
+    /// The stub if it points to a shard, and otherwise the data.
+    CodedStub,
 }
 
 /// A listing cursor: the offset of the next page, and the source's incarnation to which it refers.
@@ -86,6 +89,7 @@ fn item(volume: VolumeId, cold_form: ColdNeedleForm, key: NeedleKey, cookie: Coo
         length: 0,
         checksum: true,
         stub: cold_form == ColdNeedleForm::Stub,
+        coded_stub: cold_form == ColdNeedleForm::CodedStub,
         ..Default::default()
     }
 }

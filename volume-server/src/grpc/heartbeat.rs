@@ -8,7 +8,9 @@ use hay_common::error::Failure;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::SizeClass;
-use hay_common::tiers::{Cleanup, CleanupKind, Heat, HeatSettings, ServerTiering};
+use hay_common::tiers::{
+    Cleanup, CleanupKind, Heat, HeatSettings, ServerTiering, ShardCommand, ShardId, ShardReport, StripeLayout,
+};
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
 use hay_proto::rpc::{DynMaster, in_process, to_failure};
 use hay_proto::v1::{self, heartbeat_command::Command as Wire};
@@ -26,11 +28,14 @@ pub(crate) struct Report {
     pub node: NodeId,
     pub cluster: ClusterId,
     pub address: String,
+    pub host: String,
     pub rack: String,
     pub zone: String,
     pub tier: String,
     pub volumes: Vec<VolumeInfo>,
     pub removed: Vec<VolumeId>,
+    pub shards: Vec<ShardReport>,
+    pub removed_shards: Vec<ShardId>,
     pub space: Space,
     /// The part of the free space that the server keeps in reserve.
     pub reserve_bytes: u64,
@@ -58,7 +63,8 @@ pub(crate) enum Command {
     FullReport,
     Acknowledge(Option<HeatSettings>),
     CleanUp(CleanupCommand),
-    Confirm(Vec<Confirmation>),
+    Confirm(Vec<Confirmation>, Vec<StripeLayout>),
+    Shard(ShardCommand),
     /// Copy a replica from other servers to this one.
     Fill(Fill),
     Scrub(VolumeId),
@@ -85,6 +91,9 @@ fn to_wire(report: Report) -> v1::HeartbeatReport {
         node: report.node.to_wire(),
         cluster: report.cluster.to_wire(),
         address: report.address,
+        host: report.host,
+        shards: report.shards.into_iter().map(Into::into).collect(),
+        removed_shards: report.removed_shards.into_iter().map(Into::into).collect(),
         rack: report.rack,
         zone: report.zone,
         tier: report.tier,
@@ -125,6 +134,7 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
         names_digest: info.names,
         heat: Some(info.tiering.heat).filter(Heat::is_known).map(Into::into),
         bucket: info.tiering.bucket.map(Into::into),
+        stripe: info.tiering.stripe.map(|stripe| stripe.0),
     }
 }
 
@@ -158,10 +168,23 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             },
             members: None,
         }),
-        Wire::Confirm(confirm) => {
-            Command::Confirm(confirm.volumes.into_iter().map(confirmation).collect::<Result<_, _>>()?)
+        Wire::Confirm(mut confirm) => {
+            let layouts = confirm.volumes.iter_mut().filter_map(|volume| volume.stripe.take());
+            let layouts = layouts.map(TryInto::try_into).collect::<Result<_, _>>()?;
+            Command::Confirm(
+                confirm.volumes.into_iter().map(confirmation).collect::<Result<_, _>>()?,
+                layouts,
+            )
         }
-        Wire::Fill(fill) => Command::Fill(Fill {
+        Wire::RebuildShard(rebuild) => Command::Shard(rebuild.try_into()?),
+        Wire::DeleteShard(delete) => Command::Shard(delete.try_into()?),
+        Wire::Fill(mut fill) => Command::Fill(Fill {
+            stripe: fill
+                .stripe
+                .take()
+                .map(TryInto::try_into)
+                .transpose()?
+                .map(|layout| (layout, fill.index_source().into())),
             volume: VolumeId(fill.volume),
             epoch: Epoch(fill.epoch),
             class: size_class("fill_volume.class", fill.class)?,

@@ -1,7 +1,6 @@
 //! The gRPC volume service: converts between messages and calls to the core.
 
 mod append;
-mod cold_read;
 pub(crate) mod copy;
 mod delete;
 pub(crate) mod failure;
@@ -10,6 +9,8 @@ pub(crate) mod heartbeat;
 mod maintenance;
 mod read;
 mod replicate;
+pub(crate) mod shard;
+mod stub_read;
 
 use bytes::Bytes;
 use hay_common::model::Durability;
@@ -101,6 +102,11 @@ impl Volume for VolumeServer {
         let results = self.delete_needles(request.into_inner()).await.map_err(to_status)?;
         let result = |result: Result<(), _>| v1::DeleteResult { failure: result.err().map(Into::into) };
         Ok(Response::new(v1::DeleteBatchReply { results: results.into_iter().map(result).collect() }))
+    }
+
+    async fn shard(&self, request: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {
+        let data = self.serve_shard(request.into_inner()).await.map_err(to_status)?;
+        Ok(Response::new(v1::ShardReply { data }))
     }
 
     async fn volume_status(

@@ -36,6 +36,8 @@ pub(super) struct ReadRequest {
     pub is_from_filer: bool,
     /// For a cold-tier needle, return its stub (the pointer into the bucket) instead of its data.
     pub stub: bool,
+    /// The same for a stub that points to a shard.
+    pub coded_stub: bool,
     /// Return only the tier that would serve the read.
     pub locate: bool,
 }
@@ -48,6 +50,7 @@ impl ReadRequest {
             tiering_weight: (caller == Some(Role::Gateway)).then(|| item.weight.unwrap_or(1)),
             is_from_filer: caller == Some(Role::Filer),
             stub: item.stub,
+            coded_stub: item.coded_stub,
             locate: item.locate,
             span: match item.length {
                 0 => Span::From(item.offset),
@@ -94,7 +97,10 @@ impl VolumeServer {
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if let Some(cold) = &self.tiers.cold {
-            return Ok(Box::pin(self.read_cold_items(cold, &items, caller)).await);
+            return Ok(Box::pin(self.read_stub_items(cold, &items, caller)).await);
+        }
+        if let Some(coded) = self.tiers.coded.as_deref() {
+            return Ok(Box::pin(self.read_stub_items(coded, &items, caller)).await);
         }
         // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
         let mut planned_bytes_left = 2 * RPC_MESSAGE_BYTES_MAX;
@@ -178,7 +184,11 @@ impl VolumeServer {
             return Ok(source);
         }
         if let Some(cold) = &self.tiers.cold {
-            let needle = Box::pin(self.read_cold(cold, request, located)).await?;
+            let needle = Box::pin(self.read_stub(cold, request, located)).await?;
+            return Ok(Source::Memory { codec: needle.codec, data: needle.data });
+        }
+        if let Some(coded) = self.tiers.coded.as_deref() {
+            let needle = Box::pin(self.read_stub(coded, request, located)).await?;
             return Ok(Source::Memory { codec: needle.codec, data: needle.data });
         }
         let span = request.span;

@@ -19,6 +19,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use context::pause_after_step;
 pub(crate) use job::MaintenanceJob;
 pub use scheduler::Maintenance;
 pub use task::{TaskError, TaskKind, TaskState, TaskStatus};

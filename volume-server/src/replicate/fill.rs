@@ -5,6 +5,7 @@
 //! A needle that no source can supply does not stop the fill. The copy is finished and marked incomplete, and
 //! the missing needles are reported by name.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +13,10 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{
     APPEND_UNARY_BYTES_MAX, APPENDS_QUEUED_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX,
-    RPC_MESSAGE_BYTES_MAX,
+    RPC_BATCH_ITEMS_MAX, RPC_MESSAGE_BYTES_MAX, SMALL_CONTENT_BYTES_MAX,
 };
 use hay_common::model::SizeClass;
-use hay_common::tiers::MoveOptions;
+use hay_common::tiers::{IndexSource, MoveOptions, StripeLayout};
 use hay_proto::rpc::DynVolume;
 use tokio::sync::watch;
 
@@ -51,6 +52,8 @@ pub(crate) struct Fill {
     pub move_options: Option<MoveOptions>,
     /// The rate limit of a repair, if the master sent one.
     pub bytes_per_s: Option<u64>,
+    /// Set if this server keeps the index of a coded volume.
+    pub stripe: Option<(StripeLayout, IndexSource)>,
 }
 
 /// Whether a source's listing covered all needles of the volume.
@@ -127,6 +130,7 @@ impl Replication {
         let nodes: Vec<NodeId> = fill.members.iter().map(|member| member.node).collect();
         let Fill { volume, epoch, class, size_bytes, .. } = *fill;
         self.check_not_cancelled(volume, epoch)?;
+        self.discard_outdated_index(fill).await?;
         let begin = move |this: &Self| this.store.begin_fill(volume, epoch, class, &nodes, size_bytes);
         let start = self.blocking(begin).await?;
         if start == FillStart::Done {
@@ -139,6 +143,7 @@ impl Replication {
             repair_bytes_per_s: fill.bytes_per_s,
             ..FillProgress::new(volume, epoch)
         };
+        let is_restored = Box::pin(self.prepare_index(fill, &mut progress)).await?;
         if let Some(options) = fill.move_options {
             return self.fill_for_move(fill, start, options, &mut progress).await.map(|()| None);
         }
@@ -149,7 +154,10 @@ impl Replication {
             progress.clear_unreadable();
             (best_listing, failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
         }
-        let best_listing = best_listing.ok_or_else(|| FillError::SourceFailed(failed_sources.join("; ")))?;
+        let best_listing = is_restored
+            .then_some(Listing::Complete)
+            .or(best_listing)
+            .ok_or_else(|| FillError::SourceFailed(failed_sources.join("; ")))?;
         let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
         progress.unreadable.retain(|name, _| unreadable.binary_search(name).is_ok());
         let is_missing_needles =
@@ -172,7 +180,7 @@ impl Replication {
             if let Some(cold) = self.tiers.cold.as_ref().filter(|_| !was_complete) {
                 cold.restore_lost_stubs(volume, epoch).await?;
             }
-            return self.finish_accepting_loss(volume, epoch).await.map(|()| None);
+            return self.finish_accepting_loss(fill).await.map(|()| None);
         }
         let incomplete = is_missing_needles || best_listing == Listing::Incomplete && !was_complete;
         let has_old_needles =
@@ -191,20 +199,21 @@ impl Replication {
         Ok(is_missing_needles.then(|| progress.describe_missing()))
     }
 
-    /// Finishes a fill as a complete replica, and deletes the stubs whose data the bucket has lost.
-    async fn finish_accepting_loss(
-        self: &Arc<Self>,
-        volume: VolumeId,
-        epoch: Epoch,
-    ) -> Result<(), FillError> {
+    /// Finishes a fill as a complete replica, and deletes the stubs whose data is lost.
+    async fn finish_accepting_loss(self: &Arc<Self>, fill: &Fill) -> Result<(), FillError> {
+        let Fill { volume, epoch, .. } = *fill;
         // A replica refuses deletes until its fill ends, but a failing bucket must still make the fill fail.
         let lost_stubs = match &self.tiers.cold {
             Some(cold) => cold.lost_stubs(volume).await?,
-            None => Vec::new(),
+            None => Box::pin(self.lost_in_shards(fill)).await?,
         };
         self.blocking(move |this| this.store.finish_fill(volume, epoch, false)).await?;
+        for batch in lost_stubs.chunks(RPC_BATCH_ITEMS_MAX).map(<[_]>::to_vec) {
+            self.blocking(move |this| Ok(this.store.delete(volume, batch))).await??;
+        }
         if let Some(cold) = &self.tiers.cold {
-            cold.delete_stubs(volume, lost_stubs).await?;
+            // This ends the findings about the deleted stubs.
+            cold.audit(volume, Depth::Listing).await?;
         }
         tracing::warn!(%volume, "unreadable needles given up");
         Ok(())
@@ -241,6 +250,7 @@ impl Replication {
                     .unwrap_or_else(|| progress.describe_missing()),
             ));
         }
+        Box::pin(self.finish_coding(fill, progress)).await?;
         self.verify_copy(volume, epoch).await?;
         self.check_not_cancelled(volume, epoch)?;
         self.blocking(move |this| {
@@ -363,7 +373,7 @@ impl Replication {
         let (mut from, mut attempts) = (None, 1);
         let mut incomplete = false;
         loop {
-            let page = match copy::list(&server, volume, from.clone()).await {
+            let mut page = match copy::list(&server, volume, from.clone()).await {
                 Ok(page) => page,
                 Err(failure) if failure.code == ErrorCode::Unavailable && attempts < LIST_ATTEMPTS => {
                     attempts += 1;
@@ -373,6 +383,10 @@ impl Replication {
                 Err(failure) => return Ok(Err(failure)),
             };
             incomplete |= page.incomplete;
+            if progress.encoding.is_some() && page.next.is_none() {
+                // Parity is as long as the longest data shard. With the smallest needles last, the shards end evenly.
+                page.names.sort_by_key(|(.., length)| Reverse(*length as usize / SMALL_CONTENT_BYTES_MAX));
+            }
             for batch in batches(self.missing_locally(volume, page.names).await?) {
                 if progress.is_full {
                     return Ok(Ok(Listing::Incomplete));
@@ -420,7 +434,7 @@ impl Replication {
     }
 
     /// Stores the needles read since `started_at`, then sleeps to enforce the fill rate limit.
-    async fn store_and_throttle(
+    pub(super) async fn store_and_throttle(
         &self,
         progress: &mut FillProgress,
         needles: Vec<NewNeedle>,
@@ -451,11 +465,12 @@ impl Replication {
         needles: Vec<NewNeedle>,
         flush: bool,
     ) -> Result<(), FillError> {
-        let mut needles = match &self.tiers.cold {
-            Some(cold) => {
+        let mut needles = match (&self.tiers.cold, &mut progress.encoding) {
+            (Some(cold), _) => {
                 cold.pack(progress.volume, progress.epoch, &mut progress.packer, needles, flush).await?
             }
-            None => needles,
+            (None, Some(encoding)) => encoding.add(&self.tiers.shard_client, needles).await?,
+            (None, None) => needles,
         };
         while !needles.is_empty() {
             let rest = needles.split_off(needles.len().min(APPENDS_QUEUED_MAX));
@@ -473,7 +488,13 @@ impl Replication {
 
     /// The form in which this server wants the needles of other replicas.
     pub(super) fn cold_form(&self) -> ColdNeedleForm {
-        if self.tiers.cold.is_some() { ColdNeedleForm::Stub } else { ColdNeedleForm::Data }
+        if self.tiers.cold.is_some() {
+            ColdNeedleForm::Stub
+        } else if self.tiers.coded.is_some() {
+            ColdNeedleForm::CodedStub
+        } else {
+            ColdNeedleForm::Data
+        }
     }
 }
 

@@ -9,8 +9,9 @@ use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::COMMAND_RESEND_INTERVAL;
 use hay_common::tiers::MoveOptions;
 
+use crate::erasure::Encoding;
 use crate::limits::{FILL_BYTES_PER_S, FILL_RETRY_DELAY_MAX, FILL_UNREADABLE_MAX};
-use crate::store::{AppendError, Name, StoreError};
+use crate::store::{AppendError, DeleteError, Name, StoreError};
 use crate::tiers::{ColdError, Packer};
 
 /// The number of missing needles that a status message names.
@@ -22,6 +23,8 @@ pub(super) enum FillError {
     Store(#[from] StoreError),
     #[error("cannot store a needle: {0}")]
     Append(#[from] AppendError),
+    #[error("cannot delete a lost needle: {0}")]
+    Delete(#[from] DeleteError),
     #[error("cannot copy from every source replica: {0}")]
     SourceFailed(String),
     #[error("{0} needles are temporarily unreadable; first error: {1}")]
@@ -32,6 +35,8 @@ pub(super) enum FillError {
     LocalFileUnreadable,
     #[error(transparent)]
     Cold(#[from] ColdError),
+    #[error("{0}")]
+    Shards(String),
     #[error("a move needs every needle of every replica: {0}")]
     Incomplete(String),
     #[error("the copy failed verification: {0}")]
@@ -130,6 +135,8 @@ pub(super) struct FillProgress {
     pub move_options: Option<MoveOptions>,
     pub repair_bytes_per_s: Option<u64>,
     pub packer: Packer,
+    /// Set while the needles are written to shards.
+    pub encoding: Option<Box<Encoding>>,
 }
 
 impl FillProgress {
@@ -145,6 +152,7 @@ impl FillProgress {
             move_options: None,
             repair_bytes_per_s: None,
             packer: Packer::default(),
+            encoding: None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! volume and reports the failure, and the masters seal the volume. A needle that reached only some replicas
 //! was never acknowledged and is a harmless orphan.
 
+mod coded;
 mod fan_out;
 mod fetch;
 mod fill;
@@ -105,6 +106,8 @@ pub(crate) struct Replication {
     pub(crate) dropped: Notify,
     /// Limits the number of concurrent fills.
     fill_permits: Arc<Semaphore>,
+    /// Held while a shard is rebuilt.
+    rebuild_permit: Arc<Semaphore>,
     /// The volume whose fill is running.
     running_fill: Mutex<Option<VolumeId>>,
     /// Release and purge commands that are running, and those finished since the last report.
@@ -133,6 +136,7 @@ impl Replication {
             report_now: Notify::new(),
             dropped: Notify::new(),
             fill_permits: Arc::new(Semaphore::new(CONCURRENT_FILLS_MAX)),
+            rebuild_permit: Arc::new(Semaphore::new(1)),
             running_fill: Mutex::default(),
             running_cleanups: Mutex::default(),
             cleaned: Mutex::default(),
@@ -176,8 +180,8 @@ impl Replication {
         class: hay_common::model::SizeClass,
         members: &[Member],
     ) -> Result<(), StoreError> {
-        if self.tiers.cold.is_some() {
-            let reason = "only moves put volumes into the cold tier; upgrade the masters".to_owned();
+        if self.tiers.holds_stubs() {
+            let reason = "only moves create cold and coded volumes; upgrade the masters".to_owned();
             return Err(StoreError::NotFillable { volume: id, reason });
         }
         let nodes: Vec<NodeId> = match members {

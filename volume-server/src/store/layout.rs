@@ -6,6 +6,8 @@
 //! DIR/inventory             the volumes that must exist
 //! DIR/heat                  how much each volume is read, if tiering is automatic
 //! DIR/findings              data that could not be read from the cold tier's bucket
+//! DIR/shard-scrubs          when each shard was last scrubbed
+//! DIR/00000009-ID-02.shard  shard 2 of the erasure-coded volume 9, from the stripe ID
 //! DIR/00000007.vol          the data of volume 7
 //! DIR/00000007.state        its epoch, and whether it is sealed or read-only
 //! DIR/00000007.checkpoint   its index, up to some file length

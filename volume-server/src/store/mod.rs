@@ -39,6 +39,8 @@ mod recover;
 mod remove;
 pub(crate) mod rules;
 mod scrub;
+mod shard_file;
+mod shards;
 mod space;
 mod span;
 mod stats;
@@ -70,6 +72,9 @@ pub use queue::{AppendResults, NewNeedle};
 pub use read::{Located, Needle};
 pub use recover::BrokenVolume;
 pub use scrub::{ScrubPass, ScrubStep};
+pub use shard_file::check_shards;
+pub(crate) use shard_file::rows;
+pub(crate) use shards::Shards;
 pub use span::Span;
 pub use stats::{StoreStats, VolumeTotals};
 pub use volume::VolumeInfo;
@@ -91,6 +96,7 @@ const REPLACED_FILE_WARNING: &str = "the data file from before a rewrite is kept
 pub struct Store {
     node: NodeId,
     shared: Arc<Shared>,
+    pub(crate) shards: Arc<Shards>,
     volumes: RwLock<HashMap<VolumeId, Arc<Volume>>>,
     broken: RwLock<HashMap<VolumeId, BrokenVolume>>,
     /// Rebuilds in progress: new files that will replace unwritable or corrupt ones.
@@ -166,6 +172,7 @@ impl Store {
         (shared.config.trim)();
         Ok(Self {
             node,
+            shards: Shards::open(shared.clone())?,
             shared,
             volumes: RwLock::new(volumes),
             broken: RwLock::new(broken),

@@ -68,6 +68,12 @@ pub(crate) enum Rule {
     MembersChecked,
     /// A command to delete a moved replica is ignored if the server has since rejoined the volume.
     StaleReleaseIgnored,
+    /// New shards are read back before the full replicas may be deleted.
+    ShardsVerified,
+    /// That check reconstructs data from each parity shard.
+    ParityVerified,
+    /// A shard is finished only if its data matches the digest from the time of coding.
+    ShardDigestCompared,
 }
 
 #[cfg(not(test))]

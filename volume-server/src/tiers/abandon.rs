@@ -1,14 +1,8 @@
-//! Deletes the stubs whose data the bucket has lost, once an operator has abandoned their volume.
+//! Finds the stubs whose data the bucket has lost, once an operator has abandoned their volume.
 
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::RPC_BATCH_ITEMS_MAX;
 
-use super::audit::Depth;
 use super::cold::{Cold, ColdError, all_blocks, runs};
-
-fn index_error(error: impl ToString) -> ColdError {
-    ColdError::Index(error.to_string())
-}
 
 impl Cold {
     /// Reads all of a volume's data, and returns the names of the stubs whose data is missing or altered.
@@ -33,19 +27,5 @@ impl Cold {
             }
         }
         Ok(lost)
-    }
-
-    /// Deletes stubs, and ends the findings about them. The objects stay in the bucket.
-    pub async fn delete_stubs(
-        &self,
-        volume: VolumeId,
-        names: Vec<(NeedleKey, Cookie)>,
-    ) -> Result<(), ColdError> {
-        for batch in names.chunks(RPC_BATCH_ITEMS_MAX).map(<[_]>::to_vec) {
-            let store = self.store.clone();
-            let deleted = self.store.blocking(move || store.delete(volume, batch)).await;
-            deleted.map_err(index_error)?.map_err(index_error)?;
-        }
-        self.audit(volume, Depth::Listing).await
     }
 }

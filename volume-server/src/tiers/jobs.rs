@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::Tiers;
 use super::promoted::{Promoted, Promotion};
+use crate::erasure::jobs::{IndexAuditJob, ShardScrubJob};
 use crate::limits::{BUCKET_AUDIT_POLL, HEAT_SAVE_EVERY};
 
 /// Runs the jobs that apply to this server until `stopped` is set. Then saves the heat and closes the cache of
@@ -28,9 +29,15 @@ pub(crate) fn run(
     let promotion = OptionFuture::from(promotion.map(|job| board.run(job, stopped.clone())));
     let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone() });
     let audit = OptionFuture::from(audit.map(|job| board.run(job, stopped.clone())));
+    let index_audit =
+        OptionFuture::from(tiers.coded.clone().map(|coded| board.run(IndexAuditJob(coded), stopped.clone())));
+    let has_shards =
+        tiers.role.accepts_shards && !tiers.holds_stubs() || !tiers.store.shards.reports().is_empty();
+    let scrub = has_shards.then(|| ShardScrubJob::new(tiers.store.clone(), tiers.clock.clone()));
+    let scrub = OptionFuture::from(scrub.map(|job| board.run(job, stopped.clone())));
     let save_heat = board.run(SaveHeatJob { tiers: tiers.clone() }, stopped);
     async move {
-        tokio::join!(promotion, audit, save_heat);
+        tokio::join!(promotion, audit, index_audit, scrub, save_heat);
         tiers.save_heat().await;
         if let Some(cold) = &tiers.cold {
             cold.save_findings().await;

@@ -26,14 +26,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use hay_bucket::Bucket;
+use hay_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{TENANT_WEIGHT_MAX, VOLUME_HEADROOM_BYTES};
 use hay_common::random::SharedRandom;
-use hay_common::tiers::{Heat, HeatSettings, ServerTiering, Tier};
+use hay_common::tiers::{CODED_LABEL, DiskReport, Heat, HeatSettings, ServerTiering, Tier};
 use hay_needle::STUB_CODEC;
+use hay_needle::erasure::CodedStub;
 use metrics::{Counter, counter};
+use parking_lot::Mutex;
 
+use crate::erasure::{Coded, ShardClient};
 use crate::store::{Needle, Span, Store, VolumeInfo};
 pub(crate) use audit::{Depth, Verification};
 pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
@@ -55,6 +59,14 @@ pub struct TierRole {
     pub restores_index: bool,
     /// The process's promoted copies. The hot server that is not draining maintains and closes them.
     pub promoted: Option<Arc<Promoted>>,
+    /// Another hot server of the process maintains the promoted copies.
+    pub shares_cache: bool,
+    /// The machine or disk that the directory fails with. Empty if unknown.
+    pub host: String,
+    /// Erasure coding is on in the process.
+    pub accepts_shards: bool,
+    /// The state of the process's directories, which all its servers share.
+    pub disks: Arc<Mutex<DiskReport>>,
 }
 
 /// Identifies a needle across volumes.
@@ -67,11 +79,14 @@ pub(crate) struct NeedleId {
 
 /// The tiering state of one volume server.
 pub(crate) struct Tiers {
-    role: TierRole,
+    pub role: TierRole,
     pub tier: Tier,
     store: Arc<Store>,
     clock: SharedClock,
     pub cold: Option<Cold>,
+    /// Set on an index server.
+    pub coded: Option<Arc<Coded>>,
+    pub shard_client: Arc<ShardClient>,
     heat: VolumeHeat,
     /// Set by the masters while tiering is automatic.
     settings: ArcSwapOption<HeatSettings>,
@@ -88,12 +103,16 @@ impl Tiers {
         role: TierRole,
         label: &str,
         store: Arc<Store>,
+        peers: Peers,
         clock: SharedClock,
         random: SharedRandom,
     ) -> Arc<Self> {
         let tier = Tier::from_label(label).unwrap_or(Tier::Hot);
         let meter = |tier: Tier| counter!("hay_tier_reads_total", "tier" => tier.name());
+        let shard_client = Arc::new(ShardClient::new(peers, clock.clone()));
         Arc::new(Self {
+            coded: (label == CODED_LABEL).then(|| Arc::new(Coded::new(store.clone(), shard_client.clone()))),
+            shard_client,
             cold: role.bucket.clone().map(|bucket| Cold::new(bucket, store.clone(), clock.clone(), random)),
             heat: VolumeHeat::load(&store),
             role,
@@ -125,7 +144,10 @@ impl Tiers {
 
     /// The promoted copies, if this server maintains them.
     fn owned_cache(&self) -> Option<&Arc<Promoted>> {
-        self.role.promoted.as_ref().filter(|_| self.tier == Tier::Hot && !self.role.draining)
+        self.role
+            .promoted
+            .as_ref()
+            .filter(|_| self.tier == Tier::Hot && !self.role.draining && !self.role.shares_cache)
     }
 
     /// Erases the promoted copies of deleted needles. A hot volume can have some from its time in another tier.
@@ -174,12 +196,21 @@ impl Tiers {
     /// Reads a whole needle for promotion.
     async fn read_whole(&self, id: NeedleId) -> Option<Needle> {
         let stored = self.store.read(id.volume, id.key, id.cookie).await.ok()?;
+        if let Some(coded) = self.coded.as_ref().filter(|_| stored.codec == STUB_CODEC) {
+            let stub = CodedStub::decode(&stored.data)?;
+            let range = 0..stub.length as usize;
+            return Box::pin(coded.fetch(id.volume, &[(stub, range)])).await.pop()?.ok();
+        }
         let Some(cold) = self.cold.as_ref().filter(|_| stored.codec == STUB_CODEC) else {
             return Some(stored);
         };
         let stub = decode_stub(&stored).ok()?;
         let range = 0..stub.length as usize;
         cold.fetch(id.volume, &[(stub, range)]).await.pop()?.ok()
+    }
+
+    pub fn holds_stubs(&self) -> bool {
+        self.cold.is_some() || self.coded.is_some()
     }
 
     pub fn count_moved(&self, bytes: u64) {
@@ -203,6 +234,9 @@ impl Tiers {
         if let Some(cold) = &self.cold {
             infos.iter_mut().for_each(|info| info.tiering.bucket = cold.usage(info.id));
         }
+        if let Some(coded) = &self.coded {
+            infos.iter_mut().for_each(|info| coded.annotate(info));
+        }
     }
 
     pub fn report(&self) -> ServerTiering {
@@ -223,6 +257,8 @@ impl Tiers {
             bucket_problem: self.cold.as_ref().and_then(Cold::problem),
             bucket_warning: bucket.and_then(|bucket| bucket.warning()),
             has_archived_objects: self.cold.as_ref().is_some_and(Cold::has_archived_objects),
+            accepts_shards: self.role.accepts_shards,
+            disks: self.role.disks.lock().clone(),
         }
     }
 

@@ -11,11 +11,11 @@ mod erase;
 use std::cmp::Reverse;
 use std::collections::hash_map::{Entry, HashMap};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
@@ -70,7 +70,8 @@ pub struct Promoted {
     /// Held from the check that a needle exists until its copy is appended, so that no erasure comes between.
     appending: Mutex<()>,
     /// The stores whose needles may have copies.
-    origins: OnceLock<Vec<Weak<Store>>>,
+    origins: ArcSwapOption<Vec<Weak<Store>>>,
+    is_disabled: AtomicBool,
 }
 
 /// A needle's name in the cache. The volume replaces the key's lowest 32 bits, which are mixed into the next 32.
@@ -121,8 +122,19 @@ impl Promoted {
             waiting: Mutex::new(waiting),
             budget: Arc::new(Semaphore::new(TIER_READS_BYTES_MAX)),
             appending: Mutex::default(),
-            origins: OnceLock::new(),
+            origins: ArcSwapOption::empty(),
+            is_disabled: AtomicBool::new(false),
         }))
+    }
+
+    /// Stops reading and erasing copies, because their disk has failed. The caller must delete the directory
+    /// before it is opened again.
+    pub fn disable(&self) {
+        self.is_disabled.store(true, Ordering::Relaxed);
+    }
+
+    fn is_disabled(&self) -> bool {
+        self.is_disabled.load(Ordering::Relaxed)
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
@@ -135,6 +147,9 @@ impl Promoted {
     }
 
     async fn locate(&self, id: NeedleId) -> Option<(VolumeId, Located)> {
+        if self.is_disabled() {
+            return None;
+        }
         let (key, cookie) = name_of(id);
         for segment in self.segments.load_full().iter().rev() {
             if let Ok(located) = self.store.locate(*segment, key, cookie).await {

@@ -1,9 +1,11 @@
 //! Storage tiers: their names, the policy that moves data between them, and the status that operators see.
 //! See docs/design/tiers.md.
 
+mod erasure;
 mod heat;
 mod object;
 mod reports;
+mod shards;
 mod status;
 
 use std::fmt;
@@ -12,9 +14,14 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use erasure::{Erasure, ErasureStatus, ParseErasureError, Scheme, ShardStatus, VolumeCoding};
 pub use heat::Heat;
 pub use object::{ObjectName, ParseObjectNameError};
-pub use reports::{BucketUse, Cleanup, CleanupKind, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
+pub use reports::{
+    BucketUse, Cleanup, CleanupKind, DiskReport, FailedDisk, HeatSettings, MoveOptions, ServerTiering,
+    VolumeTiering,
+};
+pub use shards::{IndexSource, ShardCommand, ShardId, ShardReport, StripeId, StripeLayout, StripeSummary};
 pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};
 
 /// The start of the [`ServerTiering::bucket_problem`] of a server whose bucket works but lacks all its objects.
@@ -25,7 +32,18 @@ pub const EMPTY_BUCKET_PROBLEM: &str = "the bucket has no object of any cold vol
 /// an ordinary disk in the cold tier.
 pub const BUCKET_LABEL: &str = "cold-bucket";
 
-/// The destination of a move that compacts a volume in the bucket. The masters choose a faster tier.
+/// The tier label of a volume server that keeps the indexes of erasure-coded volumes.
+pub const CODED_LABEL: &str = "warm-coded";
+
+/// The destination of a move that codes a volume.
+pub const CODED_TARGET: &str = "coded";
+
+/// Whether the volumes with this tier label hold only stubs, which point to a bucket or to shards.
+pub fn holds_stubs(label: &str) -> bool {
+    label == BUCKET_LABEL || label == CODED_LABEL
+}
+
+/// The destination of a move that compacts a cold or coded volume. The masters choose a faster tier.
 pub const COMPACTION_TARGET: &str = "compacted";
 
 /// A storage tier. Faster tiers sort first.
@@ -52,6 +70,7 @@ impl Tier {
     pub fn from_label(label: &str) -> Option<Self> {
         match label {
             BUCKET_LABEL => Some(Self::Cold),
+            CODED_LABEL => Some(Self::Warm),
             name => Self::ALL.into_iter().find(|tier| tier.name() == name),
         }
     }
@@ -74,6 +93,9 @@ pub struct TieringPolicy {
     pub warm_after: Duration,
     /// Idle time after which a volume moves to the cold tier.
     pub cold_after: Duration,
+    pub erasure: Erasure,
+    /// Idle time after which a volume is coded, if not `warm_after`.
+    pub erasure_after: Option<Duration>,
     /// A volume with fewer reads per GiB per day counts as idle.
     pub demote_below: u64,
     /// A volume with more reads per GiB per day moves to a faster tier.
@@ -93,6 +115,8 @@ impl Default for TieringPolicy {
             promote_window: Duration::from_hours(1),
             warm_after: Duration::from_hours(7 * 24),
             cold_after: Duration::from_hours(30 * 24),
+            erasure: Erasure::Off,
+            erasure_after: None,
             demote_below: 1,
             promote_above: 1_000,
             pressure_percent: 85,

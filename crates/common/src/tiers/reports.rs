@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::Heat;
-use crate::ids::{Epoch, VolumeId};
+use super::{Heat, StripeId};
+use crate::ids::{Epoch, NodeId, VolumeId};
 
 /// A volume server's tiering report. Servers of releases that cannot move volumes send none. Counters start
 /// at zero when the server starts.
@@ -32,17 +32,42 @@ pub struct ServerTiering {
     pub bucket_warning: Option<String>,
     /// Some objects cannot be read until they are restored, so more data must not be sent to the bucket.
     pub has_archived_objects: bool,
+    /// Whether erasure coding is on in the process, so that the server may be given shards.
+    pub accepts_shards: bool,
+    pub disks: DiskReport,
+}
+
+/// What a process knows about its other directories. Each of its servers reports this.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DiskReport {
+    /// Some directories are still being opened, so their silence is no failure.
+    pub is_opening: bool,
+    pub failed: Vec<FailedDisk>,
+    /// The servers whose directories now belong to new, empty servers.
+    pub replaced: Vec<NodeId>,
+}
+
+/// A directory that is out of service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedDisk {
+    /// The server that last ran in it, if known.
+    pub node: Option<NodeId>,
+    pub dir: String,
+    /// The cause and the next step.
+    pub reason: String,
 }
 
 /// A server's report about one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeTiering {
     pub heat: Heat,
-    /// Present if the volume's data is in the bucket and the server has examined it.
+    /// Present if the volume's data is in the bucket or in shards, and the server has examined it.
     pub bucket: Option<BucketUse>,
+    /// The stripe to which the stubs of a coded volume point, once the server has examined them.
+    pub stripe: Option<StripeId>,
 }
 
-/// A volume's data in the bucket.
+/// A volume's data in the bucket or in shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketUse {
     /// Bytes that belong to needles that are not deleted. After a delete, an upper bound until the next audit.

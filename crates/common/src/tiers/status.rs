@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Tier;
+use super::{ErasureStatus, Tier};
 use crate::ids::VolumeId;
 
 /// Why a volume moves.
@@ -65,10 +65,10 @@ impl MoveReason {
             Self::Misplaced => "a replica is in a retired directory or another tier",
             Self::Pressure => "its directory is nearly full",
             Self::Idle => "it is rarely read",
-            Self::Garbage => "half of its bytes in the bucket are garbage",
+            Self::Garbage => "much of its data in the bucket or in shards is garbage",
             Self::Popular => "it is read often",
             Self::Drain => "its server is being drained",
-            Self::Placement => "its replicas share a zone or rack",
+            Self::Placement => "its replicas share a host, rack or zone",
             Self::Balance => "its server is fuller than others in the tier",
         }
     }
@@ -155,6 +155,12 @@ pub struct Job {
     pub volume: VolumeId,
     pub from: Tier,
     pub to: Tier,
+    /// Whether the volume is erasure-coded before the move. Coded volumes count as warm.
+    #[serde(default)]
+    pub from_coded: bool,
+    /// Whether it is erasure-coded after the move.
+    #[serde(default)]
+    pub to_coded: bool,
     /// The address of the server that receives the copy or releases its replica.
     pub server: Option<String>,
     #[serde(flatten, serialize_with = "ReasonFields::write", deserialize_with = "ReasonFields::read")]
@@ -204,4 +210,6 @@ pub struct TierStatus {
     pub moved_bytes: u64,
     pub bucket_requests: u64,
     pub problems: Vec<String>,
+    /// Null if erasure coding is off and no volume is coded.
+    pub erasure: Option<ErasureStatus>,
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
 
-use crate::limits::{BALANCE_START_POINTS, BALANCE_START_SHORTFALL_BYTES};
 use crate::plan::cleanup::release_blocker;
 use crate::plan::growth::is_usable;
 use crate::plan::moves::{available_bytes, is_rebalancing};
@@ -23,10 +22,11 @@ pub(super) struct Replica<'a> {
     pub bytes: u64,
 }
 
-/// What a move must do to a volume's numbers of zones and racks. Neither may ever fall.
+/// What a move must do to a volume's numbers of zones, racks and hosts. None may ever fall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spread {
     NoWorse,
+    MoreHosts,
     MoreRacks,
     MoreZones,
 }
@@ -35,6 +35,8 @@ struct Server {
     zone: usize,
     /// Unique among all zones.
     rack: usize,
+    /// Unique among all racks.
+    host: usize,
     capacity_bytes: u64,
     bytes: u64,
     /// The free space that further copies may use.
@@ -86,7 +88,7 @@ fn number<K: Ord>(numbers: &mut BTreeMap<K, usize>, key: K) -> usize {
 impl<'a> TierLoad<'a> {
     pub fn of(view: &View<'_>, label: &'a str, per_server: usize) -> Self {
         let (mut servers, mut zones, mut racks) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let policy = view.tiering();
+        let (policy, mut hosts) = (view.tiering(), BTreeMap::new());
         for (node, info) in view.state.nodes.iter().filter(|(_, info)| info.tier == label) {
             let Some(live_node) = view.live.node(*node) else { continue };
             let is_present = view.live.is_reporting(*node, view.now) && !view.is_draining(*node);
@@ -98,6 +100,10 @@ impl<'a> TierLoad<'a> {
             let server = Server {
                 zone: number(&mut zones, &info.zone),
                 rack: number(&mut racks, (&info.zone, &info.rack)),
+                host: number(
+                    &mut hosts,
+                    (&info.zone, &info.rack, &info.host, info.host.is_empty().then_some(node)),
+                ),
                 capacity_bytes: live_node.total_bytes,
                 bytes: live_node.volumes.bytes(),
                 available_bytes: available_bytes(view, *node).min(until_pressure),
@@ -205,22 +211,16 @@ impl<'a> TierLoad<'a> {
 
     /// Whether automatic balancing starts.
     pub fn is_uneven(&self) -> bool {
-        let utilisations = || self.servers.values().map(|server| server.utilisation(server.bytes));
-        let difference = utilisations().fold(0.0, f64::max) - utilisations().fold(f64::MAX, f64::min);
-        let is_starved = |server: &Server| {
-            let share = (self.mean * server.capacity_bytes as f64) as u64;
-            server.bytes < share / 2 && share - server.bytes >= BALANCE_START_SHORTFALL_BYTES
-        };
-        difference > BALANCE_START_POINTS || self.servers.values().any(is_starved)
+        super::is_uneven(self.mean, self.servers.values().map(|server| (server.bytes, server.capacity_bytes)))
     }
 
-    /// Whether any volume could occupy more zones or racks. Reads only the map's index.
+    /// Whether any volume could occupy more failure domains. Reads only the map's index.
     pub fn has_poor_spread(&self, view: &View<'_>) -> bool {
         let mut spreads = view.state.spreads().filter(|(spread, _)| spread.tier == self.label);
         spreads.any(|(spread, _)| self.domains.allows_better_spread(spread.domains, spread.servers))
     }
 
-    /// Whether two of a volume's replicas share a zone or rack while another has none.
+    /// Whether two of a volume's replicas share a failure domain while another has none.
     pub fn is_poorly_spread(&self, volume: &Volume) -> bool {
         let members: Vec<&Server> = volume.members.iter().filter_map(|m| self.servers.get(&m.node)).collect();
         let count = |domain: fn(&Server) -> usize| {
@@ -229,7 +229,8 @@ impl<'a> TierLoad<'a> {
             };
             members.iter().enumerate().filter(is_first).count()
         };
-        count(|server| server.rack) < members.len().min(self.rack_count)
+        count(|server| server.host) < members.len().min(self.domains.hosts)
+            || count(|server| server.rack) < members.len().min(self.rack_count)
             || count(|server| server.zone) < members.len().min(self.targets_by_domain.len())
     }
 
@@ -252,19 +253,23 @@ impl<'a> TierLoad<'a> {
         let has_zone = |zone: usize| others.iter().any(|other| other.zone == zone);
         let has_rack = |rack: usize| others.iter().any(|other| other.rack == rack);
         let (leaves_zone, leaves_rack) = (!has_zone(leaving.zone), !has_rack(leaving.rack));
+        let has_host = |host: usize| others.iter().any(|other| other.host == host);
+        let needs_new_host = spread == Spread::MoreHosts || !has_host(leaving.host);
         let (needs_new_zone, needs_new_rack) = match spread {
+            Spread::MoreHosts if has_host(leaving.host) => (false, false),
             Spread::NoWorse => (leaves_zone, leaves_rack),
             Spread::MoreRacks if !leaves_rack => (false, true),
             Spread::MoreZones if !leaves_zone => (true, true),
-            Spread::MoreRacks | Spread::MoreZones => return None,
+            Spread::MoreHosts | Spread::MoreRacks | Spread::MoreZones => return None,
         };
         let fits = |node: NodeId, server: &Server| {
             server.utilisation(server.bytes.saturating_add(bytes / 2)) < ceiling
                 && server.available_bytes >= bytes
+                && !(needs_new_host && has_host(server.host))
                 && !volume.has_member(node)
                 && !view.live.holds(node, id)
                 && !view.state.moves.releases.contains_key(&(id, node))
-                && !staying().any(|other| view.live.share_process(other, node))
+                && !staying().any(|other| view.live.fail_together(other, node))
         };
         let zones = self.targets_by_domain.iter().enumerate();
         let racks =

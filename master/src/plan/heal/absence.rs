@@ -8,16 +8,27 @@ use hay_common::ids::{NodeId, VolumeId};
 use super::problem::Problem;
 use super::stale::is_usable_replica;
 use super::time_until;
+use crate::plan::placement::has_several_hosts;
 use crate::plan::successors::Successors;
 use crate::plan::view::View;
 use crate::state::Node;
 
 /// Why an absent server is not replaced yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Hold {
+pub(in crate::plan) enum Hold {
     /// The rest of its delay.
     Delay(Duration),
     Problem(Problem),
+}
+
+impl Hold {
+    /// The text for operators, unless the hold ends by itself.
+    pub fn describe(self, view: &View<'_>, id: VolumeId) -> Option<String> {
+        match self {
+            Self::Delay(_) => None,
+            Self::Problem(problem) => Some(problem.describe(view, id, 1)),
+        }
+    }
 }
 
 /// The absent servers of the cluster.
@@ -33,11 +44,9 @@ impl Absences {
         let successors = Successors::of(view);
         let (alive, mut silent): (Vec<_>, Vec<_>) =
             servers().partition(|(node, _)| view.live.alive(*node, view.now));
-        silent.retain(|(node, _)| {
-            view.state.volume_count_on(*node) > 0 && !successors.has_replaced(view, *node)
-        });
+        silent.retain(|(node, _)| view.state.holds_data(*node) && !successors.has_replaced(view, *node));
         Self {
-            is_mass_failure: is_mass_failure(&silent, &alive),
+            is_mass_failure: is_mass_failure(&silent, &alive, has_several_hosts(view)),
             silent: silent.into_iter().map(|(node, _)| node).collect(),
         }
     }
@@ -64,6 +73,21 @@ impl Absences {
         dead.find(|node| self.hold(view, *node, complete <= 1).is_none())
     }
 
+    /// Why a coded volume's shard or last index on `node` must not be replaced yet.
+    pub fn shard_hold(
+        &self,
+        view: &View<'_>,
+        id: VolumeId,
+        node: NodeId,
+        is_last_copy: bool,
+    ) -> Option<Hold> {
+        match view.policy.healing.after {
+            _ if view.live.shards.requested.contains(&id) => None,
+            None => Some(Hold::Problem(Problem::Off)),
+            Some(_) => self.hold(view, node, is_last_copy),
+        }
+    }
+
     /// Why a member must not be replaced yet. `None` if it is running, or counts as lost.
     pub(super) fn hold(&self, view: &View<'_>, node: NodeId, is_last_copy: bool) -> Option<Hold> {
         // This includes a server whose place is taken, for example because it started without its disk.
@@ -82,9 +106,10 @@ impl Absences {
     }
 }
 
-/// Whether several servers are silent, and they form a whole rack or over a quarter of all. The likely cause
+/// Whether several machines are silent, and they form a whole rack or over a quarter of all. The likely cause
 /// is then a switch or a power supply, and the data will return before it could be copied.
-fn is_mass_failure(silent: &[(NodeId, &Node)], alive: &[(NodeId, &Node)]) -> bool {
+fn is_mass_failure(silent: &[(NodeId, &Node)], alive: &[(NodeId, &Node)], by_host: bool) -> bool {
+    let machines = |servers: &[(NodeId, &Node)]| count_machines(servers, by_host);
     let mut racks: BTreeMap<(&str, &str), Vec<(NodeId, &Node)>> = BTreeMap::new();
     for (node, info) in silent {
         racks.entry((&info.zone, &info.rack)).or_default().push((*node, info));
@@ -92,14 +117,18 @@ fn is_mass_failure(silent: &[(NodeId, &Node)], alive: &[(NodeId, &Node)]) -> boo
     for (_, info) in alive {
         racks.remove(&(info.zone.as_str(), info.rack.as_str()));
     }
-    let (count, all) = (processes(silent), processes(&[silent, alive].concat()));
-    racks.values().any(|rack| processes(rack) > 1) || count > 1 && count * 4 > all
+    let (count, all) = (machines(silent), machines(&[silent, alive].concat()));
+    racks.values().any(|rack| machines(rack) > 1) || count > 1 && count * 4 > all
 }
 
-/// Estimates the number of processes as that of the servers in the largest tier. A process registers one
-/// server for each of its tiers, and only its heartbeats tell which belong together.
-fn processes(servers: &[(NodeId, &Node)]) -> usize {
-    let mut tiers: BTreeMap<&str, usize> = BTreeMap::new();
-    servers.iter().for_each(|(_, info)| *tiers.entry(&info.tier).or_default() += 1);
-    tiers.into_values().max().unwrap_or(0)
+/// Counts the hosts of the largest tier. Without hosts, each of its servers stands for a machine.
+fn count_machines(servers: &[(NodeId, &Node)], by_host: bool) -> usize {
+    let mut tiers: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
+    for (node, info) in servers {
+        tiers
+            .entry(&info.tier)
+            .or_default()
+            .insert((&info.host, (!by_host || info.host.is_empty()).then_some(node)));
+    }
+    tiers.values().map(BTreeSet::len).max().unwrap_or(0)
 }

@@ -11,7 +11,7 @@ use crate::plan::view::View;
 
 /// Why a volume is not being repaired. The most serious reasons come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Problem {
+pub(in crate::plan) enum Problem {
     NoSource,
     RolledBack,
     Corrupt,
@@ -47,7 +47,7 @@ impl Problem {
         matches!(self, Self::Cancelled | Self::Off | Self::MassFailure | Self::Maintenance)
     }
 
-    fn describe(self, view: &View<'_>, id: VolumeId, count: u32) -> String {
+    pub fn describe(self, view: &View<'_>, id: VolumeId, count: u32) -> String {
         let cause = match self {
             Self::Off => return "automatic repair is off; run `hay volume repair --all`".to_owned(),
             Self::Maintenance => {

@@ -18,6 +18,7 @@ use crate::live::{ServerCommand, VolumeReport};
 use crate::plan::leftovers::stale_reports;
 use crate::plan::repair_plan::Repair;
 use crate::plan::replicas::{has_sealed, replica_states};
+use crate::plan::shards::health::lacks_shards;
 use crate::plan::view::View;
 use crate::state::Command;
 
@@ -32,6 +33,7 @@ pub(in crate::plan) fn is_usable_replica(view: &View<'_>, id: VolumeId, node: No
     has_sealed(report, volume.epoch)
         && !report.needs_rebuild()
         && report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.problem.is_none())
+        && !lacks_shards(view, id, node)
         && view.live.is_responsive(node, view.now)
         && !view.is_rolled_back(node, id)
 }
@@ -64,7 +66,7 @@ pub(in crate::plan) fn is_expendable(
     }
     // After a loss of the masters, a non-member's file may be a different volume with the same id.
     let is_same_volume = view.state.skipped_ids.is_empty() || volume.has_member(node);
-    let is_stale_index = view.state.is_bucket_server(node) && !volume.has_member(node);
+    let is_stale_index = view.state.holds_stubs(node) && !volume.has_member(node);
     is_equal
         || view.live.repairs.is_superseded(id, node)
         || is_same_volume && (is_stale_index || members().any(|member| accounts_for(member, old)))
@@ -162,7 +164,12 @@ fn is_useless(view: &View<'_>, node: NodeId, stale: &VolumeReport) -> bool {
             Some(volume) => is_purged_index && !view.state.uses_bucket(volume) && stale.epoch <= volume.epoch,
             // The server deletes it by itself only after a compaction, which a little garbage never starts.
             None if stale.is_empty() => stale.state == VolumeState::Sealed && stale.garbage_bytes > 0,
-            None => is_purged_index || holds_no_data || view.live.repairs.is_superseded(stale.id, node),
+            None => {
+                is_purged_index
+                    || view.state.is_index_server(node)
+                    || holds_no_data
+                    || view.live.repairs.is_superseded(stale.id, node)
+            }
         }
 }
 

@@ -19,6 +19,7 @@ use crate::plan::mixed::is_awaiting_report;
 use crate::plan::repair::repair_with;
 use crate::plan::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 use crate::plan::replicas::{ReplicaHealth, ReplicaState, replica_states, reports};
+use crate::plan::shards::{health, index};
 use crate::plan::targets::Targets;
 use crate::plan::view::View;
 use crate::state::{MemberRole, Volume};
@@ -48,7 +49,14 @@ pub(super) fn of(
         return Verdict::Wait(None);
     }
     let case = Case { view, id, volume, replicas: replica_states(view, id, volume) };
-    if view.state.losses.accepting.contains_key(&id) && case.replicas.iter().all(ReplicaState::is_present) {
+    // The planner of shards restores a lost index.
+    let is_restorable =
+        health::is_serving(view, id) && index::is_lost(view, id, volume) && !view.state.mixed.contains(&id);
+    if is_restorable && view.policy.healing.after.is_none() && view.state.backfills(id).next().is_none() {
+        Verdict::Blocked(Problem::Off)
+    } else if is_restorable
+        || view.state.losses.accepting.contains_key(&id) && case.replicas.iter().all(ReplicaState::is_present)
+    {
         Verdict::Wait(None)
     } else if case.present().next().is_none() {
         Verdict::Blocked(Problem::NoSource)

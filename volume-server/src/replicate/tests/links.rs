@@ -155,6 +155,10 @@ impl Volume for Link {
         self.deliver(|server_core| async move { server_core.chore(request).await }).await
     }
 
+    async fn shard(&self, request: Request<v1::ShardRequest>) -> Reply<v1::ShardReply> {
+        self.deliver(|server_core| async move { server_core.shard(request).await }).await
+    }
+
     async fn delete_batch(&self, request: Request<v1::DeleteBatchRequest>) -> Reply<v1::DeleteBatchReply> {
         self.deliver(|server_core| async move { server_core.delete_batch(request).await }).await
     }

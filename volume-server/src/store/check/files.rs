@@ -130,7 +130,10 @@ fn leftover(
         (None, "") if ["lock", "node", "inventory", "heat", "findings", "lost+found"].contains(&stem) => {
             Ok(None)
         }
-        (None, _) if index_db::is_index(&text) => Ok(None),
+        (None, _) if index_db::is_index(&text) || text == "shard-scrubs" => Ok(None),
+        // `check_shards` reads these.
+        (None, "shard") => Ok(None),
+        (None, "shard.new") => note("an unfinished shard; the next start removes it"),
         (_, extension) if extension == "new" || extension.ends_with(".new") => note(
             "temporary file of an interrupted update; the original is intact, and the next update replaces this file",
         ),

@@ -16,7 +16,7 @@ use crate::tiers::NeedleId;
 impl Promoted {
     /// Sets the stores of all volume servers of the process, once they are open.
     pub fn set_origins<'a>(&self, stores: impl Iterator<Item = &'a Arc<Store>>) {
-        self.origins.get_or_init(|| stores.map(Arc::downgrade).collect());
+        self.origins.store(Some(Arc::new(stores.map(Arc::downgrade).collect())));
     }
 
     /// Erases the copies of needles that have been deleted from `volume`.
@@ -25,6 +25,9 @@ impl Promoted {
         volume: VolumeId,
         needles: &[(NeedleKey, Cookie)],
     ) -> Result<(), String> {
+        if self.is_disabled() {
+            return Ok(());
+        }
         let names =
             needles.iter().map(|needle| name_of(NeedleId { volume, key: needle.0, cookie: needle.1 }));
         let names: Vec<_> = names.collect();
@@ -64,7 +67,7 @@ impl Promoted {
     /// Returns `None` while the process starts or stops.
     fn held_volumes(&self) -> Option<BTreeSet<VolumeId>> {
         let mut held = BTreeSet::new();
-        for origin in self.origins.get()? {
+        for origin in self.origins.load_full()?.iter() {
             held.extend(origin.upgrade()?.infos().iter().map(|info| info.id));
         }
         Some(held)

@@ -1,0 +1,103 @@
+//! Decides where a new index of a coded volume comes from, and restores the index when none is intact.
+
+use std::collections::BTreeSet;
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::limits::FILL_FAILURES_MAX;
+use hay_common::tiers::{CODED_LABEL, IndexSource, StripeLayout};
+
+use super::health::is_serving;
+use crate::plan::heal::Absences;
+use crate::plan::mixed::is_awaiting_report;
+use crate::plan::replicas::replica_states;
+use crate::plan::targets::Targets;
+use crate::plan::view::View;
+use crate::state::{Command, Job, Volume};
+
+/// The members that have every needle, or have yet to report.
+fn sound_members(view: &View<'_>, id: VolumeId, volume: &Volume) -> impl Iterator<Item = NodeId> {
+    let replicas = replica_states(view, id, volume).into_iter();
+    replicas
+        .filter(|replica| replica.is_sound() || is_awaiting_report(view, replica.node))
+        .map(|replica| replica.node)
+}
+
+/// Whether only the shards know all needles of a volume.
+pub fn is_lost(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    sound_members(view, id, volume).next().is_none()
+}
+
+/// What the target of a copy needs to know if it is an index server.
+pub fn fill_stripe(
+    view: &View<'_>,
+    id: VolumeId,
+    volume: &Volume,
+    target: NodeId,
+) -> Option<(StripeLayout, IndexSource)> {
+    let mut layout = view.state.stripe_layout(id).filter(|_| view.state.is_index_server(target))?;
+    let Some(stripe) = view.state.stripe(id) else { return Some((layout, IndexSource::Encode)) };
+    if view.state.is_accepting_loss(id, target) {
+        let shards = layout.addresses.iter_mut().zip(&stripe.holders);
+        shards
+            .filter(|(_, node)| !view.live.alive(**node, view.now))
+            .for_each(|(address, _)| address.clear());
+        return Some((layout, IndexSource::Copy));
+    }
+    let has_source = sound_members(view, id, volume).any(|node| view.state.is_index_server(node));
+    Some((layout, if has_source { IndexSource::Copy } else { IndexSource::Restore }))
+}
+
+/// Starts repairs that read the shards, one for each index server. Ordinary repair then adds the other indexes.
+pub struct Restorer<'a> {
+    view: &'a View<'a>,
+    busy: BTreeSet<NodeId>,
+}
+
+impl<'a> Restorer<'a> {
+    pub fn new(view: &'a View<'a>) -> Self {
+        let target = |job: &Job| match job {
+            Job::Backfill { volume, target, .. } => view
+                .live
+                .report(*target, *volume, view.now)
+                .is_none_or(|report| report.backfill_problem.is_none())
+                .then_some(*target),
+            Job::Seal { .. } => None,
+        };
+        Self { view, busy: view.state.jobs.values().filter_map(target).collect() }
+    }
+
+    /// The index server that would restore a lost index: a member if one is running.
+    pub fn target(&self, id: VolumeId, volume: &Volume) -> Option<NodeId> {
+        let view = self.view;
+        if !is_serving(view, id) || !is_lost(view, id, volume) || view.state.mixed.contains(&id) {
+            return None;
+        }
+        let running = view.state.backfills(id).map(|(target, _)| target);
+        let mut members = running.chain(volume.replicas()).filter(|node| view.state.is_index_server(*node));
+        members.find(|node| view.live.is_responsive(*node, view.now)).or_else(|| {
+            Targets::of(view, &self.busy).choose(CODED_LABEL, 0, &[], |node| !volume.has_member(node))
+        })
+    }
+
+    pub fn plan(&mut self, id: VolumeId, volume: &Volume, absences: &Absences) -> Option<Command> {
+        let (view, epoch, target) = (self.view, volume.epoch, self.target(id, volume)?);
+        if let Some((running, _)) = view.state.backfills(id).next() {
+            let is_failing = view
+                .live
+                .report(running, id, view.now)
+                .is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX);
+            let is_stuck =
+                is_failing || !view.live.alive(running, view.now) || !view.state.is_index_server(running);
+            return is_stuck.then_some(Command::CancelBackfill { volume: id, target: running });
+        }
+        if volume.replicas().any(|node| absences.shard_hold(view, id, node, true).is_some())
+            || !self.busy.insert(target)
+        {
+            return None;
+        }
+        Some(match volume.has_member(target) {
+            true => Command::RepairInPlace { volume: id, epoch, target },
+            false => Command::Backfill { volume: id, epoch, target, replaces: None },
+        })
+    }
+}
