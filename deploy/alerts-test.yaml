@@ -287,3 +287,34 @@ tests:
           - {labels: '{alertname="HaystoreMasterKeyUnusable"}', value: 1}
           - {labels: '{alertname="HaystoreStrangersCall"}', value: 1}
           - {labels: '{alertname="HaystoreJobFails", name="packing"}', value: 1}
+
+  - name: A volume is coded as 4+2, and then loses a disk every hour
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_master_coded_tolerated_failures{instance="follower"}', values: 0x240}
+      - {series: 'hay_master_coded_tolerated_failures{instance="leader"}', values: 0x29 2x29 1x59 0x120}
+      - {series: 'hay_master_coded_volumes{instance="leader", state="degraded"}', values: 0x59 1x119 0x60}
+      - {series: 'hay_master_coded_volumes{instance="leader", state="unreadable"}', values: 0x179 1x60}
+      - {series: 'hay_master_disks_failed{instance="leader"}', values: 0x59 1x59 2x59 3x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 59m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 119m
+        exp_samples:
+          - {labels: '{alertname="HaystoreCodedVolumesDegraded"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskOutOfService"}', value: 1}
+      - expr: *fired
+        eval_time: 4h
+        exp_samples:
+          - {labels: '{alertname="HaystoreCodedVolumesDegraded"}', value: 1}
+          - {labels: '{alertname="HaystoreDiskOutOfService"}', value: 1}
+          - {labels: '{alertname="HaystoreCodedVolumesAtRisk"}', value: 1}
+          - {labels: '{alertname="HaystoreCodedVolumesUnreadable"}', value: 1}

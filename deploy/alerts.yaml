@@ -58,6 +58,25 @@ groups:
         expr: hay_master_volumes_under_replicated > 0
         for: 15m
         annotations: {summary: "{{ $value }} volumes are under-replicated", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
+      - alert: HaystoreCodedVolumesDegraded
+        expr: max by (namespace) (hay_master_coded_volumes{state="degraded"}) > 0
+        for: 30m
+        annotations: {summary: "{{ $value }} erasure-coded volumes have lost shards that are not rebuilt yet", read: "docs/tiering.md#lost-shards"}
+      # The first gauge is also 0 on followers and without coded volumes.
+      - alert: HaystoreCodedVolumesAtRisk
+        expr: |
+          max by (namespace) (hay_master_coded_tolerated_failures) == 0
+          and max by (namespace) (hay_master_coded_volumes{state="degraded"}) > 0
+        for: 5m
+        annotations: {summary: "An erasure-coded volume tolerates no further failure", read: "docs/tiering.md#lost-shards"}
+      - alert: HaystoreCodedVolumesUnreadable
+        expr: max by (namespace) (hay_master_coded_volumes{state="unreadable"}) > 0
+        for: 2m
+        annotations: {summary: "{{ $value }} erasure-coded volumes have too few shards, so some files cannot be read", read: "docs/tiering.md#lost-shards"}
+      - alert: HaystoreDiskOutOfService
+        expr: max by (namespace) (hay_master_disks_failed) > 0
+        for: 5m
+        annotations: {summary: "{{ $value }} disks have failed or are not mounted; hay cluster status names them", read: "docs/operations/disks.md#replace-a-disk"}
       - alert: HaystoreCopiesDiffer
         expr: hay_master_volumes_divergent > 0
         for: 15m

@@ -11,7 +11,6 @@ use hay_client::filer::FilerStatus;
 use hay_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::tiers::Tier;
 use parking_lot::Mutex;
 
 use crate::app::App;
@@ -75,8 +74,8 @@ impl Totals {
 
     fn add(&mut self, volume: &VolumeInfo) {
         let VolumeInfo { size_bytes, garbage_bytes, needles, .. } = *volume;
-        let overhead_bytes = if volume.tier == Tier::Cold.name() {
-            // The bucket holds nothing but the needles' data.
+        let overhead_bytes = if volume.is_cold_or_coded() {
+            // Such a volume's size counts nothing but the needles' data.
             0
         } else {
             SUPERBLOCK_BYTES.min(size_bytes)

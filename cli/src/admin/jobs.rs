@@ -6,8 +6,8 @@ use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobAction, JobList, JobState};
 use hay_common::units::format_bytes;
 
-use super::background_jobs;
 use super::display::{print_unsorted, table};
+use super::{background_jobs, coding};
 
 /// `hay job …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -62,7 +62,8 @@ pub async fn run(command: JobCommand, context: Context) -> Result<Exit, CommandE
     let job = context.client.change_job(id, action, dry_run).await?;
     let verb = if dry_run { "would be" } else { "is" };
     print_unsorted(context.out, &job, |job| {
-        format!("job {id} (volume {}, {} to {}) {verb} {past_tense}", job.volume, job.from, job.to)
+        let (from, to) = (coding::source(job), coding::destination(job));
+        format!("job {id} (volume {}, {from} to {to}) {verb} {past_tense}", job.volume)
     })
 }
 
@@ -113,8 +114,8 @@ fn row(job: &Job) -> Vec<String> {
     vec![
         job.id.map_or_else(dash, |id| id.to_string()),
         job.volume.to_string(),
-        job.from.to_string(),
-        job.to.to_string(),
+        coding::source(job).to_owned(),
+        coding::destination(job).to_owned(),
         job.server.as_deref().map_or_else(dash, escape_controls),
         job.reason.map_or_else(dash, |reason| reason.name().to_owned()),
         job.state.name().to_owned(),

@@ -8,6 +8,7 @@ mod background_jobs;
 pub mod backup;
 pub mod chunking;
 pub mod cluster;
+mod coding;
 pub mod display;
 pub mod encryption;
 pub mod filer;

@@ -125,6 +125,8 @@ pub fn sample_job(state: JobState) -> Job {
         volume: VolumeId(3),
         from: Tier::Hot,
         to: Tier::Warm,
+        from_coded: false,
+        to_coded: false,
         server: Some("b:1".to_owned()),
         reason: Some(MoveReason::Idle),
         state,
@@ -137,4 +139,14 @@ pub fn sample_job(state: JobState) -> Job {
 /// The lines of `text`, without the padding of columns.
 pub fn unpadded_lines(text: &str) -> Vec<String> {
     text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+/// The coding of a volume that is rebuilding a shard.
+pub fn sample_coding() -> Value {
+    let shard = |host: &str| json!({ "server": uuid(1), "address": format!("{host}:1"), "host": host, "size_bytes": 100 });
+    let lost = merged(shard("b"), json!({ "size_bytes": 0, "problem": "missing", "rebuilding_on": "d:1" }));
+    json!({
+        "data_shards": 2, "parity_shards": 1, "tolerated_failures": 0, "stored_bytes": 300, "saved_bytes": 100,
+        "shards": [shard("a"), lost, shard("c")],
+    })
 }

@@ -4,16 +4,17 @@ use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
-use hay_common::tiers::{JobList, Tier, TierStatus, TierUsage};
+use hay_common::tiers::{ErasureStatus, JobList, Tier, TierStatus, TierUsage};
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 
+use super::coding;
 use super::display::{comma_separated, print, print_unsorted, table, text};
 
 /// `hay tier …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TierCommand {
-    /// Show each tier's capacity, use and share of reads, and any problems
+    /// Show each tier's capacity, use and share of reads, erasure coding, and any problems
     #[command(after_help = "\
 Examples:
   hay tier status
@@ -39,6 +40,7 @@ its volume is in. This command does not count as a read. Administrators only.")]
 Examples:
   hay tier plan
   hay tier plan --json | jq '.jobs[].volume'
+  hay tier plan --json | jq -r .erasure.blocker
 
 This changes nothing. `hay job list` shows the moves that have already started.")]
     Plan,
@@ -47,12 +49,26 @@ This changes nothing. `hay job list` shows the moves that have already started."
 const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
                            To turn it on, configure storage.tiers; see docs/tiering.md.";
 
+/// The output of `hay tier plan`.
+#[derive(serde::Serialize)]
+struct Plan {
+    #[serde(flatten)]
+    moves: JobList,
+    erasure: Option<ErasureStatus>,
+}
+
 /// Runs a `hay tier` command.
 pub async fn run(command: TierCommand, context: Context) -> Result<Exit, CommandError> {
     let Context { client, out, .. } = context;
     match command {
         TierCommand::Status => print_unsorted(out, &client.tier_status().await?, status_text),
-        TierCommand::Plan => print_unsorted(out, &client.tier_plan().await?, plan_text),
+        TierCommand::Plan => {
+            let plan =
+                Plan { moves: client.tier_plan().await?, erasure: client.tier_status().await?.erasure };
+            let blocker =
+                plan.erasure.as_ref().and_then(coding::blocker_line).map(|line| format!("\n{line}"));
+            print_unsorted(out, &plan, |plan| plan_text(&plan.moves) + &blocker.unwrap_or_default())
+        }
         TierCommand::Show { path } => {
             let path = RemotePath::parse_argument(&path)?;
             let file = client
@@ -74,6 +90,7 @@ fn status_text(status: &TierStatus) -> String {
     lines.push(format!("moves in progress  {}", status.jobs));
     lines.push(format!("moved so far       {}", format_bytes(status.moved_bytes)));
     lines.push(format!("bucket requests    {}", status.bucket_requests));
+    lines.extend(status.erasure.iter().flat_map(coding::status_lines));
     lines.extend(status.problems.iter().map(|problem| format!("problem: {}", escape_controls(problem))));
     lines.join("\n")
 }
@@ -104,8 +121,8 @@ fn plan_text(plan: &JobList) -> String {
         let problem = job.problem.as_deref().map(|problem| format!("; {}", escape_controls(problem)));
         rows.add_row([
             job.volume.to_string(),
-            job.from.to_string(),
-            job.to.to_string(),
+            coding::source(job).to_owned(),
+            coding::destination(job).to_owned(),
             format_bytes(job.total_bytes),
             format!("{reason}{}", problem.unwrap_or_default()),
         ]);
@@ -163,6 +180,7 @@ mod tests {
             moved_bytes: 900,
             bucket_requests: 5,
             problems,
+            erasure: None,
         }
     }
 

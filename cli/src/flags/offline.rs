@@ -386,7 +386,7 @@ them one by one under `directories`. Of the cold tier, only the index is checked
 the bucket.
 
 Checks:
-  - All checksums of every volume.
+  - All checksums of every volume and shard. Shards are never changed.
   - Each checkpoint indexes exactly the needles in its volume.
   - The state file, tombstone journal and data of each volume match.
   - Every volume in the inventory exists.

@@ -10,6 +10,7 @@ use hay_common::random::SharedRandom;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, pluralize};
 use hay_server::tiers::recorded_directories;
+use hay_volume_server::check_shards;
 use hay_volume_server::store::StoreError;
 use hay_volume_server::store::check::{Directory, Finding, Fix, Report, VolumeReport};
 use serde::Serialize;
@@ -28,6 +29,8 @@ struct JsonReport<'a> {
     cluster: Option<ClusterId>,
     findings: Vec<AnyFinding<'a>>,
     volumes: Vec<&'a VolumeReport>,
+    /// The number of shard files checked.
+    shards: u64,
     /// Only for a store with tiers.
     #[serde(skip_serializing_if = "Option::is_none")]
     directories: Option<&'a [Report]>,
@@ -77,6 +80,7 @@ pub async fn fsck(
         directories.iter().map(|directory| directory.check(&|bytes| progress.advance(bytes))).collect();
     progress.finish();
     let mut reports = checked.map_err(store_error)?;
+    let shards = reports.iter_mut().map(add_shard_findings).sum::<Result<u64, _>>()?;
     let mut members = members.into_iter().map(Member::check).collect::<Result<Vec<_>, _>>()?;
     if args.repair && !args.dry_run {
         // Ask for all confirmations before any repair, because a failed prompt reports that nothing was
@@ -99,10 +103,13 @@ pub async fn fsck(
         reports.iter().flat_map(Report::all).filter(|finding| finding.is_error && !finding.fixed).count();
     let remaining_errors = remaining_errors + members.iter().map(Checked::remaining_errors).sum::<usize>();
     if out.json() {
-        out.value(&json_report(dir, &reports, &members, is_tiered))?;
+        out.value(&json_report(dir, &reports, &members, shards, is_tiered))?;
     } else {
         let repair_label = if args.repair && !args.dry_run { "not repaired" } else { "--repair" };
         reports.iter().try_for_each(|report| show_directory(report, repair_label, out))?;
+        if shards > 0 {
+            out.line(format_args!("{} checked", pluralize(shards, "shard", "shards")))?;
+        }
         members.iter().try_for_each(|member| member.show(repair_label, out))?;
         match remaining_errors as u64 {
             0 => out.line("no problems")?,
@@ -110,6 +117,23 @@ pub async fn fsck(
         }
     }
     Ok(if remaining_errors == 0 { Exit::Ok } else { Exit::Failed })
+}
+
+/// Checks the shards in a report's directory, and returns their number. A damaged one has no offline fix, because its
+/// intact blocks may be needed for the rebuild.
+fn add_shard_findings(report: &mut Report) -> Result<u64, CommandError> {
+    let shards =
+        check_shards(&RealDisk, &report.dir).map_err(|error| unreadable(&report.dir, error.to_string()))?;
+    let advice = "keep the file, start the server and run `hay volume verify` to have the shard rebuilt";
+    for (path, problem) in &shards {
+        report.findings.extend(problem.iter().map(|problem| error_in(path, format!("{problem}; {advice}"))));
+    }
+    Ok(shards.len() as u64)
+}
+
+fn error_in(path: &Path, message: String) -> Finding {
+    let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    Finding { file, offset: None, message, is_error: true, fix: None, fixed: false }
 }
 
 /// The report for a recorded directory that is missing or empty. `None` if it has to be checked.
@@ -121,14 +145,11 @@ fn report_if_empty(path: &Path) -> Option<Report> {
         }
         Ok(false) | Err(_) => return None,
     };
-    let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let finding =
-        Finding { file, offset: None, message: message.to_owned(), is_error: true, fix: None, fixed: false };
     Some(Report {
         dir: path.to_owned(),
         node: None,
         cluster: None,
-        findings: vec![finding],
+        findings: vec![error_in(path, message.to_owned())],
         volumes: Vec::new(),
     })
 }
@@ -138,6 +159,7 @@ fn json_report<'a>(
     dir: &'a Path,
     reports: &'a [Report],
     members: &'a [Checked],
+    shards: u64,
     is_tiered: bool,
 ) -> JsonReport<'a> {
     let first = reports.first();
@@ -153,6 +175,7 @@ fn json_report<'a>(
         cluster: first.and_then(|first| first.cluster),
         findings: findings.chain(metadata_findings).collect(),
         volumes,
+        shards,
         directories: is_tiered.then_some(reports),
         metadata,
     }

@@ -115,7 +115,7 @@ fn tiers_are_set_in_yaml_or_toml() {
         let args = server(name, file, &[]);
         let tiers = &args.tiers;
         assert_eq!(args.path_index_mode, EngineFlag::Leveldb);
-        assert_eq!(tiers.hot_dir.as_deref(), Some(Path::new("/ssd/hay")));
+        assert_eq!(tiers.hot_dir, [Path::new("/ssd/hay")]);
         assert_eq!(
             (tiers.hot_max_size, tiers.warm_max_size),
             (Some(100_000_000_000), Some(1_000_000_000_000))
@@ -134,6 +134,19 @@ fn path_index_is_set_in_block_yaml() {
         "storage:\n  path_index:\n    mode: leveldb  # memory | leveldb | rocksdb\n    cache_size_mb: 7\n";
     let args = server("a.yaml", file, &[]);
     assert_eq!((args.path_index_mode, args.cache_size_mb), (EngineFlag::Leveldb, Some(7)));
+}
+
+#[test]
+fn tier_takes_a_list_of_directories() {
+    let file = "storage: {tiers: {hot: {dir: '/a,b'}, warm: {dirs: [/c, '/d,e']}}}\ntiering: {erasure: 4+2}";
+    let args = server("a.yaml", file, &[]);
+    assert_eq!(args.tiers.hot_dir, [Path::new("/a,b")]);
+    assert_eq!(args.tiers.warm_dir, ["/c", "/d,e"].map(Path::new));
+    assert_eq!(args.tiering.erasure, "4+2".parse().ok());
+    for (keys, cause) in [("dirs = []", "lists no directory"), ("dir = 'a'\ndirs = ['b']", "set twice")] {
+        let error = parse_role("server", &format!("[storage.tiers.hot]\n{keys}"), &[]).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
 }
 
 #[test]

@@ -61,7 +61,8 @@ impl ClusterStatus {
         }
         // Only the masters' leader knows which servers are alive.
         let servers = || self.nodes.iter().flatten().filter(|server| server.alive.is_some());
-        let mut silent = servers().filter(|server| server.volumes > Some(0) && is_silent(server));
+        let mut silent =
+            servers().filter(|server| server.volumes.max(server.shards) > Some(0) && is_silent(server));
         let is_unchecked = self.volumes.as_ref().is_some_and(|counts| counts.under_replicated.is_none());
         if let Some(VolumeServer { address, .. }) = silent.next() {
             reasons.push(match silent.count() {
@@ -133,18 +134,20 @@ mod tests {
     }
 
     #[test]
-    fn silent_servers_with_volumes_and_unchecked_volumes_are_degraded() {
+    fn silent_servers_with_data_and_unchecked_volumes_are_degraded() {
         let silent = "volume server v:1 is not reporting";
-        for (last_heard_ms_ago, held, under_replicated, reason) in [
-            (Some(900), 4, Some(0), None),
-            (Some(60_000), 0, Some(0), None),
-            (Some(3_000), 4, Some(0), Some(silent)),
-            (None, 4, None, Some(silent)),
-            (Some(900), 4, None, Some("the masters have not checked all volumes yet")),
+        for (last_heard_ms_ago, [held, shards], under_replicated, reason) in [
+            (Some(900), [4, 0], Some(0), None),
+            (Some(60_000), [0, 0], Some(0), None),
+            (Some(3_000), [4, 0], Some(0), Some(silent)),
+            (Some(3_000), [0, 1], Some(0), Some(silent)),
+            (None, [4, 0], None, Some(silent)),
+            (Some(900), [4, 0], None, Some("the masters have not checked all volumes yet")),
         ] {
             let server = json!({
                 "node": hay_common::ids::NodeId::from_random(1), "address": "v:1", "rack": "", "zone": "",
                 "tier": "hot", "alive": true, "last_heard_ms_ago": last_heard_ms_ago, "volumes": held,
+                "shards": shards,
             });
             let mut counts = volumes(0);
             counts["lacking_copies"] = json!(under_replicated);

@@ -109,8 +109,12 @@ pub struct VolumeCounts {
 pub struct VolumeServer {
     pub node: NodeId,
     pub address: String,
+    /// The machine or disk that the server fails with. Empty if unknown.
+    #[serde(default)]
+    pub host: String,
     pub rack: String,
     pub zone: String,
+    /// `coded` for a server that holds the indexes of erasure-coded volumes.
     pub tier: String,
     /// Whether the masters receive the server's heartbeats.
     pub alive: Option<bool>,
@@ -121,6 +125,8 @@ pub struct VolumeServer {
     pub free_space_reserve_bytes: Option<u64>,
     pub total_bytes: Option<u64>,
     pub volumes: Option<u32>,
+    /// Number of shards of erasure-coded volumes.
+    pub shards: Option<u32>,
     /// Why no new volumes are placed on the server, or null if they can be.
     pub no_new_volumes: Option<String>,
 }

@@ -4,7 +4,7 @@
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
-use hay_common::tiers::Tier;
+use hay_common::tiers::{Tier, VolumeCoding};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ pub struct Volume {
     pub epoch: Epoch,
     pub class: SizeClass,
     pub state: VolumeState,
-    /// The volume's replicas.
+    /// The volume's replicas. Those of an erasure-coded volume hold only its index.
     pub members: Vec<Replica>,
     pub size_bytes: u64,
     pub needles: u64,
@@ -52,6 +52,8 @@ pub struct Volume {
     pub collection: String,
     pub tier: String,
     pub read_only_reason: Option<String>,
+    /// Null unless the volume is erasure-coded. Its tier is then `warm`.
+    pub coding: Option<VolumeCoding>,
 }
 
 /// A page of volumes.
@@ -65,7 +67,7 @@ pub struct VolumePage {
     pub version: u64,
 }
 
-/// One step of a repair: a replica that is created, or an existing one that is repaired.
+/// One step of a repair: a replica or shard that is created, or an existing one that is repaired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RepairStep {
     /// The volume server that holds or receives the replica.

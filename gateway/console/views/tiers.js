@@ -9,7 +9,8 @@ import { capitalize, formatBytes, formatCount, formatPercent } from '../lib/form
 import { html } from '../lib/preact.js';
 import { useQuery } from '../lib/query.js';
 import { openDialog } from '../components/dialog.js';
-import { TierBadge } from './cluster/common.js';
+import { CodingTotals } from './cluster/coding.js';
+import { TierChange } from './cluster/common.js';
 import { movesTable } from './cluster/moves.js';
 import { GUIDES, GuideDialog } from './overview/guides.js';
 import { Message } from './overview/message.js';
@@ -30,10 +31,10 @@ const REASONS = {
   misplaced: 'A replica is in a retired directory or another tier',
   pressure: 'Its directory is nearly full',
   idle: 'It is rarely read',
-  garbage: 'Half of its bytes in the bucket are garbage',
+  garbage: 'Much of its data in the bucket or in shards is garbage',
   popular: 'It is read often',
   drain: 'Its server is being drained',
-  placement: 'Its replicas share a zone or rack',
+  placement: 'Its replicas share a host, rack or zone',
   balance: 'Its server is fuller than others in the tier',
 };
 
@@ -101,14 +102,7 @@ function reasonOf({ exact_reason: exact, reason, problem }) {
 /** @type {import('../components/table.js').Column<Api.Job>[]} */
 const PLAN_COLUMNS = [
   { title: 'Volume', width: '9rem', cell: ({ volume }) => `Volume ${volume}` },
-  {
-    title: 'Move',
-    width: '11rem',
-    cell: ({ from, to }) =>
-      html`<div class="line">
-        <${TierBadge} tier=${from} /><${Icon} name="arrow-right" /><${TierBadge} tier=${to} />
-      </div>`,
-  },
+  { title: 'Move', width: '11rem', cell: (job) => html`<${TierChange} job=${job} />` },
   { title: 'Reason', cell: reasonOf },
   { title: 'Size', width: '7rem', kind: 'number', cell: (job) => formatBytes(job.total_bytes) },
 ];
@@ -194,6 +188,7 @@ function content(status) {
     html`<div class="columns tiers">
       ${tiers.map((usage) => html`<${TierCard} usage=${usage} hasReads=${hasReads} />`)}
     </div>`}
+    ${status.erasure && html`<${CodingTotals} status=${status.erasure} />`}
     ${(hasTiers || jobs > 0) && html`<${Moves} movedBytes=${status.moved_bytes} />`}
     ${automatic && html`<${Plan} /><${Weights} status=${status} />`}
   `;
@@ -205,7 +200,7 @@ export const Tiers = () => {
   return html`
     <${Page}
       title="Tiers"
-      description="Where data is kept. Sizes include all replicas, and reads count from each server’s start."
+      description="Where data is kept. Sizes include all replicas and shards, and reads count from each server’s start."
     >
       ${query.data ? content(query.data) : html`<${Card} flush>${loaded(query, content)}<//>`}
     <//>

@@ -470,6 +470,10 @@ impl Volume for FakeServices {
         unimplemented_call()
     }
 
+    async fn shard(&self, _: Request<v1::ShardRequest>) -> RpcResult<v1::ShardReply> {
+        unimplemented_call()
+    }
+
     async fn delete_batch(&self, _: Request<v1::DeleteBatchRequest>) -> RpcResult<v1::DeleteBatchReply> {
         unimplemented_call()
     }

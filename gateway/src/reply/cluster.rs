@@ -44,5 +44,6 @@ pub(crate) fn volume_json(volume: &VolumeInfo) -> api::Volume {
         collection: volume.collection.clone(),
         tier: volume.tier.clone(),
         read_only_reason: volume.read_only_reason.clone(),
+        coding: volume.coding.clone(),
     }
 }

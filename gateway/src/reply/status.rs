@@ -33,6 +33,7 @@ pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> 
     api::VolumeServer {
         node: node.node,
         address: node.address.clone(),
+        host: node.host.clone(),
         rack: node.rack.clone(),
         zone: node.zone.clone(),
         tier: node.tier.clone(),
@@ -42,6 +43,7 @@ pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> 
         free_space_reserve_bytes: is_known.then_some(node.reserve_bytes),
         total_bytes: is_known.then_some(node.total_bytes),
         volumes: is_known.then_some(node.volumes),
+        shards: is_known.then_some(node.shards),
         no_new_volumes: node.no_new_volumes.clone(),
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => balance(call)))
             .json_response::<Balance>(200)
             .summary(
-                "Starts evening out the servers of each tier, and spreading replicas over zones and racks.",
+                "Starts evening out the servers of each tier, and spreading replicas over zones, racks and hosts.",
             )
             .query([cancel, DRY_RUN])
             .errors([ErrorCode::PreconditionFailed]),

@@ -19,7 +19,7 @@ use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
     let path = "The file's path. The prefix `tenant:NAME/` selects another tenant's tree.";
-    let to = "`hot`, `warm` or `cold`, or the ID or address of the volume server that receives one replica.";
+    let to = "`hot`, `warm`, `coded` or `cold`, or the ID or address of the volume server that receives one replica.";
     let job_action = |path, id, run| {
         Operation::post(path, id, AccessLevel::Administrator)
             .handler(run)

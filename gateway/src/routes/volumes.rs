@@ -11,7 +11,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
 use hay_common::model::{SizeClass, VolumeState};
-use hay_common::tiers::{COMPACTION_TARGET, Tier};
+use hay_common::tiers::COMPACTION_TARGET;
 use http::StatusCode;
 
 use super::admin::{find_volume, volume_id};
@@ -80,7 +80,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary(
                 "Starts compacting every replica of a volume in the background, which reclaims the space of \
                  deleted needles. A writable volume with garbage is sealed first. A volume with garbage in the \
-                 bucket is moved to a faster tier instead; the reply then has no servers, and `listJobs` shows \
+                 bucket or in shards is moved instead; the reply then has no servers, and `listJobs` shows \
                  the progress.",
             )
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
@@ -191,9 +191,9 @@ pub(super) async fn maintenance(
     Ok(reply::json(StatusCode::OK, &api::VolumeMaintenance { volume: id, servers }))
 }
 
-/// Has the masters move a volume with garbage out of the bucket. Returns false if the volume is not such a one.
+/// Has the masters move a volume with garbage out of the bucket or its shards. Returns false for other volumes.
 async fn compact_by_move(app: &Arc<App>, volume: &VolumeInfo) -> Result<bool, Failure> {
-    if volume.tier != Tier::Cold.name() || volume.garbage_bytes == 0 {
+    if !volume.is_cold_or_coded() || volume.garbage_bytes == 0 {
         return Ok(false);
     }
     match app.deps.master.move_volume(volume.id, COMPACTION_TARGET, false).await {

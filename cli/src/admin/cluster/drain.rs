@@ -81,7 +81,7 @@ async fn wait(started: &Drain, server: &str, context: &Context) -> Result<Drain,
         started: &format!("moving {} off volume server {name}", held(started)),
         continues: &format!("the drain continues; to stop it, run `hay cluster drain {name} --cancel`"),
     };
-    // Unlike the maintenance status, a dry run adds up all directories of a server with several tiers.
+    // Unlike the maintenance status, a dry run adds up all directories of a server with several disks.
     let poll = async || match context.client.drain(server, false, true).await {
         Ok(drain) if drain.draining && drain.volumes > 0 => Ok(Poll::Running(Remaining {
             summary: format!("{} left", held(&drain)),

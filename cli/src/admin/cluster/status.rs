@@ -150,7 +150,7 @@ fn member_table(kind: &str, members: &[api::RaftMember]) -> String {
 
 fn server_table(servers: &[api::VolumeServer]) -> String {
     table_of(
-        ["VOLUME SERVER", "ADDRESS", "ALIVE", "TIER", "VOLUMES", "FREE", "CAPACITY"],
+        ["VOLUME SERVER", "ADDRESS", "ALIVE", "TIER", "VOLUMES", "FREE", "CAPACITY", "SHARDS", "HOST"],
         servers,
         |server| {
             [
@@ -161,6 +161,8 @@ fn server_table(servers: &[api::VolumeServer]) -> String {
                 optional(server.volumes),
                 optional_size(server.free_bytes),
                 optional_size(server.total_bytes),
+                optional(server.shards),
+                text(&server.host),
             ]
         },
     )

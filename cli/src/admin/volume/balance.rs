@@ -6,6 +6,7 @@ use hay_common::maintenance::Balance;
 use hay_common::tiers::{Job, JobState, MoveReason};
 use hay_common::units::{format_bytes, pluralize};
 
+use crate::admin::coding;
 use crate::admin::display::{optional, print_unsorted, table_of, text};
 use crate::admin::follow::{Poll, Remaining, Work, follow};
 
@@ -17,9 +18,9 @@ Examples:
   hay volume balance --wait
   hay volume balance --cancel
 
-Moves replicas from the fullest servers of each tier to the emptiest, and separates replicas that share a
-zone or rack. No move makes a volume's placement worse. The masters also do this by themselves, unless they
-run with --balance off. `hay job list` shows the moves in progress.")]
+Moves replicas and shards from the fullest servers of each tier to the emptiest, and separates replicas that
+share a zone, rack or host. No move makes a volume's placement worse. The masters also do this by themselves,
+unless they run with --balance off. `hay job list` shows the moves in progress.")]
 pub struct BalanceArgs {
     /// Wait until balancing has finished, and show progress
     #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]
@@ -63,7 +64,7 @@ fn describe(balance: &Balance, cancel: bool) -> String {
             let row = |job: &Job| {
                 let reason = optional(job.reason.map(MoveReason::name));
                 let (server, size) = (optional(job.server.as_ref()), format_bytes(job.total_bytes));
-                [job.volume.to_string(), job.to.to_string(), server, size, reason]
+                [job.volume.to_string(), coding::destination(job).to_owned(), server, size, reason]
             };
             let rows = table_of(["VOLUME", "TIER", "TO", "SIZE", "REASON"], &balance.moves, row);
             format!("{rows}\nwould make {moves}")

@@ -1,4 +1,4 @@
-//! The last part of `hay volume compact --wait`. A volume in the bucket is compacted by a move, and any move
+//! The last part of `hay volume compact --wait`. A cold or coded volume is compacted by a move, and any move
 //! leaves deleted contents at the old location until it has *released* that location.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub(super) async fn wait(
                 moved.contains(&job.volume)
                     || job.id <= newest && selected.is_none_or(|ids| ids.contains(&job.volume))
             }
-            _ => copying.contains(&job.volume) && job.to != Tier::Cold,
+            _ => copying.contains(&job.volume) && job.to != Tier::Cold && !job.to_coded,
         };
         let jobs: Vec<&Job> = list.jobs.iter().filter(is_awaited).collect();
         problems.extend(jobs.iter().filter_map(|job| Some((job.volume, problem_of(job)?))));
@@ -46,7 +46,7 @@ pub(super) async fn wait(
             copying.iter().copied().filter(|id| !list.more && !is_copying(id)).collect();
         for id in &ended {
             copying.remove(id);
-            if has_garbage_in_bucket(*id, context).await? {
+            if needs_move(*id, context).await? {
                 failed.insert(*id, reason(*id));
             }
         }
@@ -62,9 +62,12 @@ pub(super) async fn wait(
     }
 }
 
-async fn has_garbage_in_bucket(id: VolumeId, context: &Context) -> Result<bool, CommandError> {
+/// Whether the volume has garbage in the bucket or in shards.
+async fn needs_move(id: VolumeId, context: &Context) -> Result<bool, CommandError> {
     match context.client.volume(id).await {
-        Ok(volume) => Ok(volume.tier == Tier::Cold.name() && volume.garbage_bytes > 0),
+        Ok(volume) => {
+            Ok((volume.tier == Tier::Cold.name() || volume.coding.is_some()) && volume.garbage_bytes > 0)
+        }
         Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(false),
         Err(error) => Err(error.into()),
     }

@@ -9,6 +9,7 @@ use hay_common::units::{format_bytes, format_time};
 use serde_json::json;
 
 use super::maintenance::{recent_jobs, status_lines};
+use crate::admin::coding;
 use crate::admin::display::{optional, print, table, text, variant_name};
 use crate::admin::paging::next_volume_cursor;
 
@@ -44,6 +45,7 @@ pub async fn volume_list(needing_repair: bool, context: Context) -> Result<Exit,
 }
 
 fn row(volume: &api::Volume) -> [String; 8] {
+    let members = volume.members.iter().map(replica_label).collect::<Vec<_>>().join(", ");
     [
         text(volume.id),
         variant_name(volume.class),
@@ -52,7 +54,10 @@ fn row(volume: &api::Volume) -> [String; 8] {
         text(volume.needles),
         format_bytes(volume.size_bytes),
         format_bytes(volume.garbage_bytes),
-        volume.members.iter().map(replica_label).collect::<Vec<_>>().join(", "),
+        match &volume.coding {
+            Some(coding) => format!("{}; index on {members}", coding::volume_summary(coding)),
+            None => members,
+        },
     ]
 }
 
@@ -93,13 +98,16 @@ pub async fn volume_show(id: u32, context: Context) -> Result<Exit, CommandError
     ];
     let mut lines: Vec<String> =
         properties.iter().map(|(name, value)| format!("{name:<12}{value}")).collect();
+    lines.extend(volume.coding.iter().flat_map(coding::volume_lines));
+    let role = if volume.coding.is_some() { "index" } else { "member" };
     for (index, replica) in volume.members.iter().enumerate() {
         let scrubbed = match replica.scrubbed_ms {
             0 => String::new(),
             ms => format!("  scrubbed {}", format_time(ms)),
         };
         let (label, problem) = (replica_label(replica), problem_suffix(&replica.problem));
-        lines.push(format!("member {index}    {label}  node {}{scrubbed}{problem}", replica.node));
+        let name = format!("{role} {index}");
+        lines.push(format!("{name:<12}{label}  node {}{scrubbed}{problem}", replica.node));
     }
     let job_lines = jobs.iter().flat_map(|(job, statuses)| status_lines(*job, statuses));
     lines.extend(job_lines.map(|line| format!("background  {line}")));

@@ -128,8 +128,8 @@ pub async fn volume_maintenance(
         for volume in &volumes {
             if volume.is_moved() {
                 let outcome = match args.wait {
-                    true => "finished: its garbage was deleted from the bucket",
-                    false => "started as a move out of the bucket; see `hay job list`",
+                    true => "finished: its old objects or shards were deleted",
+                    false => "started as a move; see `hay job list`",
                 };
                 context.out.line(format_args!("volume {}: compaction {outcome}", volume.id))?;
             }
@@ -212,7 +212,7 @@ impl VolumeTracker {
         Self { id, replicas: statuses.into_iter().map(tracker).collect() }
     }
 
-    /// Whether the masters compact the volume by moving it out of the bucket, so that no server has a job.
+    /// Whether the masters compact the volume by moving it, so that no server has a job.
     fn is_moved(&self) -> bool {
         self.replicas.is_empty()
     }

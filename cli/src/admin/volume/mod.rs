@@ -33,7 +33,7 @@ pub enum VolumeCommand {
         #[arg(long, alias = "lacking")]
         unhealthy: bool,
     },
-    /// Show a volume and its replicas
+    /// Show a volume and its replicas or shards
     #[command(after_help = "Example:\n  hay volume show 3")]
     Show {
         /// Volume id
@@ -43,12 +43,13 @@ pub enum VolumeCommand {
     #[command(after_help = "\
 Examples:
   hay volume repair 3 --dry-run
-  hay volume repair 3 && hay volume show 3
+  hay volume repair 3 --wait
   hay volume repair --all --yes
   hay volume repair 3 --cancel
   hay volume repair 3 --lost-server 10.0.0.12:7002 --dry-run
 
-The masters repair volumes by themselves after --heal-after; this command starts a repair at once.
+The masters repair volumes by themselves after --heal-after; this command starts a repair at once. For an
+erasure-coded volume, it rebuilds the lost shards.
 
 Repair runs in the background; `hay volume show` shows the target replica and anything that blocks it.
 Running the command again reports repairs in progress, and moves a stalled repair to another server if
@@ -126,7 +127,8 @@ Examples:
 
 The scrub runs in the background and is throttled to leave disk bandwidth for clients. Servers also scrub
 periodically (--scrub-every). `hay volume show` shows when each replica was last scrubbed, and the
-result. Corrupt data is repaired from other replicas.
+result. Corrupt data is repaired from other replicas. For an erasure-coded volume, the scrub reads all shards
+and checks their parity.
 
 Exit codes with --wait:
   0  all replicas are intact, apart from deleted needles
@@ -145,14 +147,15 @@ enough free space for the new file alongside the old one. A writable volume with
 --all covers every volume with garbage. Contents removed by `hay rm` become garbage after the filer's
 --gc-grace, one hour by default.
 
-A volume with garbage in the cold tier's bucket is moved to a faster tier, and demoted again later. --wait
-also waits until the old objects are deleted. --all fails for volumes with a server that is down.
+A cold or erasure-coded volume with garbage is moved to ordinary replicas, and demoted or coded again later.
+--wait also waits until the old objects or shards are deleted. --all fails for volumes with a server that is
+down.
 
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]
     Compact(MaintenanceArgs),
     /// Move a volume to another tier, or one of its replicas to another server
     Move(MoveArgs),
-    /// Even out the volume servers of each tier, and spread replicas over zones and racks
+    /// Even out the volume servers of each tier, and spread replicas over zones, racks and hosts
     Balance(BalanceArgs),
     /// Change the replica count of existing volumes
     SetReplicas(SetReplicasArgs),

@@ -6,9 +6,10 @@ use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::text::escape_controls;
-use hay_common::tiers::{Job, JobState, Tier};
+use hay_common::tiers::{CODED_TARGET, Job, JobState, Tier};
 use hay_common::units::format_bytes;
 
+use crate::admin::coding;
 use crate::admin::display::print_unsorted;
 use crate::limits::MOVE_POLL_INTERVAL;
 
@@ -18,18 +19,20 @@ use crate::limits::MOVE_POLL_INTERVAL;
 Examples:
   hay volume move 3 --to cold --dry-run
   hay volume move 3 --to warm --wait
+  hay volume move 3 --to coded --wait
   hay volume move 3 --to 10.0.0.12:7002
 
 The move seals the volume and runs in the background; see `hay job list`. The volume stays readable, and an
 old replica is deleted only after its copy has been verified. Afterwards the usual tiering rules apply to
-the volume again.
+the volume again. `coded` replaces the replicas with erasure-coded shards, and needs tiering.erasure; a move
+to hot, warm or cold reverses that.
 
 With --wait, the exit code is 1 if the move ends without the volume arriving, for example because it was
 cancelled. Interrupting the command does not stop the move. --json prints the job as it was started.")]
 pub struct MoveArgs {
     /// Volume id
     pub id: u32,
-    /// hot, warm or cold; or the id or address of the volume server that receives one replica
+    /// hot, warm, coded or cold; or the id or address of the volume server that receives one replica
     #[arg(long, value_name = "TIER|SERVER")]
     pub to: String,
     /// Wait for the result and show progress
@@ -44,7 +47,7 @@ pub struct MoveArgs {
 pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, CommandError> {
     let job = context.client.move_volume(args.id, &args.to, args.dry_run).await?;
     let volume_label = format!("volume {} ({})", job.volume, format_bytes(job.total_bytes));
-    let route = format!("from {} to {}", job.from, escape_controls(&args.to));
+    let route = format!("from {} to {}", coding::source(&job), escape_controls(&args.to));
     let line = match job.id.filter(|_| !args.dry_run) {
         None => format!("{volume_label} would move {route}"),
         Some(id) if args.wait => {
@@ -150,8 +153,11 @@ async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, CommandEr
 
 /// Whether the volume is in the tier `to`, or has a complete replica on the server `to`.
 fn has_arrived(volume: &api::Volume, to: &str) -> bool {
+    if to.eq_ignore_ascii_case(CODED_TARGET) {
+        return volume.coding.is_some();
+    }
     if let Some(tier) = Tier::from_label(&to.to_ascii_lowercase()) {
-        return Tier::from_label(&volume.tier) == Some(tier);
+        return Tier::from_label(&volume.tier) == Some(tier) && volume.coding.is_none();
     }
     volume.members.iter().any(|replica| {
         let is_destination = replica.address == to || replica.node.to_string().eq_ignore_ascii_case(to);
@@ -164,7 +170,9 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::admin::testing::{MockGateway, parse, sample_job, sample_replica, sample_volume, uuid};
+    use crate::admin::testing::{
+        MockGateway, parse, sample_coding, sample_job, sample_replica, sample_volume, uuid,
+    };
 
     fn job_list(jobs: &[Job]) -> Value {
         json!({ "jobs": jobs, "more": false })
@@ -213,6 +221,15 @@ mod tests {
             sample_volume(json!({ "tier": "warm" })),
         ];
         assert_eq!(move_and_wait(&polls).await, Ok(Exit::Ok));
+    }
+
+    #[test]
+    fn coded_and_warm_are_different_destinations() {
+        let arrivals = |coding: Value| {
+            let volume = parse(sample_volume(json!({ "tier": "warm", "coding": coding })));
+            ["Coded", "warm"].map(|to| has_arrived(&volume, to))
+        };
+        assert_eq!((arrivals(sample_coding()), arrivals(Value::Null)), ([true, false], [false, true]));
     }
 
     #[test]

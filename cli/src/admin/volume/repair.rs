@@ -3,13 +3,16 @@
 use clap::Args;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
+use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::units::pluralize;
 use hay_http_client::RepairOptions;
 use serde_json::json;
 
 use super::list::problem_suffix;
-use crate::admin::display::{print, text};
+use crate::admin::coding::volume_summary;
+use crate::admin::display::{comma_separated, text};
+use crate::admin::follow::{Poll, Remaining, Work, follow};
 use crate::admin::paging::select_volumes;
 use crate::prompt::confirm;
 
@@ -42,6 +45,9 @@ pub struct RepairArgs {
     /// Id or address of a permanently lost volume server; data that only it held is abandoned
     #[arg(long, alias = "without", value_name = "SERVER", conflicts_with = "cancel")]
     pub lost_server: Option<String>,
+    /// Wait until the repairs have ended; fail if a volume still needs repair
+    #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]
+    pub wait: bool,
     /// Only show what would be done
     #[arg(long)]
     pub dry_run: bool,
@@ -72,7 +78,21 @@ async fn repair_one(id: VolumeId, args: &RepairArgs, context: Context) -> Result
         confirm(yes, &question, LOST_SERVER_NO_TERMINAL_ERROR, "no repair was started")?;
     }
     let plan = context.client.repair_volume(id, RepairOptions { dry_run, cancel, lost_server }).await?;
-    print(context.out, &plan, |plan| plan_text(id, dry_run, plan))?;
+    if !context.out.json() {
+        // The plan counts only the replicas of a coded volume's index.
+        let is_idle = plan.steps.is_empty() && plan.cancelled.is_empty() && !plan.all_incomplete;
+        let volume = if is_idle { context.client.volume(id).await.ok() } else { None };
+        context.out.line(match volume.and_then(|volume| volume.coding) {
+            Some(coding) => format!("volume {id} is {}; nothing to do", volume_summary(&coding)),
+            None => plan_text(id, dry_run, &plan),
+        })?;
+    }
+    if args.wait {
+        wait(std::slice::from_ref(&plan), &context).await?;
+    }
+    if context.out.json() {
+        context.out.value(&json!(plan))?;
+    }
     Ok(if !cancel && is_stuck(&plan) { Exit::Failed } else { Exit::Ok })
 }
 
@@ -118,6 +138,9 @@ async fn repair_all(args: &RepairArgs, context: Context) -> Result<Exit, Command
             }
         }
     }
+    if args.wait {
+        wait(&repairs, &context).await?;
+    }
     let exit = match (repairs.iter().all(is_stuck), failed.is_empty() && !repairs.iter().any(is_stuck)) {
         (_, true) => Exit::Ok,
         (true, false) => Exit::Failed,
@@ -132,6 +155,43 @@ async fn repair_all(args: &RepairArgs, context: Context) -> Result<Exit, Command
         context.out.line(format_args!("more volumes need repair; continue with --after {last}"))?;
     }
     Ok(exit)
+}
+
+/// Polls the volumes in turn until none of their steps is running. Fails if any still needs repair.
+async fn wait(started: &[api::RepairPlan], context: &Context) -> Result<(), CommandError> {
+    let mut pending: Vec<_> =
+        started.iter().filter(|plan| !plan.steps.is_empty()).map(|plan| plan.volume).collect();
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let mut unfinished = Vec::new();
+    let poll = async || {
+        while let Some(&id) = pending.last() {
+            let options = RepairOptions { dry_run: true, cancel: false, lost_server: None };
+            let steps = match context.client.repair_volume_once(id, options).await {
+                // The volume held only garbage, and was removed.
+                Err(error) if error.code() == Some(ErrorCode::NotFound) => Vec::new(),
+                plan => plan?.steps,
+            };
+            if let Some(step) = steps.iter().find(|step| step.running) {
+                let summary = format!("{} left", pluralize(pending.len() as u64, "volume", "volumes"));
+                let problem = (!step.problem.is_empty()).then(|| format!("volume {id}: {}", step.problem));
+                return Ok(Poll::Running(Remaining { summary, bytes: 0, problem }));
+            }
+            unfinished.extend(pending.pop().filter(|_| !steps.is_empty()));
+        }
+        Ok(Poll::Done(()))
+    };
+    let continues = "repairs in progress continue; see `hay cluster maintenance`";
+    follow(Work { label: "repairing", started: "waiting for the repair to end", continues }, context, poll)
+        .await?;
+    if unfinished.is_empty() {
+        return Ok(());
+    }
+    let ids = comma_separated(unfinished);
+    let message =
+        format!("volume {ids}: the repair was cancelled or needs another step; run the command again");
+    Err(CommandError { exit: Exit::Failed, code: "repair_incomplete".into(), message })
 }
 
 fn plan_text(id: VolumeId, dry_run: bool, plan: &api::RepairPlan) -> String {
@@ -176,7 +236,6 @@ fn step_line(id: VolumeId, dry_run: bool, step: &api::RepairStep) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hay_common::error::ErrorCode;
     use serde_json::Value;
 
     use super::*;
@@ -216,6 +275,20 @@ mod tests {
             "volume 3: would cancel the repair on server {b} at b:1, which keeps its replica: offline"
         );
         assert_eq!(cancelled_line(id, true, &cancelled(true)), expected);
+    }
+
+    #[tokio::test]
+    async fn waiting_fails_if_a_step_remains_that_is_not_running() {
+        let plan = |running: bool| {
+            let step = json!({ "target": uuid(2), "address": "b:1", "in_place": false, "running": running, "problem": "" });
+            merged(empty_plan(false), json!({ "steps": [step] }))
+        };
+        let args = RepairArgs { id: Some(5), wait: true, ..RepairArgs::default() };
+        for (last, succeeds) in [(empty_plan(false), true), (plan(false), false)] {
+            let gateway = MockGateway::start([plan(false), plan(true), last]).await;
+            assert_eq!(repair(&args, gateway.context()).await.is_ok(), succeeds);
+            assert_eq!(gateway.requests().len(), 3);
+        }
     }
 
     #[tokio::test]

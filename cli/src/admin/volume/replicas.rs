@@ -22,7 +22,9 @@ Examples:
   hay volume set-replicas 3 17 18
 
 Writable volumes are sealed first. The masters then add or delete replicas in the background. Each replica
-needs its own volume server. Lowering the count deletes replicas, and asks for confirmation.")]
+needs its own volume server. Lowering the count deletes replicas, and asks for confirmation.
+
+An erasure-coded volume keeps its shards, and gets the new count when it is decoded.")]
 pub struct SetReplicasArgs {
     /// The new replica count
     #[arg(value_name = "N", value_parser = replica_count())]

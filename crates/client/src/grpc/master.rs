@@ -217,6 +217,7 @@ fn volume(record: v1::VolumeRecord) -> Result<VolumeInfo, ConvertError> {
         collection: record.collection,
         tier: record.tier,
         read_only_reason: (!record.read_only_reason.is_empty()).then_some(record.read_only_reason),
+        coding: record.coding.map(TryInto::try_into).transpose()?,
     })
 }
 

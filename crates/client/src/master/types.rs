@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
+use hay_common::tiers::{Tier, VolumeCoding};
 
 use crate::addresses::ReplicaAddresses;
 
@@ -73,9 +74,16 @@ pub struct VolumeInfo {
     pub tier: String,
     /// Why a server has made its replica read-only, if one has.
     pub read_only_reason: Option<String>,
+    /// The shards of an erasure-coded volume, whose members hold only its index.
+    pub coding: Option<VolumeCoding>,
 }
 
 impl VolumeInfo {
+    /// Whether the data may be in a bucket or in shards rather than in the members' files.
+    pub fn is_cold_or_coded(&self) -> bool {
+        self.coding.is_some() || Tier::from_label(&self.tier) == Some(Tier::Cold)
+    }
+
     /// Returns the addresses of the readable replicas, live servers first.
     pub fn addresses(&self) -> ReplicaAddresses {
         let readable = self.members.iter().filter(|member| !member.filling);

@@ -202,6 +202,10 @@ impl Volume for FakeVolume {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
+    async fn shard(&self, _: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {
+        Err(Status::unimplemented("this server has no shards"))
+    }
+
     async fn delete_batch(
         &self,
         request: Request<DeleteBatchRequest>,

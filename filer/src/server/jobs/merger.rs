@@ -170,7 +170,7 @@ async fn merge_duplicates(
 }
 
 /// Picks the best copy that is intact on all its replicas, and merges into it the copies that have no more
-/// replicas and no faster tier, and those that are lost.
+/// redundancy and no faster tier, and those that are lost.
 async fn merge_group(
     core: &Core,
     replicas: &dyn ReadReplicas,
@@ -181,7 +181,7 @@ async fn merge_group(
         return Ok(0);
     }
     // Any intact copy is better than a lost one.
-    let (lost, copies): (Vec<Copy>, Vec<Copy>) = copies
+    let (mut lost, copies): (Vec<Copy>, Vec<Copy>) = copies
         .into_iter()
         .partition(|copy| matches!(copy.state, CopyState::Unreadable | CopyState::Abandoned));
     let mut located = Vec::with_capacity(copies.len());
@@ -193,35 +193,46 @@ async fn merge_group(
         }
     }
     located.sort_by_key(|LocatedCopy { copy, volume }| {
-        (Reverse((volume.members.len(), tier_rank(volume))), copy.id)
+        (Reverse((redundancy(volume), tier_rank(volume))), copy.id)
     });
-    let mut best = None;
-    for (index, candidate) in located.iter().enumerate() {
-        if let Some(content) = read_if_intact(replicas, chunk, candidate).await {
-            best = Some((index, content));
-            break;
-        }
-    }
-    let Some((index, content)) = best else { return Ok(0) };
-    let winner = located.remove(index);
     let mut merged = 0;
-    for loser in &lost {
-        merged += replace_copy(core, chunk, &winner.copy, loser).await?;
-    }
-    for loser in located.iter().filter(|loser| has_equal_or_better_storage(&winner.volume, &loser.volume)) {
-        if is_replaceable(replicas, chunk, &content, loser).await {
-            merged += replace_copy(core, chunk, &winner.copy, &loser.copy).await?;
+    // A coded copy is often more redundant but slower than the others, which then need a winner of their own.
+    while located.len() + lost.len() > 1 {
+        let mut best = None;
+        for (index, candidate) in located.iter().enumerate() {
+            if let Some(content) = read_if_intact(replicas, chunk, candidate).await {
+                best = Some((index, content));
+                break;
+            }
+        }
+        let Some((index, content)) = best else { break };
+        let winner = located.remove(index);
+        for loser in std::mem::take(&mut lost) {
+            merged += replace_copy(core, chunk, &winner.copy, &loser).await?;
+        }
+        let losers: Vec<_>;
+        (losers, located) =
+            located.into_iter().partition(|loser| has_equal_or_better_storage(&winner.volume, &loser.volume));
+        for loser in &losers {
+            if is_replaceable(replicas, chunk, &content, loser).await {
+                merged += replace_copy(core, chunk, &winner.copy, &loser.copy).await?;
+            }
         }
     }
     Ok(merged)
 }
 
-/// Returns true if `winner` is in the same collection as `loser`, with at least as many replicas and an equal
-/// or faster tier.
+/// Returns true if `winner` is in the same collection as `loser`, with at least as much redundancy and an
+/// equal or faster tier.
 fn has_equal_or_better_storage(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
-    winner.members.len() >= loser.members.len()
+    redundancy(winner) >= redundancy(loser)
         && tier_rank(winner) >= tier_rank(loser)
         && winner.collection == loser.collection
+}
+
+/// How many disks a healthy volume must lose to lose data. The shards can restore a coded volume's index.
+fn redundancy(volume: &VolumeInfo) -> usize {
+    volume.coding.as_ref().map_or(volume.members.len(), |coding| coding.parity_shards as usize + 1)
 }
 
 /// Orders volumes from the slowest tier to the fastest. An unknown tier counts as the slowest.
@@ -233,6 +244,10 @@ fn tier_rank(volume: &VolumeInfo) -> Option<Reverse<Tier>> {
 async fn read_if_intact(replicas: &dyn ReadReplicas, chunk: Chunk, located: &LocatedCopy) -> Option<Bytes> {
     let is_healthy = |member: &VolumeMember| member.alive && !member.filling && !member.completing;
     if located.copy.state != CopyState::Live || !located.volume.members.iter().all(is_healthy) {
+        return None;
+    }
+    // Reads would not reveal a lost shard, because they reconstruct it.
+    if located.volume.coding.iter().flat_map(|coding| &coding.shards).any(|shard| shard.problem.is_some()) {
         return None;
     }
     let mut content: Option<Bytes> = None;

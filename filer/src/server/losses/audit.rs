@@ -206,10 +206,10 @@ impl<'a> Audit<'a> {
             CopyState::Abandoned if is_settled && self.sampled.is_none() => return unread(),
             _ => {}
         }
-        // Corruption that one read has met may also affect other needles. In the cold tier, the masters know that
-        // an object is bad, but not which needles that affects.
-        let is_cold_fault = row.fault.is_some() && Tier::from_label(&info.tier) == Some(Tier::Cold);
-        match probe(self.replicas, info, hash, copy, is_cold_fault || row.unreadable > 0).await {
+        // Corruption that one read has met may also affect other needles. The masters may know that an object
+        // or a shard is bad, but not which needles that affects.
+        let is_unlocated_fault = row.fault.is_some() && info.is_cold_or_coded();
+        match probe(self.replicas, info, hash, copy, is_unlocated_fault || row.unreadable > 0).await {
             Err(failure) if failure.code == ErrorCode::Overloaded => Err(failure),
             result => verdict(result.err()),
         }

@@ -10,6 +10,7 @@ use hay_client::volume::NeedleRange;
 use hay_common::codec::Encoder;
 use hay_common::ids::{ContentHash, Cookie, CopyId, Epoch, NodeId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location, SizeClass, VolumeState};
+use hay_common::tiers::{ShardStatus, VolumeCoding};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -30,7 +31,8 @@ fn token(tenant: usize) -> TokenHash {
 type Needles = BTreeMap<(String, u32), Bytes>;
 
 /// Mock servers. Each volume has replicas on `a{id}` and `b{id}`, except that volume 9 is only on `a9`.
-/// Volume 5 is warm, volume 6 is cold, and the others are hot.
+/// Volume 5 is warm, volume 6 is cold, and the others are hot, except for the coded volumes 20 and 21. These have
+/// one index server, and 21 has lost a shard.
 #[derive(Default)]
 struct Servers {
     needles: Mutex<Needles>,
@@ -38,8 +40,27 @@ struct Servers {
 }
 
 fn addresses(volume: VolumeId) -> Vec<String> {
-    let names = if volume.0 == 9 { &["a"][..] } else { &["a", "b"] };
+    let names = if matches!(volume.0, 9 | 20 | 21) { &["a"][..] } else { &["a", "b"] };
     names.iter().map(|name| format!("{name}{volume}")).collect()
+}
+
+fn coding(is_degraded: bool) -> VolumeCoding {
+    let shard = |number| ShardStatus {
+        server: NodeId::from_random(number),
+        address: String::new(),
+        host: String::new(),
+        size_bytes: 0,
+        problem: (is_degraded && number == 0).then(|| "missing".to_owned()),
+        rebuilding_on: None,
+    };
+    VolumeCoding {
+        data_shards: 4,
+        parity_shards: 2,
+        tolerated_failures: Some(2 - u32::from(is_degraded)),
+        stored_bytes: 0,
+        saved_bytes: 0,
+        shards: (0..6).map(shard).collect(),
+    }
 }
 
 fn caller(tenant: usize) -> Option<v1::Caller> {
@@ -75,12 +96,13 @@ impl ReadReplicas for Servers {
             garbage_bytes: 0,
             collection: String::new(),
             tier: match id.0 {
-                5 => "warm",
+                5 | 20 | 21 => "warm",
                 6 => "cold",
                 _ => "hot",
             }
             .into(),
             read_only_reason: None,
+            coding: matches!(id.0, 20 | 21).then(|| coding(id.0 == 21)),
         };
         Box::pin(std::future::ready(Ok(info)))
     }
@@ -259,6 +281,16 @@ async fn unmergeable_copies_back_off() {
     }
     assert!(reads[0] > 0 && reads[2] == reads[0], "{reads:?}");
     fixture.filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn coded_copy_wins_by_its_parity_unless_a_shard_is_lost() {
+    for (coded, cookies) in [(20, [1, 1]), (21, [0, 1])] {
+        let fixture = Fixture::new(5, coded).await;
+        fixture.merge().await;
+        assert_eq!([fixture.cookie_read_by(0).await, fixture.cookie_read_by(1).await], cookies);
+        fixture.filer.shutdown().await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

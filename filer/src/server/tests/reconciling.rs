@@ -58,6 +58,7 @@ impl ReadReplicas for Server {
             collection: String::new(),
             tier: "hot".into(),
             read_only_reason: None,
+            coding: None,
         };
         Box::pin(std::future::ready(Ok(info)))
     }

@@ -1,6 +1,6 @@
 // What the views of servers, volumes and jobs share.
 
-import { Name } from '../../components/basics.js';
+import { Icon, Name } from '../../components/basics.js';
 import { toast } from '../../components/toasts.js';
 import { ApiError, call, messageOf } from '../../lib/api.js';
 import { capitalize, plural } from '../../lib/format.js';
@@ -20,24 +20,38 @@ const CONCURRENT_REQUESTS_MAX = 4;
 export const canChange = () => me().access !== 'read';
 
 /**
- * The roles of a standalone server have no network address. Each of its tiers is a volume server.
+ * The roles of a standalone server have no network address. Each of its directories is a volume server.
  * @param {string | null} address
  * @returns {boolean}
  */
-export const isLocal = (address) => !address || /^in-process(-warm|-cold)?$/.test(address);
+export const isLocal = (address) => !address || /^in-process(-[\w-]+)?$/.test(address);
 
 /**
  * @param {string} address A volume server's address.
  * @returns {string}
  */
-export const serverName = (address) =>
-  address && isLocal(address) ? `Local ${address.split('-')[2] ?? 'hot'} storage` : address;
+export function serverName(address) {
+  if (!address || !isLocal(address)) return address;
+  const [, , tier = 'hot', ...number] = address.split('-');
+  return ['Local', tier, tier === 'coded' ? 'index' : 'storage', ...number].join(' ');
+}
+
+/** @type {(tier: string) => boolean} */
+export const holdsOnlyIndex = (tier) => tier === 'cold' || tier === 'coded';
 
 /** @type {(props: { address: string }) => View} */
 export const ServerName = ({ address }) => html`<${Name} text=${serverName(address)} />`;
 
 /** @type {(props: { tier: string }) => View} */
 export const TierBadge = ({ tier }) => html`<span class="badge ${tier}"><${Name} text=${capitalize(tier)} /></span>`;
+
+/** @type {(props: { job: Api.Job }) => View} */
+export const TierChange = ({ job }) => html`
+  <div class="line">
+    <${TierBadge} tier=${job.from_coded ? 'coded' : job.from} /><${Icon} name="arrow-right" />
+    <${TierBadge} tier=${job.to_coded ? 'coded' : job.to} />
+  </div>
+`;
 
 /**
  * A remark from a server, below the value that it concerns.

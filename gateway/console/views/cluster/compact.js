@@ -23,8 +23,12 @@ async function preview(id, signal) {
   return { items: [await call('GET volumes/{volume}', { params: { volume: id }, signal })].filter(hasGarbage) };
 }
 
-/** @type {(volume: Api.Volume) => Api.VolumeCopy[]} */
-const availableReplicas = ({ members }) => members.filter(({ alive, filling }) => alive && !filling);
+/**
+ * The bytes on disk that compaction frees for each byte of garbage.
+ * @type {(volume: Api.Volume) => number}
+ */
+const spaceFactor = ({ members, coding }) =>
+  coding ? coding.shards.length / coding.data_shards : members.filter(({ alive, filling }) => alive && !filling).length;
 
 /** @type {(params: { volume: number }, previewed: Api.Volume) => Promise<void>} */
 async function compact(params, { members }) {
@@ -49,7 +53,7 @@ function show({ items, next }) {
     );
   }
   const garbage = items.reduce((sum, volume) => sum + volume.garbage_bytes, 0);
-  const onDisk = items.reduce((sum, volume) => sum + volume.garbage_bytes * availableReplicas(volume).length, 0);
+  const onDisk = items.reduce((sum, volume) => sum + Math.round(volume.garbage_bytes * spaceFactor(volume)), 0);
   const degraded = items.filter(({ members }) => members.some(({ alive }) => !alive)).length;
   const writable = items.filter(({ state }) => state === 'writable').length;
   return html`

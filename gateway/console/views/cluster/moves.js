@@ -1,13 +1,13 @@
 // The table of volumes that are moving between tiers or servers.
 
-import { Badge, Button, Icon, Meter } from '../../components/basics.js';
+import { Badge, Button, Meter } from '../../components/basics.js';
 import { Dialog, openDialog } from '../../components/dialog.js';
 import { table } from '../../components/table.js';
 import { perform, toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { capitalize, formatBytes } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
-import { Remark, ServerName, TierBadge, canChange, isLocal } from './common.js';
+import { Remark, ServerName, TierChange, canChange, isLocal } from './common.js';
 
 /** @type {Record<Api.MoveReason, string>} */
 const REASONS = {
@@ -67,15 +67,18 @@ function subject({ volume, exact_reason, reason }) {
 }
 
 /** @type {(job: Api.Job) => View} */
-const destination = ({ from, to, server, state }) => html`
-  ${from !== to &&
-  html`<div class="line"><${TierBadge} tier=${from} /><${Icon} name="arrow-right" /><${TierBadge} tier=${to} /></div>`}
-  ${server &&
-  (from === to || !isLocal(server)) &&
-  html`<div class="line">
-    <span class="muted">${state === 'releasing' ? 'From' : 'To'}</span><${ServerName} address=${server} />
-  </div>`}
-`;
+function destination(job) {
+  const { server, state } = job;
+  const changesTier = job.from !== job.to || job.from_coded !== job.to_coded;
+  return html`
+    ${changesTier && html`<${TierChange} job=${job} />`}
+    ${server &&
+    (!changesTier || !isLocal(server)) &&
+    html`<div class="line">
+      <span class="muted">${state === 'releasing' ? 'From' : 'To'}</span><${ServerName} address=${server} />
+    </div>`}
+  `;
+}
 
 /** @type {(job: Api.Job) => View} */
 function progress({ volume, state, done_bytes: done, total_bytes: total, problem }) {

@@ -31,6 +31,12 @@ async function preview(id, signal) {
 const hasWork = ({ reply }) => !!reply && (reply.cancelled.length > 0 || reply.steps.some((step) => !step.running));
 
 /** @type {(plan: Plan) => View} */
+const intact = ({ volume: { coding }, reply }) =>
+  coding
+    ? `${coding.shards.filter(({ problem }) => !problem).length} of ${coding.shards.length}`
+    : reply && `${reply.whole} of ${reply.wanted}`;
+
+/** @type {(plan: Plan) => View} */
 function describe({ volume, reply, error }) {
   if (!reply) return html`<${Name} text=${messageOf(error)} wrap />`;
   /** @type {(text: string, remark: string) => View} */
@@ -73,7 +79,7 @@ function show({ plans, hasMore }) {
         columns: [
           { title: 'Volume', width: '7.5rem', cell: ({ volume }) => `Volume ${volume.id}` },
           { title: 'Size', width: '6rem', kind: 'number', cell: ({ volume }) => formatBytes(volume.size_bytes) },
-          { title: 'Intact', width: '5rem', cell: ({ reply }) => reply && `${reply.whole} of ${reply.wanted}` },
+          { title: 'Intact', width: '5rem', cell: intact },
           { title: 'Action', cell: describe },
         ],
       })}

@@ -11,7 +11,7 @@ import { html } from '../../lib/preact.js';
 import { Remark, ServerName, TierBadge, canChange, isLocal, serverName } from './common.js';
 import { DrainDialog } from './drain.js';
 
-const TIERS = ['hot', 'warm', 'cold'];
+const TIERS = ['hot', 'warm', 'coded', 'cold'];
 
 /** @type {(a: string, b: string) => number} */
 const compare = new Intl.Collator('en', { numeric: true }).compare;
@@ -64,6 +64,10 @@ const Server = ({ node, drain, showVolumes }) => {
         <span class="line">
           ${volumes !== null && html`<small>${plural(volumes, 'volume')}</small>`}<${TierBadge} tier=${node.tier} />
         </span>
+      </div>
+      <div class="line spread">
+        ${node.host && html`<small class="line"><${Name} text="Host ${node.host}" /></small>`}
+        ${!!node.shards && html`<${Badge}>${plural(node.shards, 'shard')}<//>`}
       </div>
       <${Remark} text=${drain ? drain.problem : exclusion || null} />
     </li>

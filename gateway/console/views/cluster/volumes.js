@@ -10,6 +10,7 @@ import { call } from '../../lib/api.js';
 import { capitalize, formatBytes, formatPercent, visible } from '../../lib/format.js';
 import { html, useState } from '../../lib/preact.js';
 import { usePages } from '../../lib/query.js';
+import { Shards } from './coding.js';
 import { POLL_MS, Remark, ServerName, TierBadge, canChange, findVolumes, serverName } from './common.js';
 import { CompactDialog, hasGarbage } from './compact.js';
 import { RepairDialog } from './repair.js';
@@ -31,8 +32,10 @@ function conditionOf({ alive, filling, completing, damaged, incomplete, differs,
 }
 
 /** @type {(volume: Api.Volume) => View} */
-const replicas = ({ members, read_only_reason: readOnly }) => html`
+const replicas = ({ members, coding, read_only_reason: readOnly }) => html`
+  ${coding && html`<${Shards} coding=${coding} />`}
   <div class="replicas">
+    ${coding && html`<span class="muted">Index</span>`}
     ${members.map((replica) => {
       const condition = conditionOf(replica);
       return html`<span class="line">
@@ -70,12 +73,21 @@ function actions(volume) {
 const COLUMNS = [
   { title: 'Volume', width: '7.5rem', cell: ({ id }) => `Volume ${id}` },
   { title: 'State', width: '6rem', cell: ({ state }) => html`<${Name} text=${capitalize(state)} />` },
-  { title: 'Tier', width: '5rem', optional: true, cell: ({ tier }) => html`<${TierBadge} tier=${tier} />` },
+  {
+    title: 'Tier',
+    width: '5.5rem',
+    optional: true,
+    cell: ({ tier, coding }) => html`<${TierBadge} tier=${coding ? 'coded' : tier} />`,
+  },
   { title: 'Size', kind: 'number', width: '6rem', cell: (volume) => formatBytes(volume.size_bytes) },
   { title: 'Garbage', kind: 'number', width: '8.5rem', cell: garbage },
   { title: 'Replicas', cell: replicas },
   { title: 'Actions', kind: 'actions', width: '3.75rem', cell: actions },
 ];
+
+/** @type {(volume: Api.Volume, id: string) => boolean} */
+const isOn = ({ members, coding }, id) =>
+  members.some(({ node }) => node === id) || !!coding?.shards.some(({ server }) => server === id);
 
 /**
  * `server` is the ID of the server whose volumes are listed, or empty for all servers.
@@ -87,7 +99,7 @@ export const Volumes = ({ nodes, server, onServer }) => {
   /** @type {(after: number | undefined, signal: AbortSignal) => ReturnType<typeof findVolumes>} */
   const load = async (after, signal) => {
     const query = { after, lacking: isUnhealthyOnly, limit: PAGE_VOLUMES };
-    if (server) return findVolumes(({ members }) => members.some(({ node }) => node === server), { ...query, signal });
+    if (server) return findVolumes((volume) => isOn(volume, server), { ...query, signal });
     const { volumes, next } = await call('GET volumes', { query, signal });
     return { items: volumes, next };
   };

@@ -6,12 +6,13 @@ import { Empty } from '../../components/states.js';
 import { formatBytes, formatCount, formatPercent, plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
 import { linkTo } from '../../lib/router.js';
+import { holdsOnlyIndex } from '../cluster/common.js';
 
 const TENANTS_SHOWN = 4;
 /** The status reports at most this many tenants, so a list of this length may be incomplete. */
 const TENANTS_REPORTED_MAX = 1000;
-/** The addresses of servers in a cluster that runs on one machine. */
-const LOCAL_ADDRESS = /^(in-process|127\.|localhost:|\[::1\])/;
+/** The addresses of servers in a cluster that runs on one machine. Numbered directories are disks of their own. */
+const LOCAL_ADDRESS = /^(in-process(-[a-z]+)?$|127\.|localhost:|\[::1\])/;
 /** Heartbeats are not simultaneous, so two reports of one file system differ by what was written in between. */
 const FREE_BYTES_TOLERANCE = 256 * 1024 ** 2;
 
@@ -20,8 +21,7 @@ const sum = (values) => values.reduce((a, b) => a + b, 0);
 
 /**
  * Adds up the disks of the live servers. The API does not identify file systems, so local servers that report the
- * same size and free space are taken to share one. Elsewhere, such servers more likely have identical disks. A cold
- * server's disk holds only an index.
+ * same size and free space are taken to share one. Elsewhere, such servers more likely have identical disks.
  * @type {(nodes: Api.Node[]) => { free: number, total: number, isShared: boolean } | null}
  */
 function capacityOf(nodes) {
@@ -29,7 +29,7 @@ function capacityOf(nodes) {
   const disks = new Map();
   const capacity = { free: 0, total: 0, isShared: false };
   for (const { address, alive, tier, free_bytes: free, total_bytes: total } of nodes) {
-    if (!alive || tier === 'cold' || free === null || !total) continue;
+    if (!alive || holdsOnlyIndex(tier) || free === null || !total) continue;
     const key = `${LOCAL_ADDRESS.test(address) ? 'local' : address} ${total}`;
     const seen = disks.get(key) ?? [];
     if (seen.some((other) => Math.abs(other - free) <= Math.min(FREE_BYTES_TOLERANCE, total / 1000))) {

@@ -2,7 +2,7 @@
 
 import { formatBytes, formatCount, formatDuration, plural } from '../../lib/format.js';
 import { bytesOf, objectsOf } from '../account/quota.js';
-import { serverName } from '../cluster/common.js';
+import { holdsOnlyIndex, serverName } from '../cluster/common.js';
 import { GUIDES } from './guides.js';
 
 /**
@@ -92,7 +92,7 @@ function ofServer({ address, alive, tier, no_new_volumes: reason, free_bytes: fr
     return [{ tone: 'warn', title: `${serverName(address)} is out of disk space`, advice, action: GUIDES.space }];
   if (reason)
     return [{ tone: 'warn', title: `${serverName(address)} gets no new volumes`, advice: reason, action: 'servers' }];
-  if (tier === 'cold' || free === null || !total || free > total * (1 - NEARLY_FULL)) return [];
+  if (holdsOnlyIndex(tier) || free === null || !total || free > total * (1 - NEARLY_FULL)) return [];
   return [{ tone: 'warn', title: `${serverName(address)} is low on disk space`, advice, action: GUIDES.space }];
 }
 

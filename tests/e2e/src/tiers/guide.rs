@@ -1,4 +1,4 @@
-//! Runs the first example of `docs/tiering.md` exactly as the page shows it.
+//! Runs the examples of `docs/tiering.md` exactly as the page shows them.
 
 use std::process::{Command, Stdio};
 
@@ -11,10 +11,10 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
     rest.split_once("```").unwrap().0
 }
 
-#[test]
-fn tiers_guide_example_works_as_written() {
+/// Runs the example under `heading`. Returns its working directory and server.
+fn run_example(heading: &str) -> (tempfile::TempDir, Server) {
     let page = std::fs::read_to_string(root().join("docs/tiering.md")).unwrap();
-    let (_, example) = page.split_once("## A first example").unwrap();
+    let (_, example) = page.split_once(heading).unwrap();
     assert!(example.contains("`hay server --config tiers.yaml`"), "the page starts the server differently");
     let working_dir = tempfile::tempdir().unwrap();
     std::fs::write(working_dir.path().join("tiers.yaml"), block(example, "yaml")).unwrap();
@@ -44,10 +44,21 @@ fn tiers_guide_example_works_as_written() {
     let admin = Admin(server.endpoint());
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{}:\n{stdout}\n{stderr}{}", output.status, admin.state());
+    (working_dir, server)
+}
+
+#[test]
+fn tiers_guide_erasure_example_works_as_written() {
+    let (_working_dir, _server) = run_example("## Erasure coding");
+}
+
+#[test]
+fn tiers_guide_example_works_as_written() {
+    let (working_dir, server) = run_example("## A first example");
     for directory in ["ssd/volume", "hdd/volume", "archive"] {
         assert!(working_dir.path().join(directory).is_dir(), "{directory} is not in the working directory");
     }
-    admin.until_reply("the status counts the moves", "tiers", |status| {
+    Admin(server.endpoint()).until_reply("the status counts the moves", "tiers", |status| {
         status["moved_bytes"].as_u64() >= Some(1_000_000) && status["bucket_requests"].as_u64() > Some(0)
     });
 }
