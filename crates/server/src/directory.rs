@@ -7,7 +7,8 @@
 //! DIR/cluster.key        cluster id and signing key, 0600
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
-//! DIR/master  DIR/volume  DIR/cold  DIR/filer
+//! DIR/disks.toml         their server ids and failures
+//! DIR/master  DIR/volume  DIR/cold  DIR/coded  DIR/filer
 //! ```
 
 use std::io;
@@ -32,7 +33,9 @@ pub(crate) const SPILL_SUBDIR: &str = "aside";
 /// The format version of a directory that never had tiers.
 const FORMAT_UNTIERED: u32 = 1;
 /// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
-const FORMAT: u32 = 2;
+const FORMAT_TIERED: u32 = 2;
+/// The format version once a tier has had several directories, or erasure coding has been on.
+const FORMAT: u32 = 3;
 /// Follows the version in the `format` file until the first startup completes. While it is present, a missing
 /// subdirectory has not been created yet; afterwards, a missing subdirectory has been lost.
 const STARTING_SUFFIX: &str = " starting";
@@ -50,7 +53,7 @@ pub enum DirectoryError {
     Foreign(PathBuf),
     /// The directory has a different format version.
     #[error(
-        "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} and {FORMAT}; {}. If no such release wrote it, \
+        "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} to {FORMAT}; {}. If no such release wrote it, \
          its file `format` is corrupt", .dir.display(),
         if *.found > FORMAT { "start it with the newer release that wrote it" }
         else { "download the files with the release that wrote it, and upload them again" }
@@ -167,13 +170,19 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Raises the format version, so that releases without tiers refuse the directory.
-    pub(crate) fn mark_tiered(&self, disk: &dyn Disk) -> Result<(), DirectoryError> {
-        if self.format.load(Ordering::Relaxed) != FORMAT {
-            publish_format(disk, &self.path, FORMAT, self.is_new)?;
-            self.format.store(FORMAT, Ordering::Relaxed);
+    /// Raises the format version, so that releases without the features in use refuse the directory.
+    pub(crate) fn mark_tiered(&self, disk: &dyn Disk, is_multi_disk: bool) -> Result<(), DirectoryError> {
+        let version = if is_multi_disk { FORMAT } else { FORMAT_TIERED };
+        if self.format.load(Ordering::Relaxed) < version {
+            publish_format(disk, &self.path, version, self.is_new)?;
+            self.format.store(version, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Whether a tier has ever had several directories, or erasure coding has been on.
+    pub(crate) fn is_multi_disk(&self) -> bool {
+        self.format.load(Ordering::Relaxed) == FORMAT
     }
 
     /// Whether the first startup has yet to complete.
@@ -192,7 +201,7 @@ impl DataDirectory {
 
 /// Whether tiers were ever configured for the data directory `dir`.
 pub(crate) fn is_tiered(disk: &dyn Disk, dir: &Path) -> Result<bool, DirectoryError> {
-    Ok(read_format(disk, dir)?.is_some_and(|format| format.version == FORMAT))
+    Ok(read_format(disk, dir)?.is_some_and(|format| format.version >= FORMAT_TIERED))
 }
 
 /// The contents of the `format` file.
@@ -221,7 +230,11 @@ fn read_format(disk: &dyn Disk, dir: &Path) -> Result<Option<Format>, DirectoryE
     let has = |name: &str| disk.file_len(&dir.join(name)).is_ok_and(|len| len.is_some());
     let names_other_format = found.is_some() && text.ends_with('\n');
     if !names_other_format && ["cluster.key", "master", "filer"].into_iter().any(has) {
-        let version = if has("tiers.toml") { FORMAT } else { FORMAT_UNTIERED };
+        let version = match has("tiers.toml") {
+            false => FORMAT_UNTIERED,
+            true if has("coded") || text.starts_with(&FORMAT.to_string()) => FORMAT,
+            true => FORMAT_TIERED,
+        };
         let is_one_byte_off = |is_new: &bool| {
             let line = format_line(version, *is_new);
             line.len() == bytes.len() && line.bytes().zip(&bytes).filter(|(a, b)| a != *b).count() == 1
@@ -426,7 +439,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let format = || std::fs::read_to_string(dir.path().join("format")).unwrap();
         let open = || DataDirectory::open(&RealDisk, dir.path()).unwrap();
-        open().mark_tiered(&RealDisk).unwrap();
+        open().mark_tiered(&RealDisk, false).unwrap();
         assert_eq!(format(), "2 starting\n");
         open().mark_started(&RealDisk).unwrap();
         assert_eq!(format(), "2\n");
@@ -434,8 +447,12 @@ mod tests {
         std::fs::remove_file(dir.path().join("format")).unwrap();
         open().mark_started(&RealDisk).unwrap();
         assert_eq!(format(), "1\n");
-        open().mark_tiered(&RealDisk).unwrap();
+        open().mark_tiered(&RealDisk, false).unwrap();
         assert_eq!(format(), "2\n");
+        for is_multi_disk in [true, false] {
+            open().mark_tiered(&RealDisk, is_multi_disk).unwrap();
+            assert_eq!(format(), "3\n");
+        }
     }
 
     #[test]
@@ -453,7 +470,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("thesis.tex"), b"x").unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, dir.path()), Err(DirectoryError::Foreign(_))));
-        for (text, newer) in [("3", true), ("0", false)] {
+        for (text, newer) in [("4", true), ("0", false)] {
             std::fs::write(dir.path().join("format"), text).unwrap();
             let error = DataDirectory::open(&RealDisk, dir.path()).err().unwrap();
             assert_eq!(error.to_string().contains("newer"), newer, "{error}");
@@ -466,9 +483,11 @@ mod tests {
     fn flipped_byte_in_the_format_file_is_corrected_unless_it_names_another_format() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("format");
-        for (file, line) in [("cluster.key", "1\n"), ("tiers.toml", "2\n"), ("tiers.toml", "2 starting\n")] {
+        for (file, line) in
+            [("cluster.key", "1\n"), ("tiers.toml", "2\n"), ("tiers.toml", "2 starting\n"), ("coded", "3\n")]
+        {
             std::fs::write(dir.path().join(file), "").unwrap();
-            for (at, mask) in (0..line.len()).flat_map(|at| [1, 0x10, 0x3f, 0xff].map(|mask| (at, mask))) {
+            for (at, mask) in (0..line.len()).flat_map(|at| [4, 0x10, 0x3f, 0xff].map(|mask| (at, mask))) {
                 let mut bytes = line.as_bytes().to_vec();
                 bytes[at] ^= mask;
                 std::fs::write(&path, &bytes).unwrap();

@@ -217,6 +217,7 @@ mod tests {
             collection: String::new(),
             tier: String::new(),
             read_only_reason: None,
+            coding: None,
         }
     }
 

@@ -35,6 +35,18 @@ pub const SETTINGS_DEPTH_MAX: usize = 8;
 
 // ---- tier directories ----
 
+/// The most directories of one tier in a process.
+pub const TIER_DIRECTORIES_MAX: usize = 64;
+/// The distance between the ports of a tier's directories. It skips the customary ports of other roles.
+pub const DIRECTORY_PORT_STEP: usize = 200;
+/// The longest host name that a directory reports.
+pub const HOST_BYTES_MAX: usize = 255;
+/// The pause between two checks of a disk.
+pub const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk that takes longer to answer a check has failed. Linux gives a disk command as long.
+pub const DISK_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause between attempts to open a directory that is readable but unusable.
+pub const DISK_REOPEN_DELAY_MAX: Duration = Duration::from_secs(60);
 /// The smallest `max_size` of a tier.
 pub const TIER_BYTES_MIN: u64 = 512 * MIB as u64;
 /// Minimum part of `max_size` that must remain for volumes after subtracting the share for promoted copies.
@@ -84,8 +96,8 @@ pub const START_FREE_BYTES_MIN: u64 = 2 << 20;
 
 /// How long a server that has restored the cold volumes waits for the masters to hear of them.
 pub(crate) const RESTORE_REPORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often it checks meanwhile.
-pub(crate) const RESTORE_REPORT_POLL: Duration = Duration::from_millis(50);
+/// How often a process checks whether the masters have heard of a new server.
+pub(crate) const REPORT_POLL: Duration = Duration::from_millis(50);
 
 /// Size limit for the `format`, credentials and tier files, which have few lines.
 pub const DIRECTORY_FILE_BYTES_MAX: u64 = 64 << 10;

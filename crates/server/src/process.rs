@@ -16,7 +16,7 @@ use crate::flags::LogFormatFlag;
 use crate::open_files;
 
 /// Threads for blocking calls: RocksDB reads that miss the cache, disk reads that miss the page cache,
-/// hashing.
+/// hashing. A process has this many for each disk, so that a hung disk cannot occupy all.
 const BLOCKING_THREADS_MAX: usize = 64;
 
 /// A busy worker looks for socket events after this many tasks. With tokio's default of 61, a small request waits
@@ -51,10 +51,11 @@ pub fn index_cache_bytes(configured_mb: Option<u32>) -> usize {
     configured_mb.map_or_else(|| memory_limit().scale(INDEX_CACHE_BYTES), |mb| (mb as usize) << 20)
 }
 
-/// Runs `serve` on `workers` threads.
+/// Runs `serve` on `workers` threads, in a process that keeps volumes on `disks` disks.
 pub fn run(
     log_format: LogFormatFlag,
     workers: usize,
+    disks: usize,
     serve: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let format = match log_format {
@@ -74,7 +75,7 @@ pub fn run(
     );
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .max_blocking_threads(BLOCKING_THREADS_MAX * disks.max(1))
         .event_interval(TASKS_PER_EVENT_POLL)
         .thread_name("hay")
         .enable_all()

@@ -53,6 +53,19 @@ pub fn run<F>(flags: &ProcessFlags, role: Role, serve: impl FnOnce(Environment) 
 where
     F: Future<Output = anyhow::Result<()>>,
 {
+    run_with_disks(flags, role, 0, serve)
+}
+
+/// Like [`run`], for a process that keeps volumes on `disks` disks.
+pub fn run_with_disks<F>(
+    flags: &ProcessFlags,
+    role: Role,
+    disks: usize,
+    serve: impl FnOnce(Environment) -> F,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
     // Roles often share a machine, and one thread serves a role faster than two that keep waking each other.
     // Only a gateway has enough work for each byte to gain from all cores.
     let workers = match (flags.workers, role) {
@@ -60,7 +73,7 @@ where
         (0, _) => (process::cores() / 2).max(1),
         (workers, _) => workers,
     };
-    process::run(flags.log_format, workers, async {
+    process::run(flags.log_format, workers, disks, async {
         let clock = SystemClock::shared();
         let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
         let disk: SharedDisk = RealDisk::shared();

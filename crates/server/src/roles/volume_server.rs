@@ -11,7 +11,7 @@ use hay_client::Peers;
 use hay_client::group::{Members, masters};
 use hay_common::address::parse_listen_address;
 use hay_common::limits::COMPACT_GARBAGE_PERCENT;
-use hay_common::tiers::Tier;
+use hay_common::tiers::{Erasure, Tier};
 use hay_common::units::{parse_duration, parse_positive_mebibytes, parse_rate};
 use hay_proto::rpc::{Credentials, Peer, Role, serve_volume, transport};
 use hay_volume_server::store::StoreConfig;
@@ -20,11 +20,13 @@ use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::{Port, Serving};
 use super::operations;
 use super::reachable::once_reachable;
-use super::start::{Environment, run as run_role, run_until_shutdown};
+use super::start::{Environment, run_until_shutdown, run_with_disks};
 use crate::directory::DataDirectory;
 use crate::flags::IndexFlag;
+use crate::limits::DIRECTORY_PORT_STEP;
 use crate::tiers::{
-    Layout, Purpose, ServerConnections, SharedConfig, TIERS, TierFlags, Tiers, VolumeServers,
+    FailureDomain, Layout, Purpose, ServerConnections, ServerSlot, SharedConfig, TIERING, TIERS, TierFlags,
+    Tiers, VolumeServers, machine_name, parse_host,
 };
 
 /// Flags of `hay volume-server`.
@@ -39,7 +41,8 @@ With an SSD, a hard disk and a bucket:
       --masters 127.0.0.1:7001 --hot-dir /ssd/hay --warm-dir /hdd/hay \\
       --cold-url s3://archive/hay
 
-Each tier has its own gRPC port and is listed as a server of its own.")]
+Each directory has its own gRPC port and is listed as a server of its own. If a tier's port is fixed, each
+further directory of that tier listens 200 ports higher.")]
 pub struct VolumeServerArgs {
     /// Address to listen on for gRPC; port 0 picks a free port
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, default_value = "127.0.0.1:7002", env = "HAY_LISTEN")]
@@ -47,6 +50,12 @@ pub struct VolumeServerArgs {
     /// Addresses of all masters
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, env = "HAY_MASTERS")]
     pub masters: Vec<String>,
+    /// Machine that this server runs on; replicas and shards are spread across hosts [default: its host name]
+    #[arg(long, value_name = "NAME", value_parser = parse_host, env = "HAY_HOST")]
+    pub host: Option<String>,
+    /// With `disk`, each directory counts as a host of its own, so one machine may hold all copies of a volume
+    #[arg(long, value_name = "DOMAIN", value_enum, default_value = "host", env = "HAY_FAILURE_DOMAIN")]
+    pub failure_domain: FailureDomain,
     /// Rack of this server; replicas are spread across racks
     #[arg(long, value_name = "NAME", default_value = "", env = "HAY_RACK")]
     pub rack: String,
@@ -89,6 +98,13 @@ pub struct VolumeServerArgs {
     /// Address to listen on for the cold tier's gRPC [default: a free port on the --listen interface]
     #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_COLD_LISTEN", help_heading = TIERS)]
     pub cold_listen: Option<SocketAddr>,
+    /// Address to listen on for reads of erasure-coded volumes [default: a free port on the --listen interface]
+    #[arg(long, value_name = "ADDR", value_parser = parse_listen_address, env = "HAY_CODED_LISTEN", help_heading = TIERS)]
+    pub coded_listen: Option<SocketAddr>,
+    /// With any value but `off`, this server accepts shards of erasure-coded volumes. The masters' --erasure
+    /// sets the scheme
+    #[arg(long, value_name = "off|auto|K+M", default_value = "off", env = "HAY_ERASURE", help_heading = TIERING)]
+    pub erasure: Erasure,
 }
 
 impl VolumeServerArgs {
@@ -99,9 +115,9 @@ impl VolumeServerArgs {
     pub fn resolved_tiers(&self) -> anyhow::Result<Tiers> {
         let label =
             Tier::from_label(&self.tier).with_context(|| format!("--tier {} is not a tier", self.tier))?;
-        let tiers = self.tiers.resolve(&self.service.dir, label)?;
+        let tiers = self.tiers.resolve(&self.service.dir, label, self.erasure)?;
         ensure!(
-            self.warm_listen.is_none() || self.tiers.warm_dir.is_some(),
+            self.warm_listen.is_none() || !self.tiers.warm_dir.is_empty(),
             "storage.tiers.warm.listen is set without a directory; set storage.tiers.warm.dir (--warm-dir)"
         );
         ensure!(
@@ -120,18 +136,25 @@ impl VolumeServerArgs {
         Ok(tiers)
     }
 
-    /// Binds the port of an additional directory: `listen`, or else a free one.
+    /// Binds the port of the directory at `position` in a tier that starts at `listen`, or else a free one.
     async fn additional_port(
         &self,
         listen: Option<SocketAddr>,
+        position: usize,
         flag: &str,
         env: &Environment,
     ) -> anyhow::Result<Port> {
-        let listen = listen.unwrap_or_else(|| {
+        let mut listen = listen.unwrap_or_else(|| {
             let mut ephemeral = self.listen;
             ephemeral.set_port(0);
             ephemeral
         });
+        if listen.port() != 0 {
+            let port = usize::from(listen.port()) + position * DIRECTORY_PORT_STEP;
+            listen.set_port(u16::try_from(port).with_context(|| {
+                format!("a directory would listen on port {port}; choose a lower port with {flag}")
+            })?);
+        }
         Port::bind_additional(listen, flag, self.service.advertise.as_deref(), &env.tls).await
     }
 }
@@ -139,27 +162,37 @@ impl VolumeServerArgs {
 /// Runs a volume server until it receives a stop signal.
 pub fn run(args: VolumeServerArgs) -> anyhow::Result<()> {
     let (flags, tiers) = (args.process.clone(), args.resolved_tiers()?);
-    run_role(&flags, Role::VolumeServer, |env| serve(args, tiers, env))
+    run_with_disks(&flags, Role::VolumeServer, tiers.disks(), |env| serve(args, tiers, env))
 }
 
 async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow::Result<()> {
     Members::from_addresses(&args.masters).context("--masters")?;
     // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
-    // of the layout's directories: hot, warm, cold and then those that are being drained.
+    // of the layout's directories: hot, warm, cold, coded and then those that are being drained.
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
     let address = port.address.clone();
     let mut ports = vec![port];
-    if args.tiers.warm_dir.is_some() {
-        ports.push(args.additional_port(args.warm_listen, "--warm-listen", &env).await?);
+    for position in 1..args.tiers.hot_dir.len() {
+        ports.push(args.additional_port(Some(args.listen), position, "--listen", &env).await?);
+    }
+    for position in 0..args.tiers.warm_dir.len() {
+        ports.push(args.additional_port(args.warm_listen, position, "--warm-listen", &env).await?);
     }
     if args.tiers.cold_url.is_some() {
-        ports.push(args.additional_port(args.cold_listen, "--cold-listen", &env).await?);
+        ports.push(args.additional_port(args.cold_listen, 0, "--cold-listen", &env).await?);
     }
+    if args.erasure != Erasure::Off {
+        ports.push(args.additional_port(args.coded_listen, 0, "--coded-listen", &env).await?);
+    }
+    let shared = shared_config(&args, &env)?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let shared = shared_config(&args, &env);
     let layout = Layout::prepare(&tiers, &directory, &shared).await?;
-    for _ in layout.directories().iter().filter(|dir| dir.purpose == Purpose::Draining) {
-        ports.push(args.additional_port(None, "--listen", &env).await?);
+    for unconfigured in layout.directories().iter().skip(ports.len()) {
+        let (listen, flag) = match unconfigured.purpose {
+            Purpose::Coded => (args.coded_listen, "--coded-listen"),
+            _ => (None, "--listen"),
+        };
+        ports.push(args.additional_port(listen, 0, flag, &env).await?);
     }
     let all_connections =
         ports.iter().map(|port| connections(port, &args, &env)).collect::<anyhow::Result<_>>()?;
@@ -172,10 +205,12 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     operations::serve_with_read_check(&args.process, "volume server", env.metrics, ready, ready_to_read)
         .await?;
     let mut serving = Vec::new();
-    for (port, running) in ports.into_iter().zip(volumes.iter()) {
-        let service = serve_volume(running.server.clone(), env.guard.clone());
+    for (port, slot) in ports.into_iter().zip(volumes.slots()) {
+        let service = serve_volume(slot.clone(), env.guard.clone());
         serving.push(port.serve(transport::server().add_service(service)));
-        tracing::info!(address = running.address, node = %running.server.node(), "volume server started");
+        if let Some(server) = slot.get() {
+            tracing::info!(address = slot.address, node = %server.node(), "volume server started");
+        }
     }
     let ports = select_all(serving.iter().map(|port| port.exited().boxed()));
     let failure = async {
@@ -191,7 +226,7 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     .await
 }
 
-fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
+fn shared_config(args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<SharedConfig> {
     let store = StoreConfig {
         durability: args.service.durability.into(),
         trim: crate::allocator::trim,
@@ -203,29 +238,35 @@ fn shared_config(args: &VolumeServerArgs, env: &Environment) -> SharedConfig {
         memory: crate::process::memory_limit(),
         ..StoreConfig::new(&args.service.dir, env.key.cluster())
     };
-    SharedConfig {
+    Ok(SharedConfig {
         store,
         free_space_reserve: args.storage.free_space_reserve,
+        machine: args.host.clone().map_or_else(machine_name, Ok)?,
+        failure_domain: args.failure_domain,
         rack: args.rack.clone(),
         zone: args.zone.clone(),
         disk: env.disk.clone(),
         clock: env.clock.clone(),
         random: env.random.clone(),
         key: env.key.clone(),
-    }
+    })
 }
 
 fn connections(port: &Port, args: &VolumeServerArgs, env: &Environment) -> anyhow::Result<ServerConnections> {
     let members = Members::from_addresses(&args.masters).context("--masters")?;
     let (key, clock, tls) = (env.key.clone(), env.clock.clone(), env.tls.clone());
     // The node id for signing calls is known only after the directory is opened.
-    let sign =
-        move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, clock).with_tls(tls);
+    let sign = move |node| {
+        Credentials::new(key.clone(), Peer { role: Role::VolumeServer, node }, clock.clone())
+            .with_tls(tls.clone())
+    };
     let (as_client, as_peer) = (sign.clone(), sign);
     let (clock, random) = (env.clock.clone(), env.random.clone());
     Ok(ServerConnections {
-        address: port.address.clone(),
-        master: Box::new(move |node| masters(members, &as_client(node), clock, random)),
-        peers: Box::new(move |node| Peers::new(Some(as_peer(node)))),
+        slot: ServerSlot::new(port.address.clone()),
+        master: Arc::new(move |node| {
+            masters(members.clone(), &as_client(node), clock.clone(), random.clone())
+        }),
+        peers: Arc::new(move |node| Peers::new(Some(as_peer(node)))),
     })
 }

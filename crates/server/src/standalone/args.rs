@@ -1,20 +1,22 @@
 //! Flags of `hay server`.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hay_common::address::parse_listen_address;
 use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
+use hay_common::tiers::Tier;
 use hay_common::units::{parse_duration, parse_mebibytes, parse_positive_mebibytes, parse_rate, parse_size};
 
 use crate::flags::{
     CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, parse_stage_max,
+    replica_count,
 };
 use crate::roles::{
     BackupFlags, CorsFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OidcFlags, PostgresFlags, S3Flags,
 };
-use crate::tiers::{TierFlags, TieringFlags, WeightFlags};
+use crate::tiers::{TierFlags, TieringFlags, Tiers, WeightFlags};
 
 /// Flags of `hay server`.
 #[derive(Debug, Clone, clap::Args)]
@@ -24,6 +26,7 @@ Examples:
   hay server --dir /srv/haystore --http 127.0.0.1:9000
   hay server --config tiers.yaml
   hay server --hot-dir /ssd/hay --hot-max-size 100GB --warm-dir /hdd/hay
+  hay server --hot-dir /disk1 --hot-dir /disk2 --hot-dir /disk3 --replicas 2
 
 The first start creates the tenant `default` and writes the server URL and an administrator's token to
 DIR/credentials.toml. Other commands find this file automatically if DIR is ./data; otherwise, set
@@ -56,6 +59,10 @@ pub struct Args {
     /// The S3 API.
     #[command(flatten)]
     pub s3: S3Flags,
+    /// Number of replicas for new volumes, each in another directory of its tier. If omitted, the store keeps its
+    /// current setting, initially 1. The metadata in --dir is not replicated
+    #[arg(long, value_name = "N", value_parser = replica_count())]
+    pub replicas: Option<u8>,
     /// When to acknowledge writes: `sync` waits for the disk, `async` may lose the last few seconds on power
     /// loss
     #[arg(long, value_enum, default_value = "sync")]
@@ -160,4 +167,13 @@ pub struct Args {
     /// Per-tenant weights of reads in tiering decisions.
     #[command(flatten)]
     pub weights: WeightFlags,
+}
+
+impl Args {
+    /// Validates the tier settings for the data directory `dir`. It changes nothing on disk.
+    pub(crate) fn resolved_tiers(&self, dir: &Path) -> anyhow::Result<Tiers> {
+        let tiers = self.tiers.resolve(dir, Tier::Hot, self.tiering.erasure.unwrap_or_default())?;
+        tiers.check_fit(self.replicas.unwrap_or(1).into())?;
+        Ok(tiers)
+    }
 }

@@ -5,7 +5,6 @@ mod offline;
 mod read_ports;
 mod roles;
 mod volumes;
-mod weak_volume;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use anyhow::Context;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::random::SystemRandom;
-use hay_common::tiers::Tier;
 use hay_proto::rpc::credential::ClusterKey;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
@@ -33,12 +31,12 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     // Validate these flags before touching the data directory.
     args.oidc.config()?;
     args.master_key.keys()?;
-    args.tiers.resolve(&args.dir, Tier::Hot)?;
+    let tiers = args.resolved_tiers(&args.dir)?;
     args.tiering.policy()?;
     args.weights.by_tenant()?;
     args.backups.schedule()?;
     let workers = if args.workers == 0 { process::cores() } else { args.workers };
-    process::run(args.log_format, workers, serve(args))
+    process::run(args.log_format, workers, tiers.disks(), serve(args))
 }
 
 async fn serve(args: Args) -> anyhow::Result<()> {

@@ -57,7 +57,7 @@ impl OfflineStore {
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
         let args = default_args()?;
         let shared = volumes::shared_config(&args, &env);
-        let layout = Layout::load_recorded(&directory, &shared)?;
+        let layout = Layout::load_recorded(&directory, &shared).await?;
         let master = start_master(&args, None, &directory, &env).await?;
         let volumes = match volumes::start(layout, &shared, &guard, &master, &ReadPorts::default()).await {
             Ok(volumes) => volumes,
@@ -67,7 +67,7 @@ impl OfflineStore {
             }
         };
         let peer = Peer { role: Role::Filer, node: NodeId::from_random(env.random.u128()) };
-        let peers = volumes::peers(&volumes, &guard, peer);
+        let peers = volumes::peers(volumes.slots(), &guard, peer);
         let reader = ReplicaReader::new(direct_master(master.clone(), guard, peer), peers);
         Ok(Self { reader, volumes, master, _directory: directory })
     }

@@ -58,8 +58,8 @@ impl ReadPorts {
                 transport::server().add_service(serve_master(ReadOnly::wrap(master.clone()), guard.clone())),
             )
         });
-        let volumes = self.volumes.into_iter().zip(volumes.iter()).map(|(port, running)| {
-            let service = serve_volume(ReadOnly::wrap(running.server.clone()), guard.clone());
+        let volumes = self.volumes.into_iter().zip(volumes.slots()).map(|(port, slot)| {
+            let service = serve_volume(ReadOnly::wrap(slot.clone()), guard.clone());
             port.serve(transport::server().add_service(service))
         });
         master.into_iter().chain(volumes).collect()

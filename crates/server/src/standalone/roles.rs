@@ -8,7 +8,7 @@ use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
 use hay_common::random::SharedRandom;
-use hay_common::tiers::{Tier, TieringPolicy};
+use hay_common::tiers::TieringPolicy;
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, TokenHash};
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
@@ -75,14 +75,13 @@ impl Roles {
                 .context("cannot start the filer")?;
         }
         let shared = volumes::shared_config(args, &env);
-        let layout =
-            Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
+        let layout = Layout::prepare(&args.resolved_tiers(directory.path())?, directory, &shared).await?;
         let ports = ReadPorts::bind(args.listen, layout.directories().len(), &env).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;
         let read_ports = ports.serve(&master, &volumes, &guard);
         let as_gateway = Peer { role: Role::Gateway, node: node_id };
-        let peers = volumes::peers(&volumes, &guard, as_gateway);
+        let peers = volumes::peers(volumes.slots(), &guard, as_gateway);
 
         let as_filer = Peer { role: Role::Filer, node: node_id };
         let masters = direct_master(master.clone(), guard.clone(), as_filer);
@@ -138,7 +137,7 @@ impl Roles {
                  once with --new-token"
             );
         }
-        let filer_peers = volumes::peers(&volumes, &guard, as_filer);
+        let filer_peers = volumes::peers(volumes.slots(), &guard, as_filer);
         let replicas = Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone()));
         filer.merge(replicas.clone(), args.merge_every);
         filer.audit_losses(replicas);
@@ -250,7 +249,7 @@ pub(super) async fn start_master(
 ) -> anyhow::Result<Arc<MasterCore>> {
     let config = MasterConfig {
         durability: args.durability.into(),
-        replicas: Some(1),
+        replicas: args.replicas.or((!directory.is_multi_disk()).then_some(1)),
         tiering,
         integrity: args.integrity.config(),
         ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)

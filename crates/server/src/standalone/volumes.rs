@@ -12,8 +12,10 @@ use sha2::{Digest, Sha256};
 use super::args::Args;
 use super::read_ports::ReadPorts;
 use super::roles::{Environment, IN_PROCESS};
-use super::weak_volume::WeakVolume;
-use crate::tiers::{Layout, PlannedDirectory, Purpose, ServerConnections, SharedConfig, VolumeServers};
+use crate::tiers::{
+    FailureDomain, Layout, PlannedDirectory, Purpose, ServerConnections, ServerSlot, SharedConfig,
+    VolumeServers,
+};
 
 pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
     let store = StoreConfig {
@@ -29,6 +31,8 @@ pub(super) fn shared_config(args: &Args, env: &Environment) -> SharedConfig {
     SharedConfig {
         store,
         free_space_reserve: args.free_space_reserve,
+        machine: String::new(),
+        failure_domain: FailureDomain::Disk,
         rack: String::new(),
         zone: String::new(),
         disk: env.disk.clone(),
@@ -45,45 +49,48 @@ pub(super) async fn start(
     master: &Arc<MasterCore>,
     ports: &ReadPorts,
 ) -> anyhow::Result<VolumeServers> {
-    let (mut all_connections, mut all_peers) = (Vec::new(), Vec::new());
-    for (index, directory) in layout.directories().iter().enumerate() {
-        let (master, guard, peers) = (master.clone(), guard.clone(), Peers::new(None));
-        all_peers.push(peers.clone());
-        all_connections.push(ServerConnections {
-            address: ports
-                .volume_address(index)
-                .unwrap_or_else(|| if index == 0 { IN_PROCESS.to_owned() } else { address(directory) }),
-            master: Box::new(move |node| {
-                direct_master(master, guard, Peer { role: Role::VolumeServer, node })
-            }),
-            peers: Box::new(move |_| peers),
-        });
-    }
-    let servers = VolumeServers::start(layout, shared, all_connections).await?;
-    for (caller, peers) in servers.iter().zip(all_peers) {
-        let peer = Peer { role: Role::VolumeServer, node: caller.server.node() };
-        for other in servers.iter().filter(|other| other.address != caller.address) {
-            let volume = Arc::new(WeakVolume(Arc::downgrade(&other.server)));
-            peers.register(&other.address, direct_volume(volume, guard.clone(), peer));
-        }
-    }
-    Ok(servers)
+    let directories = layout.directories();
+    let slots = directories.iter().enumerate().map(|(index, directory)| {
+        ServerSlot::new(ports.volume_address(index).unwrap_or_else(|| address(directory, directories)))
+    });
+    let slots: Vec<_> = slots.collect();
+    let caller = |node| Peer { role: Role::VolumeServer, node };
+    let all_connections = slots
+        .iter()
+        .map(|slot| {
+            let (master, master_guard, guard, slots) =
+                (master.clone(), guard.clone(), guard.clone(), slots.clone());
+            ServerConnections {
+                slot: slot.clone(),
+                master: Arc::new(move |node| {
+                    direct_master(master.clone(), master_guard.clone(), caller(node))
+                }),
+                peers: Arc::new(move |node| peers(&slots, &guard, caller(node))),
+            }
+        })
+        .collect();
+    VolumeServers::start(layout, shared, all_connections).await
 }
 
-/// Clients with which `caller` reaches all of `servers`.
-pub(super) fn peers(servers: &VolumeServers, guard: &Arc<Guard>, caller: Peer) -> Peers {
+/// Clients with which `caller` reaches all of `slots`.
+pub(super) fn peers(slots: &[Arc<ServerSlot>], guard: &Arc<Guard>, caller: Peer) -> Peers {
     let peers = Peers::new(None);
-    for running in servers.iter() {
-        peers.register(&running.address, direct_volume(running.server.clone(), guard.clone(), caller));
+    for slot in slots {
+        peers.register(&slot.address, direct_volume(slot.clone(), guard.clone(), caller));
     }
     peers
 }
 
-/// The placeholder address of an additional directory. It stays the same across restarts, because the master
+/// The placeholder address of one of `all` directories. It stays the same across restarts, because the master
 /// returns the addresses from the previous run until the servers send their first heartbeats.
-fn address(directory: &PlannedDirectory) -> String {
+fn address(directory: &PlannedDirectory, all: &[PlannedDirectory]) -> String {
+    let earlier = all.iter().take_while(|other| *other != directory);
+    let number = earlier.filter(|other| other.tier == directory.tier).count() + 1;
     match directory.purpose {
+        _ if all.first() == Some(directory) => IN_PROCESS.to_owned(),
+        Purpose::Volumes if number > 1 => format!("{IN_PROCESS}-{}-{number}", directory.tier),
         Purpose::Volumes | Purpose::Stubs => format!("{IN_PROCESS}-{}", directory.tier),
+        Purpose::Coded => format!("{IN_PROCESS}-coded"),
         Purpose::Draining => {
             let [a, b, c, d, ..]: [u8; 32] = Sha256::digest(directory.path.as_os_str().as_bytes()).into();
             format!("{IN_PROCESS}-draining-{}", hex::encode([a, b, c, d]))

@@ -5,15 +5,15 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use hay_bucket::BucketConfig;
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_HEADROOM_BYTES};
-use hay_common::tiers::Tier;
+use hay_common::tiers::{Erasure, Tier};
 use hay_common::units::format_bytes;
 
 use super::flags::TierFlags;
-use super::{COLD, PROMOTED, VOLUME};
+use super::{CODED, COLD, PROMOTED, VOLUME};
 use crate::limits::{
     LIMITED_RESERVE_BYTES_MIN, LIMITED_RESERVE_CAP_DIVISOR, LIMITED_RESERVE_DIVISOR,
     NEW_VOLUME_SPACE_BYTES_MIN, NEW_VOLUME_SPACE_DIVISOR, PROMOTED_BYTES_MIN, PROMOTED_PERCENT,
-    TIER_VOLUMES_BYTES_MIN,
+    TIER_DIRECTORIES_MAX, TIER_VOLUMES_BYTES_MIN,
 };
 
 /// The validated tiers of one process. All paths are absolute and free of symbolic links.
@@ -23,12 +23,13 @@ pub struct Tiers {
     pub(super) data_dir: PathBuf,
     /// Whether any `storage.tiers` setting was given.
     pub(super) configured: bool,
-    /// First the hot directory (by default `data_dir`, whose tier `--tier` sets), then the warm one, if any.
+    /// First the hot directories (by default `data_dir`, whose tier `--tier` sets), then the warm ones.
     pub(super) directories: Vec<TierDirectory>,
     /// The cache of promoted copies, which is in the first directory.
     pub(super) cache: Option<CacheSize>,
     pub(super) bucket: Option<BucketConfig>,
     pub(super) restores_index: bool,
+    pub(super) erasure: Erasure,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,20 +53,20 @@ impl TierFlags {
     ///
     /// # Errors
     /// Fails if settings are incomplete or contradict each other.
-    pub fn resolve(&self, dir: &Path, label: Tier) -> anyhow::Result<Tiers> {
+    pub fn resolve(&self, dir: &Path, label: Tier, erasure: Erasure) -> anyhow::Result<Tiers> {
         let has_hot =
-            self.hot_dir.is_some() || self.hot_max_size.is_some() || self.promoted_percent.is_some();
+            !self.hot_dir.is_empty() || self.hot_max_size.is_some() || self.promoted_percent.is_some();
         ensure!(
-            self.warm_dir.is_some() || self.warm_max_size.is_none(),
+            !self.warm_dir.is_empty() || self.warm_max_size.is_none(),
             "storage.tiers.warm.max_size is set without a directory; set storage.tiers.warm.dir (--warm-dir)"
         );
         ensure!(
-            label == Tier::Hot || !(has_hot || self.warm_dir.is_some()),
+            label == Tier::Hot || (!has_hot && self.warm_dir.is_empty()),
             "--tier {label} cannot be combined with storage.tiers.hot or storage.tiers.warm; remove one of them"
         );
         let (data_dir, bucket) = (resolve_path(dir)?, self.bucket()?);
         let percent = self.promoted_percent.unwrap_or(PROMOTED_PERCENT);
-        let promotes = label == Tier::Hot && percent > 0 && (self.warm_dir.is_some() || bucket.is_some());
+        let promotes = label == Tier::Hot && percent > 0 && (!self.warm_dir.is_empty() || bucket.is_some());
         let (capacity_bytes, cache) = match self.hot_max_size {
             Some(max_size) if promotes => {
                 let (volumes, cache) = split(max_size, percent)?;
@@ -73,11 +74,21 @@ impl TierFlags {
             }
             max_size => (max_size, promotes.then_some(CacheSize::DiskFraction)),
         };
-        let root = resolve_path(self.hot_dir.as_deref().unwrap_or(dir))?;
-        let mut directories = vec![TierDirectory { tier: label, root, capacity_bytes }];
-        if let Some(dir) = &self.warm_dir {
-            let (root, capacity_bytes) = (resolve_path(dir)?, self.warm_max_size);
-            directories.push(TierDirectory { tier: Tier::Warm, root, capacity_bytes });
+        let default = [dir.to_owned()];
+        let hot = if self.hot_dir.is_empty() { default.as_slice() } else { self.hot_dir.as_slice() };
+        let mut directories = Vec::new();
+        for (tier, dirs, max_size) in
+            [(label, hot, self.hot_max_size), (Tier::Warm, self.warm_dir.as_slice(), self.warm_max_size)]
+        {
+            ensure!(
+                dirs.len() <= TIER_DIRECTORIES_MAX,
+                "storage.tiers.{tier}.dirs has more than {TIER_DIRECTORIES_MAX} directories; divide them among \
+                 several volume servers"
+            );
+            for dir in dirs {
+                let capacity_bytes = if directories.is_empty() { capacity_bytes } else { max_size };
+                directories.push(TierDirectory { tier, root: resolve_path(dir)?, capacity_bytes });
+            }
         }
         let tiers = Tiers {
             data_dir,
@@ -86,6 +97,7 @@ impl TierFlags {
             cache,
             bucket,
             restores_index: self.restore_cold_index,
+            erasure,
         };
         tiers.check_overlaps()?;
         Ok(tiers)
@@ -127,13 +139,62 @@ impl Tiers {
         self.bucket.as_ref().and_then(BucketConfig::directory)
     }
 
+    /// The number of configured hot and warm directories.
+    pub(crate) fn disks(&self) -> usize {
+        self.directories.len()
+    }
+
+    fn count(&self, tier: Tier) -> usize {
+        self.directories.iter().filter(|dir| dir.tier == tier).count()
+    }
+
+    pub(super) fn accepts_shards(&self) -> bool {
+        self.erasure != Erasure::Off
+    }
+
+    /// Whether a tier has several directories, or erasure coding is on.
+    pub(super) fn is_multi_disk(&self) -> bool {
+        self.accepts_shards() || self.count(Tier::Hot).max(self.count(Tier::Warm)) > 1
+    }
+
+    /// Fails unless these directories alone can hold all replicas and shards of a volume.
+    pub(crate) fn check_fit(&self, replicas: usize) -> anyhow::Result<()> {
+        let require = |setting: String, tier: Tier, needed: usize| {
+            let count = self.count(tier);
+            ensure!(
+                count >= needed,
+                "{setting} needs {needed} {tier} directories on separate disks, but the server has {count}; list \
+                 more in storage.tiers.{tier}.dirs (--{tier}-dir), or lower the setting"
+            );
+            Ok(())
+        };
+        let slowest = if self.count(Tier::Warm) > 0 { Tier::Warm } else { Tier::Hot };
+        if let Erasure::Fixed(scheme) = self.erasure {
+            require(format!("tiering.erasure {scheme}"), slowest, scheme.shards())?;
+            ensure!(
+                scheme.parity() + 1 >= replicas,
+                "tiering.erasure {scheme} tolerates fewer failures than --replicas {replicas}; choose a scheme with \
+                 at least {} parity shards",
+                replicas - 1
+            );
+        }
+        ensure!(
+            replicas == 1 || self.bucket.is_none(),
+            "--replicas {replicas} cannot be combined with a cold tier, whose index one server keeps only once; \
+             remove one of them, or run a cluster"
+        );
+        [Tier::Hot, slowest]
+            .into_iter()
+            .try_for_each(|tier| require(format!("--replicas {replicas}"), tier, replicas))
+    }
+
     fn check_overlaps(&self) -> anyhow::Result<()> {
         let mut roots: Vec<_> = self.directories.iter().map(|dir| (dir.tier, dir.root.clone())).collect();
         roots.extend(self.bucket_directory().map(|root| (Tier::Cold, root)));
         let data_dir = &self.data_dir;
         for (index, (tier, root)) in roots.iter().enumerate() {
             // The data directory and a tier may contain each other, except in the subdirectories they use.
-            let used = [VOLUME, PROMOTED, COLD, "master", "filer", "gateway"];
+            let used = [VOLUME, PROMOTED, COLD, CODED, "master", "filer", "gateway"];
             if used.iter().any(|name| root.starts_with(data_dir.join(name)))
                 || [VOLUME, PROMOTED].iter().any(|name| data_dir.starts_with(root.join(name)))
             {
@@ -148,7 +209,7 @@ impl Tiers {
                 ensure!(
                     root != other_root && !(is_nested && root != data_dir && other_root != data_dir),
                     "the directories of the {other} tier ({}) and the {tier} tier ({}) are the same or nested; \
-                     give each tier its own directory",
+                     list each directory once, and none inside another",
                     other_root.display(),
                     root.display()
                 );

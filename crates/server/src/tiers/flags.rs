@@ -7,22 +7,23 @@ use std::time::Duration;
 use anyhow::ensure;
 use hay_bucket::{BucketConfig, CredentialSource};
 use hay_common::limits::{PROMOTE_READS_MAX, TENANT_WEIGHT_MAX};
-use hay_common::tiers::TieringPolicy;
+use hay_common::tiers::{Erasure, TieringPolicy};
 use hay_common::units::{self, has_unit, parse_duration, parse_size};
 
 use crate::limits::{PROMOTED_PERCENT_MAX, TIER_BYTES_MIN};
 
 /// The help heading of the flags under `storage.tiers`.
 pub const TIERS: &str = "Tiers (storage.tiers in the configuration file)";
-const TIERING: &str = "Tiering (tiering in the configuration file)";
+/// The help heading of the flags under `tiering`.
+pub const TIERING: &str = "Tiering (tiering in the configuration file)";
 
 /// Flags for the directories and the bucket of the storage tiers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct TierFlags {
-    /// Directory of the hot tier [default: --dir]
+    /// Directory of the hot tier; repeat the flag for each disk [default: --dir]
     #[arg(long, value_name = "DIR", env = "HAY_HOT_DIR", help_heading = TIERS)]
-    pub hot_dir: Option<PathBuf>,
-    /// Size limit of the hot tier, at least 512MiB [default: its file system]
+    pub hot_dir: Vec<PathBuf>,
+    /// Size limit of each hot directory, at least 512MiB [default: its file system]
     #[arg(long, value_name = "SIZE", value_parser = parse_max_size, env = "HAY_HOT_MAX_SIZE", help_heading = TIERS)]
     pub hot_max_size: Option<u64>,
     /// Share of --hot-max-size for copies of frequently read contents, 0 to 90. Without a size limit, they
@@ -35,10 +36,10 @@ pub struct TierFlags {
         help_heading = TIERS
     )]
     pub promoted_percent: Option<u64>,
-    /// Directory of the warm tier
+    /// Directory of the warm tier; repeat the flag for each disk
     #[arg(long, value_name = "DIR", env = "HAY_WARM_DIR", help_heading = TIERS)]
-    pub warm_dir: Option<PathBuf>,
-    /// Size limit of the warm tier, at least 512MiB [default: its file system]
+    pub warm_dir: Vec<PathBuf>,
+    /// Size limit of each warm directory, at least 512MiB [default: its file system]
     #[arg(long, value_name = "SIZE", value_parser = parse_max_size, env = "HAY_WARM_MAX_SIZE", help_heading = TIERS)]
     pub warm_max_size: Option<u64>,
     /// Bucket of the cold tier: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file://DIRECTORY
@@ -86,6 +87,13 @@ pub struct TieringFlags {
     /// Idle time after which a volume goes to the cold tier [default: 30d]
     #[arg(long, value_name = "TIME", value_parser = parse_idle_time, env = "HAY_COLD_AFTER", help_heading = TIERING)]
     pub cold_after: Option<Duration>,
+    /// Erasure-code idle volumes into K data and M parity shards, such as 4+2. `auto` chooses by the number of
+    /// hosts [default: off]
+    #[arg(long, value_name = "off|auto|K+M", env = "HAY_ERASURE", help_heading = TIERING)]
+    pub erasure: Option<Erasure>,
+    /// Idle time after which a volume is erasure-coded [default: --warm-after]
+    #[arg(long, value_name = "TIME", value_parser = parse_idle_time, env = "HAY_ERASURE_AFTER", help_heading = TIERING)]
+    pub erasure_after: Option<Duration>,
     /// A volume with fewer reads per GiB per day counts as idle [default: 1]
     #[arg(long, value_name = "READS", env = "HAY_DEMOTE_BELOW", help_heading = TIERING)]
     pub demote_below: Option<u64>,
@@ -130,6 +138,8 @@ impl TieringFlags {
             promote_window: self.promote_window.unwrap_or(default.promote_window),
             warm_after: self.warm_after.unwrap_or(default.warm_after),
             cold_after: self.cold_after.unwrap_or(default.cold_after),
+            erasure: self.erasure.unwrap_or_default(),
+            erasure_after: self.erasure_after,
             demote_below: self.demote_below.unwrap_or(default.demote_below),
             promote_above: self.promote_above.unwrap_or(default.promote_above),
             pressure_percent: self.pressure_percent.unwrap_or(default.pressure_percent),
@@ -148,7 +158,9 @@ impl TieringFlags {
             "tiering.cold_after is shorter than tiering.warm_after, but both count from the last use; raise \
              cold_after"
         );
-        Ok((*self != Self::default()).then_some(policy))
+        // `--erasure off` alone must not start automatic moves.
+        let given = Self { erasure: self.erasure.filter(|erasure| *erasure != Erasure::Off), ..self.clone() };
+        Ok((given != Self::default()).then_some(policy))
     }
 }
 

@@ -2,14 +2,20 @@
 //!
 //! [`TierFlags::resolve`] validates the settings without touching a directory. [`Layout`] compares them with
 //! the directories listed in `tiers.toml` and prepares the directories. [`VolumeServers`] then runs one
-//! server in each.
+//! server in each, for as long as its disk works.
 
 mod config;
 mod flags;
+mod health;
+mod host;
 mod layout;
 mod plan;
+mod probe;
 mod record;
 mod servers;
+mod slot;
+mod stores;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 
@@ -22,12 +28,15 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_volume_server::store::StoreConfig;
 
 pub use config::Tiers;
-pub(crate) use flags::{TIERS, check_bucket_setting};
+pub(crate) use flags::{TIERING, TIERS, check_bucket_setting};
 pub use flags::{TierFlags, TieringFlags, WeightFlags};
+pub use host::FailureDomain;
+pub(crate) use host::{machine_name, parse_host};
 pub(crate) use layout::Layout;
 pub use layout::recorded_directories;
 pub use plan::{PlannedDirectory, Purpose};
 pub(crate) use servers::{ServerConnections, VolumeServers};
+pub(crate) use slot::ServerSlot;
 
 /// The subdirectory of a tier directory that holds its volumes.
 const VOLUME: &str = "volume";
@@ -36,6 +45,8 @@ const PROMOTED: &str = "promoted";
 /// The subdirectory of the data directory that holds the stubs of cold volumes: the local records that
 /// locate their needles in the bucket.
 const COLD: &str = "cold";
+/// The subdirectory of the data directory that holds the stubs of erasure-coded volumes.
+const CODED: &str = "coded";
 
 /// The settings and dependencies that all volume servers of a process have in common.
 #[derive(Clone)]
@@ -44,6 +55,9 @@ pub(crate) struct SharedConfig {
     pub store: StoreConfig,
     /// `--free-space-reserve`.
     pub free_space_reserve: Option<u64>,
+    /// The machine's name. Empty in `hay server`.
+    pub machine: String,
+    pub failure_domain: FailureDomain,
     pub rack: String,
     pub zone: String,
     pub disk: SharedDisk,

@@ -4,20 +4,24 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use hay_common::tiers::{BUCKET_LABEL, Tier};
+use hay_common::tiers::{BUCKET_LABEL, CODED_LABEL, Tier};
 
 use super::config::{CacheSize, Tiers};
+use super::health::Health;
 use super::record::{Record, RecordedDirectory};
-use super::{COLD, PROMOTED, VOLUME};
+use super::{CODED, COLD, PROMOTED, VOLUME};
 
 /// What a directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Contents {
+    /// It does not exist, or its disk has failed.
     Missing,
     Empty,
-    /// Files, but no volumes.
+    /// Files, but no volumes or shards.
     Files,
     Volumes,
+    /// Shards, and possibly volumes.
+    Shards,
 }
 
 /// The contents of the directories that [`paths_to_survey`] names.
@@ -34,7 +38,10 @@ impl Survey {
 pub(super) fn paths_to_survey(data_dir: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
     let configured = tiers.into_iter().flat_map(|tiers| &tiers.directories).map(|dir| dir.root.as_path());
     let roots = configured.chain(record.directories.iter().map(|dir| dir.root(data_dir))).chain([data_dir]);
-    roots.flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)]).chain([data_dir.join(COLD)]).collect()
+    roots
+        .flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)])
+        .chain([COLD, CODED].map(|name| data_dir.join(name)))
+        .collect()
 }
 
 /// The use of a directory.
@@ -46,6 +53,8 @@ pub enum Purpose {
     Draining,
     /// It holds stubs: the local records that locate the needles of cold volumes in the bucket.
     Stubs,
+    /// It holds the stubs that locate the needles of erasure-coded volumes in their shards.
+    Coded,
 }
 
 /// A directory that gets its own volume server.
@@ -71,9 +80,17 @@ impl PlannedDirectory {
         Self { path: data_dir.join(COLD), tier: Tier::Cold, purpose: Purpose::Stubs, capacity_bytes: None }
     }
 
+    fn coded(data_dir: &Path) -> Self {
+        Self { path: data_dir.join(CODED), tier: Tier::Warm, purpose: Purpose::Coded, capacity_bytes: None }
+    }
+
     /// The tier label of its volume server.
     pub(super) fn label(&self) -> &'static str {
-        if self.purpose == Purpose::Stubs { BUCKET_LABEL } else { self.tier.name() }
+        match self.purpose {
+            Purpose::Stubs => BUCKET_LABEL,
+            Purpose::Coded => CODED_LABEL,
+            Purpose::Volumes | Purpose::Draining => self.tier.name(),
+        }
     }
 }
 
@@ -123,17 +140,30 @@ pub(super) enum PlanError {
 }
 
 /// Plans the start of a server. `record` is empty if the store never had tiers.
-pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Plan, PlanError> {
+pub(super) fn plan(
+    tiers: &Tiers,
+    record: &Record,
+    health: &Health,
+    survey: &Survey,
+) -> Result<Plan, PlanError> {
     let data_dir = tiers.data_dir.as_path();
-    check_present(data_dir, record, survey)?;
-    let has_volumes = |root: &Path| survey.get(&root.join(VOLUME)) == Contents::Volumes;
+    let is_missing = |root: &Path| survey.get(&root.join(VOLUME)) == Contents::Missing;
+    let has_volumes = |root: &Path| survey.get(&root.join(VOLUME)) >= Contents::Volumes;
     let is_configured = |root: &Path| tiers.directories.iter().any(|dir| dir.root == root);
     let recorded = |root: &Path| record.directories.iter().find(|dir| dir.root(data_dir) == root);
-    let unconfigured: Vec<_> = record
-        .directories
-        .iter()
-        .filter(|dir| !is_configured(dir.root(data_dir)) && has_volumes(dir.root(data_dir)))
-        .collect();
+    if record.bucket.is_some() && survey.get(&data_dir.join(COLD)) == Contents::Missing {
+        return Err(PlanError::Missing(data_dir.join(COLD)));
+    }
+    let mut unconfigured = Vec::new();
+    for dir in record.directories.iter().filter(|dir| !is_configured(dir.root(data_dir))) {
+        let (root, path) = (dir.root(data_dir), dir.root(data_dir).join(VOLUME));
+        if has_volumes(root) || (is_missing(root) && dir.draining && root != data_dir) {
+            unconfigured.push(dir);
+        } else if is_missing(root) && !(tiers.configured && health.failure(&path).is_some()) {
+            // Only a disk that the operator has seen fail is given up by removing it from the configuration.
+            return Err(PlanError::Missing(path));
+        }
+    }
     if let Some(dir) = unconfigured.first().filter(|_| !tiers.configured) {
         return Err(PlanError::NoTiers(dir.root(data_dir).join(VOLUME)));
     }
@@ -145,7 +175,8 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
     for (index, dir) in tiers.directories.iter().enumerate() {
         let planned = PlannedDirectory::volumes(&dir.root, dir.tier, dir.capacity_bytes);
         let (contents, previous) = (survey.get(&planned.path), recorded(&dir.root));
-        if contents == Contents::Missing {
+        // A recorded directory is never created, because its mount point may lack the disk.
+        if contents == Contents::Missing && previous.is_none() {
             plan.create.push(planned.path.clone());
         } else if contents > Contents::Empty && previous.is_none() && dir.root != data_dir {
             plan.verify.push(planned.path.clone());
@@ -163,7 +194,9 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
             tier: dir.tier,
             dir: (dir.root != data_dir).then(|| dir.root.clone()),
             capacity_bytes: dir.capacity_bytes,
-            promoted: cache.is_some(),
+            // An unused cache on a failed disk is deleted at a later start.
+            promoted: cache.is_some()
+                || (is_missing(&dir.root) && previous.is_some_and(|previous| previous.promoted)),
             draining: false,
         });
         plan.directories.push(planned);
@@ -182,6 +215,15 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
         plan.record.bucket = Some(bucket.clone());
     }
 
+    // Shards need an index server even if it is empty, because their index can be restored to it.
+    let coded = PlannedDirectory::coded(data_dir);
+    let has_shards = survey.0.values().any(|contents| *contents == Contents::Shards);
+    if tiers.accepts_shards() || has_shards || survey.get(&coded.path) >= Contents::Volumes {
+        plan.create.extend((survey.get(&coded.path) == Contents::Missing).then(|| coded.path.clone()));
+        plan.directories.push(coded);
+        plan.record.coded = true;
+    }
+
     let draining =
         |dir, tier| RecordedDirectory { tier, dir, capacity_bytes: None, promoted: false, draining: true };
     for dir in unconfigured.into_iter().filter(|dir| dir.root(data_dir) != data_dir) {
@@ -194,8 +236,8 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
         plan.record.directories.extend(has_volumes(data_dir).then(|| draining(None, tier)));
     }
 
-    let caches =
-        record.directories.iter().filter(|dir| dir.promoted).map(|dir| dir.root(data_dir).join(PROMOTED));
+    let caches = record.directories.iter().filter(|dir| dir.promoted && !is_missing(dir.root(data_dir)));
+    let caches = caches.map(|dir| dir.root(data_dir).join(PROMOTED));
     plan.delete =
         caches.filter(|path| plan.cache.as_ref().is_none_or(|(cache_dir, _)| cache_dir != path)).collect();
     Ok(plan)
@@ -209,6 +251,8 @@ pub(super) fn as_recorded(data_dir: &Path, record: &Record, survey: &Survey) -> 
         .map(|dir| PlannedDirectory::volumes(dir.root(data_dir), dir.tier, dir.capacity_bytes));
     let mut all: Vec<_> =
         active.chain(record.bucket.is_some().then(|| PlannedDirectory::stubs(data_dir))).collect();
+    let coded = PlannedDirectory::coded(data_dir);
+    all.extend((record.coded && survey.get(&coded.path) != Contents::Missing).then_some(coded));
     all.extend(draining.into_iter().map(|dir| PlannedDirectory::draining(dir.root(data_dir), dir.tier)));
     let unrecorded = PlannedDirectory::draining(data_dir, Tier::Hot);
     if survey.get(&unrecorded.path) != Contents::Missing && all.iter().all(|dir| dir.path != unrecorded.path)

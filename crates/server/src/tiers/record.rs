@@ -19,6 +19,9 @@ const HEADER_COMMENT: &str =
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Record {
+    /// Whether `DIR/coded` is in use. Omitted otherwise, because older releases refuse unknown fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub coded: bool,
     #[serde(default)]
     pub directories: Vec<RecordedDirectory>,
     /// Set if `DIR/cold` is in use.

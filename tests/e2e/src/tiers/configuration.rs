@@ -31,7 +31,7 @@ fn tiers_configuration_with_an_unknown_key_names_its_line() {
 }
 
 #[tokio::test]
-async fn tiers_are_added_by_configuration_and_missing_directories_are_refused() {
+async fn tiers_are_added_by_configuration_and_missing_directories_are_reported() {
     let (mut store, seed) = (Store::start(TierDirs::new(), &[], Vec::new()), seed());
     let warm = File::random(&store.server.api(), seed, "warm", SMALL_BYTES).await;
     let cold = File::random(&store.server.api(), seed, "cold", LARGE_BYTES).await;
@@ -63,13 +63,13 @@ async fn tiers_are_added_by_configuration_and_missing_directories_are_refused() 
 
     let hot = store.tier_dirs.path_text("ssd");
     std::fs::remove_dir_all(&hot).unwrap();
-    try_start(&store.tier_dirs, &[&config]).assert_fails_with(&[&hot]);
     // An unmounted disk leaves an empty mount point.
     std::fs::create_dir_all(&hot).unwrap();
-    try_start(&store.tier_dirs, &[&config]).assert_fails_with(&[&hot]);
-    std::fs::create_dir(store.tier_dirs.path("ssd/volume")).unwrap();
     store.server.restart();
     let admin = store.admin();
+    admin.until_reply("the status names the disk", "cluster/status", |status| {
+        status["warnings"].to_string().contains(&hot)
+    });
     admin.assert_intact(&files, "after the loss of the hot disk").await;
     let new = File::random(&admin.api(), seed, "new", SMALL_BYTES).await;
     admin.assert_intact(&[new], "written after the loss of the hot disk").await;

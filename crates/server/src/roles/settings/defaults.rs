@@ -12,14 +12,16 @@ use crate::tiers::check_bucket_setting;
 const TENANT_WEIGHTS: &str = "tenant_weight";
 
 /// The names of settings in sections, each with the flag that it sets.
-const NESTED_SETTINGS: [(&str, &str); 27] = [
+const NESTED_SETTINGS: [(&str, &str); 32] = [
     ("storage.path_index.mode", "path_index_mode"),
     ("storage.path_index.layout", "path_index_layout"),
     ("storage.path_index.cache_size_mb", "cache_size_mb"),
     ("storage.tiers.hot.dir", "hot_dir"),
+    ("storage.tiers.hot.dirs", "hot_dir"),
     ("storage.tiers.hot.max_size", "hot_max_size"),
     ("storage.tiers.hot.promoted_percent", "promoted_percent"),
     ("storage.tiers.warm.dir", "warm_dir"),
+    ("storage.tiers.warm.dirs", "warm_dir"),
     ("storage.tiers.warm.max_size", "warm_max_size"),
     ("storage.tiers.warm.listen", "warm_listen"),
     ("storage.tiers.cold.url", "cold_url"),
@@ -28,10 +30,13 @@ const NESTED_SETTINGS: [(&str, &str); 27] = [
     ("storage.tiers.cold.credentials", "cold_credentials"),
     ("storage.tiers.cold.shared", "cold_shared"),
     ("storage.tiers.cold.listen", "cold_listen"),
+    ("storage.tiers.coded.listen", "coded_listen"),
     ("tiering.promote_reads", "promote_reads"),
     ("tiering.promote_window", "promote_window"),
     ("tiering.warm_after", "warm_after"),
     ("tiering.cold_after", "cold_after"),
+    ("tiering.erasure", "erasure"),
+    ("tiering.erasure_after", "erasure_after"),
     ("tiering.demote_below", "demote_below"),
     ("tiering.promote_above", "promote_above"),
     ("tiering.pressure_percent", "pressure_percent"),
@@ -104,6 +109,9 @@ impl Resolver<'_> {
                     _ => Err(format!("`{name}` needs a whole number for the tenant {key:?}")),
                 };
                 weights.into_iter().map(pair).collect::<Result<_, _>>()?
+            }
+            Value::List(items) if items.is_empty() && matches!(id, "hot_dir" | "warm_dir") => {
+                return Err(format!("`{name}` lists no directory; give it one or remove it"));
             }
             Value::List(items) => items.into_iter().map(|item| text(name, item)).collect::<Result<_, _>>()?,
             value => vec![text(name, value)?],

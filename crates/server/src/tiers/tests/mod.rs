@@ -1,12 +1,12 @@
+mod failures;
 mod plans;
 mod starts;
 mod validation;
 
 use std::path::Path;
 
-use hay_common::tiers::Tier;
-
-use super::{TierFlags, Tiers};
+use super::Tiers;
+use crate::standalone::Args;
 
 /// Parses space-separated flags.
 fn parsed<T: clap::Args>(flags: &str) -> Result<T, String> {
@@ -18,5 +18,5 @@ fn parsed<T: clap::Args>(flags: &str) -> Result<T, String> {
 
 /// The tiers of a server whose data directory is `/t/data`. Nothing below `/t` exists.
 fn tiers(flags: &str) -> Result<Tiers, String> {
-    parsed::<TierFlags>(flags)?.resolve(Path::new("/t/data"), Tier::Hot).map_err(|error| format!("{error:#}"))
+    parsed::<Args>(flags)?.resolved_tiers(Path::new("/t/data")).map_err(|error| format!("{error:#}"))
 }

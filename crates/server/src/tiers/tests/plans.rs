@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use hay_common::tiers::BUCKET_LABEL;
+use hay_common::tiers::{BUCKET_LABEL, CODED_LABEL};
 
 use super::tiers;
-use crate::tiers::plan::Contents::{self, Empty, Files, Missing, Volumes};
+use crate::tiers::health::Health;
+use crate::tiers::plan::Contents::{self, Empty, Files, Missing, Shards, Volumes};
 use crate::tiers::plan::{Plan, PlanError, Purpose, Survey, as_recorded, plan};
 use crate::tiers::record::Record;
 
@@ -22,9 +23,10 @@ fn plan_start(
     record: &Record,
     contents_by_path: &[(&str, Contents)],
 ) -> Result<Plan, PlanError> {
-    let survey =
+    let mut survey =
         Survey(contents_by_path.iter().map(|(path, contents)| (PathBuf::from(path), *contents)).collect());
-    let plan = plan(&tiers(flags).unwrap(), record, &survey)?;
+    let plan = plan(&tiers(flags).unwrap(), record, &Health::default(), &survey)?;
+    survey.0.extend(plan.create.iter().map(|path| (path.clone(), Empty)));
     let stored: Record = toml::from_str(&toml::to_string(&plan.record).unwrap()).unwrap();
     assert_eq!(as_recorded(Path::new("/t/data"), &stored, &survey), plan.directories);
     Ok(plan)
@@ -98,11 +100,38 @@ fn start_with_unreachable_volumes_is_refused() {
         refusal("--hot-dir /t/ssd", [Volumes, Files, Volumes]),
         Some(PlanError::NoBucket(COLD.into()))
     );
-    assert_eq!(refusal(ALL_TIERS, [Missing, Volumes, Volumes]), Some(PlanError::Missing(HOT.into())));
     assert_eq!(refusal(ALL_TIERS, [Volumes, Volumes, Missing]), Some(PlanError::Missing(COLD.into())));
     assert_eq!(refusal("--hot-dir /t/ssd", [Volumes, Missing, Files]), Some(PlanError::Missing(WARM.into())));
     assert_eq!(refusal(ALL_TIERS, [Empty, Volumes, Volumes]), None);
     assert_eq!(refusal("", [Files, Files, Files]), None);
+}
+
+#[test]
+fn missing_directory_is_never_created_and_is_given_up_only_after_it_has_failed() {
+    let both = "--hot-dir /t/ssd --warm-dir /t/hdd";
+    let record = first_record(both);
+    let started = plan_start(both, &record, &[(HOT, Volumes)]).unwrap();
+    assert_eq!((started.create, &started.record), (Vec::new(), &record));
+
+    let mut health = Health::default();
+    health.mark_failed(Path::new(WARM), "missing");
+    let start = |flags| plan(&tiers(flags).unwrap(), &record, &health, &Survey([(HOT.into(), Files)].into()));
+    assert_eq!(planned_directories(&start("--hot-dir /t/ssd").unwrap()), [(HOT, "hot", false)]);
+    assert_eq!(start(""), Err(PlanError::Missing(WARM.into())));
+}
+
+#[test]
+fn coded_data_keeps_its_directories_open() {
+    const CODED: &str = "/t/data/coded";
+    let record = first_record("--hot-dir /t/ssd --warm-dir /t/hdd --erasure auto");
+    assert!(record.coded);
+    let start = |warm, coded| {
+        plan_start("--hot-dir /t/ssd", &record, &[(HOT, Files), (WARM, warm), (CODED, coded)]).unwrap()
+    };
+    let all = [(HOT, "hot", false), (CODED, CODED_LABEL, false), (WARM, "warm", true)];
+    assert_eq!(planned_directories(&start(Shards, Missing)), all);
+    assert_eq!(planned_directories(&start(Files, Volumes)), all[..2]);
+    assert!(!toml::to_string(&start(Files, Files).record).unwrap().contains("coded"));
 }
 
 #[test]

@@ -61,6 +61,28 @@ async fn tiered_store_opens_from_its_record() {
 }
 
 #[tokio::test]
+async fn store_opens_while_any_directory_works() {
+    const FLAGS: &str = "--hot-dir @/a --hot-dir @/b --warm-dir @/c --erasure auto --needle-index leveldb";
+    let temp = tempfile::tempdir().unwrap();
+    let (base, data) = (temp.path(), temp.path().join("data"));
+    run(base, "data", FLAGS).await.unwrap();
+    assert_eq!(format_of(&data), "3\n");
+    for lost in ["a", "data/coded"] {
+        std::fs::remove_dir_all(base.join(lost)).unwrap();
+    }
+    std::fs::create_dir(base.join("a")).unwrap();
+    std::fs::write(base.join("c/volume/node"), "corrupt").unwrap();
+    run(base, "data", FLAGS).await.unwrap();
+    Box::pin(OfflineStore::open(&data, SystemRandom::shared().unwrap())).await.unwrap().close().await;
+    assert_eq!(std::fs::read_dir(base.join("a")).unwrap().count(), 0, "the mount point was written to");
+    assert!(data.join("coded/node").exists());
+
+    std::fs::remove_dir_all(base.join("b")).unwrap();
+    let error = run(base, "data", FLAGS).await.unwrap_err();
+    assert!(error.contains("b/volume: the directory is missing") && error.contains("corrupt"), "{error}");
+}
+
+#[tokio::test]
 async fn foreign_directory_is_refused_before_recording() {
     let temp = tempfile::tempdir().unwrap();
     let (base, data) = (temp.path(), temp.path().join("data"));

@@ -8,7 +8,7 @@ use hay_common::tiers::TieringPolicy;
 use super::{parsed, tiers};
 use crate::roles::VolumeServerArgs;
 use crate::tiers::config::{CacheSize, new_volume_space_bytes, reserve_bytes, resolve_path};
-use crate::tiers::{TieringFlags, WeightFlags};
+use crate::tiers::{FailureDomain, TieringFlags, WeightFlags, machine_name, parse_host};
 
 const MIB: u64 = 1 << 20;
 
@@ -27,6 +27,15 @@ fn contradictory_tiers_are_refused() {
         ("--warm-dir /t/data", "same or nested"),
         ("--warm-dir /t/data/volume/w", "overlaps"),
         ("--cold-url file:///t/data/cold", "overlaps"),
+        ("--hot-dir /t/a --hot-dir /t/b --hot-dir /t/a", "same or nested"),
+        ("--warm-dir /t/a --warm-dir /t/a/b", "same or nested"),
+        ("--warm-dir /t/data/coded", "overlaps"),
+        ("--replicas 2 --hot-dir /t/a,/t/b", "needs 2 hot directories"),
+        ("--replicas 2 --hot-dir /t/a --hot-dir /t/b --warm-dir /t/w", "needs 2 warm directories"),
+        ("--replicas 2 --hot-dir /t/a --hot-dir /t/b --cold-url file:///t/c", "with a cold tier"),
+        ("--erasure 2+1", "needs 3 hot directories"),
+        ("--erasure 4+2 --warm-dir /t/w", "needs 6 warm directories"),
+        ("--erasure 2+1 --replicas 3 --hot-dir /t/a --hot-dir /t/b --hot-dir /t/c", "at least 2 parity"),
         ("--promoted-percent 91", "91"),
         ("--hot-max-size 512MiB --promoted-percent 90 --warm-dir /t/w", "leaves only"),
     ] {
@@ -69,6 +78,9 @@ fn promoted_copies_get_a_share_only_if_there_is_a_colder_tier() {
     let halves = (Some(300_000_000), Some(CacheSize::Bytes(300_000_000)));
     assert_eq!(sizes("--hot-max-size 600MB --cold-url s3://archive/hay"), halves);
     assert_eq!(sizes("--warm-dir /t/w"), (None, Some(CacheSize::DiskFraction)));
+    let two = tiers("--hot-dir /t/a --hot-dir /t/b --hot-max-size 600MB --warm-dir /t/w").unwrap();
+    let capacities: Vec<_> = two.directories.iter().map(|dir| dir.capacity_bytes).collect();
+    assert_eq!(capacities, [Some(300_000_000), Some(600_000_000), None]);
 }
 
 #[test]
@@ -107,6 +119,7 @@ fn volume_server_validates_its_tier_flags() {
 fn policy_needs_a_flag_and_ordered_thresholds() {
     let policy = |flags| parsed::<TieringFlags>(flags)?.policy().map_err(|error| error.to_string());
     assert_eq!(policy(""), Ok(None));
+    assert_eq!(policy("--erasure off"), Ok(None));
     let soon = TieringPolicy { cold_after: Duration::from_secs(1), ..TieringPolicy::default() };
     assert_eq!(policy("--cold-after 1s"), Ok(Some(soon)));
     for (flags, cause) in [
@@ -119,6 +132,17 @@ fn policy_needs_a_flag_and_ordered_thresholds() {
         ("--promote-reads 1001", "1001"),
     ] {
         assert!(policy(flags).unwrap_err().contains(cause), "{flags}");
+    }
+}
+
+#[test]
+fn hosts_are_bounded_and_distinct() {
+    assert!(["", "a b", "a\0", &"a".repeat(256)].iter().all(|name| parse_host(name).is_err()));
+    for machine in [machine_name().unwrap(), parse_host(&"a".repeat(255)).unwrap()] {
+        let hosts = |domain: FailureDomain| ["/a", "/b"].map(|dir| domain.host(&machine, dir.as_ref()));
+        assert_eq!(hosts(FailureDomain::Host), [machine.as_str(); 2]);
+        let [a, b] = hosts(FailureDomain::Disk);
+        assert!(a != b && a.len() <= 255, "{a}");
     }
 }
 
