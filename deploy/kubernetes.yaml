@@ -310,6 +310,7 @@ spec:
           env:
             - {"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}
             - {"name":"NODE","valueFrom":{"fieldRef":{"fieldPath":"spec.nodeName"}}}
+            - {"name":"HAY_HOST","valueFrom":{"fieldRef":{"fieldPath":"spec.nodeName"}}}
             - {"name":"HAY_ZONE","valueFrom":{"fieldRef":{"fieldPath":"metadata.labels['topology.kubernetes.io/zone']"}}}
             - {"name":"HAY_FREE_SPACE_RESERVE","value":"26214MiB"}
           ports:

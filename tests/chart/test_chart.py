@@ -32,10 +32,16 @@ COMMON_FEATURES = (
     "s3.enabled=true,s3.anonymous=true,s3.domains={s3.example.com},s3.ingressHosts={*.s3.example.com},"
     "monitoring.serviceMonitor.enabled=true,monitoring.rules.enabled=true,monitoring.dashboard.enabled=true"
 )
+DISKS = (
+    "tiers.hot.disks=2,tiers.warm.enabled=true,tiers.warm.disks=3,tiers.erasure.scheme=2+1,tiers.erasure.after=1d,"
+    "server.volumeReplicas=2,volumeServer.failureDomain=disk"
+)
 CONFIGURATIONS = [
     (),
     (HA,),
     (SINGLE,),
+    (HA, DISKS),
+    (SINGLE, DISKS),
     (SINGLE, COMMON_FEATURES),
     (HA, COMMON_FEATURES, "filer.replicas=2,gateway.autoscaling.enabled=true,internalTls.issuer.name=ca"),
     ("filer.restore.enabled=true,filer.restore.findArgs={--volumes=3},internalTls.secretPrefix=tls",),
@@ -157,6 +163,25 @@ class Rendering(unittest.TestCase):
             result = run(*line, "--help")
             self.assertEqual(result.returncode, 0, (line, result.stderr))
 
+    def test_each_disk_has_a_directory_and_a_port(self) -> None:
+        server = pod(render(HA, DISKS)["StatefulSet/volume-server"])["containers"][0]
+        directories = [flag.split("=")[1] for flag in server["command"] if re.match("--(hot|warm)-dir", flag)]
+        self.assertEqual(directories, ["/hot", "/hot2", "/warm", "/warm2", "/warm3"])
+        self.assertLess(set(directories), {mount["mountPath"] for mount in server["volumeMounts"]})
+        ports = sorted(port["containerPort"] for port in server["ports"])
+        self.assertEqual(ports, [7002, 7012, 7032, 7100, 7202, 7212, 7412])
+        self.assertIn({"name": "HAY_HOST", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}, server["env"])
+        self.assertEqual(template(HA, DISKS).count("--erasure=2+1"), 2)
+        self.assertIn("--replicas=2", template(SINGLE, DISKS))
+        with self.assertRaisesRegex(Refused, "tiers.warm.disks: "):
+            render_in_cluster([key_secret("haystore"), claim("warm4-volume-server-0")], DISKS)
+
+    def test_values_of_a_release_without_disk_settings_render_the_same(self) -> None:
+        fields = "tiers.hot tiers.erasure tiers.warm.disks server.volumeReplicas volumeServer.failureDomain".split()
+        absent = ",".join(f"{field}=null" for field in fields)
+        for preset in HA, SINGLE:
+            self.assertEqual(template(preset, COMMON_FEATURES, absent), template(preset, COMMON_FEATURES))
+
     def test_s3_is_reachable_only_when_enabled(self) -> None:
         self.assertNotIn("s3", template(HA).replace("s3.yaml", ""))
         for preset, workload in (HA, "Deployment/gateway"), (SINGLE, "StatefulSet/server"):
@@ -234,6 +259,9 @@ class Rendering(unittest.TestCase):
             ("master.replicas=2", "master.replicas"),
             ("filer.replicas=4", "filer.replicas"),
             ("replicas=4", "volumeServer.replicas"),
+            ("tiers.erasure.scheme=4+2", "tiers.erasure.scheme: .* needs 6"),
+            ("tiers.erasure.scheme=2+1,replicas=3", "tiers.erasure.scheme: .* fewer failures"),
+            ("mode=single,server.volumeReplicas=2", "server.volumeReplicas"),
             ("filer.storage.size=10GB", "filer.storage.size"),
             ("internalTls.mode=on", "internalTls.mode"),
             ("internalTls.caMigrationStep=1", "internalTls.caMigrationStep"),

@@ -58,8 +58,10 @@ master:
 
 volumeServer:
   replicas: 3
-  # The hot tier.
+  # The hot tier, unless tiers.hot.disks is set.
   storage: {size: 100Gi, className: ""}
+  # `host` keeps replicas and shards on separate nodes. With `disk`, separate disks of one node suffice.
+  failureDomain: host
   zones:
     # Kubernetes 1.35 and later copy a node's zone label to its pods, which needs no setting. For earlier
     # versions, this reads the label at each install and upgrade. It needs permission to list nodes.
@@ -131,6 +133,8 @@ s3:
 
 # The pod of single mode.
 server:
+  # Replicas of each new volume. More than 1 needs as many disks in tiers.hot, and in tiers.warm if it is enabled.
+  volumeReplicas: 1
   storage: {size: 100Gi, className: ""}
   maintenance: false
   # The metadata cache follows the memory limit, as for `filer`.
@@ -144,8 +148,15 @@ server:
   tolerations: []
 
 tiers:
-  # A second disk for each volume server.
-  warm: {enabled: false, size: 1Ti, className: ""}
+  # Disks of each volume server, or of the single pod, for the hot tier. With 0, that tier is on `storage`.
+  hot: {disks: 0, size: 100Gi, className: ""}
+  # Further disks for the warm tier. In both tiers, `size` is that of one disk.
+  warm: {enabled: false, disks: 1, size: 1Ti, className: ""}
+  erasure:
+    # "off", auto, or K+M such as 4+2, which needs K+M volume servers, or as many disks in single mode.
+    scheme: "off"
+    # The idle time after which a volume is coded, such as 3d. Defaults to that of the warm tier.
+    after: ""
   cold:
     # s3://BUCKET/PREFIX or gs://BUCKET/PREFIX.
     url: ""

@@ -94,10 +94,25 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- end }}
 {{- end }}
 
+{{- define "haystore.withErasure" -}}
+{{- $c := last . }}
+{{- with include "haystore.erasure" (first .) }}
+{{- include "haystore.add" (list $c "command" (print "--erasure=" .)) }}
+{{- with and (ne $c.role "volume-server") (first $).Values.tiers.erasure.after }}
+{{- include "haystore.add" (list $c "command" (print "--erasure-after=" .)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "haystore.withTiers" -}}
 {{- $tiers := (first .).Values.tiers }}
 {{- $c := last . }}
-{{- if $tiers.warm.enabled }}{{ include "haystore.add" (list $c "command" "--warm-dir=/warm") }}{{ end }}
+{{- range $tier := list "hot" "warm" }}
+{{- range include "haystore.tierDisks" (list (first $) $tier) | fromJsonArray }}
+{{- include "haystore.add" (list $c "command" (printf "--%s-dir=/%s" $tier .)) }}
+{{- end }}
+{{- end }}
+{{- include "haystore.withErasure" . }}
 {{- if $tiers.cold.url }}
 {{- range $name := list "url" "endpoint" "region" "credentials" }}
 {{- with get $tiers.cold $name }}{{ include "haystore.add" (list $c "command" (printf "--cold-%s=%s" $name .)) }}{{ end }}

@@ -47,6 +47,21 @@ http://gateway:{{ .service.port }}
 {{ div (include "haystore.bytes" .) (mul 40 0x100000) | max 256 | min 51200 }}MiB
 {{- end }}
 
+{{/* The claim names of a tier's disks as JSON: warm, warm2 and so on. Takes (list $ TIER). */}}
+{{- define "haystore.tierDisks" -}}
+{{- $tier := get (first .).Values.tiers (last .) | default (dict "disks" 0) }}
+{{- $names := list }}
+{{- if dig "enabled" true $tier }}
+{{- range until (dig "disks" 1 $tier | int) }}{{ $names = append $names (print (last $) (eq . 0 | ternary "" (add1 .))) }}{{ end }}
+{{- end }}
+{{- toJson $names }}
+{{- end }}
+
+{{/* The erasure coding scheme, or nothing if it is off. YAML reads an unquoted `off` as false. */}}
+{{- define "haystore.erasure" -}}
+{{ with (.Values.tiers.erasure).scheme }}{{ if ne . "off" }}{{ . }}{{ end }}{{ end }}
+{{- end }}
+
 {{/* A role's disks as JSON: claim name to size, class and the field that sets them. Takes (list $ ROLE). */}}
 {{- define "haystore.disks" -}}
 {{- $values := (first .).Values }}
@@ -56,8 +71,12 @@ http://gateway:{{ .service.port }}
 {{- if not (and (eq $role "filer") $values.postgresql.existingSecret) }}
 {{- $_ := set $disks "data" (merge (dict "field" (print $field ".storage")) (get $values $field).storage) }}
 {{- end }}
-{{- if and $values.tiers.warm.enabled (has $role (list "volume-server" "server")) }}
-{{- $_ := set $disks "warm" (merge (dict "field" "tiers.warm") $values.tiers.warm) }}
+{{- if has $role (list "volume-server" "server") }}
+{{- range $tier := list "hot" "warm" }}
+{{- range include "haystore.tierDisks" (list (first $) $tier) | fromJsonArray }}
+{{- $_ := set $disks . (merge (dict "field" (print "tiers." $tier)) (get $values.tiers $tier)) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- toJson $disks }}
 {{- end }}

@@ -2,8 +2,28 @@
 {{- $v := .Values }}
 {{- $isCluster := eq $v.mode "cluster" }}
 
+{{- /* The failure domains of the hot tier, and of the tier that holds shards. */}}
+{{- $servers := $isCluster | ternary $v.volumeServer.replicas 1 | int }}
+{{- $replicas := $isCluster | ternary $v.replicas $v.server.volumeReplicas | int }}
+{{- $hotDomains := $servers }}
+{{- $shardDomains := $servers }}
+{{- if or (not $isCluster) (eq ($v.volumeServer.failureDomain | default "") "disk") }}
+  {{- $hotDomains = int ($v.tiers.hot).disks | max 1 | mul $servers }}
+  {{- $shardDomains = include "haystore.tierDisks" (list . "warm") | fromJsonArray | len | mul $servers | default $hotDomains }}
+{{- end }}
+{{- $scheme := include "haystore.erasure" . }}
+{{- if contains "+" $scheme }}
+  {{- $parity := splitList "+" $scheme | last | atoi }}
+  {{- $shards := splitList "+" $scheme | first | atoi | add $parity }}
+  {{- if gt $shards $shardDomains }}
+    {{- fail (printf "tiers.erasure.scheme: %s needs %d failure domains, but there are %d; add %s, or use auto" $scheme $shards $shardDomains ($isCluster | ternary "volume servers" "disks")) }}
+  {{- else if gt $replicas (add1 $parity) }}
+    {{- fail (printf "tiers.erasure.scheme: %s tolerates fewer failures than %d replicas; choose more parity shards, or use auto" $scheme $replicas) }}
+  {{- end }}
+{{- end }}
+
 {{- if $isCluster }}
-  {{- if gt (int $v.replicas) (int $v.volumeServer.replicas) }}
+  {{- if gt $replicas (min $hotDomains $shardDomains) }}
     {{- fail (printf "volumeServer.replicas: %v servers cannot hold %v replicas of a volume; raise it, or lower replicas" $v.volumeServer.replicas $v.replicas) }}
   {{- end }}
   {{- if not (or $v.postgresql.existingSecret (has (int $v.filer.replicas) (list 1 3 5))) }}
@@ -21,6 +41,9 @@
     {{- end }}
   {{- end }}
 {{- else }}
+  {{- if or (gt $replicas (min $hotDomains $shardDomains)) (and (gt $replicas 1) $v.tiers.cold.url) }}
+    {{- fail (printf "server.volumeReplicas: %d replicas need as many disks in each tier, and no cold tier; lower it, or change tiers" $replicas) }}
+  {{- end }}
   {{- range $field, $isSet := dict "gateway.autoscaling.enabled" $v.gateway.autoscaling.enabled "filer.restore.enabled" $v.filer.restore.enabled "internalTls.issuer.name" $v.internalTls.issuer.name "internalTls.secretPrefix" $v.internalTls.secretPrefix }}
     {{- if $isSet }}{{ fail (print $field ": applies only if mode is cluster") }}{{ end }}
   {{- end }}
@@ -52,7 +75,7 @@
 {{- /* Every existing disk must stay in use. Claims outlive a release, so this also covers a reinstall. */}}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
   {{- $claim := .metadata.name }}
-  {{- $pattern := "^(data|warm)-(master|volume-server|filer|server)-([0-9]+)$" }}
+  {{- $pattern := "^(data|hot[0-9]*|warm[0-9]*)-(master|volume-server|filer|server)-([0-9]+)$" }}
   {{- if and (regexMatch $pattern $claim) (not .metadata.deletionTimestamp) }}
     {{- $disk := regexReplaceAll $pattern $claim "${1}" }}
     {{- $role := regexReplaceAll $pattern $claim "${2}" }}
@@ -60,7 +83,7 @@
     {{- if not (hasKey $fields $role) }}
       {{- $field = "mode" }}
     {{- else if not (hasKey (include "haystore.disks" (list $ $role) | fromJson) $disk) }}
-      {{- $field = eq $disk "warm" | ternary "tiers.warm.enabled" "postgresql.existingSecret" }}
+      {{- $field = get (dict "data" "postgresql.existingSecret" "warm" "tiers.warm.enabled") $disk | default (printf "tiers.%s.disks" (regexFind "[a-z]+" $disk)) }}
     {{- else if ge (regexReplaceAll $pattern $claim "${3}" | atoi) ((get $v (get $fields $role)).replicas | default 1 | int) }}
       {{- $field = print (get $fields $role) ".replicas" }}
     {{- end }}

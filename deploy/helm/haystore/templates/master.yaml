@@ -2,5 +2,6 @@
 {{- $c := dict "role" "master" "readiness" "/readyz" }}
 {{- include "haystore.clusterRole" (list . $c 7001) }}
 {{- include "haystore.add" (list $c "command" (print "--peers=" (include "haystore.masters" .)) (print "--replicas=" .Values.replicas)) }}
+{{- include "haystore.withErasure" (list . $c) }}
 {{- include "haystore.statefulSet" (list . .Values.master $c) }}
 {{- end }}

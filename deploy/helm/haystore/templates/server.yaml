@@ -23,6 +23,9 @@ mv /data/format.new /data/format
 {{- include "haystore.withCors" (list . $c) }}
 {{- include "haystore.withS3" (list . $c) }}
 {{- include "haystore.withTiers" (list . $c) }}
+{{- if gt (int (.Values.tiers.hot).disks) 1 }}
+{{- include "haystore.add" (list $c "command" (print "--replicas=" (.Values.server.volumeReplicas | default 1))) }}
+{{- end }}
 {{- include "haystore.withPostgresql" (list . $c) }}
 {{- /* For `hay` under `kubectl exec`. */}}
 {{- include "haystore.setEnv" (list $c "HAY_CREDENTIALS" "/data/credentials.toml") }}

@@ -23,13 +23,25 @@ data: {{ toJson $zones }}
 {{- end }}
 {{- include "haystore.clusterRole" (list . $c 7002) }}
 {{- include "haystore.setEnvFromPod" (list $c "NODE" "spec.nodeName") }}
+{{- include "haystore.setEnvFromPod" (list $c "HAY_HOST" "spec.nodeName") }}
 {{- include "haystore.setEnvFromPod" (list $c "HAY_ZONE" (printf "metadata.labels['%s']" $zoneLabel)) }}
 {{- include "haystore.setEnv" (list $c "HAY_FREE_SPACE_RESERVE" (include "haystore.reserve" $settings.storage.size)) }}
 {{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) "--rack=$(NODE)") }}
 {{- include "haystore.withTiers" (list . $c) }}
 {{- if .Values.tiers.warm.enabled }}
 {{- include "haystore.add" (list $c "command" "--warm-listen=0.0.0.0:7012") }}
-{{- include "haystore.add" (list $c "ports" (dict "name" "grpc-warm" "containerPort" 7012)) }}
+{{- end }}
+{{- range $tier, $port := dict "hot" 7002 "warm" 7012 }}
+{{- range $position, $name := include "haystore.tierDisks" (list $ $tier) | fromJsonArray }}
+{{- if ne $name "hot" }}
+{{- include "haystore.add" (list $c "ports" (dict "name" (print "grpc-" $name) "containerPort" (add $port (mul 200 $position)))) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if eq ($settings.failureDomain | default "") "disk" }}{{ include "haystore.add" (list $c "command" "--failure-domain=disk") }}{{ end }}
+{{- if include "haystore.erasure" . }}
+{{- include "haystore.add" (list $c "command" "--coded-listen=0.0.0.0:7032") }}
+{{- include "haystore.add" (list $c "ports" (dict "name" "grpc-coded" "containerPort" 7032)) }}
 {{- end }}
 {{- if .Values.tiers.cold.url }}
 {{- include "haystore.add" (list $c "command" "--cold-listen=0.0.0.0:7022") }}
