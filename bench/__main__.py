@@ -14,7 +14,7 @@ from . import chart, machine, network, table
 from .errors import BenchError
 from .machine import progress
 from .results import Results, merge
-from .rows import GIB, MINIO_CLUSTER, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
+from .rows import GIB, MINIO_CLUSTER, MINIO_CODED, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
 from .runner import STOP_SIGNALS, Runner
 from .servers import postgres_programs
 
@@ -69,13 +69,16 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
         for row in [row for row in rows if row.condition == "limited" and row.name not in names]:
             progress(f"Leaving out {row.name}, because only root can set its memory limit")
             rows.remove(row)
-    if any(side.system == MINIO_CLUSTER for row in rows for side in row.sides):
+    distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher
+    if any(side.system.launcher in distributed for row in rows for side in row.sides):
         try:
             network.provide_minio_host()
         except PermissionError:
             progress("Leaving out MinIO's cluster, because in a container it needs CAP_SYS_ADMIN")
             rows = [
-                replace(row, sides=tuple(side for side in row.sides if side.system != MINIO_CLUSTER))
+                replace(
+                    row, sides=tuple(side for side in row.sides if side.system.launcher not in distributed)
+                )
                 for row in rows
             ]
     for program in {side.system.program for row in rows for side in row.sides}:

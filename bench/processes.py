@@ -23,15 +23,18 @@ T = TypeVar("T")
 START_SECONDS_MAX = 90
 STOP_SECONDS_MAX = 10
 # Below Linux's ephemeral range, so that no outgoing connection takes a port before its server binds it.
-_ports = iter(random.sample(range(20_000, 32_000), 2_000))
+_ports = iter(random.sample(range(22_000, 32_000), 2_000))
 
 
-def free_port() -> int:
+def free_port(also_below: int = 0) -> int:
+    """With `also_below`, the port that is lower by that much is free too."""
     for port in _ports:
-        with socket.socket() as probe, suppress(OSError):
+        with socket.socket() as probe, socket.socket() as lower, suppress(OSError):
             probe.bind(("127.0.0.1", port))
+            if also_below:
+                lower.bind(("127.0.0.1", port - also_below))
             return port
-    raise BenchError("no loopback port between 20000 and 32000 is free")
+    raise BenchError("no loopback port between 22000 and 32000 is free")
 
 
 def free_address() -> str:
@@ -59,6 +62,8 @@ class Group:
         self.processes: list[Process] = []
         # Files that the processes create outside the directory.
         self.outside_files: list[Path] = []
+        # The administrative addresses of running processes, by name.
+        self.addresses: dict[str, str] = {}
 
     def start(
         self,
@@ -74,6 +79,14 @@ class Group:
             command = [*memory_limit.entering(self.control_group), *command]
         spawn = partial(self._spawn, name, command, environment or {}, unprivileged)
         self.processes.append(Process(name, spawn, spawn(), stop_signal, is_metered))
+
+    def kill(self, names: Sequence[str]) -> None:
+        for name in names:
+            (process,) = (process for process in self.processes if process.name == name)
+            process.child.kill()
+            process.child.wait()
+            self.processes.remove(process)
+            self.addresses.pop(name, None)
 
     def shut_down(self) -> None:
         """Stops the processes cleanly."""

@@ -7,11 +7,11 @@ KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
-Metric = Literal["throughput", "cpu", "p99"]
+Metric = Literal["throughput", "cpu", "p99", "coding"]
 # The state of the store during a row. Only "warm" and "busy" lock the files in the page cache.
 Condition = Literal["warm", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
-SECTIONS = ("server", "cluster", "disk", "other")
+SECTIONS = ("server", "cluster", "disk", "erasure", "other")
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -19,6 +19,9 @@ BUSY_FILES = 64
 BUSY_FILE_BYTES = 4 * MIB
 # In a "limited" row, this covers all of a system's processes and their page cache.
 MEMORY_LIMIT_BYTES = 512 * MIB
+# SeaweedFS codes only with 10+4. On seven servers, that has the space and the tolerance of the others' 5+2.
+CODED_SERVERS = 7
+LOST_SERVERS = 2
 
 
 @dataclass(frozen=True)
@@ -48,6 +51,9 @@ NGINX = System("nginx", "nginx", "nginx")
 HAYSTORE_S3 = System("Haystore", "haystore-s3", "hay")
 SEAWEEDFS_S3 = System("SeaweedFS", "seaweedfs-s3", "weed")
 MINIO_S3 = System("MinIO", "minio-s3", "minio")
+CODED = System("Haystore", "haystore-coded", "hay")
+SEAWEEDFS_CODED = System("SeaweedFS", "seaweedfs-coded", "weed")
+MINIO_CODED = System("MinIO", "minio-coded", "minio")
 
 
 @dataclass(frozen=True)
@@ -58,13 +64,15 @@ class Side:
     # Replace the row's values for this side.
     files: int = 0
     store: str = ""
+    # Servers of an erasure-coded store are killed first. No later row can use that store.
+    is_degraded: bool = False
 
 
 @dataclass(frozen=True)
 class Row:
     name: str
     title: str
-    method: Literal["GET", "PUT", "LIST"]
+    method: Literal["GET", "PUT", "LIST", "CODE"]
     size_bytes: int
     # Rows with the same store share each system's server and its files. Within a store, reads have one
     # size, and come before writes in ascending order of `files`, so that the stated count is the store's.
@@ -98,6 +106,32 @@ def _cluster_rows(size_bytes: int, get: float | None = None, put: float | None =
         return Row(name, title, method, size_bytes, suffix, sides, files, connections, section="cluster")
 
     return row("GET", get, min(2_000, 256 * MIB // size_bytes)), row("PUT", put, 0)
+
+
+def _coded_rows(suffix: str, size_bytes: int, files: int, required: float | None) -> tuple[Row, Row]:
+    """The healthy and the degraded reads of one size. `required` is the healthy reads' ratio to each peer."""
+    connections = 16 if size_bytes <= MIB else 4
+
+    def row(name: str, state: str, *sides: Side) -> Row:
+        title = f"{state} {size_name(size_bytes)} GET" + (
+            f", {connections} clients" if connections != 16 else ""
+        )
+        return Row(
+            f"{name}-get-{suffix}",
+            title,
+            "GET",
+            size_bytes,
+            suffix,
+            sides,
+            files,
+            connections,
+            section="erasure",
+        )
+
+    healthy = Side(CODED), Side(SEAWEEDFS_CODED, required), Side(MINIO_CODED, required)
+    degraded = [Side(side.system, is_degraded=True) for side in healthy]
+    reference = Side(replace(CODED, label="Haystore, healthy"), 0.5, store=f"{suffix}-healthy")
+    return row("coded", "Healthy", *healthy), row("degraded", "Degraded", *degraded, reference)
 
 
 _OTHER_ROWS = (
@@ -238,6 +272,20 @@ ROWS = (
         condition="limited",
         section="disk",
     ),
+    Row(
+        "coding",
+        "Coding 4 MiB files",
+        "CODE",
+        4 * MIB,
+        "coding",
+        (Side(CODED), Side(SEAWEEDFS_CODED), Side(replace(MINIO_CODED, label="MinIO, whole upload"))),
+        files=128,
+        metric="coding",
+        section="erasure",
+    ),
+    # These files fill one block of 1 MiB in each of SeaweedFS's data shards.
+    *_coded_rows("4k", 4 * KIB, 2_450, required=2),
+    *_coded_rows("4m", 4 * MIB, 64, required=None),
     *(replace(row, section="other") for row in _OTHER_ROWS),
 )
 
@@ -258,7 +306,7 @@ def resolve(row: Row, programs: set[str], scale: float) -> Row:
 
 def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
-    if row.method != "PUT":
+    if row.method in ("GET", "LIST"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
     else:
         bytes_per_second = 600 * MIB if row.size_bytes >= MIB else 100 * MIB

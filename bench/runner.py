@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from . import contents, machine, page_cache
+from .coded_store import CodedStore
+from .erasure import CODERS
 from .errors import BenchError
 from .machine import progress
 from .processes import Group
@@ -45,7 +47,8 @@ class Runner:
             return self._measure(row, pins)
 
     def _measure(self, row: Row, pins: ExitStack) -> RowResult:
-        title = row.title + (f" among {row.files:,} files" if row.files else "")
+        count = f", {row.files:,} at a time" if row.method == "CODE" else f" among {row.files:,} files"
+        title = row.title + (count if row.files else "")
         progress(f"{row.name}: {title}")
         for side in row.sides:
             with _blaming(side.system.label):
@@ -55,13 +58,16 @@ class Runner:
             label = side.system.label + (f", {side.files:,} files" if side.files != row.files else "")
             with _blaming(label):
                 store = self._store(row, side)
-                store.wait_for_volumes()
-                store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
-                store.fill(side.files, row.size_bytes)
+                if isinstance(store, CodedStore):
+                    store.prepare(row, side.is_degraded)
+                else:
+                    store.wait_for_volumes()
+                    store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+                    store.fill(side.files, row.size_bytes)
                 if row.condition == "busy":
                     store.add_busy_files()
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
-                if row.method != "PUT" and row.condition in ("warm", "busy"):
+                if row.method in ("GET", "LIST") and row.condition in ("warm", "busy"):
                     pins.enter_context(page_cache.pinned(store.group.directory))
                 store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
@@ -99,7 +105,11 @@ class Runner:
             group = self.groups[name] = Group(self.directory / name, limit_bytes)
             endpoint = LAUNCHERS[side.system.launcher](group, self.programs[side.system.program])
             group.wait_for(lambda: endpoint.send("PUT", "/ready", b"ready"))
-            self.stores[name] = Store(side.system.label, group, endpoint, self.pool_file, self.pool)
+            if row.section == "erasure":
+                coder = CODERS[side.system.program](group, endpoint, self.programs[side.system.program])
+                self.stores[name] = CodedStore(side.system.label, coder, self.pool_file, self.pool)
+            else:
+                self.stores[name] = Store(side.system.label, group, endpoint, self.pool_file, self.pool)
         return self.stores[name]
 
     def _slice(self, store: Store, row: Row, seed: int) -> Slice:
@@ -108,8 +118,7 @@ class Runner:
             servers = [store.group.cpu_seconds(metered_only=True), store.group.cpu_seconds()]
             return [*servers, children.ru_utime + children.ru_stime, machine.steal_seconds()]
 
-        if row.condition == "restarted":
-            store.restart()
+        store.before_slice(row)
         before = counters()
         summary, numbers = store.run_slice(row, self.slice_seconds, seed)
         ended = time.monotonic()

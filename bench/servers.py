@@ -12,9 +12,12 @@ from .client import Endpoint, send
 from .errors import BenchError
 from .network import MINIO_HOST
 from .processes import Group, free_address, free_port
+from .rows import CODED_SERVERS, LOST_SERVERS
 
 # The number of unreplicated volumes that SeaweedFS creates at a time.
 SEAWEEDFS_FIRST_VOLUMES = 7
+# SeaweedFS reads another server's shard only if its gRPC port is this far above its HTTP port.
+SEAWEEDFS_GRPC_OFFSET = 10_000
 
 NGINX_CONFIGURATION = """
 daemon off;
@@ -94,8 +97,10 @@ def _s3_endpoint(group: Group, address: str, key: tuple[str, str]) -> Endpoint:
     return endpoint
 
 
-def haystore_cluster(group: Group, hay: Path, filer_count: int = 1, has_read_cache: bool = False) -> Endpoint:
-    """A master, three volume servers, the filers and a gateway. If there are several filers, only they are metered."""
+def haystore_cluster(
+    group: Group, hay: Path, filer_count: int = 1, has_read_cache: bool = False, is_coded: bool = False
+) -> Endpoint:
+    """A master, the volume servers, the filers and a gateway. If there are several filers, only they are metered."""
     group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
     master, gateway = free_address(), free_address()
     filers = {free_address(): free_address() for _ in range(filer_count)}
@@ -106,14 +111,18 @@ def haystore_cluster(group: Group, hay: Path, filer_count: int = 1, has_read_cac
         environment = {"HAY_READ_CACHE_MB": "0"} if role == "gateway" and not has_read_cache else {}
         group.start(name, command, environment=environment, is_metered=role == "filer" or filer_count == 1)
 
-    start("master", "master", f"--dir master --listen {master} --replicas 2")
+    erasure = f"--erasure {CODED_SERVERS - LOST_SERVERS}+{LOST_SERVERS}"
+    # Coding is not throttled, and nothing takes reads away from the shards or replaces the lost ones.
+    coding = f"{erasure} --move-rate 64GiB --promote-reads 0 --heal-after off --balance off"
+    start("master", "master", f"--dir master --listen {master} --replicas 2 {coding if is_coded else ''}")
     peers = ",".join(filers)
-    for n in range(3):
-        start(
-            "volume-server",
-            f"volume-server-{n}",
-            f"--dir volume-server-{n} --listen {free_address()} --masters {master} --rack rack-{n}",
-        )
+    for n in range(CODED_SERVERS if is_coded else 3):
+        name = f"volume-server-{n}"
+        flags = f"--dir {name} --listen {free_address()} --masters {master} --rack rack-{n}"
+        if is_coded:
+            group.addresses[name] = free_address()
+            flags += f" {erasure} --host host-{n} --operations {group.addresses[name]}"
+        start("volume-server", name, flags)
     for n, (filer, operations) in enumerate(filers.items()):
         flags = (
             f"--dir filer-{n} --listen {filer} --operations {operations} --masters {master} --peers {peers}"
@@ -190,22 +199,28 @@ def _create_seaweedfs_volumes(group: Group, master: str) -> None:
     group.wait_for(require_volumes)
 
 
-def seaweedfs_cluster(group: Group, weed: Path) -> Endpoint:
-    """A master, three volume servers and a filer, with two replicas."""
+def seaweedfs_cluster(group: Group, weed: Path, is_coded: bool = False) -> Endpoint:
+    """A master, the volume servers and a filer, with two replicas."""
+    # At the default level, a volume server logs every read from another server's shard.
+    logging = ["-logtostderr", "-v=-1"] if is_coded else []
+    # Spread over several volumes, the small files would reach only the first shards of each.
+    environment = {"WEED_MASTER_VOLUME_GROWTH_COPY_2": "1"} if is_coded else {}
 
     def start(role: str, name: str, flags: str) -> str:
-        port, grpc_port = free_port(), free_port()
+        grpc_port = free_port(also_below=SEAWEEDFS_GRPC_OFFSET)
+        port = grpc_port - SEAWEEDFS_GRPC_OFFSET
         (group.directory / name).mkdir()
         group.outside_files.append(Path(f"/tmp/seaweedfs-{role}-grpc-{grpc_port}.sock"))
         flags += f" -ip=127.0.0.1 -ip.bind=127.0.0.1 -port={port} -port.grpc={grpc_port}"
-        group.start(name, [weed, role, *flags.split()])
+        group.start(name, [weed, *logging, role, *flags.split()], environment=environment)
         return f"127.0.0.1:{port}.{grpc_port}"
 
     flags = "-mdir=master -telemetry=false -peers=none -volumeSizeLimitMB=1024 -defaultReplication=001"
-    master = start("master", "master", flags)
-    for n in range(3):
+    master = group.addresses["master"] = start("master", "master", flags)
+    for n in range(CODED_SERVERS if is_coded else 3):
         start("volume", f"volume-{n}", f"-dir=volume-{n} -max=100 -master={master}")
-    filer = start("filer", "filer", f"-defaultStoreDir=filer -localSocket=filer.sock -master={master}")
+    flags = f"-defaultStoreDir=filer -localSocket=filer.sock -master={master}"
+    filer = start("filer", "filer", f"{flags} -collection=bench" if is_coded else flags)
     return Endpoint(filer.rpartition(".")[0], "/bench", sync_query="?fsync=true")
 
 
@@ -224,6 +239,7 @@ def minio_s3(group: Group, program: Path, nodes: int = 1) -> Endpoint:
         drives = [f"http://{address}{group.directory}/data-{n}" for n, address in enumerate(addresses)]
         # A distributed MinIO otherwise refuses drives on the root file system.
         environment["MINIO_CI_CD"] = "on"
+        environment["MINIO_STORAGE_CLASS_STANDARD"] = f"EC:{LOST_SERVERS}"
     for n, address in enumerate(addresses):
         command = [program, "server", "--quiet", "--address", address, *drives]
         group.start(f"minio-{n}", command, environment=environment)
@@ -264,6 +280,9 @@ LAUNCHERS: dict[str, Callable[[Group, Path], Endpoint]] = {
     "haystore-three-filers": partial(haystore_cluster, filer_count=3),
     "seaweedfs-cluster": seaweedfs_cluster,
     "minio-cluster": partial(minio, nodes=4),
+    "haystore-coded": partial(haystore_cluster, is_coded=True),
+    "seaweedfs-coded": partial(seaweedfs_cluster, is_coded=True),
+    "minio-coded": partial(minio, nodes=CODED_SERVERS),
     "seaweedfs": seaweedfs,
     "minio": minio,
     "haystore-s3": haystore_s3,

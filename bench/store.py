@@ -59,10 +59,11 @@ class Store:
         settings = self._put_settings(FIRST_BUSY_FILE, BUSY_FILE_BYTES, "")
         wrk.run_counted(self.endpoint, "put.lua", 4, BUSY_FILES, settings)
 
-    def restart(self) -> None:
-        """Restarts with an empty page cache, and waits until a file can be read."""
-        self.group.restart(lambda: page_cache.evict(self.group.directory))
-        self.group.wait_for(lambda: self.endpoint.send("GET", "/ready"))
+    def before_slice(self, row: Row) -> None:
+        """Does the work that the slice's figures exclude."""
+        if row.condition == "restarted":
+            self.group.restart(lambda: page_cache.evict(self.group.directory))
+            self.group.wait_for(lambda: self.endpoint.send("GET", "/ready"))
 
     def wait_for_volumes(self) -> None:
         """SeaweedFS creates the volumes on first use, which inline files would put off into a slice."""

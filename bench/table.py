@@ -6,7 +6,7 @@ from .errors import BenchError
 from .results import Results, RowResult, SideResult
 from .rows import GIB, MIB
 
-RATIO_SUFFIXES = {"throughput": "", "cpu": " (CPU)", "p99": " (p99)"}
+RATIO_SUFFIXES = {"throughput": "", "cpu": " (CPU)", "p99": " (p99)", "coding": ""}
 
 
 def throughput(row: RowResult, side: SideResult) -> str:
@@ -46,6 +46,8 @@ def render(results: Results) -> str:
                 # The CPU time of such a row is mostly that of the other clients' requests.
                 "" if row.metric == "p99" else cpu(side),
             ]
+            if row.metric == "coding":
+                cells[3:] = ["", f"{row.size_bytes / MIB / side.cpu_us * 1e6:,.0f} MiB per CPU second"]
             cells += _comparison(row, side) if index else ["", ""]
             lines.append(f"| {' | '.join(cells)} |")
     setup = results.setup

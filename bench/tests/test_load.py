@@ -6,6 +6,7 @@ import unittest
 import zlib
 
 from bench import contents, wrk
+from bench.erasure import Shard, worst_loss
 from bench.errors import BenchError
 from bench.processes import parse_stat
 from bench.rows import KIB, MIB, ROWS, resolve
@@ -59,6 +60,14 @@ class Load(unittest.TestCase):
                     self.assertLessEqual(files, side.files, row.name)
                     self.assertEqual(size_bytes, row.size_bytes, row.name)
                 held[store_name(side)] = (side.files or float("inf"), row.size_bytes)
+
+    def test_the_killed_servers_hold_the_most_data_that_can_be_lost(self) -> None:
+        def shards(servers: str) -> list[Shard]:
+            return [Shard(server, 1, number, MIB) for number, server in enumerate(servers)]
+
+        self.assertEqual(worst_loss(shards("abcd"), 2), (1, ("a", "b")))
+        self.assertEqual(worst_loss(shards("aaabca"), 4), (0.25, ("b", "c")))
+        self.assertRaises(BenchError, worst_loss, shards("aabbcc"), 4)
 
     def test_resolve_scales_counts_and_drops_sides_without_a_program(self) -> None:
         row = resolve(ROWS[0], {"hay", "weed"}, 0.01)

@@ -55,6 +55,10 @@ class Output(unittest.TestCase):
         )
         self.assertIn("Versions: Own 1.0, A & B 1.0, wrk 4.1.0.", " ".join(lines))
 
+    def test_coding_is_shown_per_second_and_per_cpu_second(self) -> None:
+        row = RowResult("coding", "Coding", 4 * MIB, "coding", [replace(OWN, slices=[Slice(100, 2, 0, 4)])])
+        self.assertIn("| 200 MiB/s |  | 100 MiB per CPU second |", table.render(Results(SETUP, [row])))
+
     def test_insert_replaces_only_the_marked_text(self) -> None:
         begin, end = "<!-- make bench disk: begin -->", "<!-- make bench disk: end -->"
         page = f"top\n{begin}\nold\n{end}\nbottom\n"

@@ -1,7 +1,7 @@
 //! Administrative requests to the benchmark's server.
 
 use hay_command::CommandError;
-use hay_common::tiers::{Job, JobList, Tier, TierStatus};
+use hay_common::tiers::{Job, JobList, TierStatus, VolumeCoding};
 use http::header::{AUTHORIZATION, HOST};
 use http::{Method, Request};
 use serde::Deserialize;
@@ -24,6 +24,8 @@ pub struct Volume {
     pub id: u64,
     pub tier: String,
     pub needles: u64,
+    pub size_bytes: u64,
+    pub coding: Option<VolumeCoding>,
 }
 
 #[derive(Deserialize)]
@@ -69,7 +71,7 @@ impl Admin<'_> {
         }
     }
 
-    pub fn start_move(&self, volume: u64, to: Tier) -> Result<Job, CommandError> {
+    pub fn start_move(&self, volume: u64, to: &str) -> Result<Job, CommandError> {
         self.json(Method::POST, &format!("/api/nfs/volumes/{volume}/move?to={to}"))
     }
 

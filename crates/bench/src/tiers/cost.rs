@@ -12,6 +12,8 @@ const REPLICA_COUNTS: [u32; 2] = [1, 3];
 /// Shares of the data in hot volumes and in promoted copies, for the configurations that are only computed,
 /// not measured.
 const HOT_SPLITS: [(f64, f64); 2] = [(0.20, 0.0), (0.05, 0.15)];
+/// The data and parity shards of the computed configurations, which are shown if the run has shards.
+const SCHEMES: [(f64, f64); 3] = [(2.0, 2.0), (4.0, 2.0), (10.0, 3.0)];
 
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Prices {
@@ -32,6 +34,10 @@ pub struct Layout {
     pub warm: f64,
     /// Stored once, whatever the replica count.
     pub bucket: f64,
+    /// Data and parity shards on HDD, whatever the replica count.
+    pub shards: f64,
+    /// All copies of the shards' index, on SSD.
+    pub shard_indexes: f64,
 }
 
 /// The measurements that the costs are computed from.
@@ -81,6 +87,13 @@ pub fn compare(prices: Prices, measured: &Measured) -> Vec<Cost> {
         }
         configurations.push((format!("{name}, rest on HDD"), Layout { warm: rest, ..hot }, 0.0));
         configurations.push((format!("{name}, rest in bucket"), Layout { bucket: rest, ..hot }, miss_share));
+        if measured.layout.shards > 0.0 {
+            configurations.extend(SCHEMES.map(|(data, parity)| {
+                let shards = rest * (data + parity) / data;
+                let shard_indexes = rest * (parity + 1.0) * INDEX_BYTES_PER_FILE / measured.file_bytes as f64;
+                (format!("{name}, rest as {data}+{parity}"), Layout { shards, shard_indexes, ..hot }, 0.0)
+            }));
+        }
     }
     let data_gb = f64::from(measured.files) * measured.file_bytes as f64 / 1e9;
     let mut costs = Vec::new();
@@ -106,12 +119,37 @@ pub fn compare(prices: Prices, measured: &Measured) -> Vec<Cost> {
     costs
 }
 
+/// Says whether the measured layout reaches the target against three SSD replicas, and what each part costs.
+pub fn verdict_without_bucket(prices: Prices, measured: &Measured) -> String {
+    let share =
+        |layout| per_gb_month(prices, layout, 3, measured.file_bytes) / (3.0 * prices.ssd_per_gb_month);
+    let Layout { hot_volumes, promoted, warm, shards, shard_indexes, .. } = measured.layout;
+    let none = Layout::default();
+    let parts = [
+        ("hot volumes", Layout { hot_volumes, ..none }),
+        ("promoted copies", Layout { promoted, ..none }),
+        ("replicated warm volumes", Layout { warm, ..none }),
+        ("shards", Layout { shards, ..none }),
+        ("their indexes", Layout { shard_indexes, ..none }),
+    ];
+    let saving = 1.0 - share(measured.layout);
+    format!(
+        "without a bucket, the measured layout saves {:.1}% against three SSD replicas, and so {} {:.0}%. \
+         Its parts, as shares of those replicas' cost: {}",
+        saving * 100.0,
+        if saving >= SAVING_TARGET { "reaches" } else { "misses" },
+        SAVING_TARGET * 100.0,
+        parts.map(|(name, part)| format!("{name} {:.1}%", share(part) * 100.0)).join(", ")
+    )
+}
+
 /// Monthly storage cost of one GB of data.
 fn per_gb_month(prices: Prices, layout: Layout, replicas: u32, file_bytes: u64) -> f64 {
     let replicas = f64::from(replicas);
     let index = layout.bucket * INDEX_BYTES_PER_FILE / file_bytes as f64;
-    (replicas * (layout.hot_volumes + index) + layout.promoted) * prices.ssd_per_gb_month
-        + replicas * layout.warm * prices.hdd_per_gb_month
+    (replicas * (layout.hot_volumes + index) + layout.promoted + layout.shard_indexes)
+        * prices.ssd_per_gb_month
+        + (replicas * layout.warm + layout.shards) * prices.hdd_per_gb_month
         + layout.bucket * prices.bucket_per_gb_month
 }
 
@@ -128,7 +166,8 @@ mod tests {
 
     /// The costs of 10 GB of data.
     fn costs(file_bytes: u64) -> Vec<Cost> {
-        let layout = Layout { hot_volumes: 0.05, promoted: 0.15, warm: 0.15, bucket: 0.8 };
+        let layout =
+            Layout { hot_volumes: 0.05, promoted: 0.15, warm: 0.15, bucket: 0.8, ..Layout::default() };
         let files = (10_000_000_000 / file_bytes) as u32;
         compare(PRICES, &Measured { files, file_bytes, layout, hot_share: 0.75, requests_per_read: 0.2 })
     }
@@ -168,6 +207,22 @@ mod tests {
             (3, "5% hot, 15% promoted, rest in bucket", 85.0, true),
         ];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn shards_reach_target_only_with_few_hot_volumes() {
+        let layout = Layout { hot_volumes: 0.2, shards: 1.2, shard_indexes: 0.015, ..Layout::default() };
+        let measured =
+            Measured { files: 1, file_bytes: 13_500, layout, hot_share: 0.2, requests_per_read: 0.0 };
+        let coded = compare(PRICES, &measured)
+            .into_iter()
+            .filter(|cost| cost.replicas == 3 && cost.name.contains('+'));
+        let savings: Vec<_> = coded.map(|cost| format!("{:.1}", cost.saving * 100.0)).collect();
+        assert_eq!(savings, ["69.5", "72.0", "72.9", "77.6", "80.5", "81.5"]);
+        let verdict = verdict_without_bucket(PRICES, &measured);
+        for words in ["saves 72.0%", "misses 80%", "hot volumes 20.0%", "shards 7.5%", "indexes 0.5%"] {
+            assert!(verdict.contains(words), "{verdict}");
+        }
     }
 
     #[test]

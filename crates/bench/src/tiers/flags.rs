@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, value_parser};
+use hay_common::tiers::{Erasure, Scheme};
 use hay_common::units::{format_bytes, parse_duration, parse_size};
 
 use crate::limits::{TIERED_FILE_BYTES_MAX, TIERED_FILE_BYTES_MIN, TRACE_ITEMS_MAX};
@@ -16,6 +17,7 @@ use crate::limits::{TIERED_FILE_BYTES_MAX, TIERED_FILE_BYTES_MIN, TRACE_ITEMS_MA
 Examples:
   hay bench tiers --dir /mnt/disk/bench
   hay bench tiers --dir /mnt/disk/bench --phases 5 --promote-window 1m --json
+  hay bench tiers --dir /mnt/disk/bench --erasure 4+2
   hay bench tiers --dir /mnt/disk/bench -- --move-rate 128MiB
 
 No running server is needed. The benchmark starts its own, with a hot and a warm tier of 20% of the data
@@ -76,6 +78,9 @@ pub struct TiersArgs {
     /// How long to measure hot reads at rest, and again while volumes move; 0 skips both
     #[arg(long, default_value = "4s", value_name = "TIME", value_parser = parse_duration)]
     pub migration_time: Duration,
+    /// Use no bucket: erasure-code the warm tier over K+M directories. Reads during moves are not measured
+    #[arg(long, value_name = "K+M", value_parser = parse_scheme, conflicts_with = "migration_time")]
+    pub erasure: Option<Scheme>,
     /// Price of SSD storage per GB-month
     #[arg(long, default_value = "0.08", value_name = "PRICE", value_parser = parse_positive)]
     pub ssd_price: f64,
@@ -117,6 +122,15 @@ fn parse_file_size(text: &str) -> Result<u64, String> {
     match parse_size(text).map_err(|error| error.to_string())? {
         bytes if (min..=max).contains(&bytes) => Ok(bytes),
         _ => Err(format!("choose a size from {} to {}", format_bytes(min), format_bytes(max))),
+    }
+}
+
+fn parse_scheme(text: &str) -> Result<Scheme, String> {
+    match text.parse() {
+        Ok(Erasure::Fixed(scheme)) if scheme.parity() >= 2 => Ok(scheme),
+        _ => {
+            Err("write a scheme such as 4+2; it needs two parity shards to replace three replicas".to_owned())
+        }
     }
 }
 
@@ -166,6 +180,8 @@ mod tests {
             "--get-price=inf",
             "--change-percent=101",
             "--static-reads=0",
+            "--erasure=auto",
+            "--erasure=2+1",
         ] {
             assert!(parse(&[flag]).is_err(), "{flag}");
         }

@@ -70,7 +70,7 @@ fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, C
     let started = driver.clock.monotonic();
     let mut moved = 0;
     for volume in volumes {
-        let id = driver.admin.start_move(*volume, to)?.id;
+        let id = driver.admin.start_move(*volume, to.name())?.id;
         let deadline = driver.clock.monotonic() + MOVE_STALL_TIMEOUT;
         // Do not wait for the old replica to be released. That idle time would make the p99 look better.
         while let Some(job) =
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     fn volume(id: u64, tier: &str, needles: u64) -> Volume {
-        Volume { id, tier: tier.to_owned(), needles }
+        Volume { id, tier: tier.to_owned(), needles, size_bytes: 0, coding: None }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 
 mod admin;
 mod baselines;
+mod coding;
 mod cost;
 mod driver;
 mod flags;
@@ -79,8 +80,12 @@ impl Bench<'_> {
 
     fn check_space(&self, work_dir: &WorkDir, tier_bytes: u64) -> Result<(), CommandError> {
         let overhead = u64::from(self.args.files) * OVERHEAD_BYTES_PER_FILE;
+        let shards = self
+            .args
+            .erasure
+            .map_or(0, |scheme| self.args.data_bytes() * scheme.shards() as u64 / scheme.data() as u64);
         // Promoted copies and volumes that are being moved exist twice.
-        let needed = self.args.data_bytes() + overhead + tier_bytes + FREE_SPACE_RESERVE_BYTES;
+        let needed = self.args.data_bytes() + shards + overhead + tier_bytes + FREE_SPACE_RESERVE_BYTES;
         let free = work_dir.space()?.free;
         if free >= needed {
             return Ok(());

@@ -11,7 +11,7 @@ use super::cost::{self, Layout, Measured, Prices};
 use super::driver::{Driver, reads_between};
 use super::report::{Loading, Phase, TiersReport, p99_us};
 use super::trace::Popularity;
-use super::{HOT_PERCENT, TiersArgs, migration};
+use super::{HOT_PERCENT, TiersArgs, coding, migration};
 use crate::stats::divide;
 
 /// The migration benchmark reads the most popular 1/n of the files, which are certain to be in the hot tier.
@@ -50,20 +50,28 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, C
     notes.extend(status.problems.iter().map(|problem| format!("the server reports: {problem}")));
 
     let hot_files = popularity.top(args.files.div_ceil(FILES_PER_HOT_FILE) as usize);
-    let migration =
-        (!args.migration_time.is_zero()).then(|| migration::measure(driver, hot_files)).transpose()?;
+    let migration = (!args.migration_time.is_zero() && args.erasure.is_none())
+        .then(|| migration::measure(driver, hot_files))
+        .transpose()?;
     let prices = Prices {
         ssd_per_gb_month: args.ssd_price,
         hdd_per_gb_month: args.hdd_price,
         bucket_per_gb_month: args.bucket_price,
         per_1000_gets: args.get_price,
     };
+    let mut measured = measured(args, &phases, &status);
+    if let Some(scheme) = args.erasure {
+        measured.layout =
+            coding::divide_warm(measured.layout, &driver.admin.volumes()?, scheme, args.data_bytes());
+        notes.push(cost::verdict_without_bucket(prices, &measured));
+    }
     Ok(TiersReport {
         files: args.files,
         file_bytes: args.size,
         data_bytes: args.data_bytes(),
         hot_max_bytes,
         comparable,
+        erasure: args.erasure.map(|scheme| scheme.to_string()),
         promoted_percent: args.promoted_percent,
         promote_window_s: args.promote_window.as_secs_f64(),
         server_flags: args.server_flags.clone(),
@@ -72,7 +80,7 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, C
         clients: args.clients.get(),
         seed: args.seed,
         loading,
-        costs: cost::compare(prices, &measured(args, &phases, &status)),
+        costs: cost::compare(prices, &measured),
         prices,
         phases,
         tiers: status.tiers,
@@ -86,7 +94,10 @@ fn load(driver: &Driver<'_>) -> Result<(Loading, TierStatus), CommandError> {
     let started = driver.clock.monotonic();
     driver.store()?;
     let written = driver.clock.monotonic();
-    let status = driver.wait_for_moves()?;
+    let mut status = driver.wait_for_moves()?;
+    if driver.args.erasure.is_some() {
+        status = coding::code_warm_volumes(driver)?;
+    }
     let loading = Loading {
         write_seconds: (written - started).as_secs_f64(),
         settle_seconds: (driver.clock.monotonic() - written).as_secs_f64(),

@@ -92,10 +92,12 @@ pub struct TiersReport {
     pub files: u32,
     pub file_bytes: u64,
     pub data_bytes: u64,
-    /// `max_size` of the hot tier, and of the warm tier.
+    /// `max_size` of the hot tier, and of the warm tier unless that is erasure-coded.
     pub hot_max_bytes: u64,
     /// Whether the hot tier has the size of the simulated caches. In a small run it is larger.
     pub comparable: bool,
+    /// The scheme of the warm tier, in a run without a bucket.
+    pub erasure: Option<String>,
     pub promoted_percent: u32,
     pub promote_window_s: f64,
     pub server_flags: Vec<String>,
@@ -136,12 +138,12 @@ impl Display for TiersReport {
             self.clients,
             self.seed
         )?;
-        writeln!(
-            f,
-            "hot and warm tiers of {} each; {}% of the hot tier is for promoted copies",
-            format_bytes(self.hot_max_bytes),
-            self.promoted_percent
-        )?;
+        let size = format_bytes(self.hot_max_bytes);
+        let tiers = match &self.erasure {
+            Some(scheme) => format!("a hot tier of {size} and a warm tier coded with {scheme}"),
+            None => format!("hot and warm tiers of {size} each"),
+        };
+        writeln!(f, "{tiers}; {}% of the hot tier is for promoted copies", self.promoted_percent)?;
         let Loading { write_seconds, settle_seconds, moved_bytes, bucket_requests } = self.loading;
         writeln!(
             f,

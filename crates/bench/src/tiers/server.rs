@@ -32,7 +32,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server in `dir` whose hot and warm tiers each hold `tier_bytes`.
+    /// Starts a server in `dir` whose hot and warm tiers each hold `tier_bytes`. An erasure-coded warm tier has
+    /// no limit.
     pub fn spawn(dir: &Path, tier_bytes: u64, args: &TiersArgs) -> Result<Self, CommandError> {
         let failed =
             |error| CommandError::local(format!("cannot start a server in {}: {error}", dir.display()));
@@ -41,13 +42,19 @@ impl Server {
         let mut command = Command::new("/proc/self/exe");
         // With relative paths, the directory's name needs no escaping in the cold tier's URL.
         command.current_dir(dir).args(["server", "--dir=data", "--http=127.0.0.1:0", "--stage-max=0"]);
-        command.args(["--hot-dir=hot", "--warm-dir=warm"]).args([
+        command.arg("--hot-dir=hot").args([
             format!("--hot-max-size={tier_bytes}"),
-            format!("--warm-max-size={tier_bytes}"),
-            format!("--cold-url=file://./{ARCHIVE}"),
             format!("--promoted-percent={}", args.promoted_percent),
             format!("--promote-window={}ms", args.promote_window.as_millis()),
         ]);
+        match args.erasure {
+            Some(scheme) => command
+                .arg(format!("--erasure={scheme}"))
+                .args((0..scheme.shards()).map(|n| format!("--warm-dir=warm-{n}"))),
+            None => command
+                .arg("--warm-dir=warm")
+                .args([format!("--warm-max-size={tier_bytes}"), format!("--cold-url=file://./{ARCHIVE}")]),
+        };
         command.args(&args.server_flags);
         // The user's settings and credentials are meant for another server.
         for (name, _) in std::env::vars_os() {
