@@ -88,9 +88,9 @@ impl MasterCore {
         if self.shared.state.read().losses.abandoned.is_empty() {
             self.check_version(LOSSES_VERSION).await.map_err(AbandonError::Unsupported)?;
         }
-        if let Some(seal @ Command::Seal { .. }) = plan()?.filter(|_| !dry_run) {
-            match self.change(&seal).await {
-                // `Stale` means that a concurrent seal came first.
+        if let Some(first @ (Command::Seal { .. } | Command::Shard { .. })) = plan()?.filter(|_| !dry_run) {
+            match self.change(&first).await {
+                // `Stale` means that a concurrent change came first.
                 Ok(_) | Err(ChangeError::Refused(Rejection::Stale)) => self.notify(),
                 Err(error) => return Err(AbandonError::Change(error)),
             }
@@ -106,6 +106,9 @@ impl MasterCore {
         }
         if matches!(command, Command::Seal { .. }) {
             return Err(AbandonError::NotSealed(id));
+        }
+        if matches!(command, Command::Shard { .. }) {
+            return Err(AbandonError::Changed(id));
         }
         self.change(&command).await.map_err(|error| match error {
             ChangeError::Refused(_) => AbandonError::Changed(id),

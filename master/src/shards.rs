@@ -8,8 +8,8 @@ use crate::core::MasterCore;
 use crate::error::RepairError;
 use crate::limits::{HEAL_PAUSE_PER_VOLUME, URGENT_PLAN_EVERY};
 use crate::plan::{
-    DrainCursors, Irreparable, Plan, Repair, RepairStep, Restorer, ShardPass, drain_shards,
-    plan_shard_cleanup, repair, requested_rebuilds,
+    DrainCursors, Irreparable, Repair, RepairStep, Restorer, ShardPass, drain_shards, plan_shard_cleanup,
+    repair, requested_rebuilds,
 };
 use crate::planner::{PlannerError, execute};
 
@@ -41,11 +41,11 @@ impl MasterCore {
             None if !self.step_survey() => return Ok(true),
             None => ShardPass::default(),
         };
-        let Ok(commands) = self.with_view(|view| pass.step(view, &self.health.lock())) else {
+        let Ok(plan) = self.with_view(|view| pass.step(view, &self.health.lock())) else {
             return Ok(false);
         };
         // A command that is refused must not keep later volumes from their turn.
-        let executed = execute(self, Plan { commands, ..Plan::default() }).await;
+        let executed = execute(self, plan).await;
         if !pass.is_finished {
             schedule.pass = Some(pass);
             return executed.map(|()| true);

@@ -89,7 +89,7 @@ impl MasterCore {
             NodeStatus {
                 node: *id,
                 address: info.address.clone(),
-                host: info.host.clone(),
+                host: live_node.map_or(&info.host, |node| &node.host).clone(),
                 shards: state.coding.volumes_on(*id).len() as u32,
                 rack: info.rack.clone(),
                 zone: info.zone.clone(),
@@ -345,9 +345,10 @@ fn failed_disk_warnings(view: &View<'_>) -> Vec<String> {
     failed
         .map(|(reporter, disk)| {
             // With disks as failure domains, the reporter's host also names its own directory.
-            let host =
-                view.live.node(reporter).and_then(|live| live.host.split(':').next()).unwrap_or_default();
-            format!("the disk {} on {host} is out of service: {}", disk.dir, disk.reason)
+            let host = view.live.node(reporter).and_then(|live| live.host.split([':', '/']).next());
+            let place =
+                host.filter(|host| !host.is_empty()).map(|host| format!(" on {host}")).unwrap_or_default();
+            format!("the disk {}{place} is out of service: {}", disk.dir, disk.reason)
         })
         .collect()
 }

@@ -237,6 +237,7 @@ mod tests {
             Default::default(),
             "hot",
             store.clone(),
+            hay_client::Peers::new(None),
             SystemClock::shared(),
             random,
         );

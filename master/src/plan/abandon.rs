@@ -11,10 +11,11 @@ use super::decide::seal;
 use super::faults::{Reach, has_fault};
 use super::mixed::is_awaiting_report;
 use super::replicas::reports;
+use super::shards::adopt::set_holders;
 use super::shards::health::is_serving;
 use super::view::View;
 use crate::live::VolumeReport;
-use crate::state::{Command, State, Volume};
+use crate::state::{Command, State, Stripe, Volume};
 
 /// Why a loss may not be permanent, or cannot be accepted yet. A text is a server's address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -47,8 +48,8 @@ pub enum Unabandonable {
     Restorable,
 }
 
-/// The next command that abandons a volume, or `None` if there is nothing to give up. After a seal, the caller must
-/// plan again.
+/// The next command that abandons a volume, or `None` if there is nothing to give up. After a seal or a change of
+/// shards, the caller must plan again.
 ///
 /// # Errors
 /// See [`Unabandonable`].
@@ -57,6 +58,13 @@ pub fn plan_abandonment(view: &View<'_>, id: VolumeId) -> Result<Option<Command>
         return Ok(None);
     };
     check_permanent(view, id, volume)?;
+    // Only the shards whose servers are dead now are given up, not those of a server that fails later.
+    let holder = |node: &NodeId| if view.live.alive(*node, view.now) { *node } else { Stripe::no_holder() };
+    if let Some(stripe) = view.state.stripe(id).filter(|_| reports(view, id, volume).next().is_some())
+        && let Some(command) = set_holders(id, stripe, stripe.holders.iter().map(holder).collect())
+    {
+        return Ok(Some(command));
+    }
     // The target of an unfinished copy may hold the last instance of some needles.
     let survivors = volume.members.iter().filter_map(|member| {
         let report = view.live.report(member.node, id, view.now)?;

@@ -213,8 +213,10 @@ pub fn adoptions(view: &View<'_>) -> Plan {
         unmapped_volumes(view).into_iter().map(|(id, stripe)| (id, adopt_from_shards(view, id, stripe)));
     let mut found: BTreeMap<_, _> = from_shards.collect();
     for (id, holders) in holders(view, is_adoptable) {
-        // An empty file may be a volume that these masters created under the same id.
-        if !found.contains_key(&id) || holders.iter().any(|(_, report)| report.needles > 0) {
+        // The shards are complete, unlike a partial copy or an empty volume that these masters gave the same id.
+        if !found.contains_key(&id)
+            || holders.iter().any(|(_, report)| report.needles > 0 && report.is_healthy())
+        {
             found.insert(id, adoption(view, id, holders));
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::SizeClass;
+use hay_common::tiers::{Erasure, Tier};
 
 use super::census::Census;
 use super::placement::{domains, is_poorly_spread, placement};
@@ -19,7 +20,18 @@ use crate::state::{Class, NewVolume, Volume};
 /// volumes all writes fail. Only the volumes that writers need are created then, with a growing backoff after
 /// failures: if the servers really cannot work together, every new volume fails its first append.
 pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
-    candidates_by_tier(view).iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
+    let mut tiers = candidates_by_tier(view);
+    // An idle writable volume on a disk of shards would tolerate fewer failures than they do.
+    let is_enough = |hot: &Vec<NodeId>| {
+        let unpressured = hot.iter().copied().filter(|node| !view.live.moves.pressured.contains(node));
+        view.live.count_independent(unpressured) >= usize::from(view.state.configuration.replicas)
+    };
+    if view.policy.tiering.is_some_and(|policy| policy.erasure != Erasure::Off)
+        && tiers.get(Tier::Hot.name()).is_some_and(is_enough)
+    {
+        tiers.remove(Tier::Warm.name());
+    }
+    tiers.iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
 }
 
 /// The servers that may get new volumes, by tier.

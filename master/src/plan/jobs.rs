@@ -6,12 +6,12 @@ use hay_common::tiers::{
     CODED_LABEL, CODED_TARGET, COMPACTION_TARGET, Job, JobState, MoveReason, Tier, holds_stubs,
 };
 
-use super::cleanup::{purge_server, release_blocker, unhealthy_member_blocker};
+use super::cleanup::{purge_server, release_blocker};
 use super::moves::{
     Next, available_bytes, best_transfers, bytes_in_tier, copies_left, copy_blocker, data_bytes,
     eligible_targets, misplaced_members, next_step,
 };
-use super::shards::cleanup::unpurged_server;
+use super::shards::cleanup::{purge_blocker, unpurged_server};
 use super::slots::Slots;
 use super::tiers::{compaction_goal, tier_label};
 use super::view::View;
@@ -99,10 +99,17 @@ pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) 
     let leaving_members = misplaced_members(view, volume, goal);
     let replicas = if goal.source.is_some() {
         1
+    } else if view.state.stripe(id).is_some() && goal.tier != CODED_LABEL {
+        view.state.full_replicas(id, volume).into()
     } else {
         volume.members.iter().filter(|m| m.role.serves_reads()).count()
     };
     let bytes = data_bytes(view, id, volume);
+    // Only the first copy to an index server reads the data.
+    let (done, replicas) = match goal.tier == CODED_LABEL {
+        true => (usize::from(view.state.stripe(id).is_some()), 1),
+        false => (replicas.saturating_sub(copies_left(view, id, volume, goal).unwrap_or(replicas)), replicas),
+    };
     let to = Tier::from_label(&goal.tier).unwrap_or(Tier::Hot);
     Job {
         id: None,
@@ -114,7 +121,7 @@ pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) 
         server: goal.target.map(|node| view.state.peer(node).address),
         reason: Some(goal.reason),
         state: JobState::Planned,
-        done_bytes: bytes * replicas.saturating_sub(leaving_members.len()) as u64,
+        done_bytes: bytes * done as u64,
         total_bytes: bytes * replicas as u64,
         problem: None,
     }
@@ -135,6 +142,7 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
             };
             let fraction = done.min(total) as f64 / total.max(1) as f64;
             description.done_bytes += (data_bytes(view, id, volume) as f64 * fraction) as u64;
+            description.done_bytes = description.done_bytes.min(description.total_bytes);
             description.problem.clone_from(&copy.backfill_problem);
         }
     } else if job.paused {
@@ -188,8 +196,7 @@ pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
     });
     let shards = view.state.coding.purges.iter().map(move |(&(id, stripe), (job, holders))| {
         let server = unpurged_server(view, id, stripe, holders);
-        let problem =
-            server.map_or_else(|| unhealthy_member_blocker(view, id), |node| release_blocker(view, id, node));
+        let problem = purge_blocker(view, id).or_else(|| release_blocker(view, id, server?));
         Job { from_coded: true, ..deletion_job(*job, id, Tier::Warm, server, problem) }
     });
     running.chain(releases).chain(purges).chain(shards)

@@ -108,6 +108,14 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
                 {
                     Some(MoveStep::End { job: job.job })
                 }
+                // The shards are lost, so the remaining full replicas must be copied instead.
+                Next::Blocked(_)
+                    if job.goal.tier == CODED_LABEL
+                        && view.state.stripe(*id).is_some()
+                        && health::tolerated_failures(view, *id).is_none() =>
+                {
+                    Some(MoveStep::End { job: job.job })
+                }
                 Next::Wait(_) | Next::Blocked(_) => None,
             },
         };
@@ -262,6 +270,9 @@ pub(super) fn copy_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Op
     }
     if view.state.mixed.contains(&id) || view.state.backfills(id).next().is_some() {
         return Some("the volume is being repaired".to_owned());
+    }
+    if view.state.stripe(id).is_some() && index::is_lost(view, id, volume) {
+        return Some("its index must be restored first; see `hay cluster status`".to_owned());
     }
     volume.members.iter().filter(|member| member.role.serves_reads()).find_map(|member| {
         let node = member.node;

@@ -1,6 +1,6 @@
 //! Chooses the servers for a new volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::NodeId;
 use hay_common::limits::GIB;
@@ -12,10 +12,30 @@ use crate::state::{Command, FailureDomains, Node};
 
 /// The commands that record the hosts which servers have reported.
 pub fn host_changes(view: &View<'_>) -> Vec<Command> {
+    if view.state.hosts.is_empty() && !needs_hosts(view) {
+        return Vec::new();
+    }
     let changed = view.live.nodes().filter(|(node, live)| {
         !live.host.is_empty() && view.state.nodes.get(node).is_some_and(|info| info.host != live.host)
     });
     changed.map(|(node, live)| Command::SetHost { node, host: live.host.clone() }).collect()
+}
+
+/// Whether hosts would change any placement. Recording them prevents a downgrade of the masters.
+fn needs_hosts(view: &View<'_>) -> bool {
+    let (mut hosts, mut directories, mut is_shared) = (BTreeSet::new(), BTreeSet::new(), false);
+    for (node, live) in
+        view.live.nodes().filter(|(node, live)| !live.host.is_empty() && view.live.is_connected(*node))
+    {
+        if live.tiering.as_ref().is_some_and(|tiering| tiering.accepts_shards)
+            || !live.shards.files.is_empty()
+        {
+            return true;
+        }
+        hosts.insert(&live.host);
+        is_shared |= !directories.insert((&live.host, view.state.nodes.get(&node).map(|info| &info.tier)));
+    }
+    is_shared && hosts.len() > 1
 }
 
 /// Whether a server shares its zone, its rack and its host with any of `others`. Each name is scoped to the larger

@@ -16,12 +16,14 @@ use std::collections::BTreeSet;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
+use hay_common::tiers::CODED_LABEL;
 
 use super::abandon::is_abandoned_file;
 use super::compare::due_for_catch_up;
 use super::mixed::{is_awaiting_report, next_catch_up};
 use super::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 use super::replicas::{ReplicaHealth, ReplicaState, has_not_started, is_repairing_in_place, replica_states};
+use super::shards::health;
 use super::targets::Targets;
 use super::view::View;
 use crate::live::VolumeReport;
@@ -406,7 +408,11 @@ impl<'a> Planner<'a> {
     fn choose_target(&self, targets: &Targets<'_>, replaces: Option<NodeId>) -> Option<NodeId> {
         let Self { view, volume, plan, .. } = self;
         let new_targets = plan.steps.iter().filter(|step| !step.in_place && !step.running).count();
-        if volume.members.len() + new_targets >= REPLICAS_MAX {
+        // An index can stand in for a full replica only together with all shards.
+        let loses_data = volume.class.tier == CODED_LABEL
+            && replaces.is_some_and(|node| !view.state.is_index_server(node))
+            && !health::is_complete(view, self.id);
+        if volume.members.len() + new_targets >= REPLICAS_MAX || loses_data {
             return None;
         }
         let remaining = volume.members.iter().map(|m| m.node).filter(|node| Some(*node) != replaces);

@@ -134,6 +134,13 @@ pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: No
         volume.members.iter().filter(|member| member.role == MemberRole::Replica).map(|member| member.node);
     let mut nodes: Vec<NodeId> =
         replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
+    if view.state.is_index_server(target)
+        && view.state.stripe(id).is_some()
+        && !view.state.mixed.contains(&id)
+    {
+        // The shards hold every needle. From a full replica, an index would copy the data instead of the stubs.
+        nodes.retain(|node| view.state.is_index_server(*node));
+    }
     nodes.sort_by_key(|node| view.state.stub_label(*node) != view.state.stub_label(target));
     nodes.into_iter().map(|node| view.state.peer(node)).collect()
 }

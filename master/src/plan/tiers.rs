@@ -257,7 +257,7 @@ impl<'a> Candidate<'a> {
             || reports(view, id, volume).all(is_empty)
             || copy_blocker(view, id, volume).is_some()
             || awaits_bucket_check(view, id, volume)
-            || tier == Level::Coded
+            || volume.replicas().all(|node| view.state.is_index_server(node))
                 && tolerated_failures(view, id).is_none()
                 && !view.state.losses.abandoned.contains_key(&id)
         {
@@ -279,7 +279,7 @@ impl<'a> Candidate<'a> {
         !self.volume.members.iter().all(|member| belongs(member.node))
     }
 
-    /// Whether a coded volume has been abandoned, or its replica count now promises more than its shards.
+    /// Whether a coded volume has lost too many shards, or its replica count now promises more than its shards.
     fn must_be_decoded(&self, view: &View<'_>) -> bool {
         view.state.stripe(self.id).filter(|_| self.tier == Level::Coded).is_some_and(|stripe| {
             tolerated_failures(view, self.id).is_none()

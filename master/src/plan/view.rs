@@ -152,11 +152,16 @@ impl View<'_> {
             && !volume.members.iter().any(|member| self.is_rolled_back(member.node, id))
     }
 
-    /// Whether a replica was rolled back: it is shorter than previously reported. The server is unaware of
-    /// this and reports it as complete.
+    /// Whether a replica was rolled back: it is shorter than previously reported, or is the index of an earlier
+    /// stripe. The server is unaware of this and reports it as complete.
     pub(crate) fn is_rolled_back(&self, node: NodeId, id: VolumeId) -> bool {
-        let is_reported = self.live.report(node, id, self.now).is_some();
-        is_reported && self.live.node(node).is_some_and(|live_node| live_node.volumes.is_rolled_back(id))
+        self.live.report(node, id, self.now).is_some_and(|report| {
+            report
+                .tiering
+                .stripe
+                .is_some_and(|own| self.state.stripe(id).is_some_and(|stripe| own < stripe.id))
+                || self.live.node(node).is_some_and(|live_node| live_node.volumes.is_rolled_back(id))
+        })
     }
 
     /// Whether a server has enough free space above its reserve. A server that has only just run out rejects

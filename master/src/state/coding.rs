@@ -37,7 +37,7 @@ pub struct Stripe {
     pub id: StripeId,
     pub scheme: Scheme,
     pub domain: Domain,
-    /// The server of each shard. After an adoption, that of a lost shard is not registered.
+    /// The server of each shard, or [`Stripe::no_holder`].
     pub holders: Vec<NodeId>,
     /// The volume's number of members while it is coded.
     pub indexes: u8,
@@ -94,6 +94,11 @@ pub enum ShardStep {
     },
     /// The shards of an ended stripe have been deleted.
     Purged(StripeId),
+    /// Gives up shards or attaches files that have turned up, if the stripe's servers are still `before`.
+    SetHolders {
+        before: Vec<NodeId>,
+        after: Vec<NodeId>,
+    },
 }
 
 impl Coding {
@@ -147,6 +152,11 @@ impl Coding {
 }
 
 impl Stripe {
+    /// Stands for the server of a shard that an adoption did not find, or that an operator has given up.
+    pub fn no_holder() -> NodeId {
+        NodeId::from_random(0)
+    }
+
     /// Each shard's id and server.
     pub fn shards(&self, volume: VolumeId) -> impl Iterator<Item = (ShardId, NodeId)> {
         (0..)
@@ -177,10 +187,18 @@ impl State {
         })
     }
 
-    /// Whether other masters created a shard, or its volume was given up. Such a shard is kept, and can be adopted.
-    pub fn is_foreign(&self, shard: ShardId) -> bool {
-        !self.coding.is_known(shard.stripe)
-            || self.losses.abandoned.contains_key(&shard.volume) && !self.volumes.contains_key(&shard.volume)
+    /// Whether other masters created a shard, or an operator has given it up. Such a shard is never deleted.
+    pub fn is_foreign(&self, ShardId { volume, stripe, number }: ShardId) -> bool {
+        let is_accounted_for = || {
+            let purged = self
+                .coding
+                .purges
+                .get(&(volume, stripe))
+                .and_then(|(_, holders)| holders.get(usize::from(number)));
+            purged.is_some_and(|holder| *holder != Stripe::no_holder())
+                || self.coding.stripes.get(&volume).is_some_and(|current| current.id == stripe)
+        };
+        !self.coding.is_known(stripe) || self.losses.abandoned.contains_key(&volume) && !is_accounted_for()
     }
 
     /// A volume's replica count when it is not coded.
@@ -221,14 +239,17 @@ impl State {
             ShardStep::Commit { number, rebuild } => {
                 self.nodes.get(&rebuild.target).ok_or(Rejection::UnknownNode)?;
                 self.end_rebuild(id, number, rebuild)?;
-                if let Some(mut stripe) = self.coding.remove(id) {
-                    if let Some(holder) = stripe.holders.get_mut(usize::from(number)) {
+                self.change_holders(id, |holders| {
+                    if let Some(holder) = holders.get_mut(usize::from(number)) {
                         *holder = rebuild.target;
                     }
-                    self.coding.insert(id, stripe);
-                }
-                // The index servers get the new layout with the volume's next confirmation.
-                self.change(id, |_| {});
+                });
+            }
+            ShardStep::SetHolders { before, after } => {
+                self.stripe(id)
+                    .filter(|stripe| stripe.holders == before && after.len() == before.len())
+                    .ok_or(Rejection::Stale)?;
+                self.change_holders(id, |holders| *holders = after);
             }
             ShardStep::Purged(stripe) => drop(self.coding.purges.remove(&(id, stripe))),
         }
@@ -260,6 +281,14 @@ impl State {
         self.coding.make_known(stripe.id);
         self.coding.insert(id, stripe);
         Ok(())
+    }
+
+    fn change_holders(&mut self, id: VolumeId, change: impl FnOnce(&mut Vec<NodeId>)) {
+        let Some(mut stripe) = self.coding.remove(id) else { return };
+        change(&mut stripe.holders);
+        self.coding.insert(id, stripe);
+        // The index servers get the new layout with the volume's next confirmation.
+        self.change(id, |_| {});
     }
 
     fn end_rebuild(&mut self, id: VolumeId, number: u8, rebuild: Rebuild) -> Result<(), Rejection> {

@@ -1,5 +1,6 @@
 //! Tests of the replicated state: commands, their encoding, and snapshots.
 
+mod coding;
 mod losses;
 mod maintenance;
 
@@ -254,7 +255,7 @@ fn golden_bytes_of_commands() {
     );
     let remove_lost_member = Command::RemoveLostMember { volume: VolumeId(7), epoch: Epoch(2), node: target };
     assert_eq!(remove_lost_member.encode().unwrap().as_ref(), [&[4, 21, 7, 2, 16][..], &[9; 16]].concat());
-    assert_eq!(Command::decode(&[8, 0]), Err(DecodeError::NewerVersion(8)));
+    assert_eq!(Command::decode(&[9, 0]), Err(DecodeError::NewerVersion(9)));
     assert_eq!(Command::decode(&[0, 0]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[1, 4, 7, 0xac, 2, 2, 0]), Err(DecodeError::Malformed));
@@ -353,12 +354,12 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     *shared.state.write() = populated_state();
     machine.snapshot(dir.path()).unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[8] = 7;
+    bytes[8] = 8;
     std::fs::write(&path, &bytes).unwrap();
     let flipped = machine.install(dir.path(), bytes::Bytes::new());
     assert!(matches!(flipped, Err(StateError::Corrupt(_))), "only the format number differs");
     // A newer format appends a field.
-    bytes.extend([0; 15].into_iter().chain([1]));
+    bytes.extend([0; 20].into_iter().chain([1]));
     let checksum = crc32c::crc32c(&bytes[16..]);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
     std::fs::write(&path, bytes).unwrap();

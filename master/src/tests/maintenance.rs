@@ -102,6 +102,8 @@ fn wire_reason_has_only_names_that_released_gateways_accept() {
         server: None,
         reason: Some(MoveReason::Balance),
         state: JobState::Copying,
+        from_coded: false,
+        to_coded: false,
         done_bytes: 0,
         total_bytes: 0,
         problem: None,

@@ -72,6 +72,8 @@ impl RemoteShard<'_> {
                 Ok(Err(status)) => to_failure(&status),
                 Err(_) => Failure::new(ErrorCode::Unavailable, "the server did not answer in time"),
             };
+        // Both codes mean that this server has lost the data.
+        let code = if code == ErrorCode::NotFound { ErrorCode::Corrupt } else { code };
         Err(Failure::new(code, format!("{}: {message}", self.address)))
     }
 

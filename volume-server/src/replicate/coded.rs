@@ -26,8 +26,8 @@ impl Replication {
         Some((self.tiers.coded.as_ref()?, layout, *source))
     }
 
-    /// Deletes an index of another stripe, whose stubs the fill would take for current ones. If that stripe is
-    /// still needed, its shards can restore the index.
+    /// Deletes an index that cannot be listed or belongs to another stripe, because the fill would take its stubs for
+    /// current ones. If it is still needed, its shards can restore it.
     pub(super) async fn discard_outdated_index(self: &Arc<Self>, fill: &Fill) -> Result<(), FillError> {
         let Fill { volume, epoch, .. } = *fill;
         if self.tiers.coded.is_some() != fill.stripe.is_some() {
@@ -36,7 +36,10 @@ impl Replication {
             ));
         }
         if let Some((coded, layout, _)) = self.coded(fill)
-            && coded.audit(volume).await?.is_some_and(|stripe| stripe != layout.stripe)
+            && coded
+                .audit(volume)
+                .await
+                .map_or(!fill.accept_loss, |own| own.is_some_and(|own| own != layout.stripe))
             && !self.blocking(move |this| this.store.release(volume, epoch)).await?
         {
             return Err(FillError::Shards("the local index points to other shards".to_owned()));

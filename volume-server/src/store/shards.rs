@@ -109,10 +109,10 @@ impl Shards {
         self.entries.read().iter().map(|(id, entry)| (*id, entry.report.clone())).collect()
     }
 
-    /// Returns a finished shard. Here and in reads, the code `Corrupt` means that this server has lost the data.
+    /// Returns a finished shard.
     pub fn file(&self, id: ShardId) -> Result<Arc<ShardFile>, Failure> {
         let file = self.entries.read().get(&id).and_then(|entry| entry.file.clone());
-        file.ok_or_else(|| Failure::new(ErrorCode::Corrupt, format!("{id} is missing or cannot be opened")))
+        file.ok_or_else(|| Failure::new(ErrorCode::NotFound, format!("{id} is missing or cannot be opened")))
     }
 
     /// Runs a change of a shard on a blocking thread.

@@ -1,6 +1,6 @@
 //! The formats and arithmetic of erasure coding. See docs/formats/shards.md.
 //!
-//! Each data shard is a *stream* of whole needles. A *row* is the same range of every shard.
+//! Each data shard is a *stream* of whole needles. A *stripe row* is the same range of every shard.
 
 mod parity;
 mod shard;

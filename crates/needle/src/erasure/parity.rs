@@ -3,6 +3,7 @@
 //! The library has two codes, and its default chooses between them, so this names the high-rate code. Its output is
 //! stable across versions only for lengths that are multiples of 64.
 
+use bytes::Bytes;
 use hay_common::tiers::Scheme;
 use reed_solomon_simd::engine::{DefaultEngine, Engine, tables, utils};
 use reed_solomon_simd::rate::{EncoderWork, HighRateDecoder, HighRateEncoder, RateDecoder, RateEncoder};
@@ -65,16 +66,16 @@ impl Recipe {
     }
 
     /// Computes an aligned range of the target from the same range of each source, in the order given to `new`.
-    pub fn apply(&self, parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    pub fn apply(&self, parts: &[Bytes]) -> Vec<u8> {
         let (engine, logarithms) = (DefaultEngine::new(), &tables::get_exp_log().log);
-        let groups = parts.iter().map(|part| part.as_ref().len() / GROUP_BYTES).min().unwrap_or(0);
+        let groups = parts.iter().map(|part| part.len() / GROUP_BYTES).min().unwrap_or(0);
         let mut sum = vec![[0; GROUP_BYTES]; groups];
         // Short runs keep the product in the CPU's first cache.
         const RUN_GROUPS: usize = 128;
         let mut product = Vec::with_capacity(RUN_GROUPS);
         for (part, coefficient) in parts.iter().zip(&self.0).filter(|(_, coefficient)| **coefficient != 0) {
             let logarithm = logarithms.get(usize::from(*coefficient)).copied().unwrap_or(0);
-            for (sum, run) in sum.chunks_mut(RUN_GROUPS).zip(part.as_ref().as_chunks().0.chunks(RUN_GROUPS)) {
+            for (sum, run) in sum.chunks_mut(RUN_GROUPS).zip(part.as_chunks().0.chunks(RUN_GROUPS)) {
                 run.clone_into(&mut product);
                 product.truncate(sum.len());
                 engine.mul(&mut product, logarithm);

@@ -7,6 +7,7 @@ use hay_common::tiers::{CODED_LABEL, ShardReport, StripeId, StripeSummary};
 
 use super::cleanup::extra_shards;
 use super::placement::{index_count, misplaced_shard};
+use super::rebuild::intact_copy;
 use crate::plan::adopt::{Adoption, SkipReason};
 use crate::plan::moves::eligible_targets;
 use crate::plan::view::View;
@@ -64,7 +65,7 @@ pub fn adopt_stripe(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<Co
         find_stripe(view, id, |stripe, is_readable| {
             indexed.contains(&stripe) || has_no_index && is_readable
         })?;
-    let holder = |number: usize| files.get(&(number as u8)).map_or(NodeId::from_random(0), |(node, _)| *node);
+    let holder = |number: usize| files.get(&(number as u8)).map_or(Stripe::no_holder(), |(node, _)| *node);
     let in_domain = |domain| Stripe {
         id: stripe,
         scheme,
@@ -82,6 +83,23 @@ pub fn adopt_stripe(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<Co
         .find(survives)
         .unwrap_or_else(|| in_domain(Domain::Host));
     Some(Command::Shard { volume: id, step: ShardStep::Adopt { epoch: volume.epoch, stripe } })
+}
+
+/// Attaches the shards without a server whose files have been reported since.
+pub fn attach_shards(view: &View<'_>, id: VolumeId) -> Option<Command> {
+    let stripe = view.state.stripe(id)?;
+    let holder = |(shard, node)| {
+        if node == Stripe::no_holder() { intact_copy(view, shard).unwrap_or(node) } else { node }
+    };
+    set_holders(id, stripe, stripe.shards(id).map(holder).collect())
+}
+
+/// The command that changes a stripe's servers, unless they are these already.
+pub fn set_holders(volume: VolumeId, stripe: &Stripe, after: Vec<NodeId>) -> Option<Command> {
+    (after != stripe.holders).then(|| Command::Shard {
+        volume,
+        step: ShardStep::SetHolders { before: stripe.holders.clone(), after },
+    })
 }
 
 /// The volumes that are not in the map, but can be read from foreign shards.

@@ -5,6 +5,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{ShardCommand, ShardReport, StripeId};
 
 use super::health::is_confirmed;
+use super::index;
 use crate::limits::STALE_RELEASES_PER_SERVER;
 use crate::live::ServerCommand;
 use crate::plan::actions::Plan;
@@ -38,10 +39,15 @@ fn deletable_generation(view: &View<'_>, shard: &ShardReport) -> Option<u64> {
             (is_replaced && shard.generation <= stripe.generation).then_some(stripe.generation)
         }
         None if view.state.is_foreign(id) => None,
-        None => {
-            (is_unfinished || unhealthy_member_blocker(view, id.volume).is_none()).then_some(u64::MAX - 1)
-        }
+        None => (is_unfinished || purge_blocker(view, id.volume).is_none()).then_some(u64::MAX - 1),
     }
+}
+
+/// Why the shards of a volume's ended stripes must stay for now.
+pub fn purge_blocker(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
+    let lacks_needles = index::is_lost(view, id, view.state.volumes.get(&id)?);
+    unhealthy_member_blocker(view, id)
+        .or(lacks_needles.then_some("old shards are kept until a replica is complete"))
 }
 
 /// A server that may still hold a shard of an ended stripe.

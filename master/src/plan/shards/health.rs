@@ -12,9 +12,7 @@ pub fn problem(view: &View<'_>, id: ShardId, node: NodeId) -> Option<&'static st
     match view.live.shard(node, id, view.now) {
         Some(shard) if shard.is_intact() => None,
         Some(shard) if shard.is_corrupt => Some("the shard is corrupt"),
-        _ if !view.state.nodes.contains_key(&node) => {
-            Some("no server had the shard when the volume was adopted")
-        }
+        _ if !view.state.nodes.contains_key(&node) => Some("no server is known to have the shard"),
         _ if is_awaiting_report(view, node) => None,
         _ if view.live.alive(node, view.now) => Some("the server has lost the shard"),
         _ => Some("the server is down"),

@@ -7,9 +7,10 @@ use hay_common::limits::FILL_FAILURES_MAX;
 use hay_common::tiers::{CODED_LABEL, IndexSource, StripeLayout};
 
 use super::health::is_serving;
+use crate::plan::actions::Plan;
 use crate::plan::heal::Absences;
 use crate::plan::mixed::is_awaiting_report;
-use crate::plan::replicas::replica_states;
+use crate::plan::replicas::{has_not_started, replica_states};
 use crate::plan::targets::Targets;
 use crate::plan::view::View;
 use crate::state::{Command, Job, Volume};
@@ -34,16 +35,12 @@ pub fn fill_stripe(
     volume: &Volume,
     target: NodeId,
 ) -> Option<(StripeLayout, IndexSource)> {
-    let mut layout = view.state.stripe_layout(id).filter(|_| view.state.is_index_server(target))?;
-    let Some(stripe) = view.state.stripe(id) else { return Some((layout, IndexSource::Encode)) };
-    if view.state.is_accepting_loss(id, target) {
-        let shards = layout.addresses.iter_mut().zip(&stripe.holders);
-        shards
-            .filter(|(_, node)| !view.live.alive(**node, view.now))
-            .for_each(|(address, _)| address.clear());
-        return Some((layout, IndexSource::Copy));
+    let layout = view.state.stripe_layout(id).filter(|_| view.state.is_index_server(target))?;
+    if view.state.stripe(id).is_none() {
+        return Some((layout, IndexSource::Encode));
     }
-    let has_source = sound_members(view, id, volume).any(|node| view.state.is_index_server(node));
+    let has_source = view.state.is_accepting_loss(id, target)
+        || sound_members(view, id, volume).any(|node| view.state.is_index_server(node));
     Some((layout, if has_source { IndexSource::Copy } else { IndexSource::Restore }))
 }
 
@@ -72,32 +69,39 @@ impl<'a> Restorer<'a> {
         if !is_serving(view, id) || !is_lost(view, id, volume) || view.state.mixed.contains(&id) {
             return None;
         }
+        let may_try = |node: NodeId| !view.live.shards.has_failed(id, node, view.now);
         let running = view.state.backfills(id).map(|(target, _)| target);
         let mut members = running.chain(volume.replicas()).filter(|node| view.state.is_index_server(*node));
-        members.find(|node| view.live.is_responsive(*node, view.now)).or_else(|| {
-            Targets::of(view, &self.busy).choose(CODED_LABEL, 0, &[], |node| !volume.has_member(node))
+        members.find(|node| view.live.is_responsive(*node, view.now) && may_try(*node)).or_else(|| {
+            Targets::of(view, &self.busy)
+                .choose(CODED_LABEL, 0, &[], |node| !volume.has_member(node) && may_try(node))
         })
     }
 
-    pub fn plan(&mut self, id: VolumeId, volume: &Volume, absences: &Absences) -> Option<Command> {
-        let (view, epoch, target) = (self.view, volume.epoch, self.target(id, volume)?);
+    pub(super) fn plan(&mut self, id: VolumeId, volume: &Volume, absences: &Absences, plan: &mut Plan) {
+        let (view, epoch, Some(target)) = (self.view, volume.epoch, self.target(id, volume)) else { return };
         if let Some((running, _)) = view.state.backfills(id).next() {
             let is_failing = view
                 .live
                 .report(running, id, view.now)
-                .is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX);
+                .is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX)
+                || has_not_started(view, id, volume, running);
+            plan.failed_rebuilds
+                .extend(is_failing.then(|| (id, running, "cannot restore the index".to_owned())));
             let is_stuck =
                 is_failing || !view.live.alive(running, view.now) || !view.state.is_index_server(running);
-            return is_stuck.then_some(Command::CancelBackfill { volume: id, target: running });
+            return plan
+                .commands
+                .extend(is_stuck.then_some(Command::CancelBackfill { volume: id, target: running }));
         }
         if volume.replicas().any(|node| absences.shard_hold(view, id, node, true).is_some())
             || !self.busy.insert(target)
         {
-            return None;
+            return;
         }
-        Some(match volume.has_member(target) {
+        plan.commands.push(match volume.has_member(target) {
             true => Command::RepairInPlace { volume: id, epoch, target },
             false => Command::Backfill { volume: id, epoch, target, replaces: None },
-        })
+        });
     }
 }

@@ -10,6 +10,7 @@ use super::health::shard_bytes;
 use crate::limits::SHARDS_PER_SERVER_MAX;
 use crate::plan::growth::is_usable;
 use crate::plan::moves::{available_bytes, data_bytes};
+use crate::plan::replicas::reports;
 use crate::plan::view::View;
 use crate::state::{Domain, Node, Stripe, Volume};
 
@@ -95,7 +96,7 @@ impl Holder<'_> {
     }
 }
 
-/// The servers for new shards, least utilised first: the warm ones, or the hot ones if none is warm.
+/// Servers for shards, least utilised first.
 pub struct Holders<'a>(pub Vec<Holder<'a>>);
 
 /// Whether a server counts towards the size of the cluster. One that is down for a while does, or a restart would
@@ -124,14 +125,16 @@ pub fn index_count(view: &View<'_>, scheme: Scheme) -> u8 {
 }
 
 impl<'a> Holders<'a> {
+    /// The servers for new stripes: the warm ones, or the hot ones if none is warm.
     pub fn of(view: &View<'a>) -> Self {
-        let in_tier = |tier: Tier| {
-            view.state
-                .nodes
-                .iter()
-                .filter(move |(node, info)| info.tier == tier.name() && is_in_service(view, **node, info))
-        };
-        let tier = if in_tier(Tier::Warm).next().is_some() { Tier::Warm } else { Tier::Hot };
+        let warm = Self::in_tiers(view, &[Tier::Warm]);
+        if warm.0.is_empty() { Self::in_tiers(view, &[Tier::Hot]) } else { warm }
+    }
+
+    pub fn in_tiers(view: &View<'a>, tiers: &[Tier]) -> Self {
+        let servers = view.state.nodes.iter().filter(|(node, info)| {
+            tiers.iter().any(|tier| info.tier == tier.name()) && is_in_service(view, **node, info)
+        });
         let holder = |(&node, info)| {
             let live = view.live.node(node);
             let has_slot = live.is_some_and(|live| live.shards.files.len() < SHARDS_PER_SERVER_MAX);
@@ -143,7 +146,7 @@ impl<'a> Holders<'a> {
                 available_bytes: (has_slot && is_usable(view, node)).then(|| available_bytes(view, node)),
             }
         };
-        let (mut holders, coding) = (Self(in_tier(tier).map(holder).collect()), &view.state.coding);
+        let (mut holders, coding) = (Self(servers.map(holder).collect()), &view.state.coding);
         for id in view.state.moves.jobs.keys().filter(|id| view.state.stripe(**id).is_none()) {
             if let Some((stripe, volume)) = coding.stripes.get(id).zip(view.state.volumes.get(id)) {
                 holders.reserve(&stripe.holders, new_shard_bytes(view, *id, volume, stripe.scheme));
@@ -242,6 +245,13 @@ impl<'a> Holders<'a> {
 
     /// Places the shards of a volume that is about to be coded.
     pub fn new_stripe(&self, view: &View<'_>, id: VolumeId, volume: &Volume) -> Result<Stripe, String> {
+        // An index that is restored from the shards counts as complete.
+        if reports(view, id, volume).all(|report| report.incomplete) {
+            return Err(format!(
+                "every replica may lack needles, as after a power loss; check with `hay fsck --cluster`, then clear \
+                 that mark with `hay volume abandon {id}`"
+            ));
+        }
         let domain = Domain::spanned_by(volume.replicas().filter_map(|node| view.state.nodes.get(&node)));
         let (replicas, scheme) = (volume.class.replicas, self.scheme(view, volume.class.replicas, domain)?);
         let mut holders = self.place_now(view, scheme, domain, new_shard_bytes(view, id, volume, scheme))?;

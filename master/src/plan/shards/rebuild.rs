@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::tiers::{ShardCommand, ShardId};
+use hay_common::tiers::{ShardCommand, ShardId, Tier};
 
 use super::health::{is_confirmed, lost, problem, shard_bytes, tolerated_failures};
 use super::placement::{Fit, Holder, Holders, misplaced_shard, other_servers};
@@ -15,7 +15,7 @@ use crate::plan::heal::Absences;
 use crate::plan::repair_plan::RepairStep;
 use crate::plan::survey::{HealthTracker, QueuePosition};
 use crate::plan::view::View;
-use crate::state::{Command, Rebuild, ShardStep, Stripe};
+use crate::state::{Command, Node, Rebuild, ShardStep, Stripe};
 
 /// Commits or cancels each running rebuild, or else sends its command.
 pub fn advance(view: &View<'_>, plan: &mut Plan) {
@@ -65,7 +65,7 @@ pub fn advance(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// A server with an intact file of the shard. It may be one that was replaced and has returned.
-fn intact_copy(view: &View<'_>, id: ShardId) -> Option<NodeId> {
+pub fn intact_copy(view: &View<'_>, id: ShardId) -> Option<NodeId> {
     let holders = view.live.nodes().filter(|(_, live)| live.shards.files.contains_key(&id));
     holders.map(|(node, _)| node).find(|node| is_confirmed(view, id, *node))
 }
@@ -85,7 +85,14 @@ pub struct Scheduler<'a> {
 impl<'a> Scheduler<'a> {
     pub fn new(view: &'a View<'a>) -> Self {
         let (targets, sources, started) = Default::default();
-        let mut scheduler = Self { view, holders: Holders::of(view), targets, sources, started, work: 0 };
+        let mut scheduler = Self {
+            view,
+            holders: Holders::in_tiers(view, &[Tier::Warm, Tier::Hot]),
+            targets,
+            sources,
+            started,
+            work: 0,
+        };
         view.state
             .coding
             .rebuilds
@@ -122,10 +129,14 @@ impl<'a> Scheduler<'a> {
                 .rebuilds_of(id.volume)
                 .filter_map(|(_, rebuild)| view.state.nodes.get(&rebuild.target)),
         );
+        // Hot directories are small, so they take only the shards of stripes that already use them.
+        let is_hot = |info: &Node| info.tier == Tier::Hot.name();
+        let uses_hot = stripe.holders.iter().filter_map(|node| view.state.nodes.get(node)).any(is_hot);
         let current =
             stripe.holders.get(usize::from(id.number)).filter(|node| problem(view, id, **node).is_none());
         let is_eligible = |holder: &&Holder<'a>| {
             holder.has_space_for(bytes)
+                && (uses_hot || !is_hot(holder.info))
                 && current != Some(&holder.node)
                 && !view.live.shards.has_failed(id.volume, holder.node, view.now)
         };
@@ -137,7 +148,7 @@ impl<'a> Scheduler<'a> {
             .map(|holder| (Fit::of(stripe.scheme, stripe.domain, holder.info, &others), holder));
         let best = fits
             .filter(|(fit, _)| *fit <= worst)
-            .min_by_key(|(fit, holder)| (*fit, self.targets.contains(&holder.node)));
+            .min_by_key(|(fit, holder)| (*fit, is_hot(holder.info), self.targets.contains(&holder.node)));
         best.map(|(_, holder)| holder.clone())
     }
 
@@ -252,8 +263,8 @@ pub struct ShardPass {
 
 impl ShardPass {
     /// Examines the next volumes. The caller must commit the result before the next step.
-    pub fn step(&mut self, view: &View<'_>, health: &HealthTracker) -> Vec<Command> {
-        let (mut scheduler, absences, mut commands) = (Scheduler::new(view), Absences::of(view), Vec::new());
+    pub fn step(&mut self, view: &View<'_>, health: &HealthTracker) -> Plan {
+        let (mut scheduler, absences, mut plan) = (Scheduler::new(view), Absences::of(view), Plan::default());
         let mut restorer = index::Restorer::new(view);
         self.is_finished = true;
         for position in health.shard_queue(self.position) {
@@ -265,16 +276,18 @@ impl ShardPass {
             (self.position, self.examined) = (Some(position), self.examined + 1);
             scheduler.work += view.state.nodes.len();
             let Some(volume) = view.state.volumes.get(&id) else { continue };
-            if let Some(adoption) = adopt::adopt_stripe(view, id, volume) {
-                commands.push(adoption);
+            if let Some(adoption) =
+                adopt::adopt_stripe(view, id, volume).or_else(|| adopt::attach_shards(view, id))
+            {
+                plan.commands.push(adoption);
             } else if let Some(stripe) = view.state.stripe(id) {
-                commands.extend(restorer.plan(id, volume, &absences));
+                restorer.plan(id, volume, &absences, &mut plan);
                 scheduler.rebuild_lost(id, stripe, &absences, &mut self.summary);
                 scheduler.correct_placement(id, stripe);
             }
         }
-        commands.extend(scheduler.started.into_values().map(|(id, rebuild)| start_command(id, rebuild)));
-        commands
+        plan.commands.extend(scheduler.started.into_values().map(|(id, rebuild)| start_command(id, rebuild)));
+        plan
     }
 }
 

@@ -7,7 +7,7 @@ use hay_common::tiers::{CODED_LABEL, ShardId};
 
 use super::cleanup::extra_shards;
 use super::health::{is_confirmed, shard_bytes};
-use super::placement::{Fit, Holder};
+use super::placement::{Fit, Holder, Holders};
 use super::rebuild::{Scheduler, start_command};
 use crate::limits::DRAIN_STEP_WORK;
 use crate::plan::balance::{BalancePlan, is_uneven, tolerance};
@@ -88,6 +88,7 @@ pub fn balance_shards(view: &View<'_>, is_manual: bool, plan: &mut BalancePlan) 
             .extend((is_active && !coding.rebuilds.is_empty()).then(|| CODED_LABEL.to_owned()));
     }
     let (mut scheduler, policy) = (Scheduler::new(view), view.tiering().unwrap_or_default());
+    scheduler.holders = Holders::of(view);
     scheduler.holders.0.retain(|holder| view.live.is_reporting(holder.node, view.now));
     for holder in &mut scheduler.holders.0 {
         holder.bytes =

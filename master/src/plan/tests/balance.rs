@@ -376,10 +376,11 @@ fn large_cluster_is_planned_in_one_pass() {
     }
     let connect = |world: &mut World, n: u32, total_bytes: u64| {
         let (zone, rack) = ((n / 500).to_string(), (n / 20).to_string());
-        let info = Node { address: n.to_string(), zone, rack, tier: "hot".to_owned() };
+        let info = Node { address: n.to_string(), zone, rack, tier: "hot".to_owned(), ..Node::default() };
         world.state.nodes.insert(node(n), info.clone());
         let volumes = reports[n as usize].clone();
         let report = Report {
+            shards: Default::default(),
             full: true,
             node: node(n),
             info,

@@ -116,6 +116,7 @@ impl Model {
             ..empty_report(self.volume, replica.epoch, SizeClass::Small)
         };
         let report = Report {
+            shards: Default::default(),
             full: true,
             node,
             info: Node { address: "x".to_owned(), ..Node::default() },

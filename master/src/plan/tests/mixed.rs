@@ -117,6 +117,7 @@ impl MixedCluster {
                     volumes.insert(VOLUME, VolumeReport { epoch, incomplete, ..report_holding(needles) });
                 }
                 ServerCommand::FullReport
+                | ServerCommand::Shard(_)
                 | ServerCommand::Scrub { .. }
                 | ServerCommand::Acknowledge { .. }
                 | ServerCommand::Release { .. }

@@ -5,6 +5,7 @@
 
 mod adoption;
 mod balance;
+mod coding;
 mod compare;
 mod drain;
 mod fencing;
@@ -29,13 +30,13 @@ use std::time::Duration;
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{COMMAND_RESEND_INTERVAL, GIB, HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_TIMEOUT};
 use hay_common::model::{SizeClass, VolumeState, volumes_digest};
-use hay_common::tiers::{Cleanup, CleanupKind, ServerTiering, TieringPolicy};
+use hay_common::tiers::{Cleanup, CleanupKind, ServerTiering, ShardId, ShardReport, TieringPolicy};
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::limits::NODE_FAILED_VOLUMES_MAX;
-use crate::live::{LiveState, Report, ReportOutcome, ServerCommand, VolumeReport};
+use crate::live::{LiveState, Report, ReportOutcome, ServerCommand, ShardChanges, VolumeReport};
 use crate::state::{Command, Configuration, Node, Outcome, State, Volume};
 
 /// A simulated cluster: a leader that executes its plans, servers that execute its commands, and a clock.
@@ -63,6 +64,7 @@ struct Server {
     reserve_bytes: u64,
     total_bytes: u64,
     finished_cleanups: Vec<Cleanup>,
+    shards: BTreeMap<ShardId, ShardReport>,
 }
 
 /// The id of the simulated server with number `n`.
@@ -130,6 +132,7 @@ impl World {
         // This server does not report its disk size.
         let (free_bytes, reserve_bytes, total_bytes) = (100 * GIB, GIB, 0);
         let server = Server {
+            shards: BTreeMap::new(),
             session,
             commands,
             volumes,
@@ -153,6 +156,7 @@ impl World {
         let server = &self.servers[&n];
         let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
         let report = Report {
+            shards: ShardChanges { changed: server.shards.values().cloned().collect(), removed: Vec::new() },
             full: true,
             node: node_id(n),
             info: self.info(n),
@@ -226,6 +230,7 @@ impl World {
                     server.volumes.retain(|_, volume| volume.needles > 0 || !is_removable(volume));
                 }
                 ServerCommand::FullReport
+                | ServerCommand::Shard(_)
                 | ServerCommand::Acknowledge { .. }
                 | ServerCommand::Scrub { .. } => {}
                 ServerCommand::Release { volume, epoch, .. } => {
@@ -525,6 +530,7 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> 
     let mut outcomes = Vec::new();
     for (at, part) in volumes.chunks(size).enumerate().take(delivered) {
         let report = Report {
+            shards: Default::default(),
             full: at == 0,
             node: node_id(n),
             info: node_info(n),
@@ -554,6 +560,7 @@ fn partial_report_marks_no_volume_lost() {
             let (tx, commands) = mpsc::channel(100);
             let session = world.live.connect(node_id(1), tx, world.now);
             let server = Server {
+                shards: BTreeMap::new(),
                 session,
                 commands,
                 volumes: reported.clone(),

@@ -22,6 +22,7 @@ fn location(n: usize) -> Node {
 
 fn heartbeat(n: usize, full: bool, volumes: Vec<VolumeReport>) -> Report {
     Report {
+        shards: Default::default(),
         full,
         node: server(n),
         info: location(n),

@@ -299,6 +299,7 @@ fn duplicate_server_id_is_distinguished_from_restart() {
         let server = &world.servers[&0];
         let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
         let report = Report {
+            shards: Default::default(),
             full: true,
             node: node_id(0),
             info: node_info(0),

@@ -25,6 +25,8 @@ pub(super) enum LinkFault {
     ReplyLost,
     /// The request is delayed.
     Slow(Duration),
+    /// Writes of shards are changed by the polynomial of CRC32C, which keeps their checksums.
+    AltersShard,
 }
 
 pub(super) struct Links {
@@ -155,7 +157,13 @@ impl Volume for Link {
         self.deliver(|server_core| async move { server_core.chore(request).await }).await
     }
 
-    async fn shard(&self, request: Request<v1::ShardRequest>) -> Reply<v1::ShardReply> {
+    async fn shard(&self, mut request: Request<v1::ShardRequest>) -> Reply<v1::ShardReply> {
+        if self.links.faults.lock().get(&(self.from, self.to)) == Some(&LinkFault::AltersShard)
+            && let Some(v1::shard_request::Operation::Write(data)) = &mut request.get_mut().operation
+        {
+            let mask = [0xf1, 0x76, 0xec, 0x05, 0x01].into_iter().chain(std::iter::repeat(0));
+            *data = data.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
+        }
         self.deliver(|server_core| async move { server_core.shard(request).await }).await
     }
 

@@ -7,6 +7,7 @@
 //! In `TestCluster` calls, servers are identified by their index and needles by their key.
 
 mod basic;
+mod coded;
 mod compactions;
 mod fills;
 mod histories;

@@ -28,6 +28,31 @@ const LABELS: [&str; 4] = ["hot", "warm", BUCKET_LABEL, BUCKET_LABEL];
 const LENGTHS: [usize; 4] = [1, 3_000, 70_000, 500];
 const DELETED_KEY: u128 = 3;
 
+/// Starts server `n` on a simulated disk.
+pub(super) async fn start_simulated(
+    links: &Arc<Links>,
+    n: usize,
+    disk: &SimulatedDisk,
+    tier: &str,
+    role: TierRole,
+    seed: u64,
+) {
+    let store =
+        StoreConfig { zero_ahead_bytes: 0, reserve_bytes: 0, ..StoreConfig::new("/d", key().cluster()) };
+    let (rack, zone, tier) = (String::new(), String::new(), tier.to_owned());
+    let to_others = links.clone();
+    let deps = Deps {
+        disk: disk.start(),
+        clock: SystemClock::shared(),
+        random: SeededRandom::shared(seed),
+        lease_key: key().public(),
+        master: Box::new(move |_| acknowledging_master()),
+        peers: Box::new(move |node| to_others.peers(n, node)),
+    };
+    let config = VolumeServerConfig { store, address: address(n), rack, zone, tier };
+    links.set_server(n, Some(VolumeServer::start_in_tier(config, deps, role).await.unwrap()));
+}
+
 struct Cluster {
     links: Arc<Links>,
     disks: Vec<SimulatedDisk>,
@@ -71,21 +96,16 @@ impl Cluster {
     }
 
     async fn start(&mut self, n: usize) {
-        let store =
-            StoreConfig { zero_ahead_bytes: 0, reserve_bytes: 0, ..StoreConfig::new("/d", key().cluster()) };
-        let (rack, zone, tier) = (String::new(), String::new(), LABELS[n].to_owned());
-        let links = self.links.clone();
-        let deps = Deps {
-            disk: self.disks[n].start(),
-            clock: SystemClock::shared(),
-            random: SeededRandom::shared(u64::from(self.crashes) * 10 + n as u64),
-            lease_key: key().public(),
-            master: Box::new(move |_| acknowledging_master()),
-            peers: Box::new(move |node| links.peers(n, node)),
-        };
         let role = TierRole { bucket: (n >= COLD).then(|| self.bucket.clone()), ..TierRole::default() };
-        let config = VolumeServerConfig { store, address: address(n), rack, zone, tier };
-        self.links.set_server(n, Some(VolumeServer::start_in_tier(config, deps, role).await.unwrap()));
+        start_simulated(
+            &self.links,
+            n,
+            &self.disks[n],
+            LABELS[n],
+            role,
+            u64::from(self.crashes) * 10 + n as u64,
+        )
+        .await;
     }
 
     async fn stop(&self, n: usize) {
@@ -170,6 +190,7 @@ impl Cluster {
             size_bytes: 0,
             mixed: false,
             accept_loss: false,
+            stripe: None,
             move_options: Some(MoveOptions { bytes_per_s: 1 << 30, heat: Heat::default() }),
             bytes_per_s: None,
         };
