@@ -3,7 +3,8 @@
 //!
 //! In a *manual* run, an operator requests repairs. In an *automatic* run, the masters repair and balance by
 //! themselves, one server joins late, and an operator drains, balances, changes replica counts and moves
-//! volumes between tiers.
+//! volumes between tiers. One seed in six gives a *coded* run: an automatic run in which the masters also
+//! erasure-code idle volumes, and the operator codes and decodes others.
 //!
 //! # Fault model
 //!
@@ -18,12 +19,13 @@
 //!   reopened.
 //! - **Disks.** A disk is slow, or a volume server's disk is full. Once per run, a volume server may lose its
 //!   disk and return with an empty one.
+//! - **Shards.** A write to a shard arrives with other bytes.
 //! - **Clocks.** A machine's wall clock is an hour off.
 //! - **Shutdown.** A process is asked to stop gracefully.
 //!
 //! # Not simulated
 //!
-//! - Corrupt blocks and failed syncs, which other crates' tests cover, and corruption in transit.
+//! - Corrupt blocks and failed syncs, which other crates' tests cover, and other corruption in transit.
 //! - Full or lost disks of masters, membership changes, and snapshots of the masters' log.
 //! - Paused processes, since all machines share one monotonic clock.
 //! - Thread interleavings. A volume's background work (checkpoints, preallocation, batching) runs between
@@ -34,8 +36,8 @@
 //! Unlike a real partition, a broken link refuses new connections immediately.
 //!
 //! The invariants are checked in `cluster/checker.rs`, `cluster/compare.rs`, `cluster/redundancy.rs`,
-//! `cluster/writers.rs` and `cluster/grants.rs`. `power.rs` tests a single volume server's files on the same
-//! simulated disk.
+//! `cluster/shards.rs`, `cluster/writers.rs` and `cluster/grants.rs`. `power.rs` tests a single volume server's files
+//! on the same simulated disk.
 
 #[cfg(test)]
 mod clock;

@@ -47,6 +47,9 @@ const JOB_KINDS: [&str; 10] = [
     "replicas_lowered",
     "deleted_replicas",
 ];
+/// What the coded runs must have done; see `cluster/shards.rs`.
+const CODING_KINDS: [&str; 5] =
+    ["coded_volumes", "decoded_volumes", "rebuilt_shards", "moved_shards", "abandoned_stripes"];
 
 fn env_number(name: &str) -> Option<u64> {
     std::env::var(name)
@@ -238,6 +241,9 @@ fn faults_lose_no_acknowledged_write_and_writes_resume() {
         for name in ["fenced", "repairs", "kills_during_write", "wiped", "full", "stopped"] {
             assert!(total[name] > rare_faults_min, "{name}: {total:?}");
         }
+        for name in CODING_KINDS {
+            assert!(total.get(name).is_some_and(|jobs| *jobs >= count / SEEDS), "{name}: {total:?}");
+        }
         for name in JOB_KINDS {
             assert!(total.get(name).is_some_and(|jobs| *jobs > count / 8), "{name}: {total:?}");
         }
@@ -246,7 +252,7 @@ fn faults_lose_no_acknowledged_write_and_writes_resume() {
 
 #[test]
 fn same_seed_gives_same_history() {
-    for seed in [3, 4] {
+    let digests = [3, 4, 5].map(|seed| {
         let stats = || run_in_child(seed, None).unwrap_or_else(|failed| panic!("{}", failed.text));
         let (first, second) = (stats(), stats());
         assert!(first.number("events") > 5_000, "{first:?}");
@@ -256,9 +262,9 @@ fn same_seed_gives_same_history() {
             "two runs of seed {seed} differ; to record their events, set HAY_TRACE=FILE and run\n  {}",
             repeat_command(seed, None)
         );
-    }
-    let digest = |seed| run_in_child(seed, None).map(|stats| stats.0["digest"].clone()).ok();
-    assert_ne!(digest(3), digest(4));
+        first.0["digest"].clone()
+    });
+    assert_ne!(digests[0], digests[1]);
 }
 
 /// Asserts that some seed detects the planted bug `name`, with a message that contains one of `messages`.

@@ -6,6 +6,8 @@
 //! 3. Every under-replicated volume can be repaired, and the new replica has all those needles. An automatic run
 //!    needs no command for this, unless the status asks for one; see `redundancy.rs`.
 //! 4. The servers' internal states agree; see `compare.rs`.
+//! 5. In a coded run, the disks have exactly the shards of the masters' stripes (see `shards.rs`), and every
+//!    acknowledged needle can be read with the parity shards in place of data shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +63,7 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     let mut copied = world.history.acknowledged();
     if world.layout.is_automatic {
         check_convergence(&world, &client).await;
+        world.hides_data_shards.store(true, Ordering::Relaxed);
         check_acknowledged(&world, &client, ReadPath::Stores, copied, "after the repairs").await;
     } else {
         let repaired = repair_all(&world, &client).await;
@@ -181,7 +184,8 @@ async fn check_acknowledged(
     world.history.violation(format_args!("{phase}: {count} needles, {first:?} among them: {last_error}"));
 }
 
-/// How the replicas of a needle are read.
+/// How the replicas of a needle are read. An index server's store has only a stub, so one is always read over the
+/// network.
 #[derive(Clone, Copy)]
 enum ReadPath {
     /// One replica over the network, and the others directly from their stores.
@@ -228,14 +232,14 @@ async fn check_needle(
     // All replicas run the same service code, so each serves only a share of the needles over the network.
     let remote = needle.key.0 as usize % members.len();
     for (position, member) in members.into_iter().enumerate() {
-        let read = match path {
-            ReadPath::Services if position == remote => {
-                client.read_at(std::slice::from_ref(&member.address), needle).await
-            }
-            ReadPath::Services | ReadPath::Stores => compare::read(world, member, needle).await,
+        let is_index = compare::is_index(world, member);
+        let is_remote = position == remote && (is_index || matches!(path, ReadPath::Services));
+        let read = match is_remote {
+            true => client.read_at(std::slice::from_ref(&member.address), needle).await,
+            false => compare::read(world, member, needle).await,
         };
         match read {
-            Ok(bytes) if bytes == data => {}
+            Ok(bytes) if bytes == data || is_index && !is_remote => {}
             Ok(_) => return Err(ReadFailure::Definite(format!("{} returned wrong bytes", member.address))),
             Err(failure) => {
                 let VolumeInfo { epoch, state, .. } = info;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, NodeId, VolumeId};
+use hay_common::tiers::CODED_LABEL;
 use hay_volume_server::VolumeServer;
 use hay_volume_server::store::ReadError;
 
@@ -63,6 +64,12 @@ pub fn complete_members<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a Volu
     let is_complete =
         |member: &&VolumeMember| !member.filling && !member.completing && Some(member.node) != wiped;
     info.members.iter().filter(is_complete).collect()
+}
+
+/// Whether a member's store has stubs in place of the needles.
+pub fn is_index(world: &World, member: &VolumeMember) -> bool {
+    let server = world.servers.iter().position(|machine| machine.address() == member.address);
+    server.is_some_and(|n| world.layout.tier(n) == CODED_LABEL)
 }
 
 /// Reads a needle directly from a member's store.
@@ -151,8 +158,8 @@ pub async fn check_replica_contents(world: &World, volumes: &BTreeMap<VolumeId, 
             let Some(server) = server(world, member.node) else { continue };
             for (key, cookie, length) in names(&server, info.id).unwrap_or_default() {
                 world.history.compared.fetch_add(1, Ordering::Relaxed);
-                // The checker has already read these.
-                if acknowledged.contains(&(info.id, key, cookie, length)) {
+                // The checker has already read the acknowledged needles.
+                if acknowledged.contains(&(info.id, key, cookie, length)) || is_index(world, member) {
                     continue;
                 }
                 let problem = match server.store().read(info.id, key, cookie).await {

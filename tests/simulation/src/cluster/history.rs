@@ -73,6 +73,7 @@ pub struct History {
     pub fenced: AtomicUsize,
     /// Stored needles covered by the final comparison, acknowledged or not.
     pub compared: AtomicUsize,
+    pub shard_writes: AtomicUsize,
 }
 
 impl History {
@@ -89,6 +90,7 @@ impl History {
             repairs: AtomicUsize::new(0),
             fenced: AtomicUsize::new(0),
             compared: AtomicUsize::new(0),
+            shard_writes: AtomicUsize::new(0),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use hay_common::tiers::TieringPolicy;
+use hay_common::tiers::{CODED_LABEL, Erasure, Scheme, TieringPolicy};
 use hay_master::plan::{HealingPolicy, Policy};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -20,6 +20,9 @@ const MANUAL_SIZES: [(usize, u8); 4] = [(3, 2), (3, 2), (4, 3), (5, 3)];
 /// Every count still fits when one hot server is drained.
 const AUTOMATIC_SIZES: [(usize, usize, u8, RangeInclusive<u8>); 4] =
     [(3, 2, 1, 1..=2), (4, 2, 2, 2..=2), (4, 0, 3, 2..=3), (4, 0, 2, 2..=3)];
+/// Coded runs as (hot servers, warm servers, data shards, parity shards, most replicas). One host can be drained.
+const CODED_SIZES: [(usize, usize, u8, u8, u8); 4] =
+    [(4, 0, 2, 1, 2), (5, 0, 2, 2, 3), (3, 4, 2, 1, 2), (6, 0, 3, 2, 3)];
 
 pub struct Layout {
     /// Whether the masters repair and balance by themselves while an operator reshapes the cluster. Otherwise
@@ -28,6 +31,8 @@ pub struct Layout {
     /// The hot servers come first.
     pub hot_servers: usize,
     pub warm_servers: usize,
+    pub index_servers: usize,
+    pub scheme: Option<Scheme>,
     /// The initial number of replicas per volume.
     pub replicas: u8,
     pub replica_counts: RangeInclusive<u8>,
@@ -48,6 +53,8 @@ impl Layout {
                 is_automatic: false,
                 hot_servers,
                 warm_servers: 0,
+                index_servers: 0,
+                scheme: None,
                 replicas,
                 replica_counts: replicas..=replicas,
                 first_joins_at: Duration::ZERO,
@@ -60,11 +67,29 @@ impl Layout {
             is_automatic: true,
             hot_servers,
             warm_servers,
+            index_servers: 0,
+            scheme: None,
             replicas,
             replica_counts,
             first_joins_at: Duration::from_secs(rng.random_range(0..25)),
             has_second_rack: rng.random_bool(0.4),
             demotes: warm_servers > 0 && rng.random_bool(0.6),
+        }
+    }
+
+    pub fn coded(number: usize, rng: &mut StdRng) -> Self {
+        let (hot_servers, warm_servers, data, parity, replicas_max) = CODED_SIZES[number % CODED_SIZES.len()];
+        Self {
+            hot_servers,
+            warm_servers,
+            index_servers: usize::from(parity) + 2,
+            scheme: Scheme::new(data, parity),
+            replicas: rng.random_range(2..=replicas_max),
+            replica_counts: 2..=replicas_max,
+            // No stripe of these sizes could survive the loss of the larger rack.
+            has_second_rack: false,
+            demotes: true,
+            ..Self::new(true, rng)
         }
     }
 
@@ -74,7 +99,18 @@ impl Layout {
     }
 
     pub fn tier(&self, server: usize) -> &'static str {
-        if server < self.hot_servers { "hot" } else { "warm" }
+        if server < self.hot_servers {
+            "hot"
+        } else if server < self.hot_servers + self.warm_servers {
+            "warm"
+        } else {
+            CODED_LABEL
+        }
+    }
+
+    /// In a coded run, one server of each tier reports the same host and process, but they fail separately.
+    pub fn host(&self, server: usize) -> usize {
+        (0..server).filter(|other| self.tier(*other) == self.tier(server)).count()
     }
 
     pub fn rack(&self, server: usize) -> &'static str {
@@ -98,6 +134,7 @@ impl Layout {
         let tiering = TieringPolicy {
             warm_after,
             check_every,
+            erasure: self.scheme.map_or(Erasure::Off, Erasure::Fixed),
             promote_reads: 0,
             demote_below: u64::MAX,
             ..Default::default()

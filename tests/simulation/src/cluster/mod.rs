@@ -1,4 +1,4 @@
-//! The simulated cluster: three masters, three to six volume servers, writers that also read, and a checker.
+//! The simulated cluster: three masters, three to ten volume servers, writers that also read, and a checker.
 
 pub mod checker;
 pub mod clients;
@@ -14,10 +14,11 @@ pub mod redundancy;
 pub mod replicas;
 pub mod run;
 pub mod sabotage;
+pub mod shards;
 pub mod writers;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use hay_common::ids::{ClusterId, NodeId};
 use hay_proto::rpc::credential::ClusterKey;
@@ -73,6 +74,8 @@ pub struct World {
     pub sabotage: Option<Sabotage>,
     /// The former id of the server whose disk was lost. It restarts with a new id.
     pub wiped: Mutex<Option<NodeId>>,
+    /// While set, as many data shards are unreadable as there are parity shards.
+    pub hides_data_shards: AtomicBool,
     stage: AtomicU8,
 }
 
@@ -82,8 +85,13 @@ impl World {
         let trace = Trace::new(time.clone());
         let mut rng = StdRng::seed_from_u64(seed);
         let is_automatic = sabotage.map_or(!seed.is_multiple_of(3), Sabotage::needs_automatic_run);
-        let layout = Layout::new(is_automatic, &mut rng);
-        let server_count = layout.hot_servers + layout.warm_servers;
+        let is_coded = sabotage.is_none() && seed % 6 == 5;
+        let layout = if is_coded {
+            Layout::coded(seed as usize / 6, &mut rng)
+        } else {
+            Layout::new(is_automatic, &mut rng)
+        };
+        let server_count = layout.hot_servers + layout.warm_servers + layout.index_servers;
         let mut machine = |name: String, port| Arc::new(Machine::new(name, port, rng.random(), time.clone()));
         let mut several =
             |name: &str, port, count| (0..count).map(|n| machine(format!("{name}-{n}"), port)).collect();
@@ -108,6 +116,7 @@ impl World {
             history,
             sabotage,
             wiped,
+            hides_data_shards: AtomicBool::new(false),
             stage,
         })
     }

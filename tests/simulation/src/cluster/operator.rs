@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::error::Failure;
+use hay_common::tiers::CODED_TARGET;
 use hay_master::MasterCore;
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::{Stage, World};
@@ -30,10 +32,18 @@ pub async fn operate(world: Arc<World>, core: Arc<MasterCore>, seed: u64) {
 async fn command(world: &World, core: &MasterCore, rng: &mut StdRng) -> Result<String, Failure> {
     let (layout, cancel) = (&world.layout, rng.random_bool(0.3));
     let volume = world.history.random_needle(rng).map(|needle| needle.volume);
+    if let Some(volume) = volume.filter(|_| layout.scheme.is_some() && rng.random_bool(0.5)) {
+        let coded = core.state().read().coding.stripes.keys().copied().choose(rng).filter(|_| !cancel);
+        let (volume, tier) = coded.map_or((volume, CODED_TARGET), |coded| (coded, "hot"));
+        core.start_move(volume, tier, false).await?;
+        return Ok(format!("move volume {volume} to {tier}"));
+    }
     match (rng.random_range(0..10), volume) {
         (0..2, _) => {
-            // Always the same server, so that enough others remain.
-            let server = world.servers[1].address();
+            // Always the same host, so that enough others remain.
+            let tier_starts = [0, layout.hot_servers, layout.hot_servers + layout.warm_servers];
+            let first = layout.scheme.map_or(0, |_| tier_starts[rng.random_range(0..tier_starts.len())]);
+            let server = world.servers[first + 1].address();
             core.drain(&server, cancel, false).await?;
             Ok(format!("drain {server}, cancel {cancel}"))
         }

@@ -12,7 +12,7 @@ use hay_proto::rpc::{
     Credentials, Guard, Peer, Role, remote_volume, serve_master, serve_raft, serve_volume, transport,
 };
 use hay_volume_server::store::StoreConfig;
-use hay_volume_server::{Deps, VolumeServer, VolumeServerConfig};
+use hay_volume_server::{Deps, TierRole, VolumeServer, VolumeServerConfig};
 
 use super::layout::VOLUME_BYTES_MAX;
 use super::machine::{Machine, Process};
@@ -137,7 +137,15 @@ async fn run_volume_server(world: Arc<World>, machine: &Machine, n: usize) -> tu
         }),
         peers: Box::new(move |node| peers(&to_peers, &as_peer(node))),
     };
-    let core = VolumeServer::start(config, deps).await?;
+    let host = world.layout.host(n);
+    let role = world.layout.scheme.map(|_| TierRole {
+        process: host as u128 + 1,
+        host: format!("host-{host}"),
+        configured: true,
+        accepts_shards: true,
+        ..TierRole::default()
+    });
+    let core = VolumeServer::start_in_tier(config, deps, role.unwrap_or_default()).await?;
     let guard = Arc::new(Guard::new(&world.key, clock));
     *machine.server.lock() = Some(core.clone());
     let service = Arc::new(replicas::InterceptedServer { inner: core.clone(), world: world.clone() });

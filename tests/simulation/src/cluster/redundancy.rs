@@ -1,4 +1,4 @@
-//! Checks that deleting a replica never costs an acknowledged needle its redundancy, and that an automatic run
+//! Checks that deleting a replica or a shard never costs an acknowledged needle its redundancy, and that an automatic run
 //! reaches its intended shape with no command but those that the masters ask for. Also counts the jobs that did
 //! so.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
-use hay_common::tiers::MoveReason;
+use hay_common::tiers::{CODED_LABEL, MoveReason, ShardId};
 use hay_master::MasterCore;
 use hay_master::state::{Job, MemberRole, State, Transfer};
 
@@ -17,6 +17,7 @@ use super::World;
 use super::clients::Client;
 use super::compare::{healthy_needle_count, names};
 use super::machine::Machine;
+use super::shards::{self, Stripes, has_whole_stripe, shard_files, shard_id};
 
 /// Interval at which the disks are checked for deleted replicas.
 const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -31,6 +32,9 @@ pub struct Watcher {
     next_disk_check: Duration,
     /// The volumes that had a file on each server's disk at the last check.
     files: Vec<BTreeSet<VolumeId>>,
+    /// The shards that were on any disk then.
+    shards: BTreeSet<ShardId>,
+    stripes: Stripes,
     has_found_loss: bool,
     /// The highest map version seen.
     version: u64,
@@ -58,13 +62,24 @@ impl Watcher {
                 self.version = state.version;
                 self.count_jobs(&state);
             }
+            // The start of a rebuild does not raise the version.
+            if state.version == self.version && master.is_leader() {
+                self.stripes.count_changes(&state, |kind| *self.counts.entry(kind).or_default() += 1);
+            }
         }
         if now >= self.next_disk_check {
             self.next_disk_check = now + DISK_CHECK_EVERY;
             let before =
                 std::mem::replace(&mut self.files, world.servers.iter().map(|s| volume_files(s)).collect());
             let deleted = before.iter().zip(&self.files).flat_map(|(before, now)| before.difference(now));
-            for volume in deleted.copied().collect::<BTreeSet<_>>() {
+            let mut deleted: BTreeSet<_> = deleted.copied().collect();
+            if world.layout.scheme.is_some() {
+                let names = world.servers.iter().flat_map(|server| shard_files(server));
+                let before =
+                    std::mem::replace(&mut self.shards, names.filter_map(|name| shard_id(&name)).collect());
+                deleted.extend(before.difference(&self.shards).map(|shard| shard.volume));
+            }
+            for volume in deleted {
                 self.check_remaining_replicas(world, volume);
             }
         }
@@ -74,17 +89,22 @@ impl Watcher {
         let mut needles = world.history.acknowledged();
         needles.retain(|needle| needle.volume == volume);
         *self.counts.entry("deleted_replicas").or_default() += usize::from(!needles.is_empty());
-        let holders = world.servers.iter().zip(&self.files).filter(|(_, files)| files.contains(&volume));
+        // An index counts as a replica only together with its shards.
+        let has_shards = has_whole_stripe(world, &self.shards, volume);
+        let holders = world.servers.iter().enumerate().filter(|(n, _)| {
+            self.files[*n].contains(&volume) && (has_shards || world.layout.tier(*n) != CODED_LABEL)
+        });
         // A file that cannot be listed now, because its server is down, is assumed to be complete.
         let listings: Vec<_> = holders
-            .map(|(machine, _)| machine.server.lock().as_ref().and_then(|server| names(server, volume)))
+            .map(|(_, machine)| machine.server.lock().as_ref().and_then(|server| names(server, volume)))
             .collect();
         let required = world.layout.replicas_min() - usize::from(world.wiped.lock().is_some());
         for needle in needles {
-            let name = (needle.key, needle.cookie, needle.length);
+            // A stub has a length of its own.
+            let name = (needle.key, needle.cookie, 0)..=(needle.key, needle.cookie, u32::MAX);
             let left = listings
                 .iter()
-                .filter(|names| names.as_ref().is_none_or(|names| names.contains(&name)))
+                .filter(|names| names.as_ref().is_none_or(|names| names.range(name.clone()).next().is_some()))
                 .count();
             if left < required && !std::mem::replace(&mut self.has_found_loss, true) {
                 world.history.violation(format_args!(
@@ -114,7 +134,7 @@ impl Watcher {
             count("automatic_repairs");
         }
         for (id, volume) in &state.volumes {
-            let wanted = volume.class.replicas;
+            let wanted = state.full_replicas(*id, volume);
             if state.peers(volume).len() == usize::from(wanted)
                 && let Some(before) = self.replicas.insert(*id, wanted).filter(|before| *before != wanted)
             {
@@ -166,7 +186,8 @@ fn unfinished_work(world: &World) -> Option<String> {
     if let Some(node) = wiped.filter(|node| state.nodes.contains_key(node)) {
         return Some(format!("the lost server {node} is still registered"));
     }
-    state.maintenance.balancing.then(|| "balancing has not ended".to_owned())
+    shards::unfinished_work(world, &state)
+        .or_else(|| state.maintenance.balancing.then(|| "balancing has not ended".to_owned()))
 }
 
 /// The volume and server of the command `hay volume repair VOLUME --lost-server SERVER`, if the status asks for it.

@@ -1,4 +1,5 @@
-//! Intercepts replication replies between volume servers, to count them and to plant bugs.
+//! Intercepts replication replies between volume servers, to count them and to plant bugs. Also alters and hides
+//! shards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,21 +8,24 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::{BoxStream, in_process};
+use hay_proto::v1::shard_request::Operation;
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{
     AppendBatchReply, AppendBatchRequest, AppendPart, AppendReply, AppendResult, DeleteBatchReply,
     DeleteBatchRequest, Failure, ListNeedlesReply, ListNeedlesRequest, ReadBatchReply, ReadBatchRequest,
-    ReadItem, ReadPart, ReplicateBatchReply, ReplicateBatchRequest, ReplicateReply, VolumeJobReply,
-    VolumeJobRequest, VolumeStatusReply, VolumeStatusRequest,
+    ReadItem, ReadPart, ReplicateBatchReply, ReplicateBatchRequest, ReplicateReply, ShardReply, ShardRequest,
+    VolumeJobReply, VolumeJobRequest, VolumeStatusReply, VolumeStatusRequest,
 };
 use hay_volume_server::VolumeServer;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::World;
 use super::sabotage::Sabotage;
+use super::{Stage, World};
 
 /// Under `Sabotage::EarlyAck`, the delay between acknowledging a needle and storing it.
 const EARLY_ACK_DELAY: Duration = Duration::from_millis(200);
+/// During the faults, one in this many writes to a shard is altered on its way.
+const ALTER_EVERY: usize = 29;
 
 /// A volume server wrapper that intercepts its replies.
 pub struct InterceptedServer {
@@ -133,6 +137,26 @@ impl Volume for InterceptedServer {
             reply.get_mut().needles.pop();
         }
         Ok(reply)
+    }
+
+    async fn shard(&self, mut request: Request<ShardRequest>) -> Result<Response<ShardReply>, Status> {
+        let (world, ShardRequest { id, operation, .. }) = (&self.world, request.get_mut());
+        let is_hidden =
+            id.zip(world.layout.scheme).is_some_and(|(id, scheme)| (id.number as usize) < scheme.parity());
+        match operation {
+            Some(Operation::Read(_)) if is_hidden && world.hides_data_shards.load(Ordering::Relaxed) => {
+                return Err(Status::unavailable("the checker hides this shard"));
+            }
+            Some(Operation::Write(data)) if world.stage() == Stage::Faults => {
+                let number = world.history.shard_writes.fetch_add(1, Ordering::Relaxed);
+                if number % ALTER_EVERY == world.seed as usize % ALTER_EVERY {
+                    world.trace.record(format_args!("a write to {id:?} is altered"));
+                    *data = data.iter().map(|byte| !byte).collect();
+                }
+            }
+            _ => {}
+        }
+        self.inner.shard(request).await
     }
 
     async fn chore(&self, request: Request<VolumeJobRequest>) -> Result<Response<VolumeJobReply>, Status> {

@@ -14,6 +14,7 @@ use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use super::machine::Machine;
+use super::shards::shard_files;
 use super::{MASTERS, Stage, World};
 use crate::disk::DEFAULT_LATENCY;
 use links::{LinkFault, Links};
@@ -114,7 +115,10 @@ impl Faults {
     pub fn step(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         self.end_expired(sim, world, now);
         if self.profile.wipe_at.take_if(|at| *at <= now).is_some() {
-            self.wipe_one(sim, world, now);
+            match world.layout.scheme {
+                Some(_) if !self.profile.wipes => self.wipe_shards(sim, world, now),
+                _ => self.wipe_one(sim, world, now),
+            }
         }
         if now < self.next_fault_at {
             return;
@@ -332,9 +336,23 @@ impl Faults {
         self.schedule_crash(world, index, now, true);
     }
 
-    /// Replaces one server's disk with an empty one, at most once per run.
+    /// Wipes the server with the most shards, once it has several. A random one would rarely cause a rebuild.
+    fn wipe_shards(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
+        let serving =
+            (FIRST_SERVER..world.stateful_count()).filter(|index| machine(world, *index).is_serving());
+        match serving.map(|index| (shard_files(machine(world, index)).len(), index)).max() {
+            Some((2.., index)) => self.wipe(sim, world, index, now),
+            _ => self.profile.wipe_at = Some(now + Duration::from_secs(1)),
+        }
+    }
+
     fn wipe_one(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let index = self.rng.random_range(FIRST_SERVER..world.stateful_count());
+        self.wipe(sim, world, index, now);
+    }
+
+    /// Replaces a server's disk with an empty one, at most once per run.
+    fn wipe(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex, now: Duration) {
         let node = machine(world, index).server.lock().as_ref().map(|server| server.node());
         if let Some(node) = node.filter(|_| world.wiped.lock().is_none()) {
             let until = now + self.random_ms(20..8_000);

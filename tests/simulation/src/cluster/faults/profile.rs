@@ -37,8 +37,10 @@ impl FaultProfile {
             kills_percent: [10, 40, 70][rng.random_range(0..3)],
             fills_disks: rng.random_bool(0.25),
             wipes: rng.random_bool(0.25) && survives_wipe,
-            wipe_at: (world.layout.is_automatic && survives_wipe && rng.random_bool(0.5))
-                .then(|| Duration::from_millis(rng.random_range(10_000..35_000))),
+            wipe_at: (world.layout.is_automatic
+                && survives_wipe
+                && (world.layout.scheme.is_some() || rng.random_bool(0.5)))
+            .then(|| Duration::from_millis(rng.random_range(10_000..35_000))),
         }
     }
 }
