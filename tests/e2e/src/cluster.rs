@@ -23,7 +23,7 @@ mod members;
 mod orphans;
 mod reads;
 pub(crate) mod repairs;
-mod reshape;
+pub(crate) mod reshape;
 mod restarts;
 mod scrub;
 mod tls;

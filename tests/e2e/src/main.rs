@@ -44,7 +44,11 @@ mod dedup;
 #[cfg(test)]
 mod denials;
 #[cfg(test)]
+mod disks;
+#[cfg(test)]
 mod encryption;
+#[cfg(test)]
+mod erasure;
 #[cfg(test)]
 mod everyday;
 #[cfg(test)]

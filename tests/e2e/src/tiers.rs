@@ -2,19 +2,20 @@
 
 mod abandon;
 pub mod admin;
-mod cluster;
+pub mod cluster;
 mod configuration;
+pub mod corpus;
 mod erasure;
 mod faults;
 pub mod files;
 mod findings;
-mod fixture;
+pub mod fixture;
 mod guide;
 #[cfg(feature = "interop")]
 mod interop;
 mod jobs;
-mod kill;
-mod reads;
+pub mod kill;
+pub mod reads;
 pub mod recovery;
 mod soak;
 pub mod store;

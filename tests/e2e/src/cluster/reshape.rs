@@ -1,7 +1,7 @@
 //! A cluster grows from one replica to two, gains a server and gives up another. It serves a verifying load
 //! throughout, and each step loses the master leader and a volume server in the middle of a copy.
 
-mod load;
+pub mod load;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};

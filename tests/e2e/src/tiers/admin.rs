@@ -76,6 +76,14 @@ impl Admin {
         }
     }
 
+    /// Starts an operation below `/api/nfs`. By the time a `hay` command exited, its first steps would be over.
+    #[track_caller]
+    pub fn post(&self, route: &str) {
+        let response =
+            self.0.raw(&format!("POST /api/nfs/{route} HTTP/1.1\r\nContent-Length: 0"), b"").unwrap();
+        assert!(response.status < 300, "{route}: {}{}", response.text(), self.state());
+    }
+
     /// Polls a route until its reply satisfies `predicate`, and returns that reply.
     #[track_caller]
     pub fn until_reply(&self, description: &str, route: &str, predicate: impl Fn(&Value) -> bool) -> Value {
@@ -157,7 +165,7 @@ impl Admin {
     /// Moves the volumes concurrently with `hay volume move --wait`. Skips those that are already there.
     pub fn move_volumes(&self, volumes: impl IntoIterator<Item = u64>, tier: &str) {
         std::thread::scope(|threads| {
-            for id in volumes.into_iter().filter(|id| self.volume(*id)["tier"] != tier) {
+            for id in volumes.into_iter().filter(|id| location(&self.volume(*id)) != tier) {
                 threads.spawn(move || self.run(&["volume", "move", &id.to_string(), "--to", tier, "--wait"]));
             }
         });
@@ -190,6 +198,11 @@ impl Admin {
         self.run(&["permission", "grant", directory, "--to", &format!("tenant:{tenant}")]);
         self.api().with_token(Some(self.run(&["key", "create", tenant, "first"]).text().trim()))
     }
+}
+
+/// A listed volume's tier, or `coded`.
+pub fn location(volume: &Value) -> &str {
+    if volume["coding"].is_null() { volume["tier"].as_str().unwrap() } else { "coded" }
 }
 
 fn file_route(path: &str) -> String {

@@ -67,4 +67,13 @@ impl Admin {
         let response = response.unwrap_or_else(|e| panic!("{context}: {path}: {e:?}{}", self.state()));
         assert_eq!(response.status, 503, "{context}: {path}{}", self.state());
     }
+
+    /// Deletes files, and checks that they are gone.
+    pub async fn delete_files(&self, files: &[File]) {
+        let api = self.api();
+        for file in files {
+            api.delete(&file.path).await.ok();
+            api.get(&file.path).await.refused(404, "not_found");
+        }
+    }
 }

@@ -8,10 +8,10 @@ use super::files::File;
 use super::recovery::{RESTORE, assert_recovered, replace_server};
 use super::store::{MANUAL_TIERING, Store, TierDirs};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures");
+pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures");
 
 /// Files whose needles have one checksum block, several blocks, and compressed data.
-fn contents() -> [(&'static str, Vec<u8>); 3] {
+pub fn contents() -> [(&'static str, Vec<u8>); 3] {
     let hashes = |count: u32| (0..count).flat_map(|n| Sha256::digest(n.to_le_bytes())).collect();
     [("small", hashes(500)), ("large", hashes(4_200)), ("text", b"a line of text\n".repeat(10_000))]
 }
@@ -26,7 +26,7 @@ fn start(tier_dirs: TierDirs) -> Store {
     store
 }
 
-fn tar(tier_dirs: &TierDirs, args: &[&str]) {
+pub fn tar(tier_dirs: &TierDirs, args: &[&str]) {
     assert!(
         Command::new("tar").args(["-C", &tier_dirs.path_text("")]).args(args).status().unwrap().success()
     );

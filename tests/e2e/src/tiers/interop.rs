@@ -1,7 +1,6 @@
 //! Real files in three tiers, with MinIO as the bucket. `make test-interop` runs a small case, and
 //! `make soak` one that overflows both directories.
 
-mod corpus;
 mod sampler;
 
 use std::path::PathBuf;
@@ -11,10 +10,10 @@ use hay_bucket_mock::Minio;
 
 use super::admin::{Admin, list};
 use super::cluster;
+use super::corpus::Corpus;
 use super::files::{File, SMALL_BYTES};
 use super::store::{Store, TierDirs};
 use crate::harness::{cluster_permit, seed, test_size};
-use corpus::Corpus;
 use sampler::Sampler;
 
 /// The `max_size` that [`TierDirs::configure`] gives each directory.

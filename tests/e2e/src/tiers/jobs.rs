@@ -30,14 +30,6 @@ fn wait_bucket_matches(admin: &Admin, mock: &GcsMock) {
     });
 }
 
-async fn delete(admin: &Admin, files: &[File]) {
-    let api = admin.api();
-    for file in files {
-        api.delete(&file.path).await.ok();
-        api.get(&file.path).await.refused(404, "not_found");
-    }
-}
-
 #[tokio::test]
 async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
     let mock = GcsMock::start("archive");
@@ -57,7 +49,7 @@ async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
 
     let job = start_blocked_move(&admin, &mock, volume, "cold");
     let id = job.to_string();
-    delete(&admin, deleted).await;
+    admin.delete_files(deleted).await;
     admin.run(&["job", "pause", &id]);
     wait_job(&admin, job, "paused");
     mock.set_fault(None);
@@ -103,7 +95,7 @@ async fn tiers_reclaim_bucket_space_of_deleted_files() {
     let before = object_bytes(&mock);
 
     // A cold volume is compacted by moving its live needles to a faster tier.
-    delete(&admin, deleted).await;
+    admin.delete_files(deleted).await;
     admin.until("the bucket has shrunk", || match object_bytes(&mock) {
         bytes if bytes < before / 2 => Ok(()),
         bytes => Err(format!("{bytes} of {before} bytes")),
@@ -117,7 +109,7 @@ async fn tiers_reclaim_bucket_space_of_deleted_files() {
     wait_bucket_matches(&admin, &mock);
     admin.assert_intact(kept_files, "after the second demotion").await;
 
-    delete(&admin, kept_files).await;
+    admin.delete_files(kept_files).await;
     admin.until("the bucket is empty", || match object_bytes(&mock) {
         0 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),
@@ -138,7 +130,7 @@ async fn tiers_explicit_compaction_removes_deleted_files_from_the_bucket() {
     let (volume, files) =
         admin.fullest_volume(&File::many(&admin.api(), seed(), "files", 24, SMALL_BYTES).await);
     admin.move_files(&files, "cold");
-    delete(&admin, &files[..1]).await;
+    admin.delete_files(&files[..1]).await;
     admin.until("the needle is deleted", || {
         let volume = admin.volume(volume);
         if volume["needles"] == files.len() - 1 { Ok(()) } else { Err(volume.to_string()) }

@@ -1,6 +1,5 @@
 //! SIGKILL at each step of a move loses nothing and leaves nothing behind.
 
-use std::io::{Read, Seek, SeekFrom};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -9,13 +8,13 @@ use rand::{RngExt, SeedableRng};
 use super::admin::TIMEOUT;
 use super::files::{File, LARGE_BYTES};
 use super::store::Store;
-use crate::harness::{Stopwatch, is_soak_run, regular_files, seed, test_size};
+use crate::harness::{LogWatch, is_soak_run, regular_files, seed, test_size};
 
 /// The directories that can hold volumes, with their tiers.
 const DIRECTORIES: [(&str, &str); 4] =
     [("ssd/volume", "hot"), ("hdd/volume", "warm"), ("data/cold", "cold"), ("data/volume", "none")];
 /// The file extensions of a volume that is not being moved or compacted.
-const EXTENSIONS: [&str; 5] = ["vol", "state", "checkpoint", "tombstones", "scrub"];
+pub const EXTENSIONS: [&str; 5] = ["vol", "state", "checkpoint", "tombstones", "scrub"];
 /// The target tiers of successive moves of a volume that starts hot.
 const CYCLE: [&str; 3] = ["warm", "cold", "hot"];
 
@@ -41,19 +40,13 @@ impl MoveFixture {
     /// Starts a move, and kills the server as soon as it logs `event`.
     async fn kill_at(&mut self, event: &str, tier: &str) {
         let admin = self.store.admin();
-        let mut log = std::fs::File::open(self.store.server.log_file()).unwrap();
-        log.seek(SeekFrom::End(0)).unwrap();
-        // Use the API directly: by the time a `hay` command exited, the move's first steps would be over.
-        let request = format!("POST /api/nfs/volumes/{}/move?to={tier} HTTP/1.1", self.volume);
-        let response = admin.0.raw(&format!("{request}\r\nContent-Length: 0"), b"").unwrap();
-        assert!(response.status < 300, "{request}: {}{}", response.text(), admin.state());
-        let (watch, mut new_log) = (Stopwatch::start(), Vec::new());
-        while !String::from_utf8_lossy(&new_log).contains(event) {
-            assert!(watch.elapsed() < TIMEOUT, "the move to {tier} never logged {event:?}{}", admin.state());
-            if log.read_to_end(&mut new_log).unwrap() == 0 {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
+        let logs = LogWatch::start([self.store.server.log_file()]);
+        admin.post(&format!("volumes/{}/move?to={tier}", self.volume));
+        assert!(
+            logs.wait_for(event, TIMEOUT).is_some(),
+            "the move to {tier} never logged {event:?}{}",
+            admin.state()
+        );
         self.store.server.restart();
         self.assert_move_completes(tier, &format!("killed at {event:?} of the move to {tier}")).await;
     }

@@ -10,7 +10,7 @@ use crate::harness::{hay, pattern_bytes, seed};
 
 /// Checks ranges at the start, in the middle and at the end. In a file of several chunks, the last one
 /// crosses a chunk boundary.
-async fn assert_ranges(admin: &Admin, files: &[File], context: &str) {
+pub async fn assert_ranges(admin: &Admin, files: &[File], context: &str) {
     let api = admin.api();
     for File { path, bytes, etag } in files {
         let len = bytes.len();

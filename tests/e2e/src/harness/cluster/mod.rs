@@ -72,7 +72,7 @@ pub struct Cluster {
     /// The filers' shared database, if any.
     pub database: Option<Postgres>,
     dir: PathBuf,
-    _temporary: tempfile::TempDir,
+    temporary: tempfile::TempDir,
 }
 
 /// A process's listen address, and the proxy address that others call.
@@ -206,7 +206,7 @@ impl Cluster {
             filers: filer_addresses,
             database,
             dir,
-            _temporary: temporary,
+            temporary,
         };
         cluster.processes.iter_mut().for_each(configure);
         cluster.start_all();
@@ -243,6 +243,11 @@ impl Cluster {
 
     /// Starts one more volume server in a rack of its own, and returns its name.
     pub fn add_volume_server(&mut self) -> String {
+        self.add_volume_server_with(|_| ())
+    }
+
+    /// Like `add_volume_server`. `configure` can change the process before its first start.
+    pub fn add_volume_server_with(&mut self, configure: impl FnOnce(&mut Process)) -> String {
         let name = format!("volume-server-{}", self.names("volume-server").len() + 1);
         let (listen, operations) = (free_address(), free_address());
         let addresses = Addresses { listen, advertised: self.network.port(&name, listen) };
@@ -251,6 +256,7 @@ impl Cluster {
         process.add_args(&["--masters", &self.masters.join(","), "--rack", &name]);
         process.add_args(&["--cluster-key", self.dir.join("cluster.key").to_str().unwrap()]);
         process.add_args(&["--operations", &operations.to_string()]);
+        configure(&mut process);
         self.processes.push(process);
         self.start_one(&name);
         name
@@ -444,6 +450,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         failure::print_logs(self.processes.iter().map(|process| (process.name.as_str(), process.log_file())));
+        self.temporary.disable_cleanup(std::thread::panicking() && std::env::var_os("HAY_KEEP").is_some());
     }
 }
 

@@ -22,13 +22,18 @@ pub struct Corpus {
 }
 
 impl Corpus {
-    /// Takes distinct files of `/usr` and the Rust toolchain in a fixed order, until they have `total_bytes`.
+    /// Takes distinct files in a fixed order, until they have `total_bytes`. They come from `HAY_CORPUS_DIR`, or
+    /// else from `/usr` and the Rust toolchain.
     pub fn collect(total_bytes: u64) -> Self {
         let sysroot = Command::new("rustc").args(["--print", "sysroot"]).output().unwrap().stdout;
         let sysroot = String::from_utf8(sysroot).unwrap();
         // Programs and libraries come first, because the other directories have mostly tiny files.
-        let roots = ["/usr/bin", "/usr/lib", sysroot.trim(), "/usr"].map(Path::new);
-        let candidates = roots.into_iter().flat_map(|root| {
+        let defaults = ["/usr/bin", "/usr/lib", sysroot.trim(), "/usr"].map(PathBuf::from);
+        let roots = match std::env::var_os("HAY_CORPUS_DIR") {
+            Some(dir) => vec![std::path::absolute(dir).unwrap()],
+            None => defaults.to_vec(),
+        };
+        let candidates = roots.iter().flat_map(|root| {
             regular_files(root).into_iter().map(|file| (root.join(file.relative), file.bytes))
         });
 
@@ -46,7 +51,9 @@ impl Corpus {
                 return corpus;
             }
         }
-        panic!("{roots:?} have only {found_bytes} of {total_bytes} bytes; set HAY_INTEROP_MB to less");
+        panic!(
+            "{roots:?} have only {found_bytes} of {total_bytes} bytes; set HAY_CORPUS_DIR to a larger directory"
+        );
     }
 
     pub fn dir(&self) -> &str {
