@@ -16,8 +16,9 @@ use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
     Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
-    bucket_warning, dead_empty_servers, excluded, foreign_shard_warnings, returned_volumes, select, shortage,
-    stale_replicas, storage_full, survey, unknown_volumes, unmapped_volumes,
+    bucket_warning, dead_empty_servers, excluded, foreign_shard_warnings, retired_shards_warning,
+    returned_volumes, select, shortage, stale_replicas, storage_full, survey, unknown_volumes,
+    unmapped_volumes,
 };
 use crate::state::State;
 
@@ -323,7 +324,7 @@ fn warnings(
 (survey.sharing_hosts > 0).then(|| format!("{} replicas that share a host; add a host or free space on another, and run `hay volume balance`", pluralize(survey.sharing_hosts as u64, "volume has", "volumes have"))),
 (survey.misplaced_stripes > 0).then(|| format!("{} too many shards on one host, rack or zone; they move once another host has space", pluralize(survey.misplaced_stripes as u64, "coded volume has", "coded volumes have"))),
 divergent, incomplete,
-        mixed_warning(view).filter(|_| group.leading),
+        mixed_warning(view).filter(|_| group.leading), retired_shards_warning(view).filter(|_| group.leading),
         dead_empty_servers,
         bucket_warning(view).filter(|_| group.leading),
     ];

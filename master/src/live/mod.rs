@@ -241,6 +241,14 @@ impl LiveState {
 
     /// Processes a report.
     pub fn process_report(&mut self, session: u64, report: Report, now: Duration) -> ReportOutcome {
+        // A server whose own process reports its disk as failed is dead without waiting for the timeout.
+        for node in
+            report.tiering.iter().flat_map(|tiering| &tiering.disks.failed).filter_map(|disk| disk.node)
+        {
+            if let Some(failed) = self.nodes.get_mut(&node).filter(|failed| failed.commands.is_none()) {
+                failed.last_heartbeat = failed.last_heartbeat.min(now.saturating_sub(HEARTBEAT_TIMEOUT));
+            }
+        }
         let Some(live_node) =
             self.nodes.get_mut(&report.node).filter(|live_node| live_node.session == session)
         else {

@@ -69,7 +69,7 @@ pub use shards::cleanup::plan_shard_cleanup;
 pub use shards::index::Restorer;
 pub use shards::rebuild::{ShardPass, requested_rebuilds, start_command};
 pub use shards::relocate::drain_shards;
-pub use shards::status::{foreign_shard_warnings, shard_move_job, volume_coding};
+pub use shards::status::{foreign_shard_warnings, retired_shards_warning, shard_move_job, volume_coding};
 pub use survey::{HealthTracker, Survey, survey};
 pub use tiers::{Scope, TierPlan, plan_tiers, pressured};
 pub use usage::{bucket_problems, bucket_warning, tier_status};

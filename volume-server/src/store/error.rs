@@ -146,7 +146,9 @@ pub enum StoreError {
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
     /// The directory belongs to another cluster.
-    #[error("{dir} belongs to cluster {found}, but this server belongs to {expected}; use another directory")]
+    #[error(
+        "{dir} belongs to cluster {found}, but this server belongs to {expected}; use another directory, or that cluster's key"
+    )]
     ForeignCluster {
         dir: PathBuf,
         /// The directory's cluster.

@@ -63,7 +63,7 @@ pub struct TierRole {
     pub shares_cache: bool,
     /// The machine or disk that the directory fails with. Empty if unknown.
     pub host: String,
-    /// Erasure coding is on in the process.
+    /// The process has erasure coding on, or still holds coded data.
     pub accepts_shards: bool,
     /// The state of the process's directories, which all its servers share.
     pub disks: Arc<Mutex<DiskReport>>,

@@ -202,7 +202,10 @@ impl Volume for FakeVolume {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
-    async fn shard(&self, _: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {
+    async fn shard(
+        &self,
+        _: Request<hay_proto::v1::ShardRequest>,
+    ) -> Result<Response<hay_proto::v1::ShardReply>, Status> {
         Err(Status::unimplemented("this server has no shards"))
     }
 

@@ -32,7 +32,7 @@ pub struct ServerTiering {
     pub bucket_warning: Option<String>,
     /// Some objects cannot be read until they are restored, so more data must not be sent to the bucket.
     pub has_archived_objects: bool,
-    /// Whether erasure coding is on in the process, so that the server may be given shards.
+    /// Whether the server may be given shards: its process has erasure coding on, or still holds coded data.
     pub accepts_shards: bool,
     pub disks: DiskReport,
 }

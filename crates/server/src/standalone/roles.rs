@@ -75,7 +75,12 @@ impl Roles {
                 .context("cannot start the filer")?;
         }
         let shared = volumes::shared_config(args, &env);
-        let layout = Layout::prepare(&args.resolved_tiers(directory.path())?, directory, &shared).await?;
+        let mut tiers = args.resolved_tiers(directory.path())?;
+        tiers.lacks_metadata = engine.is_some()
+            && directory.is_new()
+            && !args.begin_empty
+            && disk.file_len(&directory.join("filer/raft"))?.is_none();
+        let layout = Layout::prepare(&tiers, directory, &shared).await?;
         let ports = ReadPorts::bind(args.listen, layout.directories().len(), &env).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master, &ports).await?;

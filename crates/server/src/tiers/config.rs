@@ -29,6 +29,8 @@ pub struct Tiers {
     pub(super) cache: Option<CacheSize>,
     pub(super) bucket: Option<BucketConfig>,
     pub(super) restores_index: bool,
+    /// Set if `hay server` would start with empty metadata, so that existing data must be refused.
+    pub(crate) lacks_metadata: bool,
     pub(super) erasure: Erasure,
 }
 
@@ -97,6 +99,7 @@ impl TierFlags {
             cache,
             bucket,
             restores_index: self.restore_cold_index,
+            lacks_metadata: false,
             erasure,
         };
         tiers.check_overlaps()?;

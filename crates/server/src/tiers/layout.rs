@@ -76,6 +76,14 @@ impl Layout {
         let bucket = connect(&plan.record, shared)?;
         for path in &plan.verify {
             verify(path, shared).await?;
+            if tiers.lacks_metadata && survey.get(path) >= Contents::Volumes {
+                bail!(
+                    "{} holds data of this store, but {} has no metadata. Mount its disk, or restore a backup as \
+                     docs/operations/disks.md describes. To start without the stored files, add --begin-empty",
+                    path.display(),
+                    data_dir.display()
+                );
+            }
         }
         for path in &plan.create {
             create(disk, path)
@@ -99,11 +107,13 @@ impl Layout {
         }
         directory.mark_tiered(disk, tiers.is_multi_disk() || plan.record.coded)?;
         Ok(Self {
+            // Coded volumes need rebuilds even after coding has been turned off.
+            accepts_shards: plan.record.coded,
             plan,
             is_automatic,
             bucket,
             restores_index: tiers.restores_index,
-            accepts_shards: tiers.accepts_shards(),
+
             is_multi_disk: directory.is_multi_disk(),
             failures,
             health,

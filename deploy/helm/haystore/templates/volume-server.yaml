@@ -25,7 +25,12 @@ data: {{ toJson $zones }}
 {{- include "haystore.setEnvFromPod" (list $c "NODE" "spec.nodeName") }}
 {{- include "haystore.setEnvFromPod" (list $c "HAY_HOST" "spec.nodeName") }}
 {{- include "haystore.setEnvFromPod" (list $c "HAY_ZONE" (printf "metadata.labels['%s']" $zoneLabel)) }}
-{{- include "haystore.setEnv" (list $c "HAY_FREE_SPACE_RESERVE" (include "haystore.reserve" $settings.storage.size)) }}
+{{- /* The reserve applies to every directory, so it must also fit on the hot disks. */}}
+{{- $size := $settings.storage.size }}
+{{- if include "haystore.tierDisks" (list . "hot") | fromJsonArray }}
+{{- $size = min (include "haystore.bytes" $size) (include "haystore.bytes" .Values.tiers.hot.size) | toString }}
+{{- end }}
+{{- include "haystore.setEnv" (list $c "HAY_FREE_SPACE_RESERVE" (include "haystore.reserve" $size)) }}
 {{- include "haystore.add" (list $c "command" (print "--masters=" (include "haystore.masters" .)) "--rack=$(NODE)") }}
 {{- include "haystore.withTiers" (list . $c) }}
 {{- if .Values.tiers.warm.enabled }}

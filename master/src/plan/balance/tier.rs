@@ -262,10 +262,11 @@ impl<'a> TierLoad<'a> {
             Spread::MoreZones if !leaves_zone => (true, true),
             Spread::MoreHosts | Spread::MoreRacks | Spread::MoreZones => return None,
         };
+        let is_host_allowed = |host: usize| !needs_new_host || !has_host(host);
         let fits = |node: NodeId, server: &Server| {
             server.utilisation(server.bytes.saturating_add(bytes / 2)) < ceiling
                 && server.available_bytes >= bytes
-                && !(needs_new_host && has_host(server.host))
+                && is_host_allowed(server.host)
                 && !volume.has_member(node)
                 && !view.live.holds(node, id)
                 && !view.state.moves.releases.contains_key(&(id, node))

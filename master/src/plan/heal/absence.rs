@@ -51,9 +51,9 @@ impl Absences {
         }
     }
 
-    /// The number of silent servers.
-    pub fn count(&self) -> usize {
-        self.silent.len()
+    /// The number of silent servers, without index servers, which only accompany others.
+    pub fn count(&self, view: &View<'_>) -> usize {
+        self.silent.iter().filter(|node| !view.state.is_index_server(**node)).count()
     }
 
     /// A member that counts as lost, of a volume that has enough complete replicas without it. A repair would

@@ -59,7 +59,7 @@ impl Problem {
                 return format!(
                     "{} volume servers are down at once, so only volumes with one replica left are repaired; if \
                      the servers will not return, run `hay volume repair --all`",
-                    Absences::of(view).count()
+                    Absences::of(view).count(view)
                 );
             }
             Self::NoSource => Irreparable::NoSource.to_string(),

@@ -19,7 +19,7 @@ use crate::plan::mixed::is_awaiting_report;
 use crate::plan::repair::repair_with;
 use crate::plan::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 use crate::plan::replicas::{ReplicaHealth, ReplicaState, replica_states, reports};
-use crate::plan::shards::{health, index};
+use crate::plan::shards::{adopt, health, index};
 use crate::plan::targets::Targets;
 use crate::plan::view::View;
 use crate::state::{MemberRole, Volume};
@@ -45,6 +45,7 @@ pub(super) fn of(
     // A replica that another one's failed append has stopped looks read-only until it learns of the seal.
     if volume.members.iter().any(|member| is_awaiting_report(view, member.node))
         || reports(view, id, volume).any(|report| report.failed_replica.is_some())
+        || adopt::adopt_stripe(view, id, volume).is_some()
     {
         return Verdict::Wait(None);
     }

@@ -138,6 +138,6 @@ pub fn adopt_from_shards(
         command,
         needles: 0,
         size_bytes: summary.data_bytes,
-        is_under_replicated: true,
+        is_under_replicated: false,
     })
 }

@@ -208,7 +208,7 @@ impl<'a> Holders<'a> {
             } else if hosts < needed {
                 let tier = self.0.first().map_or("warm or hot", |holder| &holder.info.tier);
                 Err(format!(
-                    "{scheme} needs {needed} hosts with a {tier} directory, but the cluster has {hosts}; add hosts, and check \
+                    "{scheme} needs {needed} hosts with a {tier} directory, but the cluster has {hosts}; add or start hosts, and check \
                      that every process is upgraded and every volume server has tiering.erasure and the right --host"
                 ))
             } else if self.place(scheme, domain, |_| true).is_none() {

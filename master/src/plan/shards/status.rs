@@ -8,8 +8,9 @@ use hay_common::units::pluralize;
 use super::cleanup::extra_shards;
 use super::health::{lost, problem, shard_bytes, tolerated_failures};
 use super::placement::Holders;
+use super::relocate::check_shard_drain;
 use crate::format::comma_list;
-use crate::limits::STATUS_VOLUMES_MAX;
+use crate::limits::{DRAIN_STEP_WORK, STATUS_VOLUMES_MAX};
 use crate::plan::replicas::reports;
 use crate::plan::view::View;
 use crate::state::{Domain, Stripe};
@@ -111,6 +112,13 @@ pub fn foreign_shard_warnings(view: &View<'_>) -> Vec<String> {
         })
     };
     view.live.nodes().filter_map(|(node, _)| warning(node)).take(STATUS_VOLUMES_MAX).collect()
+}
+
+/// Why the directories that were removed from their configurations cannot be emptied of shards.
+pub fn retired_shards_warning(view: &View<'_>) -> Option<String> {
+    let retired = view.state.nodes.keys().copied().filter(|node| view.live.is_draining(*node)).collect();
+    let shortfall = check_shard_drain(view, &retired, DRAIN_STEP_WORK).err()?;
+    Some(format!("a retired directory still holds shards, so its disk must stay mounted: {shortfall}"))
 }
 
 /// Describes the move of a shard for `hay volume balance`.

@@ -160,7 +160,10 @@ impl Volume for FakeService {
         Err(Status::unimplemented("not implemented by this fake"))
     }
 
-    async fn shard(&self, _: Request<v1::ShardRequest>) -> Result<Response<v1::ShardReply>, Status> {
+    async fn shard(
+        &self,
+        _: Request<crate::v1::ShardRequest>,
+    ) -> Result<Response<crate::v1::ShardReply>, Status> {
         Err(Status::unimplemented("this server has no shards"))
     }
 
