@@ -177,7 +177,8 @@ class Rendering(unittest.TestCase):
             render_in_cluster([key_secret("haystore"), claim("warm4-volume-server-0")], DISKS)
 
     def test_values_of_a_release_without_disk_settings_render_the_same(self) -> None:
-        fields = "tiers.hot tiers.erasure tiers.warm.disks server.volumeReplicas volumeServer.failureDomain".split()
+        fields = ["tiers.hot", "tiers.erasure", "tiers.warm.disks", "server.volumeReplicas"]
+        fields.append("volumeServer.failureDomain")
         absent = ",".join(f"{field}=null" for field in fields)
         for preset in HA, SINGLE:
             self.assertEqual(template(preset, COMMON_FEATURES, absent), template(preset, COMMON_FEATURES))
