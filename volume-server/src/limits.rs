@@ -166,4 +166,4 @@ pub const BATCH_CONCURRENT_READS_MAX: usize = 8;
 /// The bytes of a shard that one call transfers.
 pub(crate) const SHARD_ROW_BYTES: usize = if cfg!(test) { 32 * KIB } else { MIB };
 /// An unfinished shard is synced at this interval, so that its last sync fits into one call.
-pub(crate) const SHARD_SYNC_BYTES: u64 = 32 * MIB as u64;
+pub(crate) const SHARD_SYNC_BYTES: u64 = 32 * SHARD_ROW_BYTES as u64;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{Cleanup, FailedDisk, ServerTiering};
 
-use super::{LiveState, PURGE_EPOCH};
+use super::LiveState;
+use super::commands::PURGE_EPOCH;
 
 impl LiveState {
     /// A server's report about tiers. `None` if it has not reported or does not support moves.

@@ -42,7 +42,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
 async fn serve(args: Args) -> anyhow::Result<()> {
     let clock = SystemClock::shared();
     let stop = signals::ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
-    stop.during_startup()?.run(serve_until(args, clock, stop)).await
+    stop.during_startup()?.run(Box::pin(serve_until(args, clock, stop))).await
 }
 
 async fn serve_until(

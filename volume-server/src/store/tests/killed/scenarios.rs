@@ -6,16 +6,19 @@
 use std::io::ErrorKind;
 
 use hay_common::model::Durability;
+use hay_common::tiers::{Scheme, ShardId, StripeId, StripeSummary};
+use hay_needle::erasure::ShardHeader;
 
 use super::super::disk::{Call, Fault, FaultyDisk};
 use super::crashing_disk::{CrashPlan, Crashing};
 use super::*;
+use crate::limits::SHARD_SYNC_BYTES;
 use crate::store::check::Directory;
 
 /// A scenario and its name.
 pub(super) type NamedScenario = (&'static str, fn(&ScenarioEnv));
 
-pub(super) const SCENARIOS: [NamedScenario; 8] = [
+pub(super) const SCENARIOS: [NamedScenario; 9] = [
     ("appends", appends),
     ("compaction", compaction),
     ("repair", repair),
@@ -24,6 +27,7 @@ pub(super) const SCENARIOS: [NamedScenario; 8] = [
     ("recovery", recovery),
     ("fsck", fsck),
     ("indexes", indexes),
+    ("shards", shards),
 ];
 
 const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
@@ -31,6 +35,8 @@ const LATER_EPOCH: Epoch = Epoch(EPOCH.0 + 1);
 const READ_ONLY_MARKER: &str = "failed";
 /// A marker file: the scenario deleted a state file, which only `hay fsck --repair` recreates.
 const STATE_FILE_DELETED: &str = "stateless";
+/// A marker file: a shard has been acknowledged, and its deletion has not been requested.
+const SHARD_STORED: &str = "sharded";
 
 /// The directory and disk of a scenario.
 pub(super) struct ScenarioEnv {
@@ -56,6 +62,10 @@ pub(super) fn verify_after_restart(dir: &Path) {
     }
     let store = open(&volumes);
     check_against_log(&store, dir);
+    let shards = crate::check_shards(&RealDisk, &volumes).unwrap();
+    assert!(shards.iter().all(|(_, problem)| problem.is_none()), "{shards:?}");
+    assert!(shards.len() == 1 || !dir.join(SHARD_STORED).exists(), "the acknowledged shard is gone");
+    assert_eq!(files_like(&volumes, ".shard.new"), Vec::<PathBuf>::new());
     for info in store.infos() {
         if let Some(reason) = &info.read_only {
             assert!(dir.join(READ_ONLY_MARKER).exists(), "volume {} is read-only: {reason}", info.id);
@@ -273,4 +283,31 @@ fn indexes(env: &ScenarioEnv) {
         corrupt(&table, |bytes| bytes[0] ^= 1);
     }
     stop(on_disk());
+}
+
+/// A shard is written, rebuilt in place, left with an unfinished rebuild over a restart, and deleted.
+fn shards(env: &ScenarioEnv) {
+    let (id, bytes) =
+        (ShardId { volume: SMALL, stripe: StripeId(1), number: 0 }, vec![7; SHARD_SYNC_BYTES as usize]);
+    let summary =
+        StripeSummary { scheme: Scheme::new(2, 1).unwrap(), class: SizeClass::Small, data_bytes: 1 };
+    let store = env.start();
+    for generation in 0..2 {
+        let header = ShardHeader {
+            id,
+            generation,
+            summary,
+            digests: vec![(SHARD_SYNC_BYTES, crc32c::crc32c(&bytes)); 3],
+        };
+        store.shards.write(id, generation, 0, &bytes).unwrap();
+        store.shards.write_header(&header).unwrap();
+        store.shards.publish(&header).unwrap();
+        env.write_marker(SHARD_STORED);
+    }
+    store.shards.write(id, 2, 0, &bytes).unwrap();
+    stop(store);
+    let store = env.start();
+    std::fs::remove_file(env.dir.join(SHARD_STORED)).unwrap();
+    store.shards.delete(id, 2).unwrap();
+    stop(store);
 }
