@@ -23,6 +23,9 @@ async fn erasure_fsck_keeps_shards_and_corrupt_ones_are_rebuilt() {
     let shards = Shard::read_all(&root, volume);
 
     assert!(store.server.stop().success());
+    // The repair visits only directories that need one.
+    let inventories: Vec<_> = shards.iter().map(|shard| shard.path.with_file_name("inventory")).collect();
+    inventories.iter().for_each(|inventory| std::fs::write(inventory, "corrupt").unwrap());
     hay(&["fsck", &data, "--repair", "--yes"], &[]).ok();
     assert!(Shard::read_all(&root, volume) == shards, "the offline repair changed the shards");
     store.server.set_clock_skew(0);
