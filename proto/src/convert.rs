@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, Epoch, ManifestId, NeedleKey, VolumeId};
 use hay_common::model;
+use hay_common::offsite::{ObjectId, Placement};
 use hay_common::staged::StagedData;
 
 use crate::v1;
@@ -162,6 +163,9 @@ impl From<model::Location> for v1::Location {
                 Kind::Volume(v1::VolumeLocation { volume: volume.0, cookie: cookie.0 })
             }
             model::Location::Staged { group, number } => Kind::Staged(v1::StagedLocation { group, number }),
+            model::Location::Offsite(Placement { object: ObjectId { point, nonce }, offset }) => {
+                Kind::Offsite(v1::OffsiteLocation { point, nonce: Bytes::copy_from_slice(&nonce), offset })
+            }
         };
         Self { kind: Some(kind) }
     }
@@ -175,6 +179,10 @@ impl TryFrom<v1::Location> for model::Location {
         Ok(match required("location.kind", location.kind)? {
             Kind::Volume(v) => Self::Volume { volume: VolumeId(v.volume), cookie: Cookie(v.cookie) },
             Kind::Staged(s) => Self::Staged { group: s.group, number: s.number },
+            Kind::Offsite(v1::OffsiteLocation { point, nonce, offset }) => {
+                let nonce = array("location.nonce", &nonce)?;
+                Self::Offsite(Placement { object: ObjectId { point, nonce }, offset })
+            }
         })
     }
 }

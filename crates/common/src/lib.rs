@@ -27,6 +27,7 @@ pub mod manifest;
 pub mod metric_catalog;
 pub mod model;
 pub mod name_clashes;
+pub mod offsite;
 pub mod process;
 pub mod random;
 pub mod resources;

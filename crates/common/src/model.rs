@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::encryption::KeyMaterial;
 use crate::ids::{ContentHash, Cookie, CopyId, EntryId, Epoch, ManifestId, PrincipalId, TenantId, VolumeId};
+use crate::offsite::Placement;
 use crate::staged::StagedData;
 
 pub use codec::Codec;
@@ -34,6 +35,8 @@ pub enum Location {
         /// Its sequence number among all contents ever staged in that group.
         number: u64,
     },
+    /// In the off-site bucket from which the store was restored, until a background job moves it to a volume.
+    Offsite(Placement),
 }
 
 /// The lifecycle state of a copy.

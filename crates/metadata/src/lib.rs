@@ -15,6 +15,7 @@ mod limits;
 pub mod lookup;
 pub mod losses;
 pub mod namespaces;
+pub mod offsite;
 pub mod permissions;
 pub mod policies;
 pub mod presigned;

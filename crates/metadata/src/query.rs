@@ -1,8 +1,12 @@
 //! The queries that travel to the filer as these types. New queries belong here; those of earlier releases
 //! have gRPC methods of their own.
 
+use std::ops::Range;
+
+use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
+use crate::offsite::{OffsiteStatus, PlacedContent};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 
 /// A read from one snapshot, on behalf of a caller.
@@ -10,10 +14,17 @@ use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 pub enum MetadataQuery {
     /// Gateways send this one as a `PermissionQuery`, which older filers understand.
     SharedWithMe(SharedWithMeQuery),
+    /// Like the filer's other status, it is open to every gateway. The caller is ignored.
+    OffsiteStatus,
+    /// A range of a restored copy. As with a read from a volume, the lookup has authorised it, and the caller is
+    /// ignored.
+    ReadOffsite(PlacedContent, Range<u32>),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetadataReply {
     SharedWithMe(SharedWithMePage),
+    OffsiteStatus(OffsiteStatus),
+    ReadOffsite(StagedData),
 }

@@ -53,7 +53,7 @@ pub use contents::{
     stored_backup,
 };
 pub use features::{
-    charging, compose, denials, links, presigned, principals, query, refused, shared_namespaces,
+    charging, compose, denials, links, offsite, presigned, principals, query, refused, shared_namespaces,
     shared_with_me, shares, staging, tenants, uploads,
 };
 pub use rows::{log_state, refusal};

@@ -202,7 +202,7 @@ fn copy_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     let CopyRow { copy, .. } = CopyRow::decode(value)?;
     let volume = match copy.location {
         Location::Volume { volume, .. } => Value::Number(volume.0.into()),
-        Location::Staged { .. } => Value::Null,
+        Location::Staged { .. } | Location::Offsite(_) => Value::Null,
     };
     let state = match copy.state {
         CopyState::Live => "live",
@@ -223,8 +223,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 pub(super) fn table_of(family: u8) -> &'static Table {
     let dedicated =
         DEDICATED_TABLES.iter().find(|table| table.family.is_some_and(|dedicated| dedicated as u8 == family));
-    let is_queue =
-        matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98);
+    let is_queue = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98 | 0xa9 | 0xab);
     dedicated.unwrap_or(if is_queue { &QUEUES } else { &METADATA })
 }
 

@@ -54,6 +54,9 @@ impl Core {
                     .await
                     .map(MetadataReply::SharedWithMe)
             }
+            MetadataQuery::OffsiteStatus | MetadataQuery::ReadOffsite(..) => {
+                Err(super::core::unexpected_reply())
+            }
         }
     }
 

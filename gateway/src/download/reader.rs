@@ -8,9 +8,10 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hay_client::VolumeClient;
-use hay_client::filer::{ChunkRange, HintUse};
+use hay_client::filer::{ChunkRange, HintUse, PlacedContent};
 use hay_client::volume::{Data, NeedleRange, Parts};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
@@ -246,6 +247,9 @@ impl<'a, C: Downloader> Reader<'a, C> {
             return Ok(bytes);
         }
         let part_end = self.range.start.saturating_add(1).next_multiple_of(RPC_BULK_PART_BYTES as u32);
+        if let Some(read) = self.read_offsite(self.range.start..part_end.min(self.range.end)) {
+            return read.await;
+        }
         if let Some(bytes) = self.cached_bytes(self.range.start..part_end.min(self.range.end)).await {
             return Ok(bytes);
         }
@@ -280,6 +284,9 @@ impl<'a, C: Downloader> Reader<'a, C> {
         }
         if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
             return self.check_length(bytes);
+        }
+        if let Some(read) = self.read_offsite(self.range.start..self.range.end) {
+            return read.await.and_then(|bytes| self.check_length(bytes));
         }
         let range = self.needle_range(self.range.start..self.range.end)?;
         if let Some(bytes) = self.cached_bytes(self.range.start..self.range.end).await {
@@ -327,6 +334,14 @@ impl<'a, C: Downloader> Reader<'a, C> {
         }
     }
 
+    /// Starts a read of this range of the stored data, if a restored store has it only in the off-site bucket.
+    fn read_offsite(&self, stored: Range<u32>) -> Option<BoxFuture<'a, Result<Bytes, Failure>>> {
+        let LocatedChunk { chunk, copy, .. } = &self.range.located;
+        let Location::Offsite(placement) = copy.location else { return None };
+        let content = PlacedContent { hash: chunk.hash, placement, stored_bytes: copy.stored_bytes };
+        Some(self.app.deps.filer.read_offsite(content, stored).boxed())
+    }
+
     /// Builds the read request for this range of the needle's data.
     fn needle_range(&self, stored: Range<u32>) -> Result<NeedleRange, Failure> {
         let located = &self.range.located;
@@ -339,7 +354,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
                 offset: stored.start,
                 length: stored.end - stored.start,
             }),
-            Location::Staged { .. } => Err(Failure::new(
+            Location::Staged { .. } | Location::Offsite(_) => Err(Failure::new(
                 ErrorCode::Unavailable,
                 "the filer returned staged content without its bytes",
             )),
@@ -365,7 +380,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
         let report_result = tokio::time::timeout(DAMAGE_REPORT_TIMEOUT, report).await;
         let volume = match copy.location {
             Location::Volume { volume, .. } => Some(tracing::field::display(volume)),
-            Location::Staged { .. } => None,
+            Location::Staged { .. } | Location::Offsite(_) => None,
         };
         tracing::error!(
             hash = %chunk.hash,

@@ -100,6 +100,9 @@ impl FileTiers {
     }
 
     async fn tier_of(&self, app: &App, located: &LocatedChunk) -> Result<Tier, Failure> {
+        if matches!(located.copy.location, Location::Offsite(_)) {
+            return Ok(Tier::Cold);
+        }
         // The filer serves staged contents.
         let Some(needle) = needle(located) else { return Ok(Tier::Hot) };
         let volume = match self.volumes.get(&needle.volume) {

@@ -257,7 +257,7 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
         id: copy.id,
         volume: match copy.location {
             Location::Volume { volume, .. } => Some(volume),
-            Location::Staged { .. } => None,
+            Location::Staged { .. } | Location::Offsite(_) => None,
         },
         stored_bytes: copy.stored_bytes,
         state: match copy.state {

@@ -99,7 +99,7 @@ impl GeneratedFile {
     }
 
     fn copy(&self) -> KeyAndValue {
-        (keys::copy(&self.chunk.hash, self.copy.id), CopyRow { copy: self.copy, key: None }.encode())
+        (keys::copy(&self.chunk.hash, self.copy.id), CopyRow::new(self.copy).encode())
     }
 
     /// The row that records that the tenant uses the copy.

@@ -5,6 +5,7 @@
 mod commands;
 mod loss_calls;
 mod maintenance;
+mod offsite_calls;
 mod queries;
 mod s3_calls;
 mod session;
@@ -36,6 +37,7 @@ pub use hay_metadata::keys::*;
 pub use hay_metadata::lookup::*;
 pub use hay_metadata::losses;
 pub use hay_metadata::namespaces::*;
+pub use hay_metadata::offsite::*;
 pub use hay_metadata::permissions::*;
 pub use hay_metadata::policies::*;
 pub use hay_metadata::presigned::*;

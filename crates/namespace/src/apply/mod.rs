@@ -15,7 +15,7 @@ use crate::command::{
 };
 use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
 use crate::features::session::{self, Admission};
-use crate::features::{charging, compose, presigned, refused, shares, staging, tenants, uploads};
+use crate::features::{charging, compose, offsite, presigned, refused, shares, staging, tenants, uploads};
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
 use crate::s3::{self, lifecycle};
@@ -29,11 +29,11 @@ use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename};
 /// # Errors
 /// Fails only if rows cannot be read. The command is then neither applied nor refused.
 pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsError> {
-    let LogTimeRow { ms: mut log_ms, version } = supported_log_row(batch, batch.max_version())?;
+    let LogTimeRow { ms: mut log_ms, version, ship_epoch } = supported_log_row(batch, batch.max_version())?;
     if log_ms == 0 {
         // The very first command sets the log time, so that no expiry is computed from 1970.
         log_ms = proposal.wall_ms;
-        batch.put(keys::log_time(), &LogTimeRow { ms: log_ms, version });
+        batch.put(keys::log_time(), &LogTimeRow { ms: log_ms, version, ship_epoch });
     }
     let wall_ms = proposal.wall_ms;
     batch.set_clock(wall_ms);
@@ -42,6 +42,7 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         wall_ms,
         log_ms,
         version,
+        ship_epoch,
         audited_caller: None,
         across_tenants: false,
         details: Details::default(),
@@ -120,6 +121,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
             Ok(Reply::Progress { more: removed.is_err(), done: removed.unwrap_or_default() })
         }
         Op::RecordLosses(changes) => losses::apply(context, changes),
+        Op::Offsite(op) => offsite::apply(context, op),
         Op::Detailed(details, op) => {
             context.details = *details;
             dispatch(context, op)
@@ -288,7 +290,7 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
 fn tick(context: &mut Context<'_, '_>) -> Reply {
     let ms = next_log_time(context.log_ms, context.wall_ms);
     if ms > context.log_ms {
-        context.batch.put(keys::log_time(), &LogTimeRow { ms, version: context.version });
+        context.batch.put(keys::log_time(), &LogTimeRow { ms, ..context.log_row() });
     }
     Reply::Ticked { log_ms: ms, behind_ms: context.wall_ms.saturating_sub(ms) }
 }
@@ -302,7 +304,7 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
     }
     let is_raised = version > context.version;
     if is_raised {
-        context.batch.put(keys::log_time(), &LogTimeRow { ms: context.log_ms, version });
+        context.batch.put(keys::log_time(), &LogTimeRow { version, ..context.log_row() });
     }
     if context.version < hints::SINCE && version >= hints::SINCE {
         hints::start_scan(context)?;

@@ -10,7 +10,7 @@ use crate::rows::meter::{self, apply_round, charging_state};
 use crate::rows::{Batch, Rows, RowsError, read};
 use crate::schema::charging::usage_day;
 use crate::schema::keys;
-use crate::schema::values::{Counters, Row, UsageRow};
+use crate::schema::values::{Counters, LogTimeRow, Row, UsageRow};
 
 /// The state-machine version from which timestamps may lead the log time by [`TIMESTAMP_LEAD_MAX`].
 pub(crate) const LONG_LEAD_SINCE: u8 = 10;
@@ -25,6 +25,8 @@ pub(crate) struct Context<'c, 'b> {
     /// The active state-machine version. A change in behaviour applies only from the version that
     /// introduced it.
     pub version: u8,
+    /// See [`LogTimeRow::ship_epoch`].
+    pub ship_epoch: Option<u64>,
     /// The caller's token and request id, for commands that are audited.
     pub audited_caller: Option<(TokenHash, Option<u64>)>,
     /// Whether the command may reference other tenants' copies. See [`crate::contents::cross_tenant`].
@@ -38,6 +40,10 @@ impl Context<'_, '_> {
     /// The caller of the native command that is being applied.
     pub fn caller(&self, token: TokenHash, tree: Option<TenantId>) -> Caller {
         Caller { token, tree, connection: self.details.connection }
+    }
+
+    pub fn log_row(&self) -> LogTimeRow {
+        LogTimeRow { ms: self.log_ms, version: self.version, ship_epoch: self.ship_epoch }
     }
 
     pub fn read<R: Row>(&self, key: &[u8]) -> Result<Option<R>, RowsError> {

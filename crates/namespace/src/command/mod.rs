@@ -6,6 +6,7 @@
 pub(crate) mod context;
 pub mod denials;
 pub mod metering;
+pub mod offsite;
 mod payloads;
 pub(crate) mod retention;
 
@@ -181,6 +182,8 @@ pub enum Op {
     RecordLosses(Vec<payloads::LossChange>),
     /// A native client command with its details. See [`crate::s3::AGREEMENT_SINCE`].
     Detailed(Details, Box<Op>),
+    /// See [`crate::features::offsite::SINCE`].
+    Offsite(offsite::OffsiteOp),
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -23,7 +23,7 @@ pub(crate) fn find_shareable_copy(
 ) -> Result<Option<(Copy, Chunk)>, RowsError> {
     let mut copies = Vec::new();
     rows.walk(&keys::copies(hash), Order::Forward, &mut |_, value| {
-        let CopyRow { copy, key } = CopyRow::decode(value)?;
+        let CopyRow { copy, key, .. } = CopyRow::decode(value)?;
         let is_in_volume = matches!(copy.location, Location::Volume { .. });
         copies.extend((key.is_none() && is_in_volume && copy.state == CopyState::Live).then_some(copy));
         Ok(if copies.len() < MERGE_COPIES_MAX { Walk::Continue } else { Walk::Stop })

@@ -12,8 +12,8 @@ use hay_common::ids::{ContentHash, CopyId, NeedleKey, VolumeId};
 use hay_common::model::{CopyState, Location};
 
 use crate::command::{Context, MarkedCopy, Reply};
-use crate::contents::backup;
-use crate::contents::staged::{remove_if_staged, remove_needle_index};
+use crate::contents::staged::{remove_copy, remove_if_staged};
+use crate::contents::{backup, references, shipping};
 use crate::rows::log_state::log_time;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use crate::schema::keys::{self, Family, Key};
@@ -71,10 +71,16 @@ fn mark_copy(context: &mut Context<'_, '_>, hash: &ContentHash, copy: CopyId) ->
     if row.copy.state == CopyState::PendingDeletion || is_held(context.batch, copy)? {
         return Ok(false);
     }
-    let Location::Volume { volume, cookie } = row.copy.location else {
-        // A staged copy has no needle.
-        return remove_if_staged(context, hash, &row.copy);
+    let (volume, cookie) = match row.copy.location {
+        Location::Volume { volume, cookie } => (volume, cookie),
+        // These have no needle.
+        Location::Staged { .. } => return remove_if_staged(context, hash, &row.copy),
+        Location::Offsite(_) => return remove_copy(context, hash, &row.copy).map(|()| true),
     };
+    if shipping::is_awaited(context.batch, &row)? {
+        return references::queue_at(context, context.log_ms + 1, hash, copy).map(|()| false);
+    }
+    shipping::dequeue(context, hash, &mut row);
     row.copy.state = CopyState::PendingDeletion;
     context.batch.put(key, &row);
     let since_ms = context.log_ms;
@@ -109,9 +115,8 @@ pub(crate) fn remove_copies(
         if row.copy.state != CopyState::PendingDeletion || row.copy.location != location {
             continue;
         }
-        context.batch.remove(key);
         context.batch.remove(keys::marked(*volume, hash, *copy));
-        remove_needle_index(context, &row.copy);
+        remove_copy(context, hash, &row.copy)?;
         count_collected(context, &row)?;
         done += 1;
     }
@@ -121,10 +126,7 @@ pub(crate) fn remove_copies(
 /// Updates the counters for a copy that has been collected.
 fn count_collected(context: &mut Context<'_, '_>, row: &CopyRow) -> Result<(), RowsError> {
     let bytes = u64::from(row.copy.stored_bytes);
-    context.update_counters(|c| {
-        c.copies = c.copies.saturating_sub(1);
-        c.copy_bytes = c.copy_bytes.saturating_sub(bytes);
-    })?;
+
     update_gc_counters(context, |counters| {
         counters.marked = counters.marked.saturating_sub(1);
         counters.marked_bytes = counters.marked_bytes.saturating_sub(bytes);

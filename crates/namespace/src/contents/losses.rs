@@ -35,7 +35,9 @@ pub(crate) enum Readability {
 pub(crate) fn readability(rows: &dyn Rows, copy: &Copy) -> Result<Readability, RowsError> {
     let row = match copy.location {
         Location::Volume { volume, .. } => read(rows, &volume_loss(volume))?,
-        Location::Staged { .. } => None,
+        // The object has not been read yet.
+        Location::Offsite(_) if copy.state == CopyState::Live => return Ok(Readability::Doubtful),
+        Location::Staged { .. } | Location::Offsite(_) => None,
     };
     Ok(readability_in(row.as_ref(), copy.state))
 }

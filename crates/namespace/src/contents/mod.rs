@@ -17,5 +17,6 @@ pub(crate) mod quota;
 pub mod reconcile;
 pub(crate) mod references;
 pub mod savings;
+pub(crate) mod shipping;
 pub mod staged;
 pub mod stored_backup;

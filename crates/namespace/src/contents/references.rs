@@ -9,7 +9,7 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use crate::command::{ChunkRef, Context};
 use crate::contents::staged::remove_if_staged;
-use crate::contents::{cross_tenant, encryption, imports, losses};
+use crate::contents::{cross_tenant, encryption, imports, losses, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, first, meter, read, refuse};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
@@ -227,7 +227,7 @@ fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) 
 }
 
 fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Copy) -> Result<(), RowsError> {
-    let mut row = CopyRow { copy: *new_copy, key: None };
+    let mut row = CopyRow::new(*new_copy);
     if let Some(encryption_params) = new_copy.codec.encryption_params() {
         // A copy encrypted with a tenant's own secret is private to that tenant.
         row.key =
@@ -237,6 +237,7 @@ fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Cop
             &EncryptedNeedleRow { hash: *hash },
         );
     }
+    shipping::enqueue(context, hash, &mut row);
     context.batch.put(keys::copy(hash, new_copy.id), &row);
     context.update_counters(|c| {
         c.copies += 1;
@@ -278,7 +279,7 @@ fn queue(context: &mut Context<'_, '_>, hash: &ContentHash, copy: CopyId) -> Res
     queue_at(context, context.log_ms, hash, copy)
 }
 
-fn queue_at(
+pub(crate) fn queue_at(
     context: &mut Context<'_, '_>,
     ms: u64,
     hash: &ContentHash,
@@ -358,7 +359,7 @@ pub(crate) fn report_damaged(
     if let Some(marked) = losses::mark(context, hash, copy, CopyState::Damaged)? {
         let volume = match marked.location {
             Location::Volume { volume, .. } => Some(volume.0),
-            Location::Staged { .. } => None,
+            Location::Staged { .. } | Location::Offsite(_) => None,
         };
         tracing::error!(tenant = %auth.tenant, %hash, %copy, volume, "copy reported damaged");
     }

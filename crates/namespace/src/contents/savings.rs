@@ -183,7 +183,7 @@ mod tests {
             let id = CopyId::from_random(self.counters.copies.into());
             let location = Location::Volume { volume: VolumeId(1), cookie: Cookie(1) };
             let copy = Copy { id, location, codec: Codec::ZSTD, stored_bytes, state };
-            self.rows.insert(keys::copy(&hash, id), CopyRow { copy, key: None }.encode());
+            self.rows.insert(keys::copy(&hash, id), CopyRow::new(copy).encode());
             self.rows.insert(keys::counters(), self.counters.encode());
             self.rows.insert(keys::gc_counters(), self.garbage.encode());
             id

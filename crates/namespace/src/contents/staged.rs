@@ -10,11 +10,20 @@ use crate::schema::encryption::encrypted_needle;
 use crate::schema::keys;
 use crate::schema::values::{StagedRow, StagingRow};
 
-/// Removes the index row that maps a deleted encrypted copy's needle key to its content hash.
-pub(crate) fn remove_needle_index(context: &mut Context<'_, '_>, copy: &Copy) {
+/// Removes a copy's row, and the index row that maps an encrypted copy's needle key to its content hash.
+pub(crate) fn remove_copy(
+    context: &mut Context<'_, '_>,
+    hash: &ContentHash,
+    copy: &Copy,
+) -> Result<(), RowsError> {
+    context.batch.remove(keys::copy(hash, copy.id));
     if let Some(encryption_params) = copy.codec.encryption_params() {
         context.batch.remove(encrypted_needle(encryption_params.needle, copy.id));
     }
+    context.update_counters(|c| {
+        c.copies = c.copies.saturating_sub(1);
+        c.copy_bytes = c.copy_bytes.saturating_sub(u64::from(copy.stored_bytes));
+    })
 }
 
 /// Subtracts removed rows from the staging totals.
@@ -37,12 +46,7 @@ pub(crate) fn remove_if_staged(
     copy: &Copy,
 ) -> Result<bool, RowsError> {
     let Location::Staged { number, .. } = copy.location else { return Ok(false) };
-    context.batch.remove(keys::copy(hash, copy.id));
-    remove_needle_index(context, copy);
-    context.update_counters(|c| {
-        c.copies = c.copies.saturating_sub(1);
-        c.copy_bytes = c.copy_bytes.saturating_sub(u64::from(copy.stored_bytes));
-    })?;
+    remove_copy(context, hash, copy)?;
     context.batch.remove(keys::staged(number));
     count_unstaged(context, 1, copy.stored_bytes.into())?;
     Ok(true)

@@ -34,7 +34,7 @@ pub(crate) fn store(
     }
     let key = keys::copy(&BackupPart::new(id, number).hash(), copy.id);
     if !context.exists(&key)? {
-        context.batch.put(key, &CopyRow { copy: *copy, key: None });
+        context.batch.put(key, &CopyRow::new(*copy));
         context.update_counters(|c| {
             c.copies += 1;
             c.copy_bytes += u64::from(copy.stored_bytes);

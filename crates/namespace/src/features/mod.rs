@@ -4,6 +4,7 @@ pub mod charging;
 pub mod compose;
 pub mod denials;
 pub mod links;
+pub mod offsite;
 pub mod presigned;
 pub mod principals;
 pub mod query;

@@ -16,7 +16,7 @@ use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
 use crate::contents::references::record_unused_copy;
 use crate::contents::staged::{count_unstaged, staging_totals};
-use crate::contents::{encryption, quota};
+use crate::contents::{encryption, quota, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
@@ -110,6 +110,7 @@ pub(crate) fn pack<'p>(
         match context.read::<CopyRow>(&key)? {
             Some(mut row) if row.copy.location == location(*number) => {
                 row.copy.location = copy.location;
+                shipping::enqueue(context, hash, &mut row);
                 context.batch.put(key, &row);
                 context.batch.remove(keys::staged(*number));
                 if let Some(file) = file {

@@ -12,7 +12,7 @@ pub fn log_time(rows: &dyn Rows) -> Result<u64, RowsError> {
 }
 
 fn log_row(rows: &dyn Rows) -> Result<LogTimeRow, RowsError> {
-    Ok(read(rows, &keys::log_time())?.unwrap_or(LogTimeRow { ms: 0, version: 1 }))
+    Ok(read(rows, &keys::log_time())?.unwrap_or(LogTimeRow::new(0, 1)))
 }
 
 /// Returns the active state-machine version.

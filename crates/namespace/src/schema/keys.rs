@@ -214,6 +214,16 @@ pub enum Family {
     // ---- known losses: see [`super::losses`] ----
     /// {volume} → what the volume has lost, or may have.
     VolumeLoss = 0xa0,
+
+    // ---- the off-site copy: see [`super::offsite`] ----
+    /// → the state of the shipper.
+    Shipper = 0xa8,
+    /// {epoch}{hash}{copy} → empty: copies to upload.
+    ShipQueue = 0xa9,
+    /// → the bucket from which the metadata was restored.
+    OffsiteSource = 0xaa,
+    /// {object}{offset} → a restored copy to store in a volume.
+    FetchQueue = 0xab,
 }
 
 /// Bytes of an id in a key.

@@ -14,6 +14,7 @@ pub mod keys;
 pub mod leaves;
 pub mod links;
 pub mod losses;
+pub mod offsite;
 pub mod path;
 pub mod policy;
 pub mod principals;

@@ -4,7 +4,7 @@
 
 use hay_common::encryption::Encryption;
 use hay_common::ids::{ContentHash, Cookie, EntryId, ManifestId, PrincipalId, ShareId, TenantId};
-use hay_common::model::{Chunk, Copy, EntryInfo, EntryKind};
+use hay_common::model::{Chunk, EntryInfo, EntryKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ pub use super::backups::*;
 pub use super::charging::{ContentRefRow, Meter};
 pub use super::feed::*;
 pub use super::grants::{GrantIndexRow, GrantRow};
+pub use super::offsite::CopyRow;
 pub use super::principals::{PrincipalKind, PrincipalNameRow, PrincipalRow, Role};
 pub use super::sessions::{Answer, IdempotencyRow, SessionRow};
 pub use super::staged::*;
@@ -77,7 +78,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// - timestamps that follow the clock after a long downtime ([`crate::command::context::LONG_LEAD_SINCE`]).
 ///
 /// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
-pub const STATE_VERSION: u8 = 11;
+///
+/// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]).
+pub const STATE_VERSION: u8 = 12;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
@@ -134,18 +137,7 @@ pub trait Row: Serialize + DeserializeOwned {
 
     /// Encodes the value for storage.
     fn encode(&self) -> Vec<u8> {
-        let content = self.content_bytes();
-        // postcard pushes single bytes, which is cheaper into a fixed buffer than into a `Vec`.
-        let mut buffer = [0; ENCODED_BYTES_TYPICAL];
-        if content < ENCODED_BYTES_TYPICAL
-            && let Ok(bytes) = postcard::to_slice(self, &mut buffer)
-        {
-            return [&[Self::VERSION][..], &*bytes].concat();
-        }
-        let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_TYPICAL + content);
-        bytes.push(Self::VERSION);
-        // Growing a `Vec` cannot fail, and postcard supports all types that rows contain.
-        postcard::to_extend(self, bytes).unwrap_or_default()
+        encode_fields(Self::VERSION, self, self.content_bytes())
     }
 
     /// Decodes what [`Row::encode`] wrote.
@@ -157,14 +149,36 @@ pub trait Row: Serialize + DeserializeOwned {
     }
 }
 
+pub(super) fn encode_fields(version: u8, fields: &impl Serialize, content_bytes: usize) -> Vec<u8> {
+    // postcard pushes single bytes, which is cheaper into a fixed buffer than into a `Vec`.
+    let mut buffer = [0; ENCODED_BYTES_TYPICAL];
+    if content_bytes < ENCODED_BYTES_TYPICAL
+        && let Ok(bytes) = postcard::to_slice(fields, &mut buffer)
+    {
+        return [&[version][..], &*bytes].concat();
+    }
+    let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_TYPICAL + content_bytes);
+    bytes.push(version);
+    // Growing a `Vec` cannot fail, and postcard supports all types that rows contain.
+    postcard::to_extend(fields, bytes).unwrap_or_default()
+}
+
+/// Decodes what follows the version byte.
+pub(super) fn decode_fields<T: DeserializeOwned>(
+    row: &'static str,
+    bytes: &[u8],
+) -> Result<T, DecodeRowError> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((fields, [])) => Ok(fields),
+        Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row }),
+    }
+}
+
 /// Decodes a row of the current version.
 pub(super) fn decode_current<R: Row>(bytes: &[u8]) -> Result<R, DecodeRowError> {
     let damaged = DecodeRowError::Damaged { row: R::NAME };
     match bytes.split_first() {
-        Some((version, rest)) if *version == R::VERSION => match postcard::take_from_bytes(rest) {
-            Ok((row, [])) => Ok(row),
-            Ok(_) | Err(_) => Err(damaged),
-        },
+        Some((version, rest)) if *version == R::VERSION => decode_fields(R::NAME, rest),
         Some((version, _)) if *version > R::VERSION => {
             Err(DecodeRowError::NewerVersion { row: R::NAME, found: *version, known: R::VERSION })
         }
@@ -180,7 +194,7 @@ rows! {
     FormatRow = "format",
     TenantNameRow = "tenant-name",
     EntryRow = "entry",
-    CopyRow = "copy",
+
     RefsRow = "refs",
     Answer = "answer",
     IdempotencyRow = "idempotency",
@@ -213,20 +227,32 @@ pub struct LogTimeRow {
     pub ms: u64,
     /// The active state-machine version: see [`STATE_VERSION`]. Never decreases.
     pub version: u8,
+    /// The shipper's epoch, while the off-site copy is on. It is repeated here to save each write a lookup.
+    pub ship_epoch: Option<u64>,
+}
+
+impl LogTimeRow {
+    pub fn new(ms: u64, version: u8) -> Self {
+        Self { ms, version, ship_epoch: None }
+    }
 }
 
 impl Row for LogTimeRow {
     const NAME: &'static str = "log-time";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
     hot_row!(LogTime);
 
+    fn encode(&self) -> Vec<u8> {
+        match self.ship_epoch {
+            None => encode_fields(2, &(self.ms, self.version), 0),
+            Some(_) => encode_fields(Self::VERSION, self, 0),
+        }
+    }
+
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
-        match bytes.split_first() {
-            // Version 1 held only the time.
-            Some((1, rest)) => match postcard::take_from_bytes(rest) {
-                Ok((ms, [])) => Ok(Self { ms, version: 1 }),
-                Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
-            },
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest).map(|ms| Self::new(ms, 1)),
+            [2, rest @ ..] => decode_fields(Self::NAME, rest).map(|(ms, version)| Self::new(ms, version)),
             _ => decode_current(bytes),
         }
     }
@@ -484,15 +510,6 @@ impl EntryRow {
             is_ciphertext,
         }
     }
-}
-
-/// A copy of a content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyRow {
-    /// The copy's location, encoding and state.
-    pub copy: Copy,
-    /// The secret's id, if the copy is encrypted with a tenant's own secret.
-    pub key: Option<u128>,
 }
 
 /// The lifecycle state of a manifest.

@@ -113,7 +113,7 @@ fn invitation_allows_writes_through_shared_link() {
 fn earlier_versions_reserve_nothing() {
     let mut rows = MemoryRows::new();
     invite(&mut MultiTenant::open(&mut rows, 2));
-    rows.insert(keys::log_time(), LogTimeRow { ms: START_MS, version: RESERVED_SINCE - 1 }.encode());
+    rows.insert(keys::log_time(), LogTimeRow::new(START_MS, RESERVED_SINCE - 1).encode());
     let (session, action) = (SessionId::from_random(9), file("shared/c/f", 20));
     let op = Op::Client(ClientCommand { token: token(2), session, sequence: 100, action });
     let replies = Engine::apply(&mut rows, &[Proposal { wall_ms: START_MS, op }]);

@@ -76,7 +76,7 @@ fn version_5_behaviour_waits_for_activation() {
             driver.op(Op::Client(command));
         }
         driver.act(1, grant("d", 2, Relation::EDITOR)).unwrap();
-        let time = LogTimeRow { ms: START_MS, version };
+        let time = LogTimeRow::new(START_MS, version);
         driver.op(Op::Load { rows: vec![(keys::log_time(), time.encode())] });
 
         driver.act(2, change_namespace("c", NamespaceOp::Leave)).unwrap();

@@ -77,7 +77,7 @@ impl<'a> Audit<'a> {
         let (copies, next) = self.core.reader.query(Effort::Large, query).await?;
         let in_volume = |(hash, copy): (ContentHash, Copy)| match copy.location {
             Location::Volume { volume, .. } => Some(Needle { hash, volume, copy }),
-            Location::Staged { .. } => None,
+            Location::Staged { .. } | Location::Offsite(_) => None,
         };
         let page: Vec<Needle> = copies.into_iter().filter_map(in_volume).collect();
         let (recorded, others): (Vec<_>, Vec<_>) =

@@ -94,6 +94,9 @@ impl<C: Downloader> Reader<'_, C> {
         if let Some(bytes) = self.staged_bytes(stored.clone())? {
             return Ok(bytes);
         }
+        if let Some(read) = self.read_offsite(stored.clone()) {
+            return read.await;
+        }
         if let Some(bytes) = self.cached_bytes(stored.clone()).await {
             return Ok(bytes);
         }

@@ -302,7 +302,7 @@ fn golden_staged_contents() {
         &format!("01{h}10{M}01027879ac02"),
     );
     let location = Location::Staged { group: 0, number: 300 };
-    let row = CopyRow { copy: Copy { location, ..sample_copy() }, key: None };
+    let row = CopyRow::new(Copy { location, ..sample_copy() });
     check(row, &format!("0110{M}0100ac0200ac020000"));
     let file = PutFile {
         path: "a".into(),

@@ -10,9 +10,9 @@ use crate::schema::{keys, principals};
 fn golden_values() {
     let h = "ab".repeat(32);
     check(FormatRow { version: 1 }, "0101");
-    check(LogTimeRow { ms: 1_700_000_000_000, version: 3 }, "0280d095ffbc3103");
+    check(LogTimeRow::new(1_700_000_000_000, 3), "0280d095ffbc3103");
     // The version 1 encoding.
-    assert_eq!(LogTimeRow::decode(&[1, 0xac, 2]).unwrap(), LogTimeRow { ms: 300, version: 1 });
+    assert_eq!(LogTimeRow::decode(&[1, 0xac, 2]).unwrap(), LogTimeRow::new(300, 1));
     assert!(LogTimeRow::decode(&[1]).is_err());
     let row = TenantRow {
         has_pending_renames: true,
@@ -100,9 +100,9 @@ fn golden_values() {
         },
         "01010203ac020506070809",
     );
-    check(CopyRow { copy: sample_copy(), key: None }, &format!("0110{M}0003effdb6f50d00ac020000"));
+    check(CopyRow::new(sample_copy()), &format!("0110{M}0003effdb6f50d00ac020000"));
     for (state, number) in [(CopyState::PendingDeletion, "01"), (CopyState::Damaged, "02")] {
-        let row = CopyRow { copy: Copy { state, ..sample_copy() }, key: None };
+        let row = CopyRow::new(Copy { state, ..sample_copy() });
         check(row, &format!("0110{M}0003effdb6f50d00ac02{number}00"));
     }
     check(

@@ -202,7 +202,7 @@ fn parts_are_released_in_batches_when_their_upload_is_idle_or_its_bucket_is_dele
     let idle = |s3: &mut S3World| {
         // Ticks would take 43,200 commands.
         s3.world.wall_ms += MULTIPART_IDLE_MAX.as_millis() as u64 - 1;
-        let log_time = LogTimeRow { ms: s3.world.wall_ms, version: STATE_VERSION };
+        let log_time = LogTimeRow::new(s3.world.wall_ms, STATE_VERSION);
         s3.world.rows.insert(keys::log_time(), log_time.encode());
         assert_eq!(s3.release_parts().references, 2);
         s3.world.advance(1);

@@ -1,0 +1,33 @@
+//! Reads from the off-site copy, and its status.
+
+use hay_common::ids::ContentHash;
+use hay_common::offsite::Placement;
+use serde::{Deserialize, Serialize};
+
+/// A copy's stored bytes in the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacedContent {
+    pub hash: ContentHash,
+    pub placement: Placement,
+    pub stored_bytes: u32,
+}
+
+/// The state of the off-site copy, as the leading filer knows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsiteStatus {
+    /// The bucket that this store writes to, if any.
+    pub url: Option<String>,
+    /// The time of the newest recovery point, in ms since the Unix epoch.
+    pub point_ms: Option<u64>,
+    /// The age at which a recovery point is overdue.
+    pub point_age_ms_max: u64,
+    /// Contents that the bucket lacks, because the volumes could not serve them.
+    pub unreadable: u64,
+    /// Why shipping fails.
+    pub problem: Option<String>,
+    /// After a restore, the contents that are not in volumes yet.
+    pub unfetched: u64,
+    pub unfetched_bytes: u64,
+    /// Why some of those cannot be fetched.
+    pub fetch_problem: Option<String>,
+}

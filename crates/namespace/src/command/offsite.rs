@@ -1,0 +1,35 @@
+//! The commands of the jobs that ship contents to the off-site bucket and fetch them back.
+
+use hay_common::ids::{ContentHash, CopyId};
+use hay_common::model::Copy;
+use hay_common::offsite::Placement;
+use serde::{Deserialize, Serialize};
+
+use crate::schema::offsite::{FetchRow, ShipperRow};
+
+/// A command that names an outdated epoch changes nothing, and replies `done: 0`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OffsiteOp {
+    /// Replaces the shipper's row with one of the next epoch.
+    Advance(Box<ShipperRow>),
+    /// Records uploads, and removes their copies from the shipping queue.
+    Shipped { epoch: u64, copies: Vec<Shipped> },
+    /// Points restored copies at their new needles, and removes them from the fetch queue.
+    Fetched(Vec<Fetched>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shipped {
+    pub hash: ContentHash,
+    pub copy: CopyId,
+    /// `None` if the copy could not be read.
+    pub placement: Option<Placement>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetched {
+    pub row: FetchRow,
+    /// The needle, with a new id under which it is collected if the copy no longer needs it. `None` if the copy
+    /// was deleted before it was fetched.
+    pub needle: Option<Copy>,
+}

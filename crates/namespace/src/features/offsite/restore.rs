@@ -1,0 +1,135 @@
+//! Turns the metadata of a recovery point into that of a store without volumes.
+
+use hay_common::ids::{BackupId, Cookie, VolumeId};
+use hay_common::model::{CopyState, Location};
+use hay_metadata::offsite::PlacedContent;
+
+use super::{is_shippable, shipper_row};
+use crate::contents::gc::is_held;
+use crate::rows::log_state::supported_log_row;
+use crate::rows::{Order, Rows, RowsError, Walk, read};
+use crate::schema::encryption::encrypted_needle;
+use crate::schema::keys::{self, Family, Key};
+use crate::schema::losses::{VolumeLoss, volume_loss};
+use crate::schema::offsite::{FetchRow, ShipperRow, SourceRow, fetch_queue, shipper, source};
+use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
+
+/// The copies that the bucket lacks are recorded as lost with this volume, which masters never assign.
+pub const LOST_VOLUME: VolumeId = VolumeId(u32::MAX);
+
+/// These rows describe the lost store's log, gateways or volumes.
+const OMITTED: [Family; 10] = [
+    Family::Applied,
+    Family::Session,
+    Family::SessionExpiry,
+    Family::Answer,
+    Family::Backup,
+    Family::Marked,
+    Family::Pinned,
+    Family::VolumeLoss,
+    Family::ShipQueue,
+    Family::FetchQueue,
+];
+
+/// Where the metadata comes from.
+pub struct Origin {
+    /// See [`SourceRow::bucket`].
+    pub bucket: Vec<u8>,
+    /// The timeline of the bucket's newest point, which the restored store may succeed.
+    pub timeline: u128,
+    /// See [`RestoredRow::incarnation`].
+    pub incarnation: u128,
+}
+
+/// The contents of a restored store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// The copies in data objects.
+    pub copies: u64,
+    pub bytes: u64,
+    /// Referenced copies that the lost store could not read, and so never shipped.
+    pub unshipped: u64,
+    /// Referenced copies whose object is missing or too short.
+    pub missing: u64,
+    /// The one of those that was shipped first.
+    pub first_missing: Option<PlacedContent>,
+}
+
+/// Writes a row, or removes it.
+pub type Write<'w> = dyn FnMut(Key, Option<Vec<u8>>) -> Result<(), RowsError> + 'w;
+
+/// Points every copy at the bucket, and queues it for fetching. `is_listed` tells whether the bucket has it.
+pub fn detach(
+    rows: &dyn Rows,
+    origin: Origin,
+    is_listed: &dyn Fn(&PlacedContent) -> bool,
+    write: &mut Write<'_>,
+) -> Result<Contents, RowsError> {
+    for family in OMITTED {
+        rows.walk(&keys::all(family), Order::Forward, &mut |key, _| {
+            write(key.to_vec(), None).map(|()| Walk::Continue)
+        })?;
+    }
+    let mut counters = Counters { sessions: 0, ..read(rows, &keys::counters())?.unwrap_or_default() };
+    let contents = detach_copies(rows, &mut counters, is_listed, write)?;
+    let collected = read(rows, &keys::gc_counters())?.unwrap_or_default();
+    let Origin { bucket, timeline, incarnation } = origin;
+    let log_row = LogTimeRow { ship_epoch: None, ..supported_log_row(rows, STATE_VERSION)? };
+    for (key, value) in [
+        (keys::counters(), counters.encode()),
+        (keys::gc_counters(), GcCountersRow { marked: 0, marked_bytes: 0, ..collected }.encode()),
+        (keys::log_time(), log_row.encode()),
+        (keys::restored(), RestoredRow { backup: BackupId::from_random(incarnation), incarnation }.encode()),
+        (
+            shipper(),
+            ShipperRow { epoch: shipper_row(rows)?.epoch, timeline, ..ShipperRow::default() }.encode(),
+        ),
+        (source(), SourceRow { bucket, copies: contents.copies, bytes: contents.bytes }.encode()),
+    ] {
+        write(key, Some(value))?;
+    }
+    Ok(contents)
+}
+
+fn detach_copies(
+    rows: &dyn Rows,
+    counters: &mut Counters,
+    is_listed: &dyn Fn(&PlacedContent) -> bool,
+    write: &mut Write<'_>,
+) -> Result<Contents, RowsError> {
+    let mut contents = Contents::default();
+    rows.walk(&keys::all(Family::Copy), Order::Forward, &mut |key, value| {
+        let (hash, id) = keys::copy_in(key).ok_or_else(|| RowsError::truncated_key(Family::Copy))?;
+        let mut row = CopyRow::decode(value)?;
+        if matches!(row.copy.location, Location::Staged { .. }) {
+            return Ok(Walk::Continue);
+        }
+        let placed = row.placed(hash).filter(|_| is_shippable(&hash, &row.copy));
+        if let Some(content) = placed.filter(is_listed) {
+            // The bucket may have a copy that the volumes had lost.
+            (row.copy.location, row.copy.state) = (Location::Offsite(content.placement), CopyState::Live);
+            write(fetch_queue(&content.placement), Some(FetchRow { content, copy: id }.encode()))?;
+            contents.copies += 1;
+            contents.bytes += u64::from(content.stored_bytes);
+        } else if is_held(rows, id)? {
+            if row.copy.state != CopyState::Abandoned {
+                *if placed.is_some() { &mut contents.missing } else { &mut contents.unshipped } += 1;
+                let missing = contents.first_missing.into_iter().chain(placed);
+                contents.first_missing = missing.min_by_key(|content| content.placement.object);
+            }
+            (row.copy.location, row.shipment) =
+                (Location::Volume { volume: LOST_VOLUME, cookie: Cookie(0) }, None);
+            let loss = VolumeLoss::suspected("the off-site copy lacked these contents");
+            write(volume_loss(LOST_VOLUME), Some(loss.encode()))?;
+        } else {
+            counters.copies = counters.copies.saturating_sub(1);
+            counters.copy_bytes = counters.copy_bytes.saturating_sub(row.copy.stored_bytes.into());
+            if let Some(params) = row.copy.codec.encryption_params() {
+                write(encrypted_needle(params.needle, id), None)?;
+            }
+            return write(key.to_vec(), None).map(|()| Walk::Continue);
+        }
+        write(key.to_vec(), Some(row.encode())).map(|()| Walk::Continue)
+    })?;
+    Ok(contents)
+}

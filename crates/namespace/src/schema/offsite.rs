@@ -1,0 +1,134 @@
+//! The rows of the off-site copy. See [`crate::features::offsite`].
+
+use hay_common::ids::{ContentHash, CopyId};
+use hay_common::model::Copy;
+use hay_common::offsite::Placement;
+use hay_metadata::offsite::PlacedContent;
+use serde::{Deserialize, Serialize};
+
+use super::keys::{Family, Key, key};
+use super::values::{DecodeRowError, Row, decode_current, decode_fields, encode_fields};
+
+/// A copy of a content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyRow {
+    /// The copy's location, encoding and state.
+    pub copy: Copy,
+    /// The secret's id, if the copy is encrypted with a tenant's own secret.
+    pub key: Option<u128>,
+    pub shipment: Option<Shipment>,
+}
+
+/// How far a copy has got on its way to the off-site bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shipment {
+    /// It has a row in the shipping queue, under this epoch.
+    Queued(u64),
+    Placed(Placement),
+}
+
+impl CopyRow {
+    pub fn new(copy: Copy) -> Self {
+        Self { copy, key: None, shipment: None }
+    }
+
+    /// The copy's bytes in the bucket that the store ships to, or has shipped to.
+    pub fn placed(&self, hash: ContentHash) -> Option<PlacedContent> {
+        let Some(Shipment::Placed(placement)) = self.shipment else { return None };
+        Some(PlacedContent { hash, placement, stored_bytes: self.copy.stored_bytes })
+    }
+}
+
+impl Row for CopyRow {
+    const NAME: &'static str = "copy";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        match self.shipment {
+            None => encode_fields(1, &(self.copy, self.key), 0),
+            Some(_) => encode_fields(Self::VERSION, self, 0),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        match bytes {
+            [1, rest @ ..] => {
+                decode_fields(Self::NAME, rest).map(|(copy, key)| Self { copy, key, shipment: None })
+            }
+            _ => decode_current(bytes),
+        }
+    }
+}
+
+/// The state of the job that ships to the bucket. It ties this metadata to the bucket's newest point.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShipperRow {
+    /// Rises with each change of this row. It orders the shipping queue, and fences a deposed shipper.
+    pub epoch: u64,
+    /// The bucket, while shipping is on.
+    pub url: Option<String>,
+    /// Whether garbage collection must spare the queued copies, because a point that needs them is in progress.
+    pub is_holding: bool,
+    /// The timeline from which this metadata descends.
+    pub timeline: u128,
+    /// The id of the point whose upload may have succeeded.
+    pub attempted: u128,
+    pub published: Option<PublishedPoint>,
+    /// The number of copies that could not be read for shipping.
+    pub unreadable: u64,
+}
+
+/// The last recovery point that is known to be in the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedPoint {
+    pub id: u128,
+    pub time_ms: u64,
+    /// The last entry of the Raft log that the point includes.
+    pub log_index: u64,
+}
+
+/// The bucket from which the metadata was restored, with the totals of the fetch queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceRow {
+    /// The bucket's encoded settings, which hold no credentials.
+    pub bucket: Vec<u8>,
+    pub copies: u64,
+    pub bytes: u64,
+}
+
+/// A restored copy that has yet to be stored in a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FetchRow {
+    pub content: PlacedContent,
+    pub copy: CopyId,
+}
+
+impl Row for ShipperRow {
+    const NAME: &'static str = "shipper";
+}
+
+impl Row for SourceRow {
+    const NAME: &'static str = "off-site source";
+}
+
+impl Row for FetchRow {
+    const NAME: &'static str = "fetch";
+}
+
+pub fn shipper() -> Key {
+    key(Family::Shipper, &[])
+}
+
+pub fn source() -> Key {
+    key(Family::OffsiteSource, &[])
+}
+
+/// It has the layout of [`super::keys::delete_queue`], with an epoch in place of the time.
+pub fn ship_queue(epoch: u64, hash: &ContentHash, copy: CopyId) -> Key {
+    key(Family::ShipQueue, &[&epoch.to_be_bytes(), &hash.0, copy.as_bytes()])
+}
+
+pub fn fetch_queue(placement: &Placement) -> Key {
+    let Placement { object, offset } = placement;
+    key(Family::FetchQueue, &[&object.point.to_be_bytes(), &object.nonce, &offset.to_be_bytes()])
+}
