@@ -14,6 +14,7 @@ use crate::presigned::{PresignedEvent, PresignedMethod};
 use crate::s3::{S3Command, S3Write, Written};
 use crate::shares::{ImportProgress, Sharing, SharingChange};
 use crate::tenants::Administer;
+use crate::undo::{Undo, UndoOp, UndoProgress};
 use crate::uploads::{AddChunks, ChunkSource, CompleteRechunked, UploadOp};
 
 /// An action and its caller. The session and sequence number ensure that it is applied at most once.
@@ -65,6 +66,8 @@ pub enum Action {
     S3(Box<S3Command>),
     /// Checks access to a presigned URL's path, and records the URL's creation or use in the audit log.
     Presigned(PresignedEvent),
+    /// A step of an operation on the trash, a snapshot or a version.
+    Undo(Box<Undo>),
 }
 
 impl Action {
@@ -90,6 +93,7 @@ impl Action {
             Self::S3(command) => command.op.grows(),
             // Downloads must work even on a full disk.
             Self::Presigned(event) => !event.is_use,
+            Self::Undo(step) => matches!(step.op, UndoOp::CreateSnapshot { .. } | UndoOp::Restore(_)),
         }
     }
 
@@ -137,6 +141,7 @@ impl Action {
             Self::SetPermission(set) => set.idempotency.as_ref(),
             Self::Sharing(request) => request.idempotency.as_ref(),
             Self::Upload(UploadOp::Begin(begin)) => begin.file.idempotency.as_ref(),
+            Self::Undo(step) => step.idempotency.as_ref(),
             Self::Upload(_) => None,
             Self::AddReferences(_)
             | Self::AbandonManifest { .. }
@@ -169,6 +174,7 @@ pub struct Outcome {
     pub directory: Option<EntryId>,
     pub import: Option<ImportProgress>,
     pub s3: Option<Written>,
+    pub undo: Option<UndoProgress>,
 }
 
 impl Outcome {

@@ -26,5 +26,6 @@ pub mod shared_with_me;
 pub mod shares;
 pub mod status;
 pub mod tenants;
+pub mod undo;
 pub mod uploads;
 pub mod usage;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::offsite::{OffsiteStatus, PlacedContent};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
+use crate::undo::{SavedPage, SavedQuery, VersionsPage, VersionsQuery};
 
 /// A read from one snapshot, on behalf of a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +20,10 @@ pub enum MetadataQuery {
     /// A range of a restored copy. As with a read from a volume, the lookup has authorised it, and the caller is
     /// ignored.
     ReadOffsite(PlacedContent, Range<u32>),
+    /// The trash or the snapshots.
+    Saved(SavedQuery),
+    /// The versions of a file.
+    Versions(VersionsQuery),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -27,4 +32,6 @@ pub enum MetadataReply {
     SharedWithMe(SharedWithMePage),
     OffsiteStatus(OffsiteStatus),
     ReadOffsite(StagedData),
+    Saved(SavedPage),
+    Versions(VersionsPage),
 }

@@ -10,6 +10,7 @@ use hay_metadata::files::{Attributes, Compose, Put, PutFile, PutStaged};
 use hay_metadata::keys::NewKey;
 use hay_metadata::shares::{ImportProgress, Sharing, SharingChange};
 use hay_metadata::tenants::Change;
+use hay_metadata::undo::{Restore, UndoOp};
 use hay_metadata::uploads::{BeginUpload, CompleteRechunked, CompleteUpload, JoinUploads, UploadOp};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{ClientCommand, Details};
@@ -113,6 +114,13 @@ impl ReplyContext {
             Action::SetPermission(set) => other(Attempt::ADMINISTER, &set.path),
             Action::Presigned(event) if action.changes_tree() => other(Attempt::WRITE, &event.path),
             Action::Presigned(event) => other(Attempt::READ, &event.path),
+            Action::Undo(step) => match &step.op {
+                UndoOp::Restore(Restore { path, to, .. }) => {
+                    other(Attempt::WRITE, to.as_ref().or(path.as_ref()).map_or("", String::as_str))
+                }
+                UndoOp::CreateSnapshot { path, .. } => other(Attempt::ADMINISTER, path),
+                _ => other(Attempt::ADMINISTER, ""),
+            },
             Action::Administer(_) => other(Attempt::ADMINISTER, ""),
             Action::AbandonManifest { .. } | Action::Discard(_) | Action::S3(_) => Self::Unaudited,
             _ => other(Attempt::WRITE, ""),
@@ -163,6 +171,7 @@ impl ReplyContext {
                 };
                 Outcome { import: Some(progress), more, ..Outcome::default() }
             }
+            (Answer::Undo(progress), _) => Outcome { undo: Some(progress), ..Outcome::default() },
             (Answer::S3(written), _) => Outcome { s3: Some(written), ..Outcome::default() },
             (Answer::Renamed { replaced, .. }, _) => Outcome { replaced, ..Outcome::default() },
             (Answer::Deleted { removed, more }, _) => Outcome { removed, more, ..Outcome::default() },

@@ -167,6 +167,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
+        Action::Undo(_) => Some(12),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         Action::PutFile(_)
@@ -232,7 +233,11 @@ impl Core {
         let is_rename = matches!(command.action, Action::Rename(_));
         let is_audited = matches!(
             command.action,
-            Action::Sharing(_) | Action::Administer(_) | Action::SetPermission(_) | Action::Presigned(_)
+            Action::Sharing(_)
+                | Action::Administer(_)
+                | Action::SetPermission(_)
+                | Action::Presigned(_)
+                | Action::Undo(_)
         );
         let audited_token = is_audited.then_some(command.token);
         let _rename_guard = match is_rename {

@@ -54,6 +54,7 @@ impl Core {
                     .await
                     .map(MetadataReply::SharedWithMe)
             }
+            MetadataQuery::Saved(_) | MetadataQuery::Versions(_) => Err(super::core::unexpected_reply()),
             MetadataQuery::OffsiteStatus | MetadataQuery::ReadOffsite(..) => {
                 Err(super::core::unexpected_reply())
             }

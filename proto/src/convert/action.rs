@@ -80,7 +80,6 @@ impl From<Action> for Op {
             Action::Upload(ref op) => message_or_postcard(&action, op, Self::Upload),
             Action::Presigned(event) => Self::Presigned(event.into()),
             Action::S3(command) => Self::S3(to_postcard(&command)),
-            #[allow(unreachable_patterns, reason = "for new variants")]
             _ => Self::Action(to_postcard(&action)),
         }
     }
@@ -143,6 +142,7 @@ impl From<Result<Outcome, Failure>> for v1::Outcome {
             replaced: outcome.replaced,
             import: outcome.import.map(Into::into),
             directory: encode_optional(outcome.directory),
+            undo: outcome.undo.as_ref().map(to_postcard).unwrap_or_default(),
             s3: outcome.s3.as_ref().map(to_postcard).unwrap_or_default(),
         }
     }
@@ -165,6 +165,9 @@ impl TryFrom<v1::Outcome> for Outcome {
             more: outcome.more,
             directory: optional("outcome.directory", &outcome.directory)?,
             import: outcome.import.map(|import| decode_import_progress(&import, outcome.more)).transpose()?,
+            undo: (!outcome.undo.is_empty())
+                .then(|| from_postcard("outcome.undo", &outcome.undo))
+                .transpose()?,
             s3: (!outcome.s3.is_empty()).then(|| from_postcard("outcome.s3", &outcome.s3)).transpose()?,
         })
     }

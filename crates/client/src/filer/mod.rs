@@ -9,6 +9,7 @@ mod offsite_calls;
 mod queries;
 mod s3_calls;
 mod session;
+mod undo_calls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -179,6 +179,16 @@ pub enum Action {
     ConfigureBucket,
     /// Set an S3 object's ACL, retention or legal hold, or asked to bypass its retention.
     ConfigureObject,
+    /// Turned the trash on or off, or changed its period.
+    SetTrash,
+    /// Removed items from the trash for good.
+    EmptyTrash,
+    /// Created a snapshot of a directory.
+    CreateSnapshot,
+    /// Deleted a snapshot.
+    DeleteSnapshot,
+    /// Restored from the trash, a snapshot or a version.
+    Restore,
 }
 
 /// The result of the request.

@@ -49,6 +49,7 @@ pub(crate) fn destination(action: &Action) -> Option<&str> {
         | Action::ReportDamaged { .. }
         | Action::SetPermission(_)
         | Action::Administer(_)
+        | Action::Undo(_)
         | Action::Presigned(_)
         | Action::S3(_) => None,
     }

@@ -282,6 +282,7 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
         Action::Compose(request) => compose::compose(context, command.token, auth, request),
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
+        Action::Undo(_) => refuse(ErrorCode::Overloaded, "unavailable"),
         Action::Presigned(event) => presigned::record(context, auth, event),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }

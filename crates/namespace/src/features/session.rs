@@ -345,6 +345,7 @@ pub fn is_valid_answer(action: &action::Action, answer: &Answer) -> bool {
             )
             | (action::Action::Rename(_), Answer::Renamed { .. })
             | (action::Action::Sharing(_), Answer::Sharing(_))
+            | (action::Action::Undo(_), Answer::Undo(_))
             | (action::Action::S3(_), Answer::S3(_))
             | (action::Action::ReportDamaged { .. }, Answer::Reported)
             | (action::Action::SetPermission(_) | action::Action::Presigned(_), Answer::Done)

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, KeyId, PrincipalId, SessionId, TenantId, UploadId};
+use hay_metadata::undo::UndoProgress;
 use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
@@ -163,4 +164,6 @@ pub enum Answer {
     PartlyDeleted(EntryId, u32),
     /// The reply to an S3 command.
     S3(hay_metadata::s3::Written),
+    /// A step of an operation on the trash, a snapshot or a version.
+    Undo(UndoProgress),
 }

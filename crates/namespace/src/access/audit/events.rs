@@ -209,6 +209,7 @@ pub fn record_write(
         | ClientAction::SetPermission(_)
         | ClientAction::Upload(_)
         | ClientAction::S3(_)
+        | ClientAction::Undo(_)
         | ClientAction::Presigned(_)
         | ClientAction::Sharing(_) => return Ok(()),
     };

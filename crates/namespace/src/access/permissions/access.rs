@@ -79,6 +79,8 @@ impl<'p> RequiredAccess<'p> {
                 single(Self::AnywhereInTree(Relation::EDITOR))
             }
             Action::ReportDamaged { .. } => single(Self::AnywhereInTree(Relation::VIEWER)),
+            // The operation checks its paths, which it may first have to look up.
+            Action::Undo(_) => single(Self::AnywhereInTree(Relation::VIEWER)),
             Action::Presigned(event) => single(match event.method {
                 PresignedMethod::Download => Self::Read(&event.path),
                 PresignedMethod::Upload => Self::Write(&event.path),

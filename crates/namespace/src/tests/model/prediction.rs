@@ -322,6 +322,7 @@ impl Model {
             | Action::Sharing(_)
             | Action::Upload(_)
             | Action::S3(_)
+            | Action::Undo(_)
             | Action::Presigned(_)
             | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),
         }
