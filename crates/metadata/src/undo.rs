@@ -12,7 +12,7 @@ use crate::caller::Idempotency;
 use crate::s3::VersionId;
 
 /// The start of every address.
-pub const ADDRESS_PREFIX: &str = "tenant:@";
+pub const ADDRESS_PREFIX: &str = "tenant:/@";
 
 /// Where an earlier state of a path is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,7 +54,7 @@ pub use contents::{
 };
 pub use features::{
     charging, compose, denials, links, offsite, presigned, principals, query, refused, shared_namespaces,
-    shared_with_me, shares, staging, tenants, uploads,
+    shared_with_me, shares, staging, tenants, undo, uploads,
 };
 pub use rows::{log_state, refusal};
 pub use tree::{delete, feed, follow, hints, lost_files, pending_renames};

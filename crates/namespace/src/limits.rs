@@ -14,6 +14,20 @@ use hay_common::limits::{GC_GRACE, KIB, MIB, PATH_DEPTH_MAX};
 
 /// Entries removed by one recursive delete command.
 pub const DELETE_BATCH_MAX: usize = 500;
+/// Maximum number of entries that one command copies to a snapshot or releases, and of sets in one listing.
+pub const SAVED_BATCH_MAX: usize = 1_000;
+/// One scan of saved sets or their entries stops after this many bytes.
+pub const SAVED_BATCH_BYTES_MAX: usize = 512 * KIB;
+/// Maximum number of snapshots of one tree.
+pub const SNAPSHOTS_MAX: u32 = 1_000;
+/// Maximum number of a tree's snapshots that are being created. Each can add a row to every changed entry.
+pub const CAPTURES_MAX: usize = 8;
+/// Maximum number of unfinished restores from one snapshot or trash item. Another displaces the least recent.
+pub const RESTORES_KEPT_MAX: usize = 16;
+/// A trash item does not expire for this long after a step of an unfinished restore.
+pub const RESTORE_GRACE: Duration = Duration::from_secs(3_600);
+/// The periods for which a trash can keep files.
+pub const TRASH_KEEP_MS: std::ops::RangeInclusive<u64> = 1_000..=3_653 * 86_400_000;
 
 // ---- filer ----
 

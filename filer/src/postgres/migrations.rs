@@ -31,6 +31,7 @@ const MIGRATIONS: &[Migration] = &[
         sql: include_str!("migrations/0005_s3.sql"),
         partitioned: &["object_versions", "multipart_uploads", "multipart_parts"],
     },
+    Migration { sql: include_str!("migrations/0006_saved.sql"), partitioned: &["saved_entries"] },
 ];
 
 /// Number of partitions per partitioned table.

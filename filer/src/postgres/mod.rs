@@ -223,6 +223,7 @@ impl Postgres {
             | Op::RecordReads { tree, .. } => Some(*tree),
             // These affect only one tenant, so they need only that tenant's lock.
             Op::MoveEntries { tenant, .. }
+            | Op::SweepSaved { tenant, .. }
             | Op::DedupLeaf { tenant, .. }
             | Op::RefreshHints { tenant, .. } => Some(*tenant),
             Op::Lifecycle(expiry) => Some(expiry.tenant),

@@ -98,7 +98,7 @@ static METADATA: Table = shared_table("metadata");
 /// cause false conflicts, because PostgreSQL tracks reads by index page.
 static QUEUES: Table = shared_table("queues");
 
-static DEDICATED_TABLES: [Table; 23] = [
+static DEDICATED_TABLES: [Table; 26] = [
     // Each counter has its own column. See [`super::counters`].
     family_table("counters", Family::Counters, column("key", Kind::Key), None),
     Table {
@@ -175,6 +175,9 @@ static DEDICATED_TABLES: [Table; 23] = [
     family_table("multipart_results", Family::MultipartResult, TENANT, Some(column("place", Kind::Rest))),
     family_table("multipart_counts", Family::MultipartCount, TENANT, None),
     family_table("part_lists", Family::PartList, TENANT, Some(column("manifest_id", Kind::Id))),
+    family_table("saved_states", Family::SavedState, TENANT, None),
+    family_table("saved_sets", Family::SavedSet, TENANT, Some(column("place", Kind::Rest))),
+    family_table("saved_entries", Family::SavedEntry, TENANT, Some(column("place", Kind::Rest))),
 ];
 
 fn usage_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
@@ -223,7 +226,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 pub(super) fn table_of(family: u8) -> &'static Table {
     let dedicated =
         DEDICATED_TABLES.iter().find(|table| table.family.is_some_and(|dedicated| dedicated as u8 == family));
-    let is_queue = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98 | 0xa9 | 0xab);
+    let is_queue = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98 | 0xa9 | 0xab | 0xb4);
     dedicated.unwrap_or(if is_queue { &QUEUES } else { &METADATA })
 }
 

@@ -167,7 +167,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
-        Action::Undo(_) => Some(12),
+        Action::Undo(_) => Some(hay_namespace::undo::SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         Action::PutFile(_)

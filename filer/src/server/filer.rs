@@ -35,6 +35,7 @@ use super::jobs::manifest_dedup::ManifestDedup;
 use super::jobs::merger::Merger;
 use super::jobs::packer::{Packer, PackerConfig};
 use super::jobs::rename_mover::RenameMover;
+use super::jobs::saved_sets::SavedSets;
 use super::jobs::ticker::Ticker;
 use super::losses::LossAudit;
 use super::staging::Staging;
@@ -219,6 +220,7 @@ impl Filer {
         self.start_job(Ticker::new(core()));
         self.start_job(Drainer::new(core()));
         self.start_job(RenameMover::new(core()));
+        self.start_job(SavedSets::new(core(), self.config.applies_lifecycle));
         self.start_job(ManifestDedup::new(core()));
         self.start_job(HintRefresher::new(core()));
         if self.config.applies_lifecycle {

@@ -16,6 +16,7 @@ use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::shared_with_me;
 use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
+use hay_namespace::undo::query::{saved, versions};
 
 use super::core::Core;
 use crate::store::Effort;
@@ -54,7 +55,14 @@ impl Core {
                     .await
                     .map(MetadataReply::SharedWithMe)
             }
-            MetadataQuery::Saved(_) | MetadataQuery::Versions(_) => Err(super::core::unexpected_reply()),
+            MetadataQuery::Saved(query) => {
+                let list = move |rows: &dyn Rows| saved(rows, caller, &query).map(MetadataReply::Saved);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
+            MetadataQuery::Versions(query) => {
+                let list = move |rows: &dyn Rows| versions(rows, caller, &query).map(MetadataReply::Versions);
+                self.read_as(caller, Attempt::READ, Effort::Large, list).await
+            }
             MetadataQuery::OffsiteStatus | MetadataQuery::ReadOffsite(..) => {
                 Err(super::core::unexpected_reply())
             }

@@ -18,7 +18,7 @@ use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 
 /// The kinds of rows, each with the first family that belongs to it.
-const KINDS: [(Family, &str); 18] = [
+const KINDS: [(Family, &str); 19] = [
     (Family::Format, "counters and global state"),
     (Family::Tenant, "tenants, keys and users"),
     (Family::Entry, "paths"),
@@ -37,10 +37,11 @@ const KINDS: [(Family, &str); 18] = [
     (Family::Bucket, "S3 bucket settings"),
     (Family::History, "S3 object versions"),
     (Family::Multipart, "S3 multipart uploads"),
+    (Family::SavedState, "trash and snapshots"),
 ];
 
 /// The families whose rows are described with their tenant, whose id follows the family byte.
-const TENANT_FAMILIES: [Family; 11] = [
+const TENANT_FAMILIES: [Family; 13] = [
     Family::Entry,
     Family::ContentRef,
     Family::Manifest,
@@ -52,6 +53,8 @@ const TENANT_FAMILIES: [Family; 11] = [
     Family::History,
     Family::Multipart,
     Family::MultipartPart,
+    Family::SavedSet,
+    Family::SavedEntry,
 ];
 
 /// The result of reading a database in full.

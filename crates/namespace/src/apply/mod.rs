@@ -15,13 +15,15 @@ use crate::command::{
 };
 use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
 use crate::features::session::{self, Admission};
-use crate::features::{charging, compose, offsite, presigned, refused, shares, staging, tenants, uploads};
+use crate::features::{
+    charging, compose, offsite, presigned, refused, shares, staging, tenants, undo, uploads,
+};
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
 use crate::s3::{self, lifecycle};
 use crate::schema::keys;
 use crate::schema::values::{Access, Answer, LogTimeRow, SessionRow, TenantNameRow, TokenRow};
-use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename};
+use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename, saved};
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
 /// copies that it supplied: see [`collect_unused_copies`].
@@ -47,9 +49,15 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         across_tenants: false,
         details: Details::default(),
         counters: None,
+        deferred_releases: Vec::new(),
     };
     let reply = dispatch(&mut context, &proposal.op);
     context.batch.set_overlay(None);
+    let reply = match proposal.op {
+        // These rows are the tree itself, not changes to it.
+        Op::Load { .. } => reply,
+        _ => reply.and_then(|reply| saved::capture::preserve_changed(&mut context).map(|()| reply)),
+    };
     match &reply {
         Ok(_) => {
             if let Some(counters) = context.counters {
@@ -82,6 +90,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::Merge(request) => merge::merge(context, request),
         Op::ClearTenants => sweep::clear_tenants(context),
         Op::MoveEntries { tenant, entries } => pending_renames::move_entries(context, *tenant, *entries),
+        Op::SweepSaved { tenant, tasks, entries } => saved::sweep::apply(context, *tenant, tasks, *entries),
         Op::ExpireChanges { kept_ms, max } => feed::expire(context, *kept_ms, *max),
         Op::BeginBackup { id, keep_ms } => backup::begin(context, *id, *keep_ms),
         Op::ReleaseBackup { id } => backup::release(context, *id),
@@ -144,8 +153,7 @@ fn run_or_rollback<T>(
         Ok(_) if discarded_key.is_some() => {
             let key = discarded_key.unwrap_or_default();
             tracing::error!(key = %key.escape_ascii(), "command rolled back: unreachable row");
-            context.counters = None;
-            context.batch.rollback();
+            context.rollback();
             Ok(Err(Failure::new(
                 ErrorCode::Internal,
                 "internal error: the command was rolled back because it would have lost an entry; see \
@@ -154,8 +162,7 @@ fn run_or_rollback<T>(
         }
         Ok(result) => Ok(Ok(result)),
         Err(Refusal::Failure(failure)) => {
-            context.counters = None;
-            context.batch.rollback();
+            context.rollback();
             Ok(Err(failure))
         }
         Err(Refusal::Rows(error)) => Err(error),
@@ -255,7 +262,7 @@ fn apply_client_command(
     if let Some(path) = destination(&command.action) {
         check_not_reserved(context.batch, &requester, path)?;
     }
-    let answer = requester.redact(apply_action(context, command, &auth))?;
+    let answer = requester.redact(apply_action(context, command, &requester))?;
     if let Some(tree) = tree {
         audit::record_write(context, tree, command, &answer)?;
     }
@@ -263,7 +270,12 @@ fn apply_client_command(
     Ok(answer)
 }
 
-fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &TokenRow) -> OpResult<Answer> {
+fn apply_action(
+    context: &mut Context<'_, '_>,
+    command: &ClientCommand,
+    requester: &permissions::Requester,
+) -> OpResult<Answer> {
+    let auth = &requester.auth;
     match &command.action {
         Action::PutFile(request) => put::put_file(context, auth, request, &request.content),
         Action::PutStaged(request) => staging::put_staged(context, auth, request),
@@ -282,7 +294,7 @@ fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &T
         Action::Compose(request) => compose::compose(context, command.token, auth, request),
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
-        Action::Undo(_) => refuse(ErrorCode::Overloaded, "unavailable"),
+        Action::Undo(step) => undo::apply(context, requester, step).map(Answer::Undo),
         Action::Presigned(event) => presigned::record(context, auth, event),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }

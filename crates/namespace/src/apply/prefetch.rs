@@ -74,7 +74,6 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         Action::MakeDirectory(make) => path(&make.path),
         Action::Delete(delete) | Action::ContinueDelete(_, delete) => path(&delete.path),
         Action::SetPermission(permit) => path(&permit.path),
-        Action::Undo(_) => {}
         Action::Presigned(event) => path(&event.path),
         Action::Rename(rename) => {
             path(&rename.from);
@@ -104,7 +103,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         Action::S3(command) => {
             s3::prefetch::add_command_keys(&command.op, tenant, &[&command.bucket, "/"].concat(), out);
         }
-        Action::Administer(_) | Action::Sharing(_) | Action::Upload(_) => {}
+        Action::Administer(_) | Action::Sharing(_) | Action::Upload(_) | Action::Undo(_) => {}
     }
 }
 

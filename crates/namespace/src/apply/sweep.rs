@@ -14,7 +14,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
-use crate::tree::{delete, feed};
+use crate::tree::{delete, feed, saved};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
@@ -174,6 +174,9 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
     delete::remove_all(context, tenant, to_remove)?;
     if done == 0 && context.version >= s3::SINCE {
         done = s3::clear(context, tenant, DELETE_BATCH_MAX)?;
+    }
+    if done == 0 {
+        done = saved::sweep::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;

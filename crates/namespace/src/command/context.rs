@@ -10,7 +10,7 @@ use crate::rows::meter::{self, apply_round, charging_state};
 use crate::rows::{Batch, Rows, RowsError, read};
 use crate::schema::charging::usage_day;
 use crate::schema::keys;
-use crate::schema::values::{Counters, LogTimeRow, Row, UsageRow};
+use crate::schema::values::{Content, Counters, LogTimeRow, Row, TenantRow, UsageRow};
 
 /// The state-machine version from which timestamps may lead the log time by [`TIMESTAMP_LEAD_MAX`].
 pub(crate) const LONG_LEAD_SINCE: u8 = 10;
@@ -34,6 +34,8 @@ pub(crate) struct Context<'c, 'b> {
     pub details: Details,
     /// The counters as updated so far. Cached because one command may update them several times.
     pub counters: Option<Counters>,
+    /// The contents to release when the command finishes, because a snapshot may need them first.
+    pub deferred_releases: Vec<(TenantId, Content)>,
 }
 
 impl Context<'_, '_> {
@@ -52,6 +54,18 @@ impl Context<'_, '_> {
 
     pub fn exists(&self, key: &[u8]) -> Result<bool, RowsError> {
         Ok(self.batch.get(key)?.is_some())
+    }
+
+    /// Whether a snapshot of the tree is being created.
+    pub fn is_capturing(&self, tenant: TenantId) -> Result<bool, RowsError> {
+        Ok(self.read::<TenantRow>(&keys::tenant(tenant))?.is_some_and(|row| row.is_capturing))
+    }
+
+    /// Undoes what the command has done so far.
+    pub fn rollback(&mut self) {
+        self.counters = None;
+        self.deferred_releases.clear();
+        self.batch.rollback();
     }
 
     /// The timestamp shown to users: the proposer's clock, but never before the log time. It is capped, so that

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::denials::Denial;
 use self::metering::Metering;
 use crate::schema::hints::FilePath;
+use crate::schema::saved::Task;
 use crate::schema::values::{Answer, DecodeRowError, Row};
 
 pub use hay_metadata::tenants::{Administer, Change};
@@ -184,6 +185,13 @@ pub enum Op {
     Detailed(Details, Box<Op>),
     /// See [`crate::features::offsite::SINCE`].
     Offsite(offsite::OffsiteOp),
+    /// Works on the trash and the snapshots of a tree. See [`crate::features::undo::SINCE`].
+    SweepSaved {
+        tenant: TenantId,
+        tasks: Vec<Task>,
+        /// Maximum number of entries to copy or release.
+        entries: u32,
+    },
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -17,7 +17,7 @@ use crate::rows::{OpResult, Order, RowsError, first, read, refuse};
 use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys;
 use crate::schema::values::{
-    Answer, Content, EmptyValue, ManifestRow, ManifestState, RefsRow, Row, TokenRow,
+    Answer, Content, ContentRefRow, EmptyValue, ManifestRow, ManifestState, RefsRow, Row, TokenRow,
 };
 
 /// The encryption mode of an empty manifest: the strictest, which each added chunk can only lower.
@@ -304,8 +304,42 @@ fn queue_drain(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId) 
     context.update_counters(|c| c.manifests_draining += 1)
 }
 
-/// Releases the references of a removed or replaced entry.
+/// Adds the reference of a second entry with the same content. Unlike a write, it also accepts a damaged copy.
+pub(crate) fn keep_content(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    content: &Content,
+) -> Result<(), RowsError> {
+    if let Content::Chunk(chunk) = content {
+        let key = keys::content_ref(tenant, &chunk.hash);
+        if let Some(row) = context.read::<ContentRefRow>(&key)? {
+            context.batch.put(key, &ContentRefRow { references: row.references + 1, ..row });
+            context.update_counters(|c| c.references += 1)?;
+        }
+    } else if let Some(key) = content.manifest().map(|id| keys::manifest(tenant, id))
+        && let Some(mut row) = context.read::<ManifestRow>(&key)?
+        && let ManifestState::Published { entries, .. } = &mut row.state
+    {
+        *entries += 1;
+        context.batch.put(key, &row);
+    }
+    Ok(())
+}
+
+/// Releases the references of a removed or replaced entry, at the latest when the command finishes.
 pub(crate) fn drop_content(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    content: &Content,
+) -> Result<(), RowsError> {
+    if context.is_capturing(tenant)? {
+        context.deferred_releases.push((tenant, *content));
+        return Ok(());
+    }
+    release_content(context, tenant, content)
+}
+
+pub(crate) fn release_content(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     content: &Content,

@@ -15,4 +15,5 @@ pub mod shared_with_me;
 pub mod shares;
 pub mod staging;
 pub mod tenants;
+pub mod undo;
 pub mod uploads;

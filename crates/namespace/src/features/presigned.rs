@@ -3,6 +3,7 @@
 use hay_common::audit::{Action, Chain, Event, Stream};
 use hay_common::date::rfc3339;
 use hay_common::error::ErrorCode;
+use hay_metadata::undo::original_path;
 
 use crate::access::audit::{attribute_to, foreign_caller_tenant, new_event, record_bounded};
 use crate::command::Context;
@@ -12,6 +13,7 @@ use crate::schema::path::EntryPath;
 use crate::schema::values::{Answer, TokenRow};
 use crate::tree::directory::missing_parents;
 use crate::tree::follow::check_no_link;
+use crate::tree::saved::addressed_entry;
 
 pub use hay_metadata::presigned::{PresignedEvent, PresignedMethod};
 
@@ -32,13 +34,13 @@ pub(crate) fn record(
     let PresignedEvent { id, path, method, expires_ms, is_use } = request;
     let tenant = auth.tenant;
     let parsed = match method {
-        PresignedMethod::Download => EntryPath::stored(path)?,
+        PresignedMethod::Download => EntryPath::stored(original_path(path))?,
         PresignedMethod::Upload => EntryPath::parse(path)?,
     };
     check_no_link(context.batch, tenant, parsed)?;
-    let entry = entry_at(context.batch, tenant, path)?.map(|row| row.id);
+    let entry = addressed_entry(context.batch, tenant, path)?.map(|row| row.id);
     let verb = match method {
-        PresignedMethod::Download if entry.is_none() && !parsed.is_root() => {
+        PresignedMethod::Download if entry.is_none() && !path.is_empty() => {
             return refuse(ErrorCode::NotFound, format!("{path:?} not found"));
         }
         PresignedMethod::Download => "download",

@@ -197,6 +197,31 @@ impl<'b> Batch<'b> {
         was_changed
     }
 
+    /// The stored keys that have changed since the last commit, with repetitions.
+    pub(crate) fn uncommitted_keys(&self) -> impl Iterator<Item = &Key> {
+        self.undo.iter().filter_map(|undo| if let Undo::Change(key, _) = undo { Some(key) } else { None })
+    }
+
+    /// Returns those [`Batch::uncommitted_keys`] that start with `prefix`, with their values at the last commit. They
+    /// must not be hot rows.
+    pub(crate) fn committed_values(
+        &self,
+        prefix: &[u8],
+    ) -> Result<BTreeMap<Key, Option<Vec<u8>>>, RowsError> {
+        self.base
+            .prefetch(self.uncommitted_keys().filter(|key| key.starts_with(prefix)).cloned().collect())?;
+        let mut values = BTreeMap::new();
+        for undo in &self.undo {
+            if let Undo::Change(key, previous) = undo
+                && key.starts_with(prefix)
+                && !values.contains_key(key)
+            {
+                values.insert(key.clone(), previous.clone().map_or_else(|| self.base.get(key), Ok)?);
+            }
+        }
+        Ok(values)
+    }
+
     /// Accepts the changes made since the last call of this method or [`Batch::rollback`].
     pub fn commit(&mut self) {
         self.undo.clear();

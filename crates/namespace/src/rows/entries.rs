@@ -40,3 +40,13 @@ pub fn add_path_keys(path: &str, tenant: TenantId, out: &mut Vec<Key>) {
 pub(crate) fn has_marker(directory: &EntryRow) -> bool {
     !directory.is_implicit() && directory.object().is_some()
 }
+
+/// Returns the path whose grants govern `path`. For a missing file that is its parent, because a permission check
+/// would take it for the directory of the same name.
+pub(crate) fn file_or_parent<'p>(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: &'p str,
+) -> Result<&'p str, RowsError> {
+    Ok(if entry_at(rows, tenant, path)?.is_some() { path } else { path.trim_end_matches(|c| c != '/') })
+}

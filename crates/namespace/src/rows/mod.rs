@@ -7,6 +7,7 @@ pub mod log_state;
 pub mod meter;
 mod overlay;
 pub mod refusal;
+pub(crate) mod saved;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -20,7 +21,7 @@ use crate::schema::values::{DecodeRowError, Role, Row};
 pub use self::batch::Batch;
 
 pub use self::entries::add_path_keys;
-pub(crate) use self::entries::{entry_at, has_marker, last_entries};
+pub(crate) use self::entries::{entry_at, file_or_parent, has_marker, last_entries};
 pub(crate) use self::overlay::just_after;
 pub use self::overlay::{RenameOverlay, TreeView};
 pub(crate) use self::refusal::refuse;

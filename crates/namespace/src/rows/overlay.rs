@@ -50,12 +50,16 @@ impl RenameOverlay {
             return Ok(None);
         }
         let row: PendingRenamesRow = read(rows, &keys::pending_renames(tenant))?.unwrap_or_default();
-        let mapping = |m: PendingRename| KeyMapping {
+        Ok(Some(Self::new(tenant, &row.moves)))
+    }
+
+    pub(crate) fn new(tenant: TenantId, renames: &[PendingRename]) -> Self {
+        let mapping = |m: &PendingRename| KeyMapping {
             from: keys::entry(tenant, m.from.as_bytes()),
             to: keys::entry(tenant, m.to.as_bytes()),
-            next: m.next,
+            next: m.next.clone(),
         };
-        Ok(Some(Self { moves: row.moves.into_iter().map(mapping).collect() }))
+        Self { moves: renames.iter().map(mapping).collect() }
     }
 
     /// Maps a visible key to its stored key. Returns `None` if no row can exist under that key.
@@ -72,16 +76,11 @@ impl RenameOverlay {
         Some(key.to_vec())
     }
 
-    /// Maps a stored key to its visible key.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn visible_key(&self, key: &[u8]) -> Key {
-        for mapping in &self.moves {
-            if let Some(suffix) = key.strip_prefix(mapping.from.as_slice()) {
-                assert!(suffix >= mapping.next.as_slice(), "row before the rename cursor was not moved");
-                return [&mapping.to, suffix].concat();
-            }
-        }
-        key.to_vec()
+    /// Maps a stored key to its visible key. Returns `None` if no path leads to it.
+    pub(crate) fn visible_key(&self, key: &[u8]) -> Option<Key> {
+        let mapping = self.moves.iter().find(|mapping| key.starts_with(&mapping.from));
+        let visible = mapping.map_or_else(|| key.to_vec(), |mapping| mapping.new_key(key));
+        (self.stored_key(&visible)? == key).then_some(visible)
     }
 
     /// Returns where the rows from the visible key `at` onwards are stored, and the key at which that range

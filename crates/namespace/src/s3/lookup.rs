@@ -45,7 +45,7 @@ pub(crate) fn look_up(
                 });
             }
             let report = |file| {
-                if is_current {
+                if is_current && bucket.snapshot.is_none() {
                     host.stale_hint(file);
                 }
             };

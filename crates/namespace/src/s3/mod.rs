@@ -62,6 +62,9 @@ pub(crate) fn apply(
         S3Write::SetStore(change) => store::change(context, &caller, *change)?,
         write => {
             let bucket = Bucket::open(context.batch, &command.token, request)?.at_version(context.version);
+            if bucket.snapshot.is_some() && command.action.changes_tree() {
+                return S3Code::AccessDenied.fail("a snapshot is read-only");
+            }
             let overlay = RenameOverlay::load(context.batch, bucket.tenant)?;
             context.batch.set_overlay(overlay);
             let written = bucket.requester().redact(apply_write(context, &bucket, write))?;

@@ -224,6 +224,18 @@ pub enum Family {
     OffsiteSource = 0xaa,
     /// {object}{offset} → a restored copy to store in a volume.
     FetchQueue = 0xab,
+
+    // ---- the trash and snapshots: see [`super::saved`] ----
+    /// {tenant} → the last set id, and the snapshots that are being created.
+    SavedState = 0xb0,
+    /// {tenant}{list}{descending id} → a trash item or snapshot.
+    SavedSet = 0xb1,
+    /// {tenant}{list}{snapshot name or directory id} → its set.
+    SavedName = 0xb2,
+    /// {tenant}{set}{original path} → entry.
+    SavedEntry = 0xb3,
+    /// {due ms}{tenant}{set} → background work on a set.
+    SavedTask = 0xb4,
 }
 
 /// Bytes of an id in a key.

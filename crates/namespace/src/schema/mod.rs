@@ -20,6 +20,7 @@ pub mod policy;
 pub mod principals;
 pub mod refused;
 pub mod s3;
+pub mod saved;
 mod sessions;
 pub mod shared_namespaces;
 pub mod shares;

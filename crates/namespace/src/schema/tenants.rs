@@ -30,6 +30,10 @@ pub struct TenantRow {
     pub is_encrypted: bool,
     /// Whether one of the tenant's buckets has ever had settings.
     pub has_bucket_settings: bool,
+    /// How long deleted files are kept, or `None` if the trash is off.
+    pub trash_keep_ms: Option<u64>,
+    /// Whether a snapshot is being created: see [`super::saved::Capture`].
+    pub is_capturing: bool,
 }
 
 impl TenantRow {
@@ -44,6 +48,8 @@ impl TenantRow {
             suspended_ms: None,
             is_encrypted: false,
             has_bucket_settings: false,
+            trash_keep_ms: None,
+            is_capturing: false,
         }
     }
 }
@@ -71,13 +77,15 @@ impl TenantRow {
             suspended_ms,
             is_encrypted: false,
             has_bucket_settings: false,
+            trash_keep_ms: None,
+            is_capturing: false,
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
@@ -92,13 +100,16 @@ impl Row for TenantRow {
             suspended_ms,
             is_encrypted,
             has_bucket_settings,
+            trash_keep_ms,
+            is_capturing,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
+            _ if trash_keep_ms.is_some() || *is_capturing => postcard::to_extend(self, vec![Self::VERSION]),
             (None, false, false) => postcard::to_extend(&v2_fields, vec![2]),
             (Some(_), false, false) => postcard::to_extend(&(v2_fields, suspended_ms), vec![3]),
             (_, true, false) => postcard::to_extend(&(v2_fields, suspended_ms, is_encrypted), vec![4]),
-            (_, _, true) => postcard::to_extend(self, vec![Self::VERSION]),
+            (_, _, true) => postcard::to_extend(&(v2_fields, suspended_ms, is_encrypted, true), vec![5]),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
@@ -127,6 +138,14 @@ impl Row for TenantRow {
                 Ok(((v2_fields, suspended_ms, is_encrypted), [])) => {
                     Ok(Self { is_encrypted, ..Self::from_v2_fields(v2_fields, suspended_ms) })
                 }
+                Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+            },
+            Some((5, rest)) => match postcard::take_from_bytes(rest) {
+                Ok(((v2_fields, suspended_ms, is_encrypted, has_bucket_settings), [])) => Ok(Self {
+                    is_encrypted,
+                    has_bucket_settings,
+                    ..Self::from_v2_fields(v2_fields, suspended_ms)
+                }),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             _ => decode_current(bytes),

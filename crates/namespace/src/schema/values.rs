@@ -79,7 +79,7 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
 ///
-/// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]).
+/// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]), the trash and snapshots ([`crate::undo::SINCE`]).
 pub const STATE_VERSION: u8 = 12;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
@@ -341,7 +341,7 @@ pub struct EntryRow {
     pub id: EntryId,
     /// The S3 version id, or `None` for the null version. See [`super::s3::objects`].
     pub version: Option<u128>,
-    /// Whether this version marks the file as deleted. Set only in history rows.
+    /// Whether this version marks the file as deleted. Set only in history rows and incomplete snapshots.
     pub delete_marker: bool,
     pub content: Content,
     /// The proposer's clock at the last change, in ms since the Unix epoch.

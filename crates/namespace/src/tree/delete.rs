@@ -2,6 +2,8 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::s3::Versioning;
+use hay_metadata::undo::SavedKind;
 
 use crate::access::membership::check_removable;
 use crate::access::permissions::queue_grant_removal;
@@ -17,7 +19,8 @@ use crate::tree::buckets::{self, record_bucket_deleted};
 use crate::tree::directory::{check_condition, check_no_directory_conflict, check_no_file_conflict};
 use crate::tree::feed::append_changes;
 use crate::tree::follow::check_no_link;
-use crate::tree::versioning::native::retain_versions;
+use crate::tree::saved::trash;
+use crate::tree::versioning::native::{retain_versions, versioning_at};
 
 /// First state-machine version in which a partial recursive delete returns the directory's id, which the next
 /// command must name.
@@ -84,6 +87,14 @@ pub(crate) fn delete(
         append_changes(context, tenant, [TreeChange::Removed { id, path: request.path.clone() }])?;
     }
     let to_remove = retain_versions(context, tenant, path, to_remove)?;
+    match to_remove.as_slice() {
+        [(_, file)] if !path.is_directory() => {
+            trash::keep_file(context, tenant, SavedKind::Deleted, path.as_str(), file)?
+        }
+        // The history has the files, and an item without them would mislead.
+        _ if versioning_at(context.batch, tenant, path.as_str())? != Versioning::Off => {}
+        entries => trash::keep_directory(context, tenant, path.as_str(), id, entries, more)?,
+    }
     remove_all(context, tenant, to_remove)?;
     if has_settings && !more {
         record_bucket_deleted(context, auth, path.as_str(), id)?;

@@ -7,6 +7,7 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, ManifestId, TenantId, VolumeId};
 use hay_common::model::Location;
 use hay_metadata::losses::{LossCursor, LossScope, LostFile, LostFiles, LostFilesQuery};
+use hay_metadata::undo::SavedList;
 
 use crate::access::authentication::require_administrator;
 use crate::access::permissions::{RequiredAccess, identify};
@@ -17,10 +18,12 @@ use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, entry_at, fi
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::path::EntryPath;
 use crate::schema::s3::objects::{history_in, history_of, history_under};
+use crate::schema::saved::{self, SetRow};
 use crate::schema::values::{Content, ContentRefRow, CopyRow, EntryRow, Row, TenantRow};
 use crate::tree::follow::follow;
 
 /// Returns a page of the files and versions that cannot be read. Within a tree, the current files come first.
+/// A whole tree includes its trash and snapshots, whose files are listed by their addresses.
 ///
 /// # Errors
 /// As for a listing of the path. `forbidden` if the scope is the cluster and the caller is no administrator.
@@ -129,6 +132,9 @@ impl<'s> Scan<'s> {
         if with_history && self.page.next.is_none() {
             self.range(self.rows, tenant, history)?;
         }
+        if with_history && path.is_empty() && self.page.next.is_none() {
+            self.range(self.rows, tenant, saved::entries(tenant))?;
+        }
         Ok(())
     }
 
@@ -170,9 +176,15 @@ impl<'s> Scan<'s> {
             }
             let noncurrent = history_in(&key).filter(|_| key.first() == Some(&(Family::History as u8)));
             let path = noncurrent.map_or(keys::entry_path(&key), |(path, _)| path);
+            let path =
+                match saved::entry_in(&key).filter(|_| key.first() == Some(&(Family::SavedEntry as u8))) {
+                    Some((set, path)) => address_of(self.rows, tenant, set, path)?,
+                    None => Some(String::from_utf8_lossy(path).into_owned()),
+                };
+            let Some(path) = path else { continue };
             self.page.files.push(LostFile {
                 tree: None,
-                path: String::from_utf8_lossy(path).into_owned(),
+                path,
                 version: noncurrent.map(|_| entry.version_id()),
                 size: entry.content.size(),
                 volume,
@@ -181,6 +193,14 @@ impl<'s> Scan<'s> {
         }
         Ok(())
     }
+}
+
+/// The address of a saved entry, or `None` if its set has been discarded.
+fn address_of(rows: &dyn Rows, tenant: TenantId, id: u64, path: &[u8]) -> Result<Option<String>, RowsError> {
+    let find = |list| read::<SetRow>(rows, &saved::set(tenant, list, id));
+    Ok(find(SavedList::Trash)?
+        .or(find(SavedList::Snapshots)?)
+        .map(|set| set.source().address(&String::from_utf8_lossy(path))))
 }
 
 /// Returns up to `max` chunks of a manifest from chunk `number` on, and the number at which more may follow.

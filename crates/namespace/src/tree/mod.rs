@@ -10,4 +10,5 @@ pub mod lost_files;
 pub mod pending_renames;
 pub(crate) mod put;
 pub(crate) mod rename;
+pub(crate) mod saved;
 pub(crate) mod versioning;

@@ -6,6 +6,7 @@ use hay_common::ids::{EntryId, ShareId, TenantId};
 use hay_common::limits::{
     CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX,
 };
+use hay_metadata::undo::SavedKind;
 
 use crate::access::buckets::settings_at;
 use crate::command::{Context, NewContent, PutFile};
@@ -28,6 +29,7 @@ use crate::tree::feed::append_changes;
 use crate::tree::hints;
 use crate::tree::lost_files::check_manifest;
 use crate::tree::pending_renames::check_name_available;
+use crate::tree::saved::trash;
 use crate::tree::versioning::history::supersede;
 use crate::tree::versioning::lock::{apply_default_retention, check_not_imported};
 use crate::tree::versioning::native::mark_encrypted;
@@ -210,6 +212,9 @@ pub(crate) fn store_entry(
     let versioning = settings.map(|settings| settings.versioning).unwrap_or_default();
     let (version, replaced) =
         supersede(context, tenant, path, existing, versioning, entry_id.0.as_u128() as u64)?;
+    if let Some(old) = replaced.as_ref().filter(|old| old.content.hash() != content.hash()) {
+        trash::keep_file(context, tenant, SavedKind::Overwritten, path, old)?;
+    }
     let old_size = replaced.as_ref().map_or(0, |row| row.content.size());
     let logical_bytes = quota::total_bytes_after(context, tenant, old_size, content.size())?;
     let mut row =

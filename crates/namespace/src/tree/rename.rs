@@ -3,6 +3,7 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, RENAME_BATCH_ENTRIES_MAX};
+use hay_metadata::undo::SavedKind;
 
 use crate::access::membership::check_removable;
 use crate::command::{Context, Rename};
@@ -21,6 +22,7 @@ use crate::tree::directory::{
 use crate::tree::feed::append_changes;
 use crate::tree::follow::check_no_link;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
+use crate::tree::saved::trash;
 use crate::tree::versioning::native::check_rename;
 
 /// Renames a file or directory atomically, whatever its size: see [`crate::tree::pending_renames`].
@@ -152,6 +154,7 @@ fn remove_target(
     if !replace {
         return refuse(ErrorCode::AlreadyExists, format!("{:?} already exists", to.as_str()));
     }
+    trash::keep_file(context, tenant, SavedKind::Overwritten, to.as_str(), &existing)?;
     remove_all(context, tenant, to_remove)?;
     Ok(true)
 }

@@ -16,4 +16,5 @@ pub(super) mod merge_backoff;
 pub(super) mod merger;
 pub(super) mod packer;
 pub(super) mod rename_mover;
+pub(super) mod saved_sets;
 pub(super) mod ticker;

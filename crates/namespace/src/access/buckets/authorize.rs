@@ -290,7 +290,9 @@ impl Bucket {
                 matches!(right, Right::List | Right::Read) || (right == Right::Write && is_writable)
             }
         };
-        is_routed && (self.caller.1.access == Access::Write || !right.is_change())
+        is_routed
+            && (self.snapshot.is_none() || matches!(right, Right::List | Right::Read))
+            && (self.caller.1.access == Access::Write || !right.is_change())
     }
 
     fn has_native_right(

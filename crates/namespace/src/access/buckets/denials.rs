@@ -10,6 +10,7 @@ use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::s3::{ANONYMOUS, ConditionKey, NativeDenials, S3Action};
 use hay_metadata::shares::{Sharing, SharingChange};
+use hay_metadata::undo::{Source, original_path};
 use hay_metadata::uploads::UploadOp;
 
 use super::scope::{Bucket, Route};
@@ -17,6 +18,7 @@ use super::{settings_at, settings_in_force};
 use crate::access::permissions::Requester;
 use crate::command::{Action, Connection, Delete, Rename};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_MAX, DENIALS_CHECKED_MAX};
+use crate::rows::saved::SavedView;
 use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries, refuse};
 use crate::schema::keys;
 use crate::schema::path::escape::unescape;
@@ -40,6 +42,7 @@ impl<'r> Denials<'r> {
 
     /// Returns the bucket of a path and the key in it, if the bucket has denials that bind the native API.
     fn locate<'p>(&mut self, path: &'p str) -> Result<Option<(&Bucket, Cow<'p, str>)>, RowsError> {
+        let path = original_path(path);
         let Some((name, key)) = path.split_once('/') else { return Ok(None) };
         if self.last.as_ref().is_none_or(|(last, _)| last != name) {
             self.last = Some((name.to_owned(), self.open(name, path)?));
@@ -90,7 +93,10 @@ impl<'r> Denials<'r> {
             key => bucket.is_denied(rows, action, Some(key), entry.and_then(EntryRow::object))?,
         };
         self.steps += steps as usize;
-        Ok(is_denied)
+        Ok(is_denied
+            || (action == S3Action::GetObject
+                && is_version(path)
+                && self.denies(S3Action::GetObjectVersion, path, entry)?))
     }
 
     /// Whether the file that is at `path` now, if any, may not be read.
@@ -117,7 +123,11 @@ impl<'r> Denials<'r> {
 
     /// Checks a listing of the paths that start with `prefix`.
     pub fn check_listing(&mut self, prefix: &str, is_recursive: bool) -> OpResult<()> {
-        if self.denies_listing(prefix, is_recursive)? { denied(S3Action::ListBucket, prefix) } else { Ok(()) }
+        if self.denies_listing(prefix, is_recursive)? {
+            denied(listing_action(prefix), prefix)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the directory that has the entry at `path` may not be listed.
@@ -133,7 +143,7 @@ impl<'r> Denials<'r> {
         values.push((ConditionKey::Prefix, key.to_string()));
         values.extend((!is_recursive).then(|| (ConditionKey::Delimiter, "/".to_owned())));
         let (is_denied, steps) =
-            bucket.with_values(values).is_denied(rows, S3Action::ListBucket, Some(&key), None)?;
+            bucket.with_values(values).is_denied(rows, listing_action(prefix), Some(&key), None)?;
         self.steps += steps as usize;
         Ok(is_denied)
     }
@@ -154,8 +164,10 @@ impl<'r> Denials<'r> {
             Action::Sharing(Sharing { change: SharingChange::Create(share), .. }) => {
                 // A share's path may lack its slash.
                 let file = share.path.trim_end_matches('/');
-                self.check_entries(S3Action::GetObject, file, None)?;
-                return self.check_entries(S3Action::GetObject, &[file, "/"].concat(), None);
+                let view = SavedView::at(self.rows, self.requester.auth.tenant, &share.path)?;
+                let mut denials = Denials::new(&view, &self.requester);
+                denials.check_entries(S3Action::GetObject, file, None)?;
+                return denials.check_entries(S3Action::GetObject, &[file, "/"].concat(), None);
             }
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => return self.check_delete(delete),
             Action::Rename(rename) => return self.check_rename(rename),
@@ -232,6 +244,14 @@ impl<'r> Denials<'r> {
             .map(|(key, row)| (String::from_utf8_lossy(keys::entry_path(&key)).into_owned(), row))
             .collect())
     }
+}
+
+fn is_version(path: &str) -> bool {
+    matches!(Source::split(path), Some((Source::Version(_), _)))
+}
+
+fn listing_action(prefix: &str) -> S3Action {
+    if is_version(prefix) { S3Action::ListBucketVersions } else { S3Action::ListBucket }
 }
 
 fn denied(action: S3Action, path: &str) -> OpResult<()> {

@@ -9,8 +9,10 @@ use hay_common::error::Failure;
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 use hay_common::limits::{S3_KEY_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use hay_metadata::s3::{
-    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, VersionId, is_bucket_name,
+    ANONYMOUS, BucketRequest, ConditionKey, LifecycleRule, Policy, S3Code, VersionId, Versioning,
+    is_bucket_name,
 };
+use hay_metadata::undo::{Source, split_bucket};
 
 use super::{claimant, settings_of};
 use crate::access::accounts::{is_active, name_of};
@@ -18,6 +20,7 @@ use crate::access::authentication::authenticate;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
 use crate::rows::log_state::log_time;
+use crate::rows::saved::{SavedView, check_captured, find_set};
 use crate::rows::{OpResult, Refusal, RenameOverlay, Rows, RowsError, TreeView, entry_at, read};
 use crate::schema::grants::NO_TENANT;
 use crate::schema::links::StoredTarget;
@@ -79,6 +82,8 @@ pub(crate) struct Bucket {
     /// The id of that top-level directory.
     pub(crate) settings_id: EntryId,
     pub(crate) policy: Option<Policy>,
+    /// The snapshot from which objects are read, if the request names one.
+    pub(crate) snapshot: Option<u64>,
     pub(crate) route: Route,
     pub(crate) caller: Caller,
     /// Kept because a [`TreeView`] has no clock.
@@ -150,6 +155,7 @@ impl Bucket {
             values: Vec::new(),
             settings_id: id,
             policy: None,
+            snapshot: None,
             route: Route::Own,
             caller,
             clock_ms: rows.clock_ms(),
@@ -164,6 +170,7 @@ impl Bucket {
         name: &str,
         expected_owner: Option<&str>,
     ) -> OpResult<Self> {
+        let (name, snapshot) = if caller.0 == ANONYMOUS { (name, None) } else { split_bucket(name) };
         let mut bucket = Self::new(rows, caller, name, EntryId(NO_TENANT.0));
         if caller.0 == ANONYMOUS {
             let owner = if is_bucket_name(name) { claimant(rows, name)? } else { None };
@@ -184,12 +191,38 @@ impl Bucket {
             bucket.load_settings(rows, &directory)?;
         } else {
             let link = entry_at(&tree, bucket.tenant, name)?.filter(|entry| !entry.is_mount());
-            bucket.follow(rows, link.as_ref())?;
+            // A snapshot outlives its bucket.
+            if link.is_some() || snapshot.is_none() {
+                bucket.follow(rows, link.as_ref())?;
+            }
+        }
+        if let Some(snapshot) = snapshot {
+            bucket.open_snapshot(rows, snapshot)?;
         }
         if expected_owner.is_some() && expected_owner != Some(&bucket.owner_name(rows)?) {
             return Err(bucket.denial().into());
         }
         Ok(bucket)
+    }
+
+    fn open_snapshot(&mut self, rows: &dyn Rows, name: &str) -> OpResult<()> {
+        let Some(set) = find_set(rows, self.tenant, &Source::Snapshot(name.to_owned()))? else {
+            return no_such_bucket(&format!("{}_{name}", self.name));
+        };
+        check_captured(&set)?;
+        self.snapshot = Some(set.id);
+        if !set.path.starts_with(&self.directory)
+            && entry_at(&self.objects(rows), self.tenant, &self.directory)?.is_none()
+        {
+            return no_such_bucket(&format!("{}_{name}", self.name));
+        }
+        (self.settings.versioning, self.settings.has_lifecycle) = (Versioning::Off, false);
+        Ok(())
+    }
+
+    /// The rows from which to read objects. Access is always checked in `rows` themselves.
+    pub(crate) fn objects<'r>(&self, rows: &'r dyn Rows) -> SavedView<'r> {
+        SavedView::new(rows, self.tenant, "", self.snapshot)
     }
 
     /// Moves to the target of a link or mount in the caller's tree.

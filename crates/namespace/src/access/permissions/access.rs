@@ -10,6 +10,7 @@ use hay_common::ids::{TenantId, UploadId};
 use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::shares::{Sharing, SharingChange};
+use hay_metadata::undo::{ADDRESS_PREFIX, Source};
 use hay_metadata::uploads::{AddChunks, UploadOp};
 use hay_permissions::{Relation, Subject};
 
@@ -21,7 +22,7 @@ use crate::access::authentication::{authenticate, require_tenant_access};
 use crate::access::membership::is_owner;
 use crate::command::{Action, Caller, Connection};
 use crate::rows::log_state::log_time;
-use crate::rows::{OpResult, Refusal, Rows, TreeView, read, refuse};
+use crate::rows::{OpResult, Refusal, Rows, TreeView, file_or_parent, read, refuse};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
 use crate::schema::uploads::{UploadKey, UploadRow};
@@ -38,7 +39,7 @@ pub struct Requester {
     pub connection: Option<Connection>,
 }
 
-/// The access that an operation requires.
+/// The access that an operation requires. An address has the current grants of its original path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredAccess<'p> {
     /// Read the entry at a path, or anything below it.
@@ -286,7 +287,9 @@ impl Requester {
     /// As [`Requester::authorize`].
     pub fn authorize_now(&self, rows: &dyn Rows, need: RequiredAccess<'_>) -> OpResult<()> {
         let Some(home) = self.restricted_home else { return Ok(()) };
-        let cacheable_read = if let RequiredAccess::Read(path) = need {
+        let cacheable_read = if let RequiredAccess::Read(path) = need
+            && !path.starts_with(ADDRESS_PREFIX)
+        {
             Some((path, self.decision_key(home, path)))
         } else {
             None
@@ -338,7 +341,14 @@ impl Requester {
             RequiredAccess::RemoveOrReplace(path) => (path, false),
         };
         let relation = need.relation();
-        let path = EntryPath::stored(path)?;
+        let path = EntryPath::stored(match Source::split(path) {
+            None => path,
+            // As in S3, the history needs access to the whole bucket.
+            Some((Source::Version(_), path)) => {
+                path.find('/').and_then(|end| path.get(..=end)).unwrap_or_default()
+            }
+            Some((_, path)) => file_or_parent(rows, tenant, path)?,
+        })?;
         let tuples_on_path = tuples.at(path, include_self)?;
         if tuples_on_path.has_with_known_grant(&known_grant, relation, now_ms)? {
             return Ok(());

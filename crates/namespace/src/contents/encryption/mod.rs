@@ -42,7 +42,7 @@ pub use hay_metadata::policies::SetEncryption;
 pub const SINCE: u8 = 4;
 
 /// Returns a tree's encryption row, if it has ever used encryption.
-fn tree_row(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, RowsError> {
+pub(crate) fn tree_row(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, RowsError> {
     match read::<TenantRow>(rows, &keys::tenant(tenant))? {
         Some(row) if row.is_encrypted => read(rows, &encryption(Some(tenant))),
         Some(_) | None => Ok(None),
@@ -232,6 +232,22 @@ pub(crate) fn on_delete(
 ) -> Result<(), RowsError> {
     let Some(mut row) = tree_row(context.batch, tenant)? else { return Ok(()) };
     if policy::on_delete(&mut row.directories, deleted) {
+        context.batch.put(encryption(Some(tenant)), &row);
+    }
+    Ok(())
+}
+
+/// Gives a restored directory the policy that it had, unless its new place requires as much.
+pub(crate) fn on_restore(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    mode: Encryption,
+) -> OpResult<()> {
+    if mode > required_mode(context.batch, tenant, Some(path))?
+        && let Some(mut row) = tree_row(context.batch, tenant)?
+    {
+        policy::set(&mut row.directories, path, Some(mode), context.timestamp_ms(), ENCRYPTION_POLICIES_MAX)?;
         context.batch.put(encryption(Some(tenant)), &row);
     }
     Ok(())

@@ -12,10 +12,10 @@ use crate::contents::leaves;
 use crate::limits::IMPORTER_SCAN_ROWS_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::charging::{ImportedRow, ShareType};
-use crate::schema::keys;
 use crate::schema::s3::objects::history_under;
 use crate::schema::shares::{ShareRow, share};
 use crate::schema::values::{Content, EntryRow, Row};
+use crate::schema::{keys, saved};
 
 /// Maps each content of a tenant's revocable files to the shares that it came from. `None` represents a
 /// revoked share.
@@ -71,8 +71,8 @@ impl<'r> Revocations<'r> {
 /// that was not scanned could still be readable.
 fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<SharesByContent, RowsError> {
     let mut imported = Vec::new();
-    // Old versions can be read too.
-    for range in [keys::under(keys::entry(tenant, b"")), history_under(tenant, b"")] {
+    // Old versions, the trash and snapshots can be read too.
+    for range in [keys::under(keys::entry(tenant, b"")), history_under(tenant, b""), saved::entries(tenant)] {
         rows.walk(&range, Order::Forward, &mut |_, value| {
             let entry = EntryRow::decode(value)?;
             imported.extend(entry.source_share().map(|share| (share, entry.content)));

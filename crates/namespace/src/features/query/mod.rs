@@ -10,6 +10,7 @@ use hay_common::ids::{ContentHash, ManifestId, SessionId, ShareId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, STORED_PATH_BYTES_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_metadata::s3::S3Action;
+use hay_metadata::undo::{Source, original_path};
 use hay_permissions::Relation;
 
 use self::locate::{chunks_from, chunks_of};
@@ -30,6 +31,7 @@ use crate::features::uploads;
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
 use crate::rows::entry_cache::EntryCache;
 use crate::rows::log_state::log_time;
+use crate::rows::saved::{SavedView, check_captured, require_set};
 use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, read, refuse};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
@@ -43,6 +45,7 @@ use crate::schema::values::{
 use crate::tree::directory::not_found;
 use crate::tree::follow::{follow, target_of};
 use crate::tree::put;
+use crate::tree::saved::addressed_entry;
 
 pub(crate) mod locate;
 
@@ -228,8 +231,16 @@ pub fn resolve_reporting_hints(
         requester.authorize_now(&cache, RequiredAccess::Read(path))?;
         &cache
     };
-    let (tenant, path) = (requester.auth.tenant, EntryPath::stored(path)?);
+    let tenant = requester.auth.tenant;
     let tree = TreeView::new(rows, tenant)?;
+    if let Some((source, original)) = Source::split(path) {
+        let original = EntryPath::stored(original)?;
+        return match addressed_entry(&tree, tenant, path)?.filter(|entry| !entry.is_link()) {
+            Some(entry) => with_chunks(&tree, &requester, path, entry, request, &|_| ()),
+            None => not_saved(rows, tenant, &source, original),
+        };
+    }
+    let path = EntryPath::stored(path)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
         return with_chunks(&tree, &requester, path.as_str(), entry, request, report);
     }
@@ -241,6 +252,19 @@ pub fn resolve_reporting_hints(
     let (entry, chunks) = with_chunks(&target_tree, &target.requester, &target.path, file, request, report)?;
     let link = Some(Box::new(target.target(rows)?));
     Ok((EntryInfo { path: path.as_str().to_owned(), link, ..entry }, chunks))
+}
+
+/// Returns the error that explains why an address has no entry.
+fn not_saved<T>(rows: &dyn Rows, tenant: TenantId, source: &Source, path: EntryPath<'_>) -> OpResult<T> {
+    if matches!(source, Source::Version(_)) {
+        return refuse(
+            ErrorCode::NotFound,
+            format!("{source} of {:?} does not exist or is a delete marker", path.as_str()),
+        );
+    }
+    let set = require_set(rows, tenant, source)?;
+    check_captured(&set)?;
+    not_found(&SavedView::new(rows, tenant, "", Some(set.id)), tenant, path)
 }
 
 fn with_chunks(
@@ -343,7 +367,7 @@ pub fn list(
     let requester = identify(rows, caller)?;
     requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
     let (tenant, directory) =
-        (requester.auth.tenant, EntryPath::stored(&query.directory)?.require_directory()?);
+        (requester.auth.tenant, EntryPath::stored(original_path(&query.directory))?.require_directory()?);
     if query.after.len() > STORED_PATH_BYTES_MAX {
         return refuse(
             ErrorCode::InvalidArgument,
@@ -356,8 +380,12 @@ pub fn list(
         return refuse(ErrorCode::InvalidArgument, text);
     }
     let tree = TreeView::new(rows, tenant)?;
-    if entry_at(&tree, tenant, directory.as_str())?.is_some() {
-        return page(&tree, &requester, query);
+    let view = SavedView::at(&tree, tenant, &query.directory)?;
+    if entry_at(&view, tenant, &query.directory)?.is_some() {
+        return page(&view, &requester, query);
+    }
+    if let Some((source, _)) = Source::split(&query.directory) {
+        return not_saved(rows, tenant, &source, directory);
     }
     let Some(target) = follow(rows, caller, &requester, directory)? else {
         return not_found(&tree, tenant, directory);
@@ -431,10 +459,12 @@ fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(
             _ => Walk::Continue,
         })
     })?;
-    if query.directory.is_empty() {
+    if original_path(&query.directory).is_empty() {
         // A recursive listing of the root also lists buckets.
-        let inside =
-            entries.iter().filter_map(|entry| entry.path.split_once('/')).filter(|(_, key)| !key.is_empty());
+        let inside = entries
+            .iter()
+            .filter_map(|entry| original_path(&entry.path).split_once('/'))
+            .filter(|(_, key)| !key.is_empty());
         let names: BTreeSet<&str> = inside.map(|(name, _)| name).collect();
         names.into_iter().try_for_each(|name| denials.check_listing(&[name, "/"].concat(), true))?;
     }
@@ -443,7 +473,7 @@ fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(
 
 /// Redacts a file that the caller may not read, but must see in order to delete it. The content's identity is
 /// hidden. Other tenants never had access, so they do not see its size, media type or user metadata either.
-fn redact_entry(info: EntryInfo, is_foreign: bool) -> EntryInfo {
+pub(crate) fn redact_entry(info: EntryInfo, is_foreign: bool) -> EntryInfo {
     let info = EntryInfo { content_hash: None, manifest: None, md5: None, ..info };
     match is_foreign {
         true => EntryInfo { size: 0, chunk_count: 0, content_type: None, user_metadata: Vec::new(), ..info },

@@ -7,10 +7,11 @@ use hay_permissions::Relation;
 use super::scan::{Scan, successor};
 use super::{Listing, kind_at};
 use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
-use crate::rows::{OpResult, RowsError, TreeView, entry_at};
+use crate::rows::{OpResult, RowsError, TreeView};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
 use crate::schema::shares::{ShareRow, share_in};
 use crate::schema::values::{Access, Row};
+use crate::tree::saved::addressed_entry;
 
 impl Listing<'_> {
     /// Examines the next share that the caller could import. Returns where to continue, or `None` after the
@@ -48,7 +49,7 @@ impl Listing<'_> {
         let Some(tree) = self.active_tree(owner)?.filter(|_| owner != self.auth.tenant) else {
             return Ok(None);
         };
-        let entry = entry_at(&TreeView::new(self.rows, owner)?, owner, &row.path)?;
+        let entry = addressed_entry(&TreeView::new(self.rows, owner)?, owner, &row.path)?;
         // The item has no path, because the recipient has no access to the directories above the entry.
         Ok(entry.filter(|entry| entry.id == row.entry).map(|_| SharedItem {
             owner: tree.owner,

@@ -24,6 +24,7 @@ use crate::limits::{
     DENIAL_STEPS_PER_FILE, IMPORT_BATCH_MAX, IMPORTS_KEPT_MAX, RENAME_BATCH_BYTES_MAX,
     SHARE_WRONG_PASSWORDS_MAX,
 };
+use crate::rows::saved::SavedView;
 use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, refuse};
 use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys::{self, Key};
@@ -34,6 +35,7 @@ use crate::schema::values::{
 };
 use crate::tree::directory::{check_unused_name, make_directory};
 use crate::tree::put;
+use crate::tree::saved::addressed_entry;
 use crate::tree::versioning::native::import_attributes;
 
 /// Starts an import. A wrong password gives a reply instead of a refusal, because a refusal would roll back
@@ -152,7 +154,7 @@ fn is_entry_unchanged(
     owner: TenantId,
     share: &ShareRow,
 ) -> Result<bool, RowsError> {
-    let existing = entry_at(&TreeView::new(context.batch, owner)?, owner, &share.path)?;
+    let existing = addressed_entry(&TreeView::new(context.batch, owner)?, owner, &share.path)?;
     Ok(existing.is_some_and(|existing| existing.id == share.entry))
 }
 
@@ -307,7 +309,8 @@ fn next_entries(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Entr
         false => [prefix.as_slice(), &[0]].concat(),
     };
     let range = [prefix.as_slice(), next].concat()..end;
-    TreeView::new(rows, import.owner)?.walk(&range, Order::Forward, &mut |key, value| {
+    let tree = TreeView::new(rows, import.owner)?;
+    SavedView::at(&tree, import.owner, &import.from)?.walk(&range, Order::Forward, &mut |key, value| {
         if found.len() == max || bytes >= RENAME_BATCH_BYTES_MAX {
             more = true;
             return Ok(Walk::Stop);
@@ -365,7 +368,7 @@ fn is_below_file(
         let Some(relative_path) = name.strip_prefix(&import.to) else { break };
         if entry_at(context.batch, tenant, name)?.is_some() {
             let source = TreeView::new(context.batch, import.owner)?;
-            let file = entry_at(&source, import.owner, &[&import.from, relative_path].concat())?;
+            let file = addressed_entry(&source, import.owner, &[&import.from, relative_path].concat())?;
             return Ok(file.is_some_and(|file| !file.is_link()));
         }
     }

@@ -10,12 +10,14 @@ use hay_common::audit::{Action as AuditAction, Event};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ShareId, TenantId};
 use hay_common::limits::SEGMENT_BYTES_MAX;
+use hay_metadata::undo::Source;
 
 use crate::access::audit;
 use crate::access::membership::is_shared_namespace;
 use crate::command::{Context, TokenHash};
 use crate::features::links;
 use crate::limits::{SHARE_TENANTS_MAX, SHARES_BYTES_MAX, SHARES_PER_TENANT_MAX};
+use crate::rows::saved::{SavedView, check_captured, require_set};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, collect_keys, entry_at, read, refuse};
 use crate::schema::keys;
 use crate::schema::path::EntryPath;
@@ -60,7 +62,14 @@ pub(crate) fn change(
 
 fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare) -> OpResult<SharingAnswer> {
     let tenant = auth.tenant;
-    let path = EntryPath::parse(&request.path)?;
+    let (snapshot, path) = match Source::split(&request.path) {
+        Some((source @ Source::Snapshot(_), path)) if context.version >= crate::schema::saved::SINCE => {
+            (Some(require_set(context.batch, tenant, &source)?), path)
+        }
+        _ => (None, request.path.as_str()),
+    };
+    snapshot.iter().try_for_each(check_captured)?;
+    let path = EntryPath::parse(path)?;
     if path.is_root() {
         return refuse(
             ErrorCode::InvalidPath,
@@ -72,10 +81,11 @@ fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare)
              tree and share them there";
         return refuse(ErrorCode::Forbidden, text);
     }
-    let Some(existing) = entry_at(context.batch, tenant, path.as_str())? else {
+    let view = SavedView::new(context.batch, tenant, "", snapshot.as_ref().map(|set| set.id));
+    let Some(existing) = entry_at(&view, tenant, path.as_str())? else {
         match path.is_directory() {
-            true => check_no_file_conflict(context.batch, tenant, path.as_str())?,
-            false => check_no_directory_conflict(context.batch, tenant, path.as_str())?,
+            true => check_no_file_conflict(&view, tenant, path.as_str())?,
+            false => check_no_directory_conflict(&view, tenant, path.as_str())?,
         }
         return refuse(ErrorCode::NotFound, format!("{:?} not found", request.path));
     };
@@ -117,7 +127,9 @@ fn create(context: &mut Context<'_, '_>, auth: &TokenRow, request: &CreateShare)
         keep: request.keep,
     };
     // The share refers to this entry, so it must outlast its objects.
-    make_explicit(context, tenant, path.as_str(), &existing);
+    if snapshot.is_none() {
+        make_explicit(context, tenant, path.as_str(), &existing);
+    }
     context.batch.put(key, &row);
     context.batch.put(reference, &ReferenceRow { tenant, share: request.share });
     audit_share(context, auth, AuditAction::CreateShare, request.share, &row)?;

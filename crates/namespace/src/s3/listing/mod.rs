@@ -29,7 +29,8 @@ pub(crate) fn query(rows: &dyn Rows, bucket: &Bucket, read: &ListingRead) -> OpR
         ListingRead::Uploads(range, _) => (S3Action::ListBucketMultipartUploads, range),
     };
     bucket.authorize(rows, action, Some(&range.prefix), None)?;
-    let mut lister = Lister::new(rows, bucket.tenant, &bucket.directory, bucket.is_foreign());
+    let objects = bucket.objects(rows);
+    let mut lister = Lister::new(&objects, bucket.tenant, &bucket.directory, bucket.is_foreign());
     let mut page = match read {
         ListingRead::Objects(_) => lister.objects(range)?,
         ListingRead::Versions(_, after) => lister.versions(range, *after)?,

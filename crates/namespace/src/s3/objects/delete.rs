@@ -2,6 +2,7 @@
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{DeleteObject, S3Action, VersionId, Versioning, WriteCondition, Written};
+use hay_metadata::undo::SavedKind;
 
 use super::folders;
 use super::put::check_condition;
@@ -14,6 +15,7 @@ use crate::schema::keys;
 use crate::schema::values::{Attribute, EntryRow, FileSummary, TreeChange};
 use crate::tree::directory::track_path_size;
 use crate::tree::feed::append_changes;
+use crate::tree::saved::trash;
 use crate::tree::versioning::history::{self, Version, find_version};
 use crate::tree::versioning::lock;
 
@@ -146,6 +148,9 @@ fn remove(context: &mut Context<'_, '_>, target: Target<'_>, version: Version) -
     {
         history::release(context, tenant, &entry)?;
         return uncover(context, target, next, Some(&entry));
+    }
+    if versioning == Versioning::Off {
+        trash::keep_file(context, tenant, SavedKind::Deleted, path, &entry)?;
     }
     match path.ends_with('/') {
         true => folders::delete_marker(context, tenant, path, entry)?,

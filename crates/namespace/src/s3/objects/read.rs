@@ -44,7 +44,7 @@ pub(super) fn find_for(
 ) -> OpResult<(String, Version)> {
     let key = object.key.as_str();
     let path = bucket.path(key)?;
-    match find_version(rows, bucket.tenant, &path, object.version)? {
+    match find_version(&bucket.objects(rows), bucket.tenant, &path, object.version)? {
         Some(found)
             if found.entry.delete_marker
                 && bucket.allows_version(rows, action, key, &found.entry, found.is_current())? =>
@@ -53,7 +53,7 @@ pub(super) fn find_for(
         }
         Some(found)
             if !found.entry.delete_marker
-                && folders::is_object(rows, bucket.tenant, &path, &found.entry)? =>
+                && folders::is_object(&bucket.objects(rows), bucket.tenant, &path, &found.entry)? =>
         {
             if !bucket.allows_version(rows, action, key, &found.entry, found.is_current())? {
                 return Err(bucket.denial().into());
@@ -92,7 +92,8 @@ pub(crate) fn hash_of(entry: &EntryRow) -> ContentHash {
 /// Authorises a later step of a download. The gateway names the version that it found, even if the request
 /// asked for the latest, so either action is enough, and the version need not be current any more.
 fn authorize_download(rows: &dyn Rows, bucket: &Bucket, object: &ObjectRef) -> OpResult<()> {
-    let found = find_version(rows, bucket.tenant, &bucket.path(&object.key)?, object.version)?;
+    let found =
+        find_version(&bucket.objects(rows), bucket.tenant, &bucket.path(&object.key)?, object.version)?;
     let (key, attributes) =
         (Some(object.key.as_str()), found.as_ref().and_then(|found| found.entry.object()));
     if object.version.is_some() && bucket.allows(rows, S3Action::GetObjectVersion, key, attributes)? {

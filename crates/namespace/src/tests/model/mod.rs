@@ -262,12 +262,8 @@ fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
             if let Some(overlay) =
                 overlays.entry(tenant_in_key(key)).or_insert_with_key(|tenant| load_overlay(*tenant))
             {
-                visible_key = overlay.visible_key(key);
-                assert_eq!(
-                    overlay.stored_key(&visible_key).as_ref(),
-                    Some(key),
-                    "row is unreachable through the rename overlay"
-                );
+                visible_key =
+                    overlay.visible_key(key).expect("row is unreachable through the rename overlay");
             }
         }
         assert!(visible_rows.insert(visible_key, value.clone()).is_none(), "two rows for one path");

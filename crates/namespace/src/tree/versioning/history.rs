@@ -6,6 +6,7 @@
 
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::{VersionId, Versioning};
+use hay_metadata::undo::SavedKind;
 
 use crate::access::permissions::queue_grant_removal;
 use crate::command::Context;
@@ -16,6 +17,7 @@ use crate::schema::s3::objects::{
     NullVersionRow, history, history_in, history_of, history_under, null_version, version_id, version_number,
 };
 use crate::schema::values::{Attribute, Content, EntryRow, Row};
+use crate::tree::saved::trash;
 
 /// A version of an object, and where it is stored.
 pub(crate) struct Version {
@@ -181,6 +183,7 @@ pub(crate) fn add_marker(
     }
     let (version, replaced) = supersede(context, tenant, path, current, versioning, seed as u64)?;
     if let Some(replaced) = replaced {
+        trash::keep_file(context, tenant, SavedKind::Deleted, path, &replaced)?;
         release(context, tenant, &replaced)?;
     }
     let marker = EntryRow {

@@ -15,7 +15,7 @@ use crate::schema::s3::multipart::{PartListRow, part_list};
 use crate::schema::s3::objects::{ObjectAttributes, history_under};
 use crate::schema::values::{Attribute, Content, EntryRow};
 
-fn versioning_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Versioning, RowsError> {
+pub(crate) fn versioning_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Versioning, RowsError> {
     Ok(settings_at(rows, tenant, path)?.map_or(Versioning::Off, |settings| settings.versioning))
 }
 

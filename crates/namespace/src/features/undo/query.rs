@@ -1,0 +1,111 @@
+//! Lists the trash, the snapshots, and the versions of a file.
+
+use hay_common::error::ErrorCode;
+use hay_common::limits::LIST_PAGE_DEFAULT;
+use hay_common::model::EntryInfo;
+use hay_metadata::s3::{S3Action, VersionId};
+use hay_metadata::undo::{
+    FileVersion, SavedItem, SavedPage, SavedQuery, Source, VersionsPage, VersionsQuery,
+};
+use hay_permissions::Relation;
+
+use crate::access::buckets::Denials;
+use crate::access::buckets::scope::is_granted;
+use crate::access::permissions::{RequiredAccess, identify};
+use crate::command::Caller;
+use crate::contents::imports::check_import_readable;
+use crate::features::query::redact_entry;
+use crate::limits::{DENIAL_STEPS_MAX, SAVED_BATCH_MAX};
+use crate::rows::entry_cache::EntryCache;
+use crate::rows::{OpResult, Rows, TreeView, entry_at, read, refuse};
+use crate::schema::keys;
+use crate::schema::path::EntryPath;
+use crate::schema::s3::objects::{history, history_in, history_of};
+use crate::schema::saved::{self, SetRow};
+use crate::schema::values::{EntryRow, TenantRow};
+use crate::tree::saved::scan;
+
+fn page_size(limit: u32) -> usize {
+    SAVED_BATCH_MAX.min(if limit == 0 { LIST_PAGE_DEFAULT } else { limit as usize })
+}
+
+/// Returns a page of the trash items or snapshots whose original paths the caller may view.
+///
+/// # Errors
+/// `unauthenticated`; `not_found` if the caller has no access to the tree.
+pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<SavedPage> {
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER))?;
+    let (tenant, cache) = (requester.auth.tenant, EntryCache::new(rows));
+    let tree = TreeView::new(&cache, tenant)?;
+    let mut denials = Denials::new(&tree, &requester);
+    let trash_keep_ms = read::<TenantRow>(rows, &keys::tenant(tenant))?.and_then(|row| row.trash_keep_ms);
+    let mut page = SavedPage { items: Vec::new(), next: None, trash_keep_ms };
+    let found = scan::<SetRow>(rows, b"", &saved::sets(tenant, query.list, query.after), SAVED_BATCH_MAX)?;
+    for (_, set) in found.rows {
+        if page.items.len() == page_size(query.limit) || denials.steps > DENIAL_STEPS_MAX {
+            return Ok(page);
+        }
+        page.next = Some(set.id);
+        let is_above = EntryPath::stored(&set.path)?.is_directory() && query.prefix.starts_with(&set.path);
+        if (is_above || set.path.starts_with(&query.prefix))
+            && is_granted(
+                requester.authorize_now(&cache, RequiredAccess::Read(&set.source().address(&set.path))),
+            )?
+            && !denials.hides(&set.path)?
+        {
+            let expires_ms = set.due_ms.filter(|_| !set.is_capturing());
+            let is_complete = !set.is_capturing() && set.deleting.is_none();
+            let SetRow { id, kind, path, created_ms, totals, .. } = set;
+            page.items.push(SavedItem { id, kind, path, created_ms, expires_ms, totals, is_complete });
+        }
+    }
+    Ok(SavedPage { next: found.next.and(page.next), ..page })
+}
+
+/// Returns a page of a file's versions.
+///
+/// # Errors
+/// `unauthenticated`, `invalid_path`, `forbidden`; `not_found` if the file has no version.
+pub fn versions(rows: &dyn Rows, caller: Caller, query: &VersionsQuery) -> OpResult<VersionsPage> {
+    let requester = identify(rows, caller)?;
+    let (tenant, path) = (requester.auth.tenant, EntryPath::stored(&query.path)?.as_str());
+    // All versions have the same access.
+    let address = Source::Version(VersionId::Null).address(path);
+    requester.authorize_now(rows, RequiredAccess::Read(&address))?;
+    let tree = TreeView::new(rows, tenant)?;
+    let mut denials = Denials::new(&tree, &requester);
+    denials.check_listing(&address, true)?;
+    let mut range = history_of(tenant, path.as_bytes());
+    if let Some(number) = query.after {
+        range.start = history(tenant, path.as_bytes(), number);
+    }
+    let is_first_page = query.after.is_none();
+    let current =
+        entry_at(&tree, tenant, path)?.filter(|entry| is_first_page && entry.content.hash().is_some());
+    let older = scan::<EntryRow>(rows, b"", &range, page_size(query.limit) - usize::from(current.is_some()))?;
+    let mut versions = Vec::new();
+    for row in current.into_iter().chain(older.rows.into_iter().map(|(_, row)| row)) {
+        let is_withheld =
+            !is_granted(check_import_readable(rows, row.source_share(), requester.is_foreign()))?;
+        let is_denied = !is_granted(denials.check(S3Action::GetObject, &address, Some(&row)))?;
+        let (id, is_delete_marker) = (row.version_id(), row.delete_marker);
+        let mut entry = row.into_info(path.to_owned());
+        if is_withheld || is_denied || is_delete_marker {
+            entry = EntryInfo {
+                user_metadata: Vec::new(),
+                ..redact_entry(entry, is_withheld && requester.is_foreign())
+            };
+        }
+        versions.push(FileVersion {
+            id,
+            is_latest: is_first_page && versions.is_empty(),
+            is_delete_marker,
+            entry,
+        });
+    }
+    if is_first_page && versions.is_empty() {
+        return refuse(ErrorCode::NotFound, format!("file {path:?} not found, and it has no versions"));
+    }
+    Ok(VersionsPage { versions, next: older.next.and_then(|key| Some(history_in(&key)?.1)) })
+}

@@ -1,0 +1,185 @@
+//! The rows of the trash and of snapshots (docs/design/undo.md).
+//!
+//! A trash item and a snapshot are both a *saved set*: a header, and copies of entries under their original paths.
+
+use std::ops::Range;
+
+use hay_common::encryption::Encryption;
+use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::undo::{SavedKind, SavedList, Source, Totals};
+use serde::{Deserialize, Serialize};
+
+use super::keys::{Family, ID_BYTES, Key, key, under};
+use super::values::{PendingRename, Row};
+
+/// First state-machine version with the trash and snapshots.
+pub const SINCE: u8 = 12;
+
+/// The due time of the task that completes a snapshot.
+pub const CAPTURE: u64 = 0;
+/// The due time of the task that releases the entries of a discarded set. All later tasks expire trash items.
+pub const PURGE: u64 = 1;
+
+/// What the saved sets of one tree share.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SavedStateRow {
+    pub last_id: u64,
+    pub snapshots: u32,
+    pub captures: Vec<Capture>,
+}
+
+/// A snapshot whose entries are still being copied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capture {
+    pub id: u64,
+    pub path: String,
+    /// The first path that has not been copied.
+    pub next: Vec<u8>,
+    /// The renames that were pending at the snapshot's instant. They map its paths to stored keys.
+    pub renames: Vec<PendingRename>,
+}
+
+/// The header of a saved set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetRow {
+    pub id: u64,
+    pub kind: SavedKind,
+    pub path: String,
+    pub created_ms: u64,
+    /// When its [`TaskRow`] is due: a trash item's expiry, or [`CAPTURE`]. A complete snapshot has no task.
+    pub due_ms: Option<u64>,
+    /// What the set adds to the tree's usage.
+    pub totals: Totals,
+    /// The directory whose recursive delete is still adding entries.
+    pub deleting: Option<EntryId>,
+    /// The encryption policies that were deleted with its directories.
+    pub policies: Vec<(String, Encryption)>,
+    /// For each unfinished restore, its token and the next original path.
+    pub restores: Vec<(u64, Vec<u8>)>,
+}
+
+impl SetRow {
+    pub fn key(&self, tenant: TenantId) -> Key {
+        match self.kind {
+            SavedKind::Snapshot(_) => set(tenant, SavedList::Snapshots, self.id),
+            SavedKind::Deleted | SavedKind::Overwritten => set(tenant, SavedList::Trash, self.id),
+        }
+    }
+
+    /// The key of its [`SetNameRow`], if it has one.
+    pub fn name_key(&self, tenant: TenantId) -> Option<Key> {
+        match &self.kind {
+            SavedKind::Snapshot(name) => Some(snapshot_name(tenant, name)),
+            SavedKind::Deleted | SavedKind::Overwritten => self.deleting.map(|id| deletion(tenant, id)),
+        }
+    }
+
+    pub fn task_key(&self, tenant: TenantId) -> Option<Key> {
+        self.due_ms.map(|due_ms| Task { due_ms, id: self.id }.key(tenant))
+    }
+
+    pub fn source(&self) -> Source {
+        match &self.kind {
+            SavedKind::Snapshot(name) => Source::Snapshot(name.clone()),
+            SavedKind::Deleted | SavedKind::Overwritten => Source::Trash(self.id),
+        }
+    }
+
+    pub fn is_capturing(&self) -> bool {
+        self.due_ms == Some(CAPTURE)
+    }
+}
+
+/// Leads from a snapshot's name, or from a partly deleted directory, to its set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNameRow {
+    pub id: u64,
+}
+
+/// Background work on a set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Task {
+    pub due_ms: u64,
+    pub id: u64,
+}
+
+impl Task {
+    pub fn key(self, tenant: TenantId) -> Key {
+        key(Family::SavedTask, &[&self.due_ms.to_be_bytes(), tenant.as_bytes(), &self.id.to_be_bytes()])
+    }
+
+    pub fn in_key(key: &[u8]) -> Option<(TenantId, Self)> {
+        let (due_ms, rest) = key.get(1..)?.split_first_chunk()?;
+        let (tenant, id) = rest.split_last_chunk()?;
+        let task = Self { due_ms: u64::from_be_bytes(*due_ms), id: u64::from_be_bytes(*id) };
+        Some((TenantId::from_slice(tenant)?, task))
+    }
+}
+
+/// The progress of a [`Task`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskRow {
+    /// The path at which a purge continues. Without it, each step would scan the engine's tombstones again.
+    pub next: Vec<u8>,
+}
+
+impl Row for SavedStateRow {
+    const NAME: &'static str = "saved-state";
+}
+
+impl Row for SetRow {
+    const NAME: &'static str = "saved-set";
+}
+
+impl Row for SetNameRow {
+    const NAME: &'static str = "saved-name";
+}
+
+impl Row for TaskRow {
+    const NAME: &'static str = "saved-task";
+}
+
+/// The key of a [`SavedStateRow`].
+pub fn state(tenant: TenantId) -> Key {
+    key(Family::SavedState, &[tenant.as_bytes()])
+}
+
+/// The key of a [`SetRow`].
+pub fn set(tenant: TenantId, list: SavedList, id: u64) -> Key {
+    key(Family::SavedSet, &[tenant.as_bytes(), &[list as u8], &(!id).to_be_bytes()])
+}
+
+/// The sets of a list that are older than the set `after`, newest first. Ids start at 1.
+pub fn sets(tenant: TenantId, list: SavedList, after: Option<u64>) -> Range<Key> {
+    set(tenant, list, after.map_or(u64::MAX, |id| id.saturating_sub(1)))..set(tenant, list, 0)
+}
+
+/// The key of a snapshot's [`SetNameRow`].
+pub fn snapshot_name(tenant: TenantId, name: &str) -> Key {
+    key(Family::SavedName, &[tenant.as_bytes(), &[1], name.as_bytes()])
+}
+
+/// The key of the [`SetNameRow`] of an unfinished recursive delete.
+pub fn deletion(tenant: TenantId, directory: EntryId) -> Key {
+    key(Family::SavedName, &[tenant.as_bytes(), &[0], directory.as_bytes()])
+}
+
+/// The key of a saved entry, or a prefix of such keys.
+pub fn entry(tenant: TenantId, id: u64, path: &[u8]) -> Key {
+    key(Family::SavedEntry, &[tenant.as_bytes(), &id.to_be_bytes(), path])
+}
+
+/// The set and the path in a key of [`entry`].
+pub fn entry_in(key: &[u8]) -> Option<(u64, &[u8])> {
+    key.get(1 + ID_BYTES..)?.split_first_chunk().map(|(id, path)| (u64::from_be_bytes(*id), path))
+}
+
+/// The entries of all sets of a tree.
+pub fn entries(tenant: TenantId) -> Range<Key> {
+    under(key(Family::SavedEntry, &[tenant.as_bytes()]))
+}
+
+/// A tree's tasks that have this due time.
+pub fn tasks(tenant: TenantId, due_ms: u64) -> Range<Key> {
+    under(key(Family::SavedTask, &[&due_ms.to_be_bytes(), tenant.as_bytes()]))
+}

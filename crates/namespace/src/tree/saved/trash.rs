@@ -1,0 +1,104 @@
+//! Copies entries to the trash. The caller then removes them as it would without one.
+
+use std::time::Duration;
+
+use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::undo::{SavedKind, SavedList, Totals};
+
+use super::{count, new_set, prefetch_contents, save, store, totals_of, unlink};
+use crate::command::Context;
+use crate::contents::encryption;
+use crate::limits::ENCRYPTION_POLICIES_MAX;
+use crate::rows::{Rows, RowsError};
+use crate::schema::keys::{self, Key};
+use crate::schema::saved::{self, SetNameRow, SetRow};
+use crate::schema::values::{Content, EntryRow, TenantRow};
+
+/// When an item that is created now expires, or `None` if the tree has no trash.
+fn expiry(context: &Context<'_, '_>, tenant: TenantId) -> Result<Option<u64>, RowsError> {
+    let keep_ms = context.read::<TenantRow>(&keys::tenant(tenant))?.and_then(|row| row.trash_keep_ms);
+    Ok(keep_ms.map(|ms| context.expiry_after(Duration::from_millis(ms))))
+}
+
+/// Keeps a file or link as an item of its own. Ignores other entries.
+pub(crate) fn keep_file(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    kind: SavedKind,
+    path: &str,
+    entry: &EntryRow,
+) -> Result<(), RowsError> {
+    let due_ms = expiry(context, tenant)?;
+    if due_ms.is_none() || entry.delete_marker || matches!(entry.content, Content::Directory | Content::Mount)
+    {
+        return Ok(());
+    }
+    let mut set = SetRow { due_ms, ..new_set(context, tenant, kind, path)? };
+    save(context, tenant, set.id, path.as_bytes(), entry.clone())?;
+    count(context, tenant, &mut set, Totals::plus, totals_of(entry))?;
+    store(context, tenant, &set);
+    Ok(())
+}
+
+/// Keeps the entries that one command removes from the directory `id` at `path`. All commands that delete this
+/// directory add to one item, even those of different requests.
+pub(crate) fn keep_directory(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    id: EntryId,
+    entries: &[(Key, EntryRow)],
+    more: bool,
+) -> Result<(), RowsError> {
+    let Some(due_ms) = expiry(context, tenant)? else { return Ok(()) };
+    let mut set = match take_unfinished(context, tenant, path, id)? {
+        Some(set) => set,
+        None => new_set(context, tenant, SavedKind::Deleted, path)?,
+    };
+    let saved_keys: Vec<Key> =
+        entries.iter().map(|(key, _)| saved::entry(tenant, set.id, keys::entry_path(key))).collect();
+    context.batch.prefetch(saved_keys.clone())?;
+    prefetch_contents(context.batch, tenant, entries)?;
+    let policies = encryption::tree_row(context.batch, tenant)?.unwrap_or_default().directories;
+    for ((key, entry), saved_key) in entries.iter().zip(saved_keys) {
+        let path = String::from_utf8_lossy(keys::entry_path(key));
+        if context.exists(&saved_key)? {
+            // The path was written again after an earlier command had deleted it.
+            keep_file(context, tenant, SavedKind::Deleted, &path, entry)?;
+        } else if !entry.is_mount() {
+            save(context, tenant, set.id, path.as_bytes(), entry.clone())?;
+            count(context, tenant, &mut set, Totals::plus, totals_of(entry))?;
+            let policy = policies
+                .iter()
+                .find(|policy| policy.path == path)
+                .filter(|_| set.policies.len() < ENCRYPTION_POLICIES_MAX);
+            set.policies.extend(policy.map(|policy| (policy.path.clone(), policy.value)));
+        }
+    }
+    store(
+        context,
+        tenant,
+        &SetRow { due_ms: set.due_ms.max(Some(due_ms)), deleting: more.then_some(id), ..set },
+    );
+    Ok(())
+}
+
+/// Unlinks and returns the item that holds the part of a directory which is already deleted.
+fn take_unfinished(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    directory: EntryId,
+) -> Result<Option<SetRow>, RowsError> {
+    let Some(SetNameRow { id }) = context.read(&saved::deletion(tenant, directory))? else { return Ok(None) };
+    let Some(set) = context.read::<SetRow>(&saved::set(tenant, SavedList::Trash, id))? else {
+        return Ok(None);
+    };
+    unlink(context, tenant, &set);
+    if set.path == path {
+        return Ok(Some(set));
+    }
+    // The rest of the directory has been renamed.
+    store(context, tenant, &SetRow { deleting: None, ..set });
+    Ok(None)
+}
