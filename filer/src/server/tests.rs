@@ -36,6 +36,7 @@ mod packing;
 mod reconciling;
 mod s3;
 mod state_version;
+mod undo;
 mod uploads;
 
 const TOKEN: crate::TokenHash = model::TOKEN;

@@ -250,6 +250,15 @@ fn random_sharing_with_crashes_on_all_engines() {
 }
 
 #[test]
+fn trash_and_snapshots_on_all_engines() {
+    for (seed, mode) in (0..).zip(PathIndexMode::ALL) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = TestStore::open_in(mode, &dir.path().join("filer"));
+        hay_namespace::model::undo_suite::run_undo_history(&mut store, seed, 80);
+    }
+}
+
+#[test]
 fn chunking_policies_on_all_engines() {
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();

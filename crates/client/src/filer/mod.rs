@@ -49,6 +49,7 @@ pub use hay_metadata::shared_with_me::*;
 pub use hay_metadata::shares::*;
 pub use hay_metadata::status::*;
 pub use hay_metadata::tenants::*;
+pub use hay_metadata::undo;
 pub use hay_metadata::uploads::*;
 pub use hay_metadata::usage::*;
 pub use maintenance::FilerStatus;

@@ -112,6 +112,11 @@ fn enum_names_and_numbers_are_stable() {
         (Action::SetChunking, "set_chunking"),
         (Action::ConfigureBucket, "configure_bucket"),
         (Action::ConfigureObject, "configure_object"),
+        (Action::SetTrash, "set_trash"),
+        (Action::EmptyTrash, "empty_trash"),
+        (Action::CreateSnapshot, "create_snapshot"),
+        (Action::DeleteSnapshot, "delete_snapshot"),
+        (Action::Restore, "restore"),
     ];
     for (number, (action, _)) in actions.into_iter().enumerate() {
         assert_eq!(postcard::to_allocvec(&action), Ok(vec![number as u8]));

@@ -160,23 +160,23 @@ fn expire_sessions(context: &mut Context<'_, '_>, remaining: &mut usize) -> Resu
     Ok(())
 }
 
-/// Removes a batch of a deleted tenant's data: entries in reverse order, then uploads in progress, then its
-/// other rows. The drain job drops the manifests' references. The tenant's last rows are removed once that
-/// has finished.
+/// Removes a batch of a deleted tenant's data: its trash and snapshots, entries in reverse order, uploads in
+/// progress, then its other rows. The drain job drops the manifests' references. The tenant's last rows are
+/// removed once that has finished.
 pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     let Some((key, _)) = first(context.batch, &keys::all(Family::DeletedTenant), Order::Forward)? else {
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let tenant = keys::tenant_in(&key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
-    let tree = keys::under(keys::entry(tenant, b""));
-    let to_remove = last_entries(context.batch, &tree, DELETE_BATCH_MAX)?;
-    let mut done = to_remove.len();
-    delete::remove_all(context, tenant, to_remove)?;
+    let mut done = saved::sweep::clear(context, tenant, DELETE_BATCH_MAX)?;
+    if done == 0 {
+        let tree = keys::under(keys::entry(tenant, b""));
+        let to_remove = last_entries(context.batch, &tree, DELETE_BATCH_MAX)?;
+        done = to_remove.len();
+        delete::remove_all(context, tenant, to_remove)?;
+    }
     if done == 0 && context.version >= s3::SINCE {
         done = s3::clear(context, tenant, DELETE_BATCH_MAX)?;
-    }
-    if done == 0 {
-        done = saved::sweep::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;

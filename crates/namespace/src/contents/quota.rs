@@ -90,7 +90,10 @@ pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow)
             "the tenant's quota is {max} bytes, and this write would bring its usage to {}{uploads}",
             bytes(usage_after)
         );
-        return refuse(ErrorCode::QuotaExceeded, format!("{text}; delete files or ask for a higher quota"));
+        return refuse(
+            ErrorCode::QuotaExceeded,
+            format!("{text}; delete files or ask for a higher quota (the trash and snapshots count too)"),
+        );
     }
     if let Some(max) = exceeded(usage_after.quota.hard_objects, objects(usage_before), objects(usage_after)) {
         let total = objects(usage_after);
@@ -98,7 +101,7 @@ pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow)
             ErrorCode::QuotaExceeded,
             format!(
                 "the tenant's quota is {max} files and directories, and this write would bring it to \
-                 {total}; delete some or ask for a higher quota"
+                 {total}; delete some or ask for a higher quota (the trash and snapshots count too)"
             ),
         );
     }

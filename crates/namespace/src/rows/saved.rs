@@ -41,6 +41,18 @@ pub(crate) fn check_captured(set: &SetRow) -> OpResult<()> {
     }
 }
 
+/// Whether `text` is an address whose bucket has since been deleted with its policy. Restricted callers must not read
+/// it, or deleting a bucket would lift its denials.
+pub(crate) fn has_lost_policy(rows: &dyn Rows, tenant: TenantId, text: &str) -> Result<bool, RowsError> {
+    if let Some((source, path)) = Source::split(text)
+        && let Some((bucket, _)) = path.split_once('/')
+        && let Some(SetNameRow { id }) = read(rows, &saved::deleted_policy(tenant, bucket))?
+    {
+        return Ok(find_set(rows, tenant, &source)?.is_some_and(|set| set.id <= id));
+    }
+    Ok(false)
+}
+
 /// Presents the entries of a saved set as entries of the tree, so that the code which reads a tree can read them.
 pub(crate) struct SavedView<'r> {
     rows: &'r dyn Rows,

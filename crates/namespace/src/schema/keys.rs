@@ -236,6 +236,8 @@ pub enum Family {
     SavedEntry = 0xb3,
     /// {due ms}{tenant}{set} → background work on a set.
     SavedTask = 0xb4,
+    /// {tenant}{bucket name} → the last set that existed when the bucket was deleted with its policy.
+    DeletedPolicy = 0xb5,
 }
 
 /// Bytes of an id in a key.

@@ -52,7 +52,7 @@ pub struct SetRow {
     pub totals: Totals,
     /// The directory whose recursive delete is still adding entries.
     pub deleting: Option<EntryId>,
-    /// The encryption policies that were deleted with its directories.
+    /// The encryption policies of its directories.
     pub policies: Vec<(String, Encryption)>,
     /// For each unfinished restore, its token and the next original path.
     pub restores: Vec<(u64, Vec<u8>)>,
@@ -182,4 +182,9 @@ pub fn entries(tenant: TenantId) -> Range<Key> {
 /// A tree's tasks that have this due time.
 pub fn tasks(tenant: TenantId, due_ms: u64) -> Range<Key> {
     under(key(Family::SavedTask, &[&due_ms.to_be_bytes(), tenant.as_bytes()]))
+}
+
+/// The key of a [`SetNameRow`] with the last set that existed when `bucket` was deleted with its policy.
+pub fn deleted_policy(tenant: TenantId, bucket: &str) -> Key {
+    key(Family::DeletedPolicy, &[tenant.as_bytes(), bucket.as_bytes()])
 }

@@ -6,6 +6,7 @@ use hay_metadata::losses::*;
 use super::*;
 use crate::command::LossChange;
 use crate::contents::losses::record;
+use crate::model::undo_suite::{TRASH_ON, step};
 use crate::tree::lost_files::lost_files;
 
 const VOLUME: VolumeId = VolumeId(3);
@@ -180,4 +181,15 @@ fn manifest_with_an_unreadable_chunk_does_not_become_a_file() {
     world.set_loss(Some(VolumeLoss { is_audited: true, abandoned: 1, ..VolumeLoss::suspected("") }));
     world.set_state(2, 102, CopyState::Abandoned);
     assert_eq!(world.put("copied", content), Err(ErrorCode::DataLost));
+}
+
+#[test]
+fn lost_file_in_the_trash_is_listed_by_its_address() {
+    let mut world = World::new();
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
+    world.act(step(TRASH_ON, None, 0)).unwrap();
+    world.put("a", with_copy(1, 100)).unwrap();
+    world.set_loss(Some(offline()));
+    world.act(delete("a", false)).unwrap();
+    assert_eq!(world.lost(TOKEN, LossScope::Path(String::new())).unwrap().0, ["tenant:/@trash=1/a"]);
 }

@@ -53,6 +53,7 @@ mod shares;
 mod staging;
 mod stored_backup;
 mod tenants;
+mod undo;
 mod uploads;
 mod versions;
 

@@ -19,6 +19,7 @@ use crate::schema::s3::buckets::{
     TagsRow, bucket, buckets, public_name,
 };
 use crate::schema::s3::{self, multipart as schema};
+use crate::schema::saved::{self, SavedStateRow, SetNameRow};
 use crate::schema::values::{EmptyValue, EntryRow, Row, TenantRow, TokenRow};
 
 /// Records that a bucket with settings was deleted, through either API. Its policy and ACL end with it.
@@ -62,6 +63,11 @@ pub(crate) fn on_delete(
     on_bucket_deleted(context, tenant, directory.id)?;
     let Some(settings) = settings_of(context.batch, tenant, directory)? else { return Ok(()) };
     release_name(context, tenant, &settings.name)?;
+    if settings.has_policy
+        && let Some(state) = context.read::<SavedStateRow>(&saved::state(tenant))?
+    {
+        context.batch.put(saved::deleted_policy(tenant, &settings.name), &SetNameRow { id: state.last_id });
+    }
     let keys: [fn(TenantId, EntryId) -> keys::Key; 7] = [
         bucket,
         PolicyRow::key,

@@ -191,6 +191,12 @@ fn random_sharing_on_postgres() {
 }
 
 #[test]
+fn trash_and_snapshots_on_postgres() {
+    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    hay_namespace::model::undo_suite::run_undo_history(&mut TestEngine::new(mode), 2, 60);
+}
+
+#[test]
 fn chunking_policies_on_postgres() {
     for is_distributed in [false, true] {
         chunking_suite::check_chunking(&mut TestEngine::new(RunMode {

@@ -118,7 +118,7 @@ async fn wait_for_staging(
 async fn staged_bytes_or_cookie(filer: &Filer, path: &str) -> Result<Bytes, u32> {
     let chunk = resolve(filer, path).await.chunks.remove(0);
     match chunk.copy.unwrap().location.unwrap().kind.unwrap() {
-        v1::location::Kind::Staged(_) => Ok(chunk.staged.unwrap().data),
+        v1::location::Kind::Staged(_) | v1::location::Kind::Offsite(_) => Ok(chunk.staged.unwrap().data),
         v1::location::Kind::Volume(location) => {
             assert_eq!(chunk.staged, None);
             Err(location.cookie)

@@ -12,7 +12,7 @@ use hay_real_postgres::Postgres as Server;
 use super::group::eventually;
 use super::*;
 
-fn client(filer: &Arc<Filer>, seed: u64) -> FilerClient {
+pub(super) fn client(filer: &Arc<Filer>, seed: u64) -> FilerClient {
     FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(seed))
 }
 

@@ -18,7 +18,7 @@ use super::{settings_at, settings_in_force};
 use crate::access::permissions::Requester;
 use crate::command::{Action, Connection, Delete, Rename};
 use crate::limits::{DELETE_BATCH_MAX, DENIAL_STEPS_MAX, DENIALS_CHECKED_MAX};
-use crate::rows::saved::SavedView;
+use crate::rows::saved::{SavedView, has_lost_policy};
 use crate::rows::{OpResult, Rows, RowsError, entry_at, has_marker, last_entries, refuse};
 use crate::schema::keys;
 use crate::schema::path::escape::unescape;
@@ -76,6 +76,11 @@ impl<'r> Denials<'r> {
         Ok(bucket.policy.is_some().then_some(bucket))
     }
 
+    fn has_lost_policy(&self, path: &str) -> Result<bool, RowsError> {
+        Ok(self.requester.restricted_home.is_some()
+            && has_lost_policy(self.rows, self.requester.auth.tenant, path)?)
+    }
+
     /// Whether an action on the entry at `path` is denied. A directory counts as its folder marker.
     pub fn denies(
         &mut self,
@@ -84,6 +89,9 @@ impl<'r> Denials<'r> {
         entry: Option<&EntryRow>,
     ) -> Result<bool, RowsError> {
         let rows = self.rows;
+        if self.has_lost_policy(path)? {
+            return Ok(true);
+        }
         let Some((bucket, key)) = self.locate(path)? else { return Ok(false) };
         let (is_denied, steps) = match &*key {
             "" if action == S3Action::DeleteObject => {
@@ -138,6 +146,9 @@ impl<'r> Denials<'r> {
 
     pub fn denies_listing(&mut self, prefix: &str, is_recursive: bool) -> Result<bool, RowsError> {
         let rows = self.rows;
+        if self.has_lost_policy(prefix)? {
+            return Ok(true);
+        }
         let Some((bucket, key)) = self.locate(prefix)? else { return Ok(false) };
         let mut values = bucket.values.clone();
         values.push((ConditionKey::Prefix, key.to_string()));

@@ -20,7 +20,7 @@ use crate::access::authentication::authenticate;
 use crate::access::permissions::{Requester, RequiredAccess};
 use crate::command::{Context, TokenHash};
 use crate::rows::log_state::log_time;
-use crate::rows::saved::{SavedView, check_captured, find_set};
+use crate::rows::saved::{SavedView, check_captured, find_set, has_lost_policy};
 use crate::rows::{OpResult, Refusal, RenameOverlay, Rows, RowsError, TreeView, entry_at, read};
 use crate::schema::grants::NO_TENANT;
 use crate::schema::links::StoredTarget;
@@ -209,6 +209,10 @@ impl Bucket {
         let Some(set) = find_set(rows, self.tenant, &Source::Snapshot(name.to_owned()))? else {
             return no_such_bucket(&format!("{}_{name}", self.name));
         };
+        if self.is_restricted() && has_lost_policy(rows, self.tenant, &set.source().address(&self.directory))?
+        {
+            return Err(self.denial().into());
+        }
         check_captured(&set)?;
         self.snapshot = Some(set.id);
         if !set.path.starts_with(&self.directory)

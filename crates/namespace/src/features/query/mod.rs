@@ -466,7 +466,9 @@ fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(
             .filter_map(|entry| original_path(&entry.path).split_once('/'))
             .filter(|(_, key)| !key.is_empty());
         let names: BTreeSet<&str> = inside.map(|(name, _)| name).collect();
-        names.into_iter().try_for_each(|name| denials.check_listing(&[name, "/"].concat(), true))?;
+        names
+            .into_iter()
+            .try_for_each(|name| denials.check_listing(&[&query.directory, name, "/"].concat(), true))?;
     }
     Ok((entries, more))
 }

@@ -52,7 +52,7 @@ pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<Sa
             && is_granted(
                 requester.authorize_now(&cache, RequiredAccess::Read(&set.source().address(&set.path))),
             )?
-            && !denials.hides(&set.path)?
+            && !denials.hides(&set.source().address(&set.path))?
         {
             let expires_ms = set.due_ms.filter(|_| !set.is_capturing());
             let is_complete = !set.is_capturing() && set.deleting.is_none();

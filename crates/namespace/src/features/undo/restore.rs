@@ -258,13 +258,14 @@ impl Run<'_> {
         existing: Option<&EntryRow>,
     ) -> OpResult<Vec<&'p str>> {
         let (tenant, to) = (self.requester.auth.tenant, path.as_str());
+        let address = self.request.source.address(from);
         let mut denials = Denials::new(rows, self.requester);
         let is_allowed = (|| {
-            if self.is_directory && denials.hides(from)? {
+            if self.is_directory && denials.hides(&address)? {
                 return refuse(ErrorCode::Forbidden, "the bucket's policy denies the listing");
             }
             if !path.is_directory() {
-                denials.check(S3Action::GetObject, &self.request.source.address(from), Some(entry))?;
+                denials.check(S3Action::GetObject, &address, Some(entry))?;
             }
             denials.check(S3Action::PutObject, to, None)
         })();

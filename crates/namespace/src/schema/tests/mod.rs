@@ -41,6 +41,7 @@ mod features;
 mod key_layouts;
 mod rows;
 mod s3_buckets;
+mod saved;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()

@@ -5,7 +5,7 @@ use hay_metadata::s3::*;
 use super::*;
 use crate::schema::s3::buckets::*;
 
-fn check_spaced<R: Row + PartialEq + std::fmt::Debug>(row: R, expected: &str) {
+pub(super) fn check_spaced<R: Row + PartialEq + std::fmt::Debug>(row: R, expected: &str) {
     check(row, &expected.replace(' ', ""));
 }
 

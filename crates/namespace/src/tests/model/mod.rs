@@ -61,6 +61,7 @@ mod prediction;
 pub mod principal_suite;
 pub mod s3_suite;
 pub mod sharing_history;
+pub mod undo_suite;
 pub mod upload_history;
 mod versions;
 
@@ -298,7 +299,7 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     let mut expected_refs: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
     let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();
     let mut manifest_references: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
-    // Entries, old versions and parts all hold references.
+    // Entries, old versions, saved entries and parts all hold references.
     let mut contents = Vec::new();
     for (key, entry) in &entries {
         let (tenant, path) = (tenant_in_key(key), std::str::from_utf8(keys::entry_path(key)).unwrap());
@@ -324,6 +325,16 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         tenant_usage.logical_bytes += version.content.size();
         multipart::audit_part_list(&all_rows, tenant, &version);
         contents.push((tenant, version.content));
+    }
+    for (tenant, entry, is_counted) in undo_suite::audit_saved(&all_rows) {
+        if is_counted {
+            let tenant_usage = usage.entry(tenant).or_default();
+            tenant_usage.files += u64::from(entry.content != Content::Directory);
+            tenant_usage.directories += u64::from(entry.content == Content::Directory);
+            tenant_usage.logical_bytes += entry.content.size();
+        }
+        multipart::audit_part_list(&all_rows, tenant, &entry);
+        contents.push((tenant, entry.content));
     }
     let parts = rows_of::<PartRow>(&all_rows, Family::MultipartPart);
     contents.extend(parts.iter().map(|(key, part)| (tenant_in_key(key), part.content)));

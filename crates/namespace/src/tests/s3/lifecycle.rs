@@ -1,7 +1,10 @@
 //! Tests of the lifecycle scan and its command.
 
+use hay_metadata::undo::{Existing, Source};
+
 use super::*;
 use crate::command::{Expired, Expiry};
+use crate::model::undo_suite::{TRASH_ON, restore};
 use crate::s3::lifecycle::{Cursor, scan};
 
 const DAY_MS: u64 = 1_000;
@@ -106,4 +109,17 @@ fn expiry_is_the_earliest_rule_rounded_up_to_midnight() {
         EntryRow { content: Content::Empty, ..EntryRow::directory(EntryId::from_random(1), day_ms + 1) };
     let rules = [rule("", 9), rule("a", 3), rule("b", 1), LifecycleRule { is_enabled: false, ..rule("", 1) }];
     assert_eq!(crate::s3::lifecycle::expiry_of(&rules, "a", &file), Some((5 * day_ms, "a3".to_owned())));
+}
+
+#[test]
+fn expired_object_is_restored_from_the_trash_with_a_new_age() {
+    let mut s3 = S3World::new();
+    s3.undo(TRASH_ON);
+    s3.put("k", with_copy(1, 100)).unwrap();
+    s3.set(Setting::Lifecycle(vec![rule("", 1)])).unwrap();
+    s3.world.advance(2 * DAY_MS);
+    s3.expire(s3.lifecycle_pass());
+    assert_eq!(s3.trash_sizes(), [101]);
+    s3.undo(restore(Source::Trash(1), None, Existing::Refuse));
+    assert_eq!(s3.lifecycle_pass(), []);
 }

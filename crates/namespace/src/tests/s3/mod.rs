@@ -10,6 +10,7 @@ mod lifecycle;
 mod multipart;
 mod objects;
 mod transfer;
+mod undo;
 
 /// The bucket that [`S3World::new`] creates.
 const BUCKET: &str = "bucket";

@@ -21,7 +21,11 @@ fn delete_op(s3: &S3World, key: &str, version: Option<VersionId>) -> S3Write {
     S3Write::DeleteObject(DeleteObject { object, condition, bypass_governance: false, seed: s3.seed() })
 }
 
-fn delete_object(s3: &mut S3World, key: &str, version: Option<VersionId>) -> Result<Written, S3Code> {
+pub(super) fn delete_object(
+    s3: &mut S3World,
+    key: &str,
+    version: Option<VersionId>,
+) -> Result<Written, S3Code> {
     s3.write(delete_op(s3, key, version))
 }
 

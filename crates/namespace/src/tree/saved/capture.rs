@@ -16,7 +16,7 @@ use super::{
 };
 use crate::command::Context;
 use crate::contents::manifest::release_content;
-use crate::contents::quota;
+use crate::contents::{encryption, quota};
 use crate::limits::{CAPTURES_MAX, SNAPSHOTS_MAX, TENANT_BYTES_MAX};
 use crate::rows::{OpResult, RenameOverlay, Rows, RowsError, refuse};
 use crate::schema::keys::{self, Family, ID_BYTES, Key};
@@ -49,7 +49,10 @@ pub(crate) fn begin(
     state.snapshots += 1;
     state.captures.push(Capture { id, path: path.to_owned(), next: Vec::new(), renames });
     store_state(context, tenant, &state)?;
-    store(context, tenant, &SetRow { due_ms: Some(CAPTURE), ..set });
+    let policies = encryption::tree_row(context.batch, tenant)?.unwrap_or_default().directories.into_iter();
+    let policies =
+        policies.filter(|policy| policy.path.starts_with(path)).map(|policy| (policy.path, policy.value));
+    store(context, tenant, &SetRow { due_ms: Some(CAPTURE), policies: policies.collect(), ..set });
     Ok(id)
 }
 

@@ -105,8 +105,12 @@ pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize)
     }
     let keys = collect_keys(context.batch, &saved::tasks(tenant, PURGE), Order::Forward, max)?;
     let tasks = keys.iter().map(|key| Ok(parse(key)?.1)).collect::<Result<Vec<_>, RowsError>>()?;
-    if tasks.is_empty() {
-        context.batch.remove(saved::state(tenant));
+    if !tasks.is_empty() {
+        return run(context, tenant, &tasks, max);
     }
-    run(context, tenant, &tasks, max)
+    let mut rest =
+        collect_keys(context.batch, &keys::under(saved::deleted_policy(tenant, "")), Order::Forward, max)?;
+    rest.extend((rest.len() < max).then(|| saved::state(tenant)));
+    rest.iter().for_each(|key| context.batch.remove(key.clone()));
+    Ok(rest.len())
 }
