@@ -1,5 +1,6 @@
 //! Parses the paths of stored files and encodes them for URLs.
 
+use hay_api::ADDRESS_PREFIX;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Characters to percent-encode: all except RFC 3986's unreserved ones.
@@ -73,9 +74,23 @@ impl RemotePath {
         &self.text
     }
 
+    /// The [address](ADDRESS_PREFIX) of this path in `source`: a snapshot's name, `trash=ID` or `version=ID`.
+    ///
+    /// # Errors
+    /// As [`RemotePath::parse`].
+    pub fn in_source(&self, source: &str) -> Result<Self, RemotePathError> {
+        Self::parse(&format!("{ADDRESS_PREFIX}{source}/{}", self.text))
+    }
+
+    /// The original path in an address. For any other path, this equals [`RemotePath::as_str`].
+    pub fn original(&self) -> &str {
+        let Some(rest) = self.text.strip_prefix(ADDRESS_PREFIX) else { return &self.text };
+        rest.split_once('/').map_or("", |(_, path)| path)
+    }
+
     /// The tenant named by a leading `tenant:NAME` segment, if any.
     pub fn tenant(&self) -> Option<&str> {
-        let rest = self.text.strip_prefix("tenant:")?;
+        let rest = self.original().strip_prefix("tenant:")?;
         Some(rest.split_once('/').map_or(rest, |(name, _)| name))
     }
 

@@ -203,6 +203,27 @@ pub fn uploads(path: &str, all: bool, after: &str) -> String {
     format!("/api/nfs/uploads?path={}&all={all}&after={}", encode_query(path), encode_query(after))
 }
 
+/// The trash.
+pub const TRASH: &str = "/api/nfs/trash";
+/// Snapshots.
+pub const SNAPSHOTS: &str = "/api/nfs/snapshots";
+/// Restores from an address.
+pub const RESTORE: &str = "/api/nfs/restore";
+/// A route with the parameter `path`.
+pub fn at(route: &str, path: &RemotePath) -> String {
+    format!("{route}?path={}", encode_query(&path.absolute()))
+}
+
+/// One page of a listing that has the parameter `path`.
+pub fn page_at(route: &str, path: &RemotePath, after: &str) -> String {
+    format!("{}&after={}", at(route, path), encode_query(after))
+}
+
+/// One page of a file's versions.
+pub fn versions(path: &RemotePath, after: &str) -> String {
+    format!("/api/nfs/versions/{}?after={}", path.encoded(), encode_query(after))
+}
+
 /// Renames a file or directory.
 pub const RENAME: &str = "/api/nfs/rename";
 /// Concatenates files.

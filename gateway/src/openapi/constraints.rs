@@ -112,7 +112,7 @@ pub(super) fn text_parameter(operation: &str, location: &str, name: &str) -> Val
         ("listAudit", _, "path") => Value::Null,
         (_, _, "path") | ("listChanges", _, "prefix") => path(),
         (_, "path", "hash") | (_, _, "X-Haystore-Sha256") => pattern(SHA256),
-        (_, "path", "number" | "volume")
+        (_, "path", "number" | "volume" | "item")
         | (_, _, "Upload-Length" | "Upload-Offset")
         | ("listFileChunks" | "listChunks" | "getUpload", _, "after") => pattern("^[0-9]+$"),
         (_, _, "Idempotency-Key") => {

@@ -12,7 +12,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::request::attributes::metadata_headers;
 use crate::request::conditions::{entity_tag, http_date};
-use crate::request::path::MOUNT_DIRECTORY;
+use crate::request::path::{MOUNT_DIRECTORY, public_path};
 
 /// The entry's type: `file` or `directory`.
 pub(crate) const TYPE_HEADER: HeaderName = HeaderName::from_static("x-haystore-type");
@@ -51,7 +51,7 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
     let trimmed = entry.path.strip_suffix('/').unwrap_or(&entry.path);
     api::Entry {
         name: trimmed.rsplit('/').next().unwrap_or(trimmed).to_owned(),
-        path: format!("{tree_prefix}{}", entry.path),
+        path: public_path(tree_prefix, &entry.path),
         kind: entry.kind,
         size: entry.size,
         etag: entry.content_hash.map(entity_tag),

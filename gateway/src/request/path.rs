@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use hay_client::filer::undo::{ADDRESS_PREFIX, Source};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{SEGMENT_BYTES_MAX, STORED_PATH_BYTES_MAX};
 use percent_encoding::percent_decode_str;
@@ -16,7 +17,8 @@ const TENANT_PREFIX: &str = "tenant:";
 /// The directory in which shared namespaces are mounted.
 pub(crate) const MOUNT_DIRECTORY: &str = "shared/";
 
-/// A path within one tree. It has no leading slash, and a trailing slash denotes a directory.
+/// A path within one tree. It has no leading slash, and a trailing slash denotes a directory. In an
+/// [address](hay_api::ADDRESS_PREFIX), the original path selects the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TreePath {
     text: String,
@@ -46,9 +48,30 @@ impl TreePath {
         if decoded.contains('\0') {
             return Err(invalid("it contains a NUL byte"));
         }
+        let (source, decoded) = split_address(decoded)?;
         let (tenant, text) = split_tenant(decoded)?;
         check(text)?;
-        Ok(Self { text: text.to_owned(), tenant, mount: None })
+        Ok(Self { text: text.to_owned(), tenant, mount: None }.in_source(source))
+    }
+
+    pub(crate) fn is_address(&self) -> bool {
+        self.text.starts_with(ADDRESS_PREFIX)
+    }
+
+    /// Splits an address into the original path and its source. Any other path has no source.
+    pub(crate) fn split_source(self) -> (Self, Option<Source>) {
+        match Source::split(&self.text) {
+            Some((source, original)) => (Self { text: original.to_owned(), ..self }, Some(source)),
+            None => (self, None),
+        }
+    }
+
+    /// The reverse of [`TreePath::split_source`].
+    pub(crate) fn in_source(self, source: Option<Source>) -> Self {
+        match source {
+            Some(source) => Self { text: source.address(&self.text), ..self },
+            None => self,
+        }
     }
 
     /// The path within its tree. Empty for the root.
@@ -122,6 +145,14 @@ impl TreePath {
     }
 }
 
+/// Spells a path or address from the filer as clients do. See [`TreePath::tree_prefix`].
+pub(crate) fn public_path(tree_prefix: &str, path: &str) -> String {
+    match path.strip_prefix(ADDRESS_PREFIX).and_then(|rest| rest.split_once('/')) {
+        Some((source, original)) => format!("{ADDRESS_PREFIX}{source}/{tree_prefix}{original}"),
+        None => format!("{tree_prefix}{path}"),
+    }
+}
+
 /// The error for file data sent to a directory's path.
 pub(crate) fn directory_has_no_content() -> Failure {
     Failure::new(ErrorCode::InvalidArgument, "the path ends in a slash, but a directory cannot have content")
@@ -139,6 +170,15 @@ pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Failure> {
         }
     }
     percent_decode_str(raw).decode_utf8().map_err(|_| invalid("it is not UTF-8"))
+}
+
+fn split_address(decoded: &str) -> Result<(Option<Source>, &str), Failure> {
+    let Some(rest) = decoded.strip_prefix(ADDRESS_PREFIX) else { return Ok((None, decoded)) };
+    let (name, original) = rest.split_once('/').unwrap_or((rest, ""));
+    match Source::split(&format!("{ADDRESS_PREFIX}{name}/")) {
+        Some((source, _)) => Ok((Some(source), original)),
+        None => Err(invalid("\"tenant:/@\" must be followed by a snapshot's name, trash=ID or version=ID")),
+    }
 }
 
 fn split_tenant(decoded: &str) -> Result<(Option<String>, &str), Failure> {

@@ -42,6 +42,7 @@ mod tenants;
 mod tiers;
 pub(crate) mod tree;
 mod tus;
+mod undo;
 mod uploads;
 mod usage;
 mod users;
@@ -90,6 +91,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", chunking::operations()),
         ("Files", archive::operations()),
         ("Files", changes::operations()),
+        ("Undo", undo::operations()),
         ("The caller", admin::caller_operations()),
         ("Tenants and keys", tenants::operations()),
         ("Tenants and keys", keys::operations()),

@@ -22,7 +22,7 @@ use crate::fingerprint::Fingerprint;
 use crate::reply::{self, HttpError, Reply};
 use crate::request::expiry::parse_expiry;
 use crate::request::idempotency;
-use crate::request::path::TreePath;
+use crate::request::path::{TreePath, public_path};
 use crate::request::query::Query;
 use crate::request::{invalid_argument, json, path};
 
@@ -183,7 +183,7 @@ fn share_json(share: &Share, tree_prefix: &str, now_ms: u64) -> api::Share {
     let allowed = share.allowed_tenants.iter().map(|name| format!("{TENANT}{name}"));
     api::Share {
         id: share.id,
-        path: format!("{tree_prefix}{}", share.path),
+        path: public_path(tree_prefix, &share.path),
         created: api::Timestamp::from_unix_ms(share.created_ms),
         expires_at: share.expires_ms.map(api::Timestamp::from_unix_ms),
         expired: share.expires_ms.is_some_and(|ms| ms <= now_ms),

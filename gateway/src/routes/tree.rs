@@ -29,7 +29,8 @@ pub(super) async fn open_for_write(
 /// See [`open_for_write`].
 pub(super) async fn parse_lookup(app: &App, caller: Authenticated, raw: &str) -> Result<Lookup, Failure> {
     let path = TreePath::parse(raw)?;
-    if path.depth_below_mounts().is_some() || (path.is_root() && path.tenant().is_some()) {
+    if path.is_address() || path.depth_below_mounts().is_some() || (path.is_root() && path.tenant().is_some())
+    {
         // Boxed, so that these rare calls do not enlarge the future of every read.
         let (path, caller) = Box::pin(open(app, caller, path)).await?;
         return Ok(Lookup::new(path.into_string(), caller));
@@ -60,15 +61,21 @@ pub(super) async fn open_for(
     path: TreePath,
     intent: Intent,
 ) -> Result<(TreePath, Authenticated), Failure> {
+    if path.is_address() && matches!(intent, Intent::Write | Intent::Delete) {
+        let message =
+            "snapshots, versions and the trash are read-only; restore or copy the file to change it";
+        return Err(Failure::new(ErrorCode::InvalidPath, message));
+    }
+    let (path, source) = path.split_source();
     let (path, caller) = select_tenant(app, caller, path, intent).await?;
     // A presigned URL names its tree, and must not enter a namespace that was mounted at its path later.
     if path.depth_below_mounts().is_none() || caller.is_presigned() {
-        return Ok((path, caller));
+        return Ok((path.in_source(source), caller));
     }
     // Later calls name the tree by ID, and each checks access again.
     match app.deps.filer.mounted(token(&caller), path.as_str(), intent).await? {
-        Some((tree, below)) => Ok((path.rebase_on_mount(below), caller.in_tree(tree))),
-        None => Ok((path, caller)),
+        Some((tree, below)) => Ok((path.rebase_on_mount(below).in_source(source), caller.in_tree(tree))),
+        None => Ok((path.in_source(source), caller)),
     }
 }
 

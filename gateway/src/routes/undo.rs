@@ -1,0 +1,289 @@
+//! Routes for the trash, snapshots and versions. Their files are read by address, through the ordinary routes.
+
+use hay_api as api;
+use hay_client::filer::undo::{
+    Existing, FileVersion, Restore, SavedItem, SavedKind, SavedList, SavedPage, SavedQuery, Source, Totals,
+    Undo, UndoOp, VersionsQuery,
+};
+use hay_client::filer::{Idempotency, Intent};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
+use http::StatusCode;
+use http::request::Parts;
+
+use super::policy_path::open_for_policy;
+use super::table::{AFTER, AccessLevel, Call, LIMIT, Operation, Parameter, handler};
+use super::tree;
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::fingerprint::Fingerprint;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::path::{self, TreePath, public_path};
+use crate::request::query::Query;
+use crate::request::{idempotency, json};
+
+const FILTER: Parameter = Parameter::text(
+    "path",
+    "Selects what was at or below this path, and the directories above it. Default: `/`.",
+);
+const TREE: Parameter = Parameter::text(
+    "path",
+    "Selects another tree: `/tenant:NAME/` or `/shared/NAME/`. Default: the caller's.",
+);
+const STEP: Parameter = Parameter::text(
+    "step",
+    "Handles only about 1,000 entries, so that a client can show progress: `first`, or the previous response's \
+     `next`. Without it, the response comes when the operation is complete.",
+);
+
+pub(super) fn operations() -> Vec<Operation> {
+    let stepwise = |operation: Operation| operation.json_response::<api::UndoResult>(200).idempotent();
+    let creation_errors = [ErrorCode::AlreadyExists, ErrorCode::NotDirectory, ErrorCode::QuotaExceeded];
+    vec![
+        Operation::get("/api/nfs/trash", "listTrash", AccessLevel::Authenticated)
+            .handler(handler!(call => list_trash(call)))
+            .json_response::<api::TrashPage>(200)
+            .summary("Returns the trash period, and the items whose original path the caller may read.")
+            .query([FILTER, AFTER, LIMIT]),
+        Operation::put("/api/nfs/trash", "setTrash", AccessLevel::TenantWriter)
+            .handler(handler!(call => set_trash(call)))
+            .json_body::<api::SetTrashRequest>()
+            .empty_response(204)
+            .summary("Sets the trash period. Items that are already in the trash keep their expiry.")
+            .query([TREE]),
+        stepwise(Operation::delete("/api/nfs/trash", "emptyTrash", AccessLevel::TenantWriter))
+            .handler(handler!(call => empty_trash(call)))
+            .summary("Permanently removes the trash items at and below a directory.")
+            .query([Parameter::text("path", "The directory, or `/` for the whole trash.").required(), STEP]),
+        stepwise(Operation::delete("/api/nfs/trash/{item}", "removeTrashItem", AccessLevel::TenantWriter))
+            .handler(handler!(call => remove_item(call)))
+            .summary("Permanently removes one item from the trash.")
+            .query([TREE, STEP])
+            .errors([ErrorCode::NotFound]),
+        Operation::get("/api/nfs/snapshots", "listSnapshots", AccessLevel::Authenticated)
+            .handler(handler!(call => list_snapshots(call)))
+            .json_response::<api::SnapshotPage>(200)
+            .summary("Lists the snapshots of the directories that the caller may read.")
+            .query([FILTER, AFTER, LIMIT]),
+        stepwise(Operation::post("/api/nfs/snapshots", "createSnapshot", AccessLevel::Owner))
+            .handler(handler!(call => create_snapshot(call)))
+            .json_body::<api::CreateSnapshotRequest>()
+            .summary(
+                "Creates a snapshot of a directory. The filer completes it even if the client disconnects.",
+            )
+            .query([STEP])
+            .errors(creation_errors),
+        stepwise(Operation::delete("/api/nfs/snapshots/{name}", "deleteSnapshot", AccessLevel::Owner))
+            .handler(handler!(call => delete_snapshot(call)))
+            .summary("Deletes a snapshot.")
+            .query([TREE, STEP]),
+        Operation::get("/api/nfs/versions/{*path}", "listVersions", AccessLevel::Viewer)
+            .handler(handler!(call => list_versions(call)))
+            .json_response::<api::FileVersionPage>(200)
+            .summary("Lists the versions of a file in a versioned bucket.")
+            .query([AFTER, LIMIT]),
+        stepwise(Operation::post("/api/nfs/restore", "restore", AccessLevel::Editor))
+            .handler(handler!(call => restore(call)))
+            .json_body::<api::RestoreRequest>()
+            .summary("Restores a file or directory from the trash, a snapshot or a version.")
+            .query([STEP])
+            .errors(creation_errors),
+    ]
+}
+
+/// The parameter `path`.
+fn selected_path(head: &Parts) -> Result<TreePath, Failure> {
+    TreePath::parse_unencoded(Query::parse(head.uri.query())?.text("path").unwrap_or_default())
+}
+
+fn parse_cursor(name: &str, text: &str) -> Result<u64, Failure> {
+    text.parse().map_err(|_| {
+        let message = format!("parameter {name:?} is invalid; use the previous response's `next`");
+        Failure::new(ErrorCode::InvalidArgument, message)
+    })
+}
+
+/// The parameters `after` and `limit`.
+fn page_range(head: &Parts) -> Result<(Option<u64>, u32), Failure> {
+    let query = Query::parse(head.uri.query())?;
+    let after = query.text("after").filter(|text| !text.is_empty()).map(|text| parse_cursor("after", text));
+    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
+    Ok((after.transpose()?, u32::try_from(limit).unwrap_or(u32::MAX)))
+}
+
+fn totals_json(totals: Totals) -> api::EntryTotals {
+    api::EntryTotals { files: totals.files, directories: totals.directories, bytes: totals.bytes }
+}
+
+/// Returns a page, and the prefix that its paths get in the response.
+async fn saved(call: Call<'_>, list: SavedList) -> Result<(SavedPage, String), Failure> {
+    let (after, limit) = page_range(&call.request.head)?;
+    let (path, caller) = tree::open(call.app, call.caller, selected_path(&call.request.head)?).await?;
+    let query = SavedQuery { list, prefix: path.as_str().to_owned(), after, limit };
+    let mut page = call.app.deps.filer.saved(token(&caller), query).await?;
+    // The filer compares bytes, so `data` also selects `database`.
+    let is_sibling = |rest: &str| !path.is_directory() && !rest.is_empty() && !rest.starts_with('/');
+    page.items.retain(|item| !item.path.strip_prefix(path.as_str()).is_some_and(is_sibling));
+    Ok((page, path.tree_prefix()))
+}
+
+async fn list_trash(call: Call<'_>) -> Result<Reply, HttpError> {
+    let (page, tree_prefix) = saved(call, SavedList::Trash).await?;
+    let to_json = |item: SavedItem| api::TrashItem {
+        id: item.id,
+        path: public_path(&tree_prefix, &item.path),
+        address: public_path(&tree_prefix, &Source::Trash(item.id).address(&item.path)),
+        overwritten: item.kind == SavedKind::Overwritten,
+        trashed: api::Timestamp::from_unix_ms(item.created_ms),
+        expires: api::Timestamp::from_unix_ms(item.expires_ms.unwrap_or_default()),
+        totals: totals_json(item.totals),
+    };
+    let page = api::TrashPage {
+        items: page.items.into_iter().map(to_json).collect(),
+        next: page.next.map(|next| next.to_string()),
+        period_s: page.trash_keep_ms.unwrap_or_default() / 1000,
+    };
+    Ok(reply::json(StatusCode::OK, &page))
+}
+
+async fn list_snapshots(call: Call<'_>) -> Result<Reply, HttpError> {
+    let (page, tree_prefix) = saved(call, SavedList::Snapshots).await?;
+    let to_json = |item: SavedItem| {
+        let SavedKind::Snapshot(name) = item.kind else { return None };
+        Some(api::Snapshot {
+            path: public_path(&tree_prefix, &item.path),
+            address: public_path(&tree_prefix, &Source::Snapshot(name.clone()).address(&item.path)),
+            name,
+            created: api::Timestamp::from_unix_ms(item.created_ms),
+            complete: item.is_complete,
+            totals: totals_json(item.totals),
+        })
+    };
+    let snapshots = page.items.into_iter().filter_map(to_json).collect();
+    Ok(reply::json(
+        StatusCode::OK,
+        &api::SnapshotPage { snapshots, next: page.next.map(|next| next.to_string()) },
+    ))
+}
+
+async fn list_versions(call: Call<'_>) -> Result<Reply, HttpError> {
+    let (after, limit) = page_range(&call.request.head)?;
+    let (path, caller) = tree::open(call.app, call.caller, TreePath::parse(call.params.0)?).await?;
+    let query = VersionsQuery { path: path.as_str().to_owned(), after, limit };
+    let page = call.app.deps.filer.versions(token(&caller), query).await?;
+    let address = |id| public_path(&path.tree_prefix(), &Source::Version(id).address(path.as_str()));
+    let to_json = |version: FileVersion| api::FileVersion {
+        id: version.id.to_string(),
+        address: (!version.is_delete_marker).then(|| address(version.id)),
+        latest: version.is_latest,
+        size: version.entry.size,
+        modified: api::Timestamp::from_unix_ms(version.entry.modified_ms),
+    };
+    let (versions, next) =
+        (page.versions.into_iter().map(to_json).collect(), page.next.map(|n| n.to_string()));
+    Ok(reply::json(StatusCode::OK, &api::FileVersionPage { versions, next }))
+}
+
+async fn set_trash(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, request, .. } = call;
+    app.whoami(&caller).await?;
+    let api::SetTrashRequest { period_s } = json::read(request.body).await?;
+    let (path, caller) = open_for_policy(app, caller, selected_path(&request.head)?).await?;
+    if !path.is_root() {
+        let message =
+            "a directory has no trash period of its own; use the path /, /tenant:NAME/ or /shared/NAME/";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
+    }
+    let keep_ms = period_s.filter(|seconds| *seconds > 0).map(|seconds| seconds.saturating_mul(1000));
+    run(app, caller, UndoOp::SetTrash { keep_ms }, &request.head).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+async fn empty_trash(call: Call<'_>) -> Result<Reply, HttpError> {
+    Query::parse(call.query())?
+        .required("path", "parameter \"path\" is missing; use `/` for the whole trash")?;
+    remove(call, |path| UndoOp::EmptyTrash { item: None, prefix: path.into_directory().into_string() }).await
+}
+
+async fn remove_item(call: Call<'_>) -> Result<Reply, HttpError> {
+    let message = "the ID of a trash item is a number; `hay trash list` shows it";
+    let id = call.params.0.parse().map_err(|_| Failure::new(ErrorCode::InvalidArgument, message))?;
+    remove(call, |_| UndoOp::EmptyTrash { item: Some(id), prefix: String::new() }).await
+}
+
+async fn delete_snapshot(call: Call<'_>) -> Result<Reply, HttpError> {
+    let name = path::decode(call.params.0)?.into_owned();
+    remove(call, |_| UndoOp::DeleteSnapshot { name }).await
+}
+
+/// Runs a removal in the tree that the parameter `path` selects.
+async fn remove(call: Call<'_>, op: impl FnOnce(TreePath) -> UndoOp) -> Result<Reply, HttpError> {
+    let head = &call.request.head;
+    let (path, caller) = open_for_policy(call.app, call.caller, selected_path(head)?).await?;
+    run(call.app, caller, op(path), head).await
+}
+
+async fn create_snapshot(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, request, .. } = call;
+    app.whoami(&caller).await?;
+    let api::CreateSnapshotRequest { name, path } = json::read(request.body).await?;
+    let (path, caller) =
+        tree::open_for(app, caller, TreePath::parse_unencoded(&path)?, Intent::Administer).await?;
+    let path = path.into_directory().into_string();
+    run(app, caller, UndoOp::CreateSnapshot { name, path }, &request.head).await
+}
+
+async fn restore(call: Call<'_>) -> Result<Reply, HttpError> {
+    let Call { app, caller, request, .. } = call;
+    app.whoami(&caller).await?;
+    let api::RestoreRequest { from, to, existing } = json::read(request.body).await?;
+    let (original, Some(source)) = TreePath::parse_unencoded(&from)?.split_source() else {
+        let message =
+            format!("{from:?} is not in the trash, a snapshot or a version; use a listed `address`");
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
+    };
+    let to = to.map_or_else(|| Ok(original.clone()), |to| TreePath::parse_unencoded(&to))?;
+    let (to, writer) = tree::open_for(app, caller, to, Intent::Write).await?;
+    let (original, reader) = tree::open(app, caller, original).await?;
+    if reader.tree() != writer.tree() {
+        let message =
+            "cannot restore into another tenant or shared namespace; copy the address with `hay cp`";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
+    }
+    let existing = match existing {
+        api::OnExisting::Refuse => Existing::Refuse,
+        api::OnExisting::Keep => Existing::Keep,
+        api::OnExisting::Replace => Existing::Replace,
+    };
+    let restore =
+        Restore { source, path: Some(original.into_string()), to: Some(to.into_string()), existing };
+    run(app, writer, UndoOp::Restore(restore), &request.head).await
+}
+
+/// Runs the step that the request selects, or else all steps.
+async fn run(app: &App, caller: Authenticated, op: UndoOp, head: &Parts) -> Result<Reply, HttpError> {
+    let query = Query::parse(head.uri.query())?;
+    // Other removals have this parameter, and ignoring it would destroy data.
+    if query.flag("dry_run")? {
+        return Err(HttpError::new(
+            ErrorCode::InvalidArgument,
+            "this route has no dry run; list the items instead",
+        ));
+    }
+    let step = query.text(STEP.name);
+    let idempotency = idempotency::key(&head.headers)?.map(|key| {
+        let request = serde_json::to_string(&(&op, step)).unwrap_or_default();
+        let fingerprint = Fingerprint::new("undo").in_tree(caller.tree()).with(request.as_bytes());
+        Idempotency { key, fingerprint: fingerprint.finish() }
+    });
+    let (filer, seed) = (&app.deps.filer, app.deps.random.u128());
+    let progress = match step {
+        None => filer.undo(token(&caller), op, seed, idempotency).await?,
+        Some(step) => {
+            let resume = (step != "first").then(|| parse_cursor(STEP.name, step)).transpose()?;
+            filer.undo_step(token(&caller), Undo { op, resume, seed, idempotency }).await?
+        }
+    };
+    let (totals, next) = (totals_json(progress.totals), progress.resume.map(|next| next.to_string()));
+    Ok(reply::json(StatusCode::OK, &api::UndoResult { totals, skipped: progress.skipped, next }))
+}
