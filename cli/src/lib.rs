@@ -16,6 +16,7 @@ mod prompt;
 mod run;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 use std::process::ExitCode;
 

@@ -19,7 +19,7 @@ use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
 use crate::environment::{Global, block_on, connect, random, server_exit};
 use crate::flags::{Cli, Command, UploadCommand, with_tidy_help};
-use crate::{admin, files, offline, profiles};
+use crate::{admin, files, offline, profiles, undo};
 
 /// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
@@ -140,6 +140,9 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Du(args) => block_on(files::disk_usage(args, global.context()?)),
         Command::Stat(args) => block_on(files::stat(args, global.context()?)),
         Command::Rm(args) => block_on(files::remove(args, global.context()?)),
+        Command::Trash(command) => block_on(undo::trash::run(command, global.context()?)),
+        Command::Versions(command) => block_on(undo::versions::run(command, global.context()?)),
+        Command::Snapshot(command) => block_on(undo::snapshots::run(command, global.context()?)),
         Command::Mv(args) => block_on(files::rename(args, global.context()?)),
         Command::Cp(args) => block_on(files::copy(args, global.context()?)),
         Command::Concat(args) => block_on(files::concat(args, global.context()?)),

@@ -83,7 +83,7 @@ fn next_step(item: &api::SharedItem) -> String {
 }
 
 /// Quotes a word for a POSIX shell. Other tenants choose these names, and users paste the commands.
-fn shell_word(word: &str) -> String {
+pub fn shell_word(word: &str) -> String {
     match word.chars().all(|c| c.is_alphanumeric() || "/:._-".contains(c)) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),

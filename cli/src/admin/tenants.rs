@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
-use hay_common::units::{format_bytes, pluralize};
+use hay_common::units::{format_bytes, has_unit, parse_seconds, pluralize};
+use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
@@ -36,7 +37,7 @@ Examples:
     /// Create a tenant with an empty tree
     #[command(after_help = "\
 Example:
-  hay tenant create acme
+  hay tenant create acme --trash 30d
   hay key create acme laptop --save acme.toml
   hay --credentials acme.toml put report.pdf /reports/2026.pdf
   hay ls /tenant:acme/reports
@@ -45,6 +46,9 @@ Until the tenant has a key, only administrators can use its tree, by prefixing p
     Create {
         /// Tenant name
         name: String,
+        /// Keep deleted and overwritten files for this long, e.g. 30d; they count against the quota
+        #[arg(long, value_name = "PERIOD", value_parser = parse_trash_period)]
+        trash: Option<u64>,
     },
     /// Show or set a tenant's quota
     #[command(after_help = "\
@@ -53,9 +57,9 @@ Examples:
   hay tenant quota acme --bytes 500GB --soft-bytes 400GB
   hay tenant quota acme --objects 10000000 --soft-bytes none
 
-Bytes are logical file sizes, not disk usage, and include unfinished uploads. A file that is being
-replaced by one larger than 8 MiB counts until the new file is complete. Objects are files and
-directories. Lowering a limit deletes nothing.")]
+Bytes are logical file sizes, not disk usage, and include unfinished uploads, the trash and snapshots. A
+file that is being replaced by one larger than 8 MiB counts until the new file is complete. Objects are
+files and directories. Lowering a limit deletes nothing.")]
     Quota {
         /// Tenant name
         name: String,
@@ -120,7 +124,7 @@ background, which can take a while and continues if this command is interrupted.
 pub async fn run(command: TenantCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         TenantCommand::List { deleted } => list(deleted, context).await,
-        TenantCommand::Create { name } => create(&name, context).await,
+        TenantCommand::Create { name, trash } => create(&name, trash, context).await,
         TenantCommand::Quota { name, limits } => quota(&name, limits, context).await,
         TenantCommand::Suspend { name } => suspend(&name, context).await,
         TenantCommand::Resume { name } => resume(&name, context).await,
@@ -155,8 +159,23 @@ async fn list(deleted: bool, context: Context) -> Result<Exit, CommandError> {
     })
 }
 
-async fn create(name: &str, context: Context) -> Result<Exit, CommandError> {
-    print(context.out, &context.client.create_tenant(name).await?, |tenant| {
+/// Parses a trash period into seconds. A bare number is refused, because a user may mean days by it.
+pub fn parse_trash_period(text: &str) -> Result<u64, String> {
+    match text {
+        "off" | "0" => Ok(0),
+        _ if has_unit(text) => parse_seconds(text).map_err(|error| error.to_string()),
+        _ => Err("the period needs a unit, as in 30d or 12h".to_owned()),
+    }
+}
+
+async fn create(name: &str, trash_s: Option<u64>, context: Context) -> Result<Exit, CommandError> {
+    let tenant = context.client.create_tenant(name).await?;
+    if let Some(period_s) = trash_s {
+        let set = context.client.set_trash(&RemotePath::parse(&format!("tenant:{name}/"))?, period_s).await;
+        let subject = "the tenant was created, but its trash is off until `hay trash period` sets it";
+        set.map_err(|error| CommandError::from(error).about(subject))?;
+    }
+    print(context.out, &tenant, |tenant| {
         format!("created tenant {}; create a key for it with `hay key create`", text(&tenant.usage.name))
     })
 }

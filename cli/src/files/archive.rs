@@ -7,7 +7,6 @@ use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::limits::ARCHIVE_SKIPPED_REPORT_BYTES_MAX;
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::Archive;
-use hay_http_client::remote::RemotePath;
 
 use super::get::{check_local, is_stdout, open_root, split_target, sync_directories};
 use crate::flags::{ArchiveArgs, ArchiveFormat};
@@ -17,7 +16,7 @@ const TAIL_BYTES: usize = 2 * ARCHIVE_SKIPPED_REPORT_BYTES_MAX;
 
 /// Downloads a directory as an archive.
 pub async fn archive(args: ArchiveArgs, context: Context) -> Result<Exit, CommandError> {
-    let source = RemotePath::parse_argument(&args.path)?.as_directory();
+    let source = args.snapshot.path(&args.path)?.as_directory();
     let format = args.format.unwrap_or_else(|| format_from_extension(args.output.as_deref()));
     args.output.as_deref().map(check_local).transpose()?;
     let output = args.output.as_deref().filter(|output| !is_stdout(output));
@@ -176,7 +175,12 @@ mod tests {
             let (client, _) = start_mock(vec![Step::Respond(response("200 OK", "", &bytes))]).await;
             let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
             let output = dir.path().join("all.tar");
-            let args = ArchiveArgs { path: "/all".to_owned(), output: Some(output.clone()), format: None };
+            let args = ArchiveArgs {
+                path: "/all".to_owned(),
+                output: Some(output.clone()),
+                format: None,
+                snapshot: Default::default(),
+            };
             assert_eq!(archive(args, context).await, Ok(exit));
             assert!(std::fs::read(output).unwrap() == bytes);
         }

@@ -19,7 +19,7 @@ pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, CommandError> 
     }
     let context = Context { client: context.client.with_ciphertext(args.ciphertext), ..context };
     for path in &args.paths {
-        let path = RemotePath::parse_argument(path)?;
+        let path = args.snapshot.path(path)?;
         // No progress bar, since it would mix with the output on the terminal.
         copy_to_stdout(&context, &path, &Progress::hidden())
             .await

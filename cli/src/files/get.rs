@@ -32,7 +32,7 @@ const OWNER_WRITE: u32 = 0o200;
 
 /// Downloads a file or a directory.
 pub async fn get(args: GetArgs, context: Context) -> Result<Exit, CommandError> {
-    let source = RemotePath::parse_argument(&args.source)?;
+    let source = args.snapshot.path(&args.source)?;
     let context = context.with_bandwidth(args.bandwidth);
     let context = Context { client: context.client.with_ciphertext(args.ciphertext), ..context };
     check_local(&args.target)?;

@@ -7,14 +7,13 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::model::EntryKind;
 use hay_common::text::escape_controls;
 use hay_common::units::{format_time, parse_timestamp};
-use hay_http_client::remote::RemotePath;
 
 use super::scan::{self, JsonList, Start};
 use crate::flags::LsArgs;
 
 /// Lists a directory one page at a time, without holding the full listing in memory.
 pub async fn list(args: LsArgs, context: Context) -> Result<Exit, CommandError> {
-    let path = RemotePath::parse_argument(&args.path)?;
+    let path = args.snapshot.path(&args.path)?;
     let directory = path.as_directory();
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let (mut page, recursive) = match scan::start(&context.client, &path, prefix, args.recursive).await? {
@@ -66,6 +65,8 @@ fn line(entry: &Entry, name: &str, long: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hay_http_client::remote::RemotePath;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! `hay rm`.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
@@ -10,9 +11,13 @@ use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 
 use super::stat::GONE_CODE;
+use crate::admin::shared_with_me::shell_word;
 use crate::flags::RmArgs;
 use crate::lookup::stat_file_or_directory;
 use crate::prompt::confirm;
+
+/// The removal has succeeded, so a failing server must not delay the exit for the sake of a hint.
+const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Serialize)]
 struct Removed {
@@ -66,8 +71,27 @@ pub async fn remove(args: RmArgs, context: Context) -> Result<Exit, CommandError
     }
     if context.out.json() {
         context.out.value(&serde_json::json!({ "removed": removed }))?;
+    } else if let Some((path, _)) = targets.last()
+        && let Ok(Some(command)) = tokio::time::timeout(HINT_TIMEOUT, undo_command(path, &context)).await
+    {
+        let others = if targets.len() > 1 { " (and likewise for the other paths)" } else { "" };
+        context.out.note(format_args!("to undo{others}: {command} {}", shell_word(&path.display())));
     }
     Ok(Exit::Ok)
+}
+
+/// The command that restores a path that was just removed, if the server has kept it.
+async fn undo_command(path: &RemotePath, context: &Context) -> Option<&'static str> {
+    // A lookup that is refused would appear in the audit log as a denial.
+    let me = context.client.whoami().await.ok().filter(|me| me.administrator || path.tenant().is_none())?;
+    if (me.user.is_none() || me.manager)
+        && !path.is_directory()
+        && context.client.versions(path, "").await.is_ok_and(|page| page.versions.len() > 1)
+    {
+        return Some("hay versions restore");
+    }
+    let trash = context.client.trash(path, "").await.ok()?;
+    (trash.period_s > 0 && trash.items.first()?.path == path.as_str()).then_some("hay trash restore")
 }
 
 /// Reports a partial failure. JSON output must still list the paths that were removed.

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use hay_http_client::remote::{RemotePath, RemotePathError};
 
 use crate::limits::BANDWIDTH_MIN;
 
@@ -75,6 +76,22 @@ pub struct PutArgs {
     pub content_type: Option<String>,
 }
 
+/// The flag of the commands that can read a snapshot by name.
+#[derive(Debug, Clone, Default, Args)]
+pub struct SnapshotFlag {
+    /// Read from this snapshot instead of the current files
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
+}
+
+impl SnapshotFlag {
+    /// Parses a stored path, and returns its address if a snapshot is selected.
+    pub fn path(&self, argument: &str) -> Result<RemotePath, RemotePathError> {
+        let path = RemotePath::parse_argument(argument)?;
+        self.snapshot.iter().try_fold(path, |path, name| path.in_source(name))
+    }
+}
+
 /// `hay get`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
@@ -112,6 +129,8 @@ pub struct GetArgs {
     /// Deliver the ciphertext of a file that an S3 client encrypted with its own key (SSE-C)
     #[arg(long)]
     pub ciphertext: bool,
+    #[command(flatten)]
+    pub snapshot: SnapshotFlag,
 }
 
 /// File format of a directory archive.
@@ -144,6 +163,8 @@ pub struct ArchiveArgs {
     /// Archive format; defaults to the extension of FILE, or else tar
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<ArchiveFormat>,
+    #[command(flatten)]
+    pub snapshot: SnapshotFlag,
 }
 
 /// `hay cat`.
@@ -161,6 +182,8 @@ pub struct CatArgs {
     /// Deliver the ciphertext of a file that an S3 client encrypted with its own key (SSE-C)
     #[arg(long)]
     pub ciphertext: bool,
+    #[command(flatten)]
+    pub snapshot: SnapshotFlag,
 }
 
 /// `hay ls`.
@@ -185,6 +208,8 @@ pub struct LsArgs {
     /// List only names in the directory that start with this prefix; other entries are not scanned
     #[arg(long, value_name = "TEXT")]
     pub prefix: Option<String>,
+    #[command(flatten)]
+    pub snapshot: SnapshotFlag,
 }
 
 /// `hay stat`.
@@ -210,8 +235,8 @@ Examples:
   hay rm -r /photos              ask for confirmation
   hay rm -r --yes /photos        do not ask
 
-Without a terminal, -r requires --yes. Garbage collection reclaims the space later, unless other files
-have the same contents.")]
+Without a terminal, -r requires --yes. If the trash is on, `hay trash restore` undoes a removal. Otherwise
+garbage collection reclaims the space later, unless other files or snapshots have the same contents.")]
 pub struct RmArgs {
     /// Files, or with -r also directories
     #[arg(required = true)]

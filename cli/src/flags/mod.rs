@@ -16,13 +16,13 @@ use clap::{Arg, Args, Parser, Subcommand};
 use hay_bench::flags::{BaselineArgs, BenchArgs};
 use hay_server::{roles, standalone};
 
-use crate::admin;
 use crate::environment::Global;
+use crate::{admin, undo};
 
 pub use copies::{ConcatArgs, CpArgs};
 pub use files::{
     ArchiveArgs, ArchiveFormat, CatArgs, DiffArgs, GetArgs, LsArgs, MkdirArgs, MvArgs, PutArgs, RmArgs,
-    StatArgs, WatchArgs,
+    SnapshotFlag, StatArgs, WatchArgs,
 };
 pub use listing::{DuArgs, FindArgs, FindType, LostArgs, TreeArgs};
 pub use offline::{
@@ -133,6 +133,15 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Stat(StatArgs),
     /// Remove files or directories
     Rm(RmArgs),
+    /// List and restore deleted and overwritten files
+    #[command(subcommand)]
+    Trash(undo::trash::TrashCommand),
+    /// List, download and restore the versions of a file in a versioned bucket
+    #[command(subcommand)]
+    Versions(undo::versions::VersionsCommand),
+    /// Create, list, restore and delete read-only snapshots of directories
+    #[command(subcommand)]
+    Snapshot(undo::snapshots::SnapshotCommand),
     /// Move or rename a file or directory
     Mv(MvArgs),
     /// Copy a file or directory on the server
