@@ -18,6 +18,7 @@ import { SharedByMe } from './views/shared-by-me.js';
 import { SharedWithMe } from './views/shared-with-me.js';
 import { Tenants } from './views/tenants.js';
 import { Tiers } from './views/tiers.js';
+import { Trash } from './views/trash.js';
 import { UploadPanel } from './views/upload-panel.js';
 import { Usage } from './views/usage.js';
 
@@ -38,6 +39,7 @@ const VIEWS = [
   { id: 'files', group: 'Storage', title: 'Files', icon: 'folder', view: Files, isShown: always },
   { id: 'shared', group: 'Storage', title: 'Shared with me', icon: 'inbox', view: SharedWithMe, isShown: always },
   { id: 'sharing', group: 'Storage', title: 'Shared by me', icon: 'share-2', view: SharedByMe, isShown: managesTenant },
+  { id: 'trash', group: 'Storage', title: 'Trash', icon: 'trash', view: Trash, isShown: always },
   { id: 'lost', group: 'Storage', title: 'Lost files', icon: 'ban', view: Lost, isShown: managesTenant },
   { id: 'usage', group: 'Account', title: 'Usage', icon: 'chart-area', view: Usage, isShown: managesTenant },
   { id: 'keys', group: 'Account', title: 'Access keys', icon: 'key-round', view: Keys, isShown: managesKeys },

@@ -17,6 +17,7 @@ import { DeleteTenantDialog, RenameTenantDialog, SuspendTenantDialog } from './a
 import { CreateTenantDialog } from './account/create-tenant.js';
 import { QuotaDialog } from './account/quota-dialog.js';
 import { bytesOf, isAtHardLimit, objectsOf } from './account/quota.js';
+import { TrashPeriodDialog } from './account/trash-period.js';
 
 const PAGE_SIZE = 50;
 const RELOAD_MS = 15_000;
@@ -55,6 +56,7 @@ function actionsCell(tenant) {
     { text: 'Access keys', icon: 'key-round', run: go('keys', name) },
     { text: 'Audit log', icon: 'scroll-text', run: go('audit', name) },
     canWrite && { text: 'Edit quota', icon: 'gauge', run: open(QuotaDialog) },
+    canWrite && { text: 'Trash period', icon: 'clock', run: open(TrashPeriodDialog) },
     canChange && { text: 'Rename', icon: 'pencil', run: open(RenameTenantDialog) },
     canChange && !suspended && { text: 'Suspend', icon: 'pause', run: open(SuspendTenantDialog) },
     canChange && Boolean(suspended) && { text: 'Resume', icon: 'play', run: resume },

@@ -6,16 +6,18 @@ import { toast } from '../../components/toasts.js';
 import { call } from '../../lib/api.js';
 import { html, useState } from '../../lib/preact.js';
 import { TokenDialog } from './token-dialog.js';
+import { TrashField, setTrashPeriod } from './trash-period.js';
 
 /** @type {() => View} */
 export const CreateTenantDialog = () => {
-  // If only the key fails, submitting again must not create the tenant again.
+  // If a later request fails, submitting again must not create the tenant again.
   const [created, setCreated] = useState(/** @type {Api.Tenant | null} */ (null));
   const [isKeyMissing, setKeyMissing] = useState(false);
   /** @type {(fields: Record<string, string>) => Promise<void>} */
-  const create = async ({ name, key }) => {
+  const create = async ({ name, key, trash }) => {
     const tenant = created ?? (await call('POST tenants', { body: { name: name.trim() } }));
     setCreated(tenant);
+    if (created || trash !== '0') await setTrashPeriod(tenant.name, trash);
     if (!key.trim()) return toast(`Created ${tenant.name}.`);
     try {
       const issued = await call('POST keys', { body: { tenant: tenant.tenant, name: key.trim(), access: 'write' } });
@@ -34,6 +36,7 @@ export const CreateTenantDialog = () => {
       >
         <input name="key" defaultValue="main" autocomplete="off" />
       <//>
+      <${TrashField} />
       ${isKeyMissing && html`<${Notice}>The tenant was created, but its key was not.<//>`}
     <//>
   `;

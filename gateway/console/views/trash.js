@@ -1,0 +1,135 @@
+// Deleted and overwritten files, and the dialogs that restore or remove them.
+
+import { Button, Field, Icon, Name, Notice } from '../components/basics.js';
+import { Dialog, openDialog } from '../components/dialog.js';
+import { Card, Page } from '../components/layout.js';
+import { Menu } from '../components/menu.js';
+import { Empty } from '../components/states.js';
+import { pagedTable } from '../components/table.js';
+import { toast } from '../components/toasts.js';
+import { ApiError, call } from '../lib/api.js';
+import { formatBytes, formatCount, formatDuration, formatTime, plural, visible } from '../lib/format.js';
+import { nameOf } from '../lib/paths.js';
+import { html } from '../lib/preact.js';
+import { usePages } from '../lib/query.js';
+import { managesTenant, me } from '../lib/session.js';
+import { useTenant } from './account/tenant-picker.js';
+import { TrashPeriodDialog, useTrashPeriod } from './account/trash-period.js';
+
+const PAGE_SIZE = 100;
+
+const canWrite = () => me().access !== 'read';
+const canManage = () => canWrite() && managesTenant();
+
+/** @type {(props: { item: Api.TrashItem }) => View} */
+const RestoreDialog = ({ item }) => {
+  const original = `/${item.path}`;
+  /** @type {(fields: Record<string, string>) => Promise<void>} */
+  const restore = async (fields) => {
+    const existing = /** @type {Api.OnExisting} */ (fields.existing);
+    // A text field drops line breaks, which a name can have.
+    const to = fields.to === original.replace(/[\r\n]/g, '') ? original : fields.to;
+    try {
+      const { files, skipped } = await call('POST restore', { body: { from: item.address, to, existing } });
+      const rest = skipped > 0 ? ` Left ${plural(skipped, 'entry', 'entries')} in the trash.` : '';
+      toast(`Restored ${plural(files, 'file')}.${rest}`);
+    } catch (error) {
+      if (!(error instanceof ApiError && error.code === 'already_exists')) throw error;
+      throw new Error('This path exists. Enter another, or choose to keep or replace its files.', { cause: error });
+    }
+  };
+  return html`
+    <${Dialog} title=${html`Restore <${Name} text=${nameOf(original)} />`} submit="Restore" onSubmit=${restore}>
+      <${Field} label="Path"><input name="to" defaultValue=${original} required autofocus autocomplete="off" /><//>
+      <${Field} label="If it exists">
+        <select name="existing">
+          <option value="refuse">Restore nothing</option>
+          <option value="keep">Keep the existing files</option>
+          <option value="replace">Replace the existing files</option>
+        </select>
+      <//>
+    <//>
+  `;
+};
+
+/**
+ * Removes one item, or else the whole trash of the tree at `root`.
+ * @type {(props: { root: string, name: string, item?: Api.TrashItem }) => View}
+ */
+const RemoveDialog = ({ root, name, item }) => {
+  const remove = async () => {
+    const query = { path: root };
+    const { files, bytes } = await (item
+      ? call('DELETE trash/{item}', { params: { item: item.id }, query })
+      : call('DELETE trash', { query }));
+    toast(`Deleted ${plural(files, 'file')} (${formatBytes(bytes)}).`);
+  };
+  const title = html`${item ? 'Delete' : 'Empty the trash of'} <${Name} text=${name} />`;
+  return html`
+    <${Dialog} title=${title} submit="Delete permanently" danger onSubmit=${remove}>
+      <p>${item ? 'This item is' : 'All items are'} removed from the trash. This cannot be undone.</p>
+    <//>
+  `;
+};
+
+/** @type {(root: string, item: Api.TrashItem) => View} */
+function actionsCell(root, item) {
+  const name = nameOf(item.path);
+  const remove = () => openDialog(html`<${RemoveDialog} root=${root} name=${name} item=${item} />`);
+  const items = [
+    { text: 'Restore', icon: 'undo-2', run: () => openDialog(html`<${RestoreDialog} item=${item} />`) },
+    canManage() && { text: 'Delete permanently', icon: 'trash', run: remove, danger: true },
+  ];
+  return canWrite() && html`<${Menu} label="Actions for ${visible(name)}" items=${items} />`;
+}
+
+/** @type {import('../components/table.js').Column<Api.TrashItem>[]} */
+const COLUMNS = [
+  {
+    title: 'Original path',
+    cell: ({ path }) =>
+      html`<span class="line"
+        ><${Icon} name=${path.endsWith('/') ? 'folder' : 'file'} /><${Name} text=${`/${path}`} wrap
+      /></span>`,
+  },
+  { title: 'Reason', width: '7.5rem', cell: ({ overwritten }) => (overwritten ? 'Overwritten' : 'Deleted') },
+  { title: 'Time', width: '12rem', cell: ({ trashed }) => formatTime(trashed) },
+  { title: 'Expires', width: '12rem', optional: true, cell: ({ expires }) => formatTime(expires) },
+  { title: 'Files', kind: 'number', width: '6rem', optional: true, cell: ({ files }) => formatCount(files) },
+  { title: 'Size', kind: 'number', width: '6rem', cell: ({ bytes }) => formatBytes(bytes) },
+];
+
+/** @type {() => View} */
+export const Trash = () => {
+  const [name, picker] = useTenant();
+  const root = name === me().tenant_name ? '/' : `/tenant:${name}/`;
+  const period = useTrashPeriod(root).data;
+  const pages = usePages(
+    (/** @type {string | undefined} */ after, signal) =>
+      call('GET trash', { query: { path: root, after, limit: PAGE_SIZE }, signal }),
+    [root],
+  );
+  const setPeriod = () => openDialog(html`<${TrashPeriodDialog} tenant=${{ name }} />`);
+  const empty = () => openDialog(html`<${RemoveDialog} root=${root} name=${name} />`);
+  const buttons = html`
+    <${Button} icon="clock" onClick=${setPeriod}>Set period<//>
+    <${Button} icon="trash" disabled=${!pages.data?.length} onClick=${empty}>Empty trash<//>
+  `;
+  const kept = period ? `are kept for ${formatDuration(period * 1000)}, and` : 'in the trash';
+  const description = `Deleted and overwritten files ${kept} count against the quota.`;
+  const list = pagedTable(pages, {
+    label: 'Trash',
+    key: ({ id }) => id,
+    empty: html`<${Empty} icon="trash" title="The trash is empty" />`,
+    columns: [
+      ...COLUMNS,
+      { title: 'Actions', width: '3.75rem', kind: 'actions', cell: (item) => actionsCell(root, item) },
+    ],
+  });
+  return html`
+    <${Page} title="Trash" description=${description} actions=${[picker, canManage() && buttons]}>
+      ${period === 0 && html`<${Notice} tone="warn">The trash is off. Files that are deleted now are not kept.<//>`}
+      <div class="corner-actions"><${Card} flush>${list}<//></div>
+    <//>
+  `;
+};
