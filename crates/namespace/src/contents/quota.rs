@@ -92,7 +92,10 @@ pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow)
         );
         return refuse(
             ErrorCode::QuotaExceeded,
-            format!("{text}; delete files or ask for a higher quota (the trash and snapshots count too)"),
+            format!(
+                "{text}; delete files or ask for a higher quota \
+                 (snapshots and the trash count too: see `hay trash empty`)"
+            ),
         );
     }
     if let Some(max) = exceeded(usage_after.quota.hard_objects, objects(usage_before), objects(usage_after)) {
@@ -101,7 +104,8 @@ pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow)
             ErrorCode::QuotaExceeded,
             format!(
                 "the tenant's quota is {max} files and directories, and this write would bring it to \
-                 {total}; delete some or ask for a higher quota (the trash and snapshots count too)"
+                 {total}; delete some or ask for a higher quota \
+                 (snapshots and the trash count too: see `hay trash empty`)"
             ),
         );
     }

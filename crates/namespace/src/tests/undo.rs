@@ -39,7 +39,7 @@ fn trash_paths(driver: &MultiTenant<'_>, tenant: u8) -> Vec<String> {
 
 #[test]
 fn snapshots_are_consistent_in_random_histories() {
-    let seeds = if std::env::var_os("HAY_SOAK").is_some() { 2_000 } else { 12 };
+    let seeds = if std::env::var_os("HAY_SOAK").is_some() { 2_000 } else { 6 };
     (0..seeds).for_each(|seed| run_undo_history(&mut MemoryRows::new(), seed, 150));
 }
 

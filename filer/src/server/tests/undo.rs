@@ -12,7 +12,6 @@ use super::*;
 const CALLER: Caller = Caller::new(TOKEN, None);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[expect(clippy::print_stdout, reason = "`make soak` shows the duration")]
 async fn snapshot_of_many_files() {
     let files: u64 = if std::env::var_os("HAY_SOAK").is_some() { 1_000_000 } else { 1_500 };
     let dir = tempfile::tempdir().unwrap();

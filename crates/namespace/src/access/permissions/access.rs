@@ -10,7 +10,7 @@ use hay_common::ids::{TenantId, UploadId};
 use hay_metadata::files::PutStaged;
 use hay_metadata::presigned::PresignedMethod;
 use hay_metadata::shares::{Sharing, SharingChange};
-use hay_metadata::undo::{ADDRESS_PREFIX, Source};
+use hay_metadata::undo::{ADDRESS_PREFIX, Source, UndoOp};
 use hay_metadata::uploads::{AddChunks, UploadOp};
 use hay_permissions::{Relation, Subject};
 
@@ -80,6 +80,9 @@ impl<'p> RequiredAccess<'p> {
                 single(Self::AnywhereInTree(Relation::EDITOR))
             }
             Action::ReportDamaged { .. } => single(Self::AnywhereInTree(Relation::VIEWER)),
+            Action::Undo(step) if matches!(step.op, UndoOp::SetTrash { .. } | UndoOp::EmptyTrash { .. }) => {
+                single(Self::Manage)
+            }
             // The operation checks its paths, which it may first have to look up.
             Action::Undo(_) => single(Self::AnywhereInTree(Relation::VIEWER)),
             Action::Presigned(event) => single(match event.method {

@@ -264,7 +264,16 @@ fn not_saved<T>(rows: &dyn Rows, tenant: TenantId, source: &Source, path: EntryP
     }
     let set = require_set(rows, tenant, source)?;
     check_captured(&set)?;
-    not_found(&SavedView::new(rows, tenant, "", Some(set.id)), tenant, path)
+    match not_found(&SavedView::new(rows, tenant, "", Some(set.id)), tenant, path) {
+        Err(Refusal::Failure(Failure { code: ErrorCode::NotFound, .. })) => refuse(
+            ErrorCode::NotFound,
+            format!(
+                "{:?} not found in {source}, whose entries have their complete original paths",
+                path.as_str()
+            ),
+        ),
+        other => other,
+    }
 }
 
 fn with_chunks(

@@ -78,7 +78,6 @@ fn set_trash(
     requester: &Requester,
     keep_ms: Option<u64>,
 ) -> OpResult<UndoProgress> {
-    authorize(context, requester, RequiredAccess::Manage)?;
     if keep_ms.is_some_and(|ms| !TRASH_KEEP_MS.contains(&ms)) {
         return refuse(
             ErrorCode::InvalidArgument,
@@ -102,7 +101,6 @@ fn empty_trash(
     prefix: &str,
     after: Option<u64>,
 ) -> OpResult<UndoProgress> {
-    authorize(context, requester, RequiredAccess::Manage)?;
     let (tenant, mut progress) = (requester.auth.tenant, UndoProgress::default());
     if let Some(id) = item {
         let set = require_set(context.batch, tenant, &Source::Trash(id))?;

@@ -32,10 +32,12 @@ fn page_size(limit: u32) -> usize {
 /// Returns a page of the trash items or snapshots whose original paths the caller may view.
 ///
 /// # Errors
-/// `unauthenticated`; `not_found` if the caller has no access to the tree.
+/// `unauthenticated`; `not_found` if the caller has no access to another tenant's tree.
 pub fn saved(rows: &dyn Rows, caller: Caller, query: &SavedQuery) -> OpResult<SavedPage> {
     let requester = identify(rows, caller)?;
-    requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER))?;
+    if requester.is_foreign() {
+        requester.authorize_now(rows, RequiredAccess::AnywhereInTree(Relation::VIEWER))?;
+    }
     let (tenant, cache) = (requester.auth.tenant, EntryCache::new(rows));
     let tree = TreeView::new(&cache, tenant)?;
     let mut denials = Denials::new(&tree, &requester);
