@@ -157,7 +157,7 @@ pub(super) async fn copy(
         range: range.map(parse_source_range).transpose()?,
         if_match: if_match.map(parse_etag).transpose()?,
     };
-    Ok(written_entry(copy_file(app, caller, source, target).await?, &path))
+    Ok(written_entry(Box::pin(copy_file(app, caller, source, target)).await?, &path))
 }
 
 /// Concatenates several files into one.
