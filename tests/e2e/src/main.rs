@@ -124,6 +124,8 @@ mod transfers;
 #[cfg(test)]
 mod tutorials;
 #[cfg(test)]
+mod undo;
+#[cfg(test)]
 mod uploads;
 #[cfg(test)]
 mod users;

@@ -79,6 +79,14 @@ const SAMPLES: &[(&str, &str)] = &[
     ("createKey.user", "matrix-none"),
     ("createNamespace.path", "/shared/matrix-CALLER"),
     ("createVolumes.class", "none"),
+    ("emptyTrash.path", "nothing/here"),
+    ("item", "4000000000"),
+    ("createSnapshot.path", "tenant:matrix-a/common"),
+    ("createSnapshot.name", "new-CALLER"),
+    ("deleteSnapshot.path", "tenant:matrix-a/common"),
+    ("deleteSnapshot.name", "old-CALLER"),
+    ("restore.from", "tenant:/@old-CALLER/tenant:matrix-a/common/file"),
+    ("restore.to", "tenant:matrix-a/common/restored-CALLER"),
     ("path", "tenant:matrix-a/common/file"),
     ("from", "tenant:matrix-a/common/from-CALLER"),
     ("to", "tenant:matrix-a/common/to-CALLER"),
@@ -352,6 +360,7 @@ async fn clients(admin: &Api) -> BTreeMap<&'static str, Api> {
     for caller in CALLERS {
         tenant_client.put(&format!("common/gone-{caller}"), "x").await.ok();
         tenant_client.put(&format!("common/from-{caller}"), "x").await.ok();
+        post(tenant_client, "snapshots", json!({ "name": format!("old-{caller}"), "path": "/common" })).await;
     }
     let share = post(tenant_client, "shares", json!({ "path": "/common/file" })).await;
     post(

@@ -164,6 +164,10 @@ fn tutorials_work_one_after_another() {
     follow_users_guide(&mut reader);
     follow_sharing_guide(&mut reader);
     follow_cli_guide(&mut reader);
+    for block in marked_blocks("undo.md") {
+        reader.run_block(&block);
+    }
+    assert_eq!(std::fs::read(reader.home.path().join("run-7/labels.csv")).unwrap(), b"cat\n");
 }
 
 fn follow_cli_guide(reader: &mut Reader) {

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, stream};
 use reqwest::Method;
 
-use super::{assert_no_browser_errors, choose_action, sign_in, submit};
+use super::{assert_no_browser_errors, choose_action, open_view, sign_in, submit};
 use crate::harness::{
     Api, Browser, Pattern, START_TIMEOUT, cluster_permit, eventually_async, seed, shared_server,
 };
@@ -44,7 +44,36 @@ async fn console_signs_in_uploads_previews_and_changes_files() {
     check_paging_and_filter(&browser, &api).await;
     assert_no_browser_errors(&browser).await;
     check_resumed_upload(&browser, &api, dir.path()).await;
+    check_trash(&browser, &api).await;
     assert_no_browser_errors(&browser).await;
+}
+
+async fn check_trash(browser: &Browser, api: &Api) {
+    api.put("<i>draft", "first").await.ok();
+    open_view(browser, "Trash").await;
+    browser.shows("The trash is off").await;
+    browser.press("Set period").await;
+    browser
+        .until("const list = document.querySelector('dialog select'); return list && (list.value = '604800')")
+        .await;
+    submit(browser, "Save").await;
+    open_view(browser, "Files").await;
+    choose_action(browser, "<i>draft", "Delete").await;
+    browser.shows_in("dialog", &["from the trash for 7 days"]).await;
+    submit(browser, "Delete").await;
+
+    api.put("<i>draft", "second").await.ok();
+    open_view(browser, "Trash").await;
+    choose_action(browser, "<i>draft", "Restore").await;
+    browser.press("Restore").await;
+    browser.shows_in("dialog", &["<i>draft", "This path exists"]).await;
+    browser.run("document.querySelector('dialog select').value = 'replace'").await;
+    submit(browser, "Restore").await;
+    assert_eq!(api.get("<i>draft").await.text(), "first");
+    browser.shows_in("table", &["/<i>draft", "Overwritten"]).await;
+    browser.press("Empty trash").await;
+    submit(browser, "Delete permanently").await;
+    browser.shows("The trash is empty").await;
 }
 
 /// Drops a file or folder on the open folder, once the page knows that it may write there.
