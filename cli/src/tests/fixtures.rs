@@ -10,6 +10,7 @@
 //! ```
 
 mod s3;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -35,7 +36,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-8";
+const NEWEST: &str = "stores-9";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -248,6 +249,8 @@ const REQUESTS: &[&str] = &[
     "globex nfs/changes?after=oldest",
     "globex nfs/whoami",
     "ann nfs/whoami",
+    "hooli nfs/trash",
+    "hooli nfs/snapshots",
 ];
 
 /// Whether `current` contains everything in `recorded`. Later versions may add fields.
@@ -277,7 +280,7 @@ fn compressible(bytes: usize) -> Vec<u8> {
 /// Fills an empty store with data of every kind.
 async fn fill(store: &mut Store, dir: &Path) {
     // Tenants, users and keys.
-    for tenant in ["acme", "globex", "initech"] {
+    for tenant in ["acme", "globex", "initech", undo::TENANT] {
         store.write("admin", "POST nfs/tenants", json!({ "name": tenant }).to_string()).await;
         let key = json!({ "tenant": tenant, "name": "office", "access": "write" });
         let key = store.write("admin", "POST nfs/keys", key.to_string()).await;
@@ -370,6 +373,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     store.write("admin", "PUT nfs/s3/settings", r#"{"retention_days_max":3660}"#).await;
     s3::fill(store, "records-2026").await;
     use_presigned_urls(store, "2026").await;
+    undo::fill(store, "2026").await;
 
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = dir.join("backup");
@@ -382,6 +386,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     store.write("admin", "POST nfs/tenants/initech/suspend", "").await;
     s3::fill(store, "records-2027").await;
     use_presigned_urls(store, "2027").await;
+    undo::fill(store, "2027").await;
 
     // An open invitation, and a denial in both tenants' audit logs.
     store
@@ -578,6 +583,7 @@ async fn continue_using(store: &Store) {
     store.write("acme", &format!("DELETE nfs/shares/{share}"), "").await;
     store.write("admin", "POST nfs/tenants/initech/resume", "").await;
     s3::continue_using(store).await;
+    undo::continue_using(store).await;
     assert_continued(store).await;
 }
 
