@@ -11,6 +11,7 @@ mod flags;
 mod limits;
 mod lookup;
 mod offline;
+mod offsite;
 mod profiles;
 mod prompt;
 mod run;

@@ -19,7 +19,7 @@ use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
 use crate::environment::{Global, block_on, connect, random, server_exit};
 use crate::flags::{Cli, Command, UploadCommand, with_tidy_help};
-use crate::{admin, files, offline, profiles, undo};
+use crate::{admin, files, offline, offsite, profiles, undo};
 
 /// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
@@ -167,6 +167,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::S3(command) => block_on(admin::s3::run(command, global.context()?)),
         Command::Chunking(command) => block_on(admin::chunking::run(command, global.context()?)),
         Command::Cluster(command) => block_on(admin::cluster::run(command, &global)),
+        Command::Offsite(command) => offsite::run(command, &global),
         Command::Tier(command) => block_on(admin::tiers::run(command, global.context()?)),
         Command::Job(command) => block_on(admin::jobs::run(command, global.context()?)),
         Command::Volume(command) => block_on(admin::volume::run(command, global.context()?)),

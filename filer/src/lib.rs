@@ -18,4 +18,4 @@ pub use postgres::{Address as PostgresAddress, AddressError as PostgresAddressEr
 pub use postgres::{SharedContent, Steps as SharedContentSteps};
 pub use server::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, StartError};
 pub use server::{ConversionError, Progress, force_single_node, from_postgres, into_postgres, mark_restored};
-pub use server::{PackerConfig, StoreNeedles};
+pub use server::{OffsiteConfig, OffsiteTarget, PackerConfig, StoreNeedles};

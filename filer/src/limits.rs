@@ -306,3 +306,20 @@ pub const LIFECYCLE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long a filer on PostgreSQL predicts an S3 request's rows from where it last found the bucket. An
 /// outdated prediction costs round trips and never changes a result.
 pub const POSTGRES_BUCKET_LOCATION_TTL: Duration = Duration::from_secs(10);
+
+/// A recovery point is overdue after this many intervals between points.
+pub const OFFSITE_OVERDUE_INTERVALS: u32 = 10;
+/// A store that has published no point for this many intervals can be succeeded by a restored one.
+pub const OFFSITE_CLAIM_INTERVALS: u32 = 3;
+/// The time between two comparisons of all copies with the off-site bucket.
+pub const OFFSITE_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// The same while some copies are unreadable, in intervals between points.
+pub const OFFSITE_RESCAN_INTERVALS: u32 = 20;
+/// Fewer bytes of commands never cause a base before its time.
+pub const OFFSITE_LOG_BYTES_PER_BASE_MIN: u64 = 256 << 20;
+/// The needles of one off-site object that are read or stored at a time.
+pub const OFFSITE_NEEDLES_IN_FLIGHT_MAX: usize = 16;
+/// The longest pause between two attempts to fetch restored contents.
+pub const OFFSITE_FETCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// With less free space than this above the reserve, the Raft log is not kept for the off-site copy.
+pub const OPTIONAL_SPACE_BYTES_MIN: u64 = 1 << 30;

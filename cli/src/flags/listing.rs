@@ -144,7 +144,7 @@ fn parse_lower_case_pattern(text: &str) -> Result<Pattern, String> {
     text.to_lowercase().parse()
 }
 
-fn parse_time_bound(text: &str) -> Result<TimeBound, &'static str> {
+pub fn parse_time_bound(text: &str) -> Result<TimeBound, &'static str> {
     parse_timestamp(text)
         .map(TimeBound::UnixMs)
         .or_else(|_| parse_duration(text).map(TimeBound::Age))

@@ -24,7 +24,7 @@ pub use files::{
     ArchiveArgs, ArchiveFormat, CatArgs, DiffArgs, GetArgs, LsArgs, MkdirArgs, MvArgs, PutArgs, RmArgs,
     SnapshotFlag, StatArgs, WatchArgs,
 };
-pub use listing::{DuArgs, FindArgs, FindType, LostArgs, TreeArgs};
+pub use listing::{DuArgs, FindArgs, FindType, LostArgs, TimeBound, TreeArgs, parse_time_bound};
 pub use offline::{
     BackupArgs, ConvertArgs, DatabaseArgs, FindBackupArgs, FsckArgs, InspectArgs, NeedleName, RestoreArgs,
     RestoredArgs, SharedContentArgs, SharedContentStep, SourceEngine,
@@ -209,6 +209,9 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     /// Show the hot, warm and cold storage tiers, and what will move between them
     #[command(subcommand)]
     Tier(admin::tiers::TierCommand),
+    /// Check, restore, browse and prune the off-site copy
+    #[command(subcommand)]
+    Offsite(crate::offsite::OffsiteCommand),
     /// List background jobs, and pause, resume or cancel volume moves
     #[command(subcommand)]
     Job(admin::jobs::JobCommand),

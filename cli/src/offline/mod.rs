@@ -17,10 +17,11 @@ mod source;
 
 pub use backup_directory::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
 pub use convert::convert;
+pub use errors::local_error;
 pub use find_backup::find_backup;
 pub use force_recover::{ForceRecoverArgs, force_recover};
 pub use fsck::fsck;
 pub use inspect::inspect;
-pub use restore::restore;
+pub use restore::{restore, restore_backup};
 pub use restored::restored;
 pub use shared_content::shared_content;

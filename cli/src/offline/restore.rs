@@ -7,7 +7,7 @@ use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{BackupId, ClusterId};
 use hay_common::random::SharedRandom;
-use hay_filer::store::{self, Restore};
+use hay_filer::store::{self, PathIndexMode, Restore};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_server::directory::DataDirectory;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -52,13 +52,13 @@ fn expiry_warning(manifest: &Manifest, now_ms: u64) -> Option<String> {
     (!is_protected).then(|| format!("the backup expired at {text}"))
 }
 
-/// Creates a filer directory from a backup.
-pub fn restore(
+/// Creates a filer directory from a backup. Also returns the engine and the number of rows.
+pub fn restore_backup(
     args: &RestoreArgs,
     out: Output,
     random: &SharedRandom,
     clock: &SharedClock,
-) -> Result<Exit, CommandError> {
+) -> Result<(Manifest, PathIndexMode, u64), CommandError> {
     let (manifest, backup, cluster) = read(&args.from)?;
     if let Some(warning) = expiry_warning(&manifest, clock.wall_ms()) {
         let text = format!(
@@ -101,6 +101,16 @@ pub fn restore(
     let rows = bar.position();
     bar.finish_and_clear();
     result.map_err(local_error)?;
+    Ok((manifest, mode, rows))
+}
+
+pub fn restore(
+    args: &RestoreArgs,
+    out: Output,
+    random: &SharedRandom,
+    clock: &SharedClock,
+) -> Result<Exit, CommandError> {
+    let (manifest, mode, rows) = restore_backup(args, out, random, clock)?;
     if out.json() {
         out.value(&json!({ "backup": manifest.id, "taken": manifest.taken, "rows": rows, "dir": args.dir }))?;
     } else {

@@ -25,7 +25,7 @@ impl Backend {
         }
     }
 
-    async fn store(&self) -> Result<Arc<dyn ObjectStore>, Cause> {
+    pub async fn store(&self) -> Result<Arc<dyn ObjectStore>, Cause> {
         match self {
             Self::Store(store) => Ok(store.clone()),
             Self::Directory(directory) => directory.open().await,
@@ -98,7 +98,7 @@ impl Backend {
 }
 
 /// A put or a list needs no existing object, so a server that reports a missing one is misconfigured.
-fn missing_as_unexpected(error: object_store::Error) -> Cause {
+pub(crate) fn missing_as_unexpected(error: object_store::Error) -> Cause {
     match Cause::from(error) {
         cause if cause.object_fault().is_some() => Cause::Unexpected,
         cause => cause,

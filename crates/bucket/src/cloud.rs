@@ -20,11 +20,11 @@ use crate::transport::Transport;
 /// Looks up an environment variable.
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
-const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
-const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
+pub(crate) const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
+pub(crate) const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+pub(crate) const SESSION_TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
-const KEY_FILE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
+pub(crate) const KEY_FILE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
 /// The variables with which a platform announces a web identity or container credentials.
 const INSTANCE_VARIABLES: [(&str, AmazonS3ConfigKey); 7] = [

@@ -1,4 +1,4 @@
-//! The cold tier's object storage: S3, Google Cloud Storage or a directory, behind one interface.
+//! Object storage for the cold tier and the off-site copy: S3, Google Cloud Storage or a directory.
 //!
 //! [`Bucket`] names the objects (docs/formats/tiers.md) and bounds every call in time and concurrency, so
 //! that an outage of the bucket does not hold up its callers. No error contains a credential.
@@ -20,6 +20,7 @@ mod tests;
 pub use hay_common::tiers::ObjectName;
 
 pub use crate::bucket::Bucket;
+pub use crate::bucket::immutable::Listed;
 pub use crate::config::{BucketConfig, CredentialSource};
 pub use crate::error::{BucketError, ObjectFault};
 pub use crate::listing::{IndexName, Listing, Owner};

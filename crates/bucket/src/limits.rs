@@ -34,6 +34,10 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const PUT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(3);
 /// The time for all pages of one volume's listing.
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The objects in one page of a listing, as S3 and Google return them.
+pub(crate) const LIST_PAGE_OBJECTS: usize = 1_000;
+/// How much longer each MiB of the off-site copy may take, because its bucket is far away.
+pub(crate) const OFFSITE_TIMEOUT_FACTOR: u64 = 8;
 /// The time to connect. It is below `GET_TIMEOUT`, so that a get can try a second address.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long an unused connection is kept. S3 closes its end after about 20 seconds.

@@ -30,6 +30,8 @@ pub(crate) const FIRST_TENANT: &str = "default";
 /// The subdirectory for spilled uploads. Its name is kept from earlier releases, so that their leftover files
 /// are removed at startup.
 pub(crate) const SPILL_SUBDIR: &str = "aside";
+/// The subdirectory in which the metadata of the off-site copy is rebuilt.
+pub const STANDBY_SUBDIR: &str = "standby";
 /// The format version of a directory that never had tiers.
 const FORMAT_UNTIERED: u32 = 1;
 /// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
@@ -51,6 +53,9 @@ pub enum DirectoryError {
         "{} is not empty and is not a Haystore data directory; choose an empty or new directory with --dir (nothing was changed)", .0.display()
     )]
     Foreign(PathBuf),
+    /// The directory holds metadata that no server can use yet.
+    #[error("{0} holds a standby or an unfinished restore; run `hay offsite restore --dir {0}` first")]
+    Standby(PathBuf),
     /// The directory has a different format version.
     #[error(
         "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} to {FORMAT}; {}. If no such release wrote it, \
@@ -159,6 +164,21 @@ impl DataDirectory {
         let created = disk.create_dir_all(&path).and_then(|()| disk.sync_dir(&self.path));
         created.map_err(|source| DirectoryError::Io { path: path.clone(), source })?;
         Ok(path)
+    }
+
+    /// Removes the standby from which the store was restored.
+    ///
+    /// # Errors
+    /// Fails if the restore is not complete, because a server would start empty.
+    pub fn end_standby(&self) -> Result<(), DirectoryError> {
+        let path = self.join(STANDBY_SUBDIR);
+        match (self.is_new && path.exists(), self.join("filer").exists()) {
+            (false, _) => Ok(()),
+            (true, false) => Err(DirectoryError::Standby(self.path.clone())),
+            (true, true) => {
+                std::fs::remove_dir_all(&path).map_err(|source| DirectoryError::Io { path, source })
+            }
+        }
     }
 
     /// Records that the first startup has completed.

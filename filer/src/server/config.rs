@@ -8,6 +8,7 @@ use hay_common::limits::{
 };
 use hay_common::resources::MemoryLimit;
 
+use super::offsite::OffsiteConfig;
 use crate::limits::{
     AUDIT_RETENTION, CACHE_SIZE_MB_DEFAULT_MAX, CHANGES_RETENTION, MEMORY_BYTES_PER_CACHE_BYTE,
     USAGE_RETENTION,
@@ -48,6 +49,7 @@ pub struct FilerConfig {
     /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
     pub integrity: IntegrityConfig,
+    pub offsite: OffsiteConfig,
     /// Retention of change-feed records, in log time.
     pub changes_retention: Duration,
     /// Retention of audit records, in log time.
@@ -94,6 +96,7 @@ impl FilerConfig {
             log_segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
             integrity: IntegrityConfig::default(),
+            offsite: OffsiteConfig::default(),
             changes_retention: CHANGES_RETENTION,
             audit_retention: AUDIT_RETENTION,
             usage_retention: USAGE_RETENTION,

@@ -44,6 +44,7 @@ use super::free_space::FreeSpaceReserve;
 use super::gc_status::GcStatus;
 use super::jobs::hint_refresher::HintQueue;
 use super::losses::LossAudit;
+use super::offsite::OffsiteState;
 use super::staging::Staging;
 use super::tenant_locks::{TenantGuard, TenantLocks};
 use super::volume_clients::VolumeClients;
@@ -91,6 +92,7 @@ pub(crate) struct Core {
     pub volume_clients: Mutex<VolumeClients>,
     /// Controls whether small contents may be staged.
     pub staging: Staging,
+    pub offsite: OffsiteState,
     pub hint_queue: HintQueue,
     pub loss_audit: LossAudit,
 }

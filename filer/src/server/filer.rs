@@ -38,6 +38,7 @@ use super::jobs::rename_mover::RenameMover;
 use super::jobs::saved_sets::SavedSets;
 use super::jobs::ticker::Ticker;
 use super::losses::LossAudit;
+use super::offsite::OffsiteState;
 use super::staging::Staging;
 use super::state_version::query_version;
 use super::tenant_locks::TenantLocks;
@@ -197,6 +198,7 @@ impl Filer {
             backup_wakeup: Notify::new(),
             volume_clients: Mutex::default(),
             staging: Staging::default(),
+            offsite: OffsiteState::new(config.offsite.clone()),
             hint_queue: HintQueue::default(),
             loss_audit: LossAudit::default(),
         });
@@ -240,7 +242,7 @@ impl Filer {
         }));
     }
 
-    fn start_job(&self, job: impl Job) {
+    pub(super) fn start_job(&self, job: impl Job) {
         self.tasks.lock().push(tokio::spawn(self.jobs.run(job, self.stop.subscribe())));
     }
 
@@ -325,6 +327,7 @@ async fn start_group(
     let configure = |group: GroupConfig| GroupConfig {
         role_dir: Some(config.dir.clone()),
         integrity: config.integrity,
+        holds_log: config.offsite.target.is_some(),
         free_space_reserve_bytes: config.free_space_reserve_bytes,
         bootstrap_check: config.bootstrap_check.clone(),
         durability: config.durability,

@@ -8,6 +8,8 @@ use hay_common::disk::SharedDisk;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::space::describe_full;
 
+use crate::limits::OPTIONAL_SPACE_BYTES_MIN;
+
 /// Tracks whether free space is above the reserve.
 pub(crate) struct FreeSpaceReserve {
     disk: SharedDisk,
@@ -48,6 +50,11 @@ impl FreeSpaceReserve {
             }
             _ => {}
         }
+    }
+
+    /// Whether free space is so close to the reserve that optional files should go.
+    pub fn is_near(&self) -> bool {
+        self.free_bytes.load(Ordering::Relaxed) < self.reserve_bytes.saturating_add(OPTIONAL_SPACE_BYTES_MIN)
     }
 
     /// Returns `storage_full` if free space was below the reserve at the last measurement.

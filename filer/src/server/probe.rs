@@ -1,5 +1,6 @@
 //! Tests whether a copy can be read, for consistency checks and for the audit of losses.
 
+use bytes::Bytes;
 use hay_client::master::VolumeInfo;
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
@@ -25,7 +26,18 @@ pub(super) async fn probe(
     copy: &Copy,
     in_full: bool,
 ) -> Result<(), Failure> {
-    let Location::Volume { volume, cookie } = copy.location else { return Ok(()) };
+    read_copy(replicas, info, hash, copy, in_full).await.map(drop)
+}
+
+/// Like [`probe`], and returns the bytes.
+pub(super) async fn read_copy(
+    replicas: &dyn ReadReplicas,
+    info: &VolumeInfo,
+    hash: &ContentHash,
+    copy: &Copy,
+    in_full: bool,
+) -> Result<Bytes, Failure> {
+    let Location::Volume { volume, cookie } = copy.location else { return Ok(Bytes::new()) };
     let is_damaged = copy.state != CopyState::Live
         || info.read_only_reason.is_some()
         || info.members.iter().any(|member| member.damaged > 0);
@@ -38,7 +50,7 @@ pub(super) async fn probe(
             // Do not contact a dead server, which would cost a timeout for every content.
             false => Err(Failure::new(ErrorCode::Unavailable, "the volume server is down")),
         };
-        let Err(failure) = read else { return Ok(()) };
+        let Err(failure) = read else { return read };
         // A server without the volume's file may get it back.
         let code =
             if failure.code == ErrorCode::VolumeNotFound { ErrorCode::Unavailable } else { failure.code };

@@ -2,6 +2,7 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::ShareId;
+use hay_common::staged::StagedData;
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{KeyInfo, KeyQuery};
 use hay_metadata::principals::PrincipalsQuery;
@@ -63,8 +64,9 @@ impl Core {
                 let list = move |rows: &dyn Rows| versions(rows, caller, &query).map(MetadataReply::Versions);
                 self.read_as(caller, Attempt::READ, Effort::Large, list).await
             }
-            MetadataQuery::OffsiteStatus | MetadataQuery::ReadOffsite(..) => {
-                Err(super::core::unexpected_reply())
+            MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
+            MetadataQuery::ReadOffsite(content, range) => {
+                Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))
             }
         }
     }

@@ -15,7 +15,8 @@ use hay_namespace::schema::values::{
 use sha2::{Digest, Sha256};
 
 use super::engine::{
-    BlockCache, Changes, Database, EngineError, PathIndexMode, ROWS_FILE, RowsWriter, all_keys, read_rows,
+    BlockCache, Changes, Database, EngineError, PathIndexMode, ROWS_FILE, RowSink, RowsWriter, all_keys,
+    read_rows,
 };
 use super::error::OpenStoreError;
 use super::layout::{LayoutError, sync_tree};
@@ -65,14 +66,18 @@ impl<W: Write> Write for HashingWriter<'_, W> {
 
 /// Durably exports all rows of a snapshot directory to the new file `to`, blocking the thread.
 pub fn export(snapshot: &Path, to: &Path, check_space: &SpaceCheck<'_>) -> Result<Exported, EngineError> {
-    let (mode, from) = snapshot_database(snapshot)?;
-    if mode != PathIndexMode::Memory {
-        return export_rows(&Database::open_read_only(mode, &from)?.latest(), to, check_space);
-    }
     let mut writer = create_writer(to, check_space)?;
-    // Stream the file, because the running engine already holds all rows in memory.
-    read_rows(&from.join(ROWS_FILE), &mut |key, value| Ok(writer.push(key, value)?))?;
+    read_snapshot(snapshot, &mut |key, value| Ok(writer.push(key, value)?))?;
     finish_writer(writer)
+}
+
+/// Passes all rows of a snapshot directory to `sink`, blocking the thread.
+pub(crate) fn read_snapshot(snapshot: &Path, sink: &mut RowSink<'_>) -> Result<(), EngineError> {
+    match snapshot_database(snapshot)? {
+        // Stream the file, because the running engine already holds all rows in memory.
+        (PathIndexMode::Memory, from) => read_rows(&from.join(ROWS_FILE), sink),
+        (mode, from) => read_all(&Database::open_read_only(mode, &from)?.latest(), sink),
+    }
 }
 
 /// Durably exports all rows to the new file `to`, blocking the thread.
@@ -82,17 +87,18 @@ pub(crate) fn export_rows(
     check_space: &SpaceCheck<'_>,
 ) -> Result<Exported, EngineError> {
     let mut writer = create_writer(to, check_space)?;
-    let mut failed = None;
+    read_all(rows, &mut |key, value| Ok(writer.push(key, value)?))?;
+    finish_writer(writer)
+}
+
+fn read_all(rows: &dyn Rows, sink: &mut RowSink<'_>) -> Result<(), EngineError> {
+    let mut outcome = Ok(());
     rows.walk(&all_keys(), Order::Forward, &mut |key, value| {
-        failed = writer.push(key, value).err();
-        Ok(if failed.is_none() { Walk::Continue } else { Walk::Stop })
+        outcome = sink(key, value);
+        Ok(if outcome.is_ok() { Walk::Continue } else { Walk::Stop })
     })?;
-    match failed {
-        // Return the I/O error itself instead of an engine error, so that the operator sees that the disk is
-        // full.
-        Some(error) => Err(error.into()),
-        None => finish_writer(writer),
-    }
+    // Return the sink's own error, so that the operator sees that the disk is full.
+    outcome
 }
 
 type ExportWriter<'r> = RowsWriter<HashingWriter<'r, BufWriter<File>>>;
@@ -145,9 +151,21 @@ pub fn restore(
     disk: &SharedDisk,
     progress: &mut dyn FnMut(u64),
 ) -> Result<(), RestoreError> {
-    let Restore { dir, mode, .. } = request;
+    create_directory(&request.dir, request.mode, request.cluster, disk, |state| {
+        load_rows(request, &state.join(snapshot_subdir(request.mode)), state, progress)
+    })
+}
+
+/// Creates a filer's directory, whose first snapshot comes from `write_state`.
+pub(super) fn create_directory(
+    dir: &Path,
+    mode: PathIndexMode,
+    cluster: ClusterId,
+    disk: &SharedDisk,
+    write_state: impl FnOnce(&Path) -> Result<(), StateError>,
+) -> Result<(), RestoreError> {
     if dir.exists() {
-        return Err(RestoreError::AlreadyExists(dir.clone()));
+        return Err(RestoreError::AlreadyExists(dir.to_owned()));
     }
     let io = |operation, path: &Path| {
         let path = path.to_owned();
@@ -161,11 +179,9 @@ pub fn restore(
         fs::remove_dir_all(&temp_dir).map_err(io("remove", &temp_dir))?;
     }
     // Create an empty store. The first start installs the snapshot as if a leader had sent it.
-    drop(open(&temp_dir, *mode, CACHE_BYTES, disk.clone())?);
-    let config = GroupConfig::standalone("filer", temp_dir.join("raft"), request.cluster);
-    create_from_state(&config, disk, |state| {
-        load_rows(request, &state.join(snapshot_subdir(*mode)), state, progress)
-    })?;
+    drop(open(&temp_dir, mode, CACHE_BYTES, disk.clone())?);
+    let config = GroupConfig::standalone("filer", temp_dir.join("raft"), cluster);
+    create_from_state(&config, disk, write_state)?;
     disk.sync_dir(&temp_dir).map_err(io("sync", &temp_dir))?;
     disk.rename(&temp_dir, dir).map_err(io("rename", &temp_dir))?;
     let parent_dir =

@@ -302,6 +302,16 @@ impl Machine {
         old
     }
 
+    pub(super) fn db(&self) -> Arc<Database> {
+        self.shared.db()
+    }
+
+    /// Writes rows without commands, into a store that has no readers.
+    pub(super) fn write_rows(&self, changes: &Changes) -> Result<(), EngineError> {
+        self.hot.clear();
+        self.shared.db().write(changes)
+    }
+
     /// Bulk-loads rows without commands, to build a state that commands would take hours to create. Each part
     /// must be in key order and must not overlap existing rows.
     ///

@@ -20,18 +20,19 @@ mod open;
 mod read_cache;
 mod reader;
 mod shared;
+mod standby;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tuple_cache;
 mod verify;
 
-pub(crate) use self::backup::export_rows;
 pub use self::backup::{Exported, Restore, RestoreError, export, restore};
+pub(crate) use self::backup::{export_rows, read_snapshot};
 pub(crate) use self::convert::SummaryBuilder;
 pub use self::convert::{ConvertError, Converted, RowsSummary, Step, convert};
 pub use self::engine::bulk_load::SortedRows;
 pub use self::engine::{EngineError, PathIndexMode};
-pub(crate) use self::engine::{all_keys, corruption};
+pub(crate) use self::engine::{all_keys, corruption, read_rows};
 pub use self::error::OpenStoreError;
 pub use self::inspect::{Inspection, inspect_snapshot, inspect_state};
 pub(crate) use self::layout::Layout;
@@ -40,4 +41,6 @@ pub use self::machine::{Machine, command_time};
 pub use self::open::{check_mode, mode_of, open};
 pub(crate) use self::open::{mark_in_postgres, open_local};
 pub use self::reader::{Effort, Reader, to_failure};
+pub use self::standby::{Detached, Standby};
 pub use self::verify::{SnapshotVerifier, is_verified_at_open};
+pub use hay_namespace::offsite::restore::Contents as RestoredContents;

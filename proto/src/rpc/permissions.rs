@@ -18,9 +18,8 @@ use Role::{Admin, Filer, Gateway, Master, VolumeServer};
 /// The roles that may call `rpc`.
 pub fn roles(rpc: Rpc) -> &'static [Role] {
     match rpc {
-        // The filer moves small contents from the metadata into volumes.
-        Rpc::VolumeAppendBatch => &[Gateway, Filer],
-        Rpc::VolumeAppend => &[Gateway],
+        // The filer moves staged and restored contents into volumes.
+        Rpc::VolumeAppendBatch | Rpc::VolumeAppend => &[Gateway, Filer],
         // Volume servers replicate appends to each other and copy needles for repair.
         Rpc::VolumeReplicateBatch | Rpc::VolumeReplicate | Rpc::VolumeShard => &[VolumeServer],
         // The filer compares the needles with its metadata.

@@ -49,6 +49,8 @@ pub struct GroupConfig {
     pub snapshot_every_entries: u64,
     /// A snapshot is also taken after this many log bytes, if that comes first.
     pub snapshot_every_bytes: u64,
+    /// Keeps all entries until the first call of [`Group::hold_log`](crate::Group::hold_log).
+    pub holds_log: bool,
     pub integrity: IntegrityConfig,
     /// Free space that the recovery copy must not use.
     pub free_space_reserve_bytes: u64,
@@ -109,6 +111,7 @@ impl GroupConfig {
             segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
             snapshot_every_bytes: SNAPSHOT_EVERY_LOG_BYTES,
+            holds_log: false,
             integrity: IntegrityConfig::default(),
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             heartbeat: Duration::from_millis(200),

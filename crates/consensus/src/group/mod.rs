@@ -1,5 +1,6 @@
 //! The public handle to a Raft group.
 
+mod archive;
 pub(crate) mod change_members;
 mod hand_over;
 mod integrity;

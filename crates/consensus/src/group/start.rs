@@ -399,6 +399,7 @@ fn assemble(
         copies,
         shared: GuardianState::default(),
     });
+    guardian.shared.held_from.store(if config.holds_log { 0 } else { u64::MAX }, Ordering::Relaxed);
     let compactor = LogCompactor {
         guardian: guardian.clone(),
         group: name.clone(),

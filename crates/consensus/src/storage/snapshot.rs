@@ -93,6 +93,11 @@ pub(crate) fn read_meta(disk: &dyn Disk, dir: &Path) -> Result<Result<SnapshotMe
 pub struct PinnedSnapshot(pub(crate) Arc<Published>);
 
 impl PinnedSnapshot {
+    /// The last log entry that the snapshot includes.
+    pub fn index(&self) -> u64 {
+        self.0.index().unwrap_or_default()
+    }
+
     /// The directory written by [`StateMachine::snapshot`](crate::StateMachine::snapshot).
     pub fn dir(&self) -> PathBuf {
         self.0.state_dir()

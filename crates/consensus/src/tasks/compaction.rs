@@ -84,6 +84,11 @@ impl LogCompactor {
         let snapshot_bound = current.snapshot?.index.checked_sub(self.retained)?;
         let snapshot_bound =
             snapshot_bound.min(self.guardian.shared.keep_from.load(Ordering::Relaxed).checked_sub(1)?);
+        let entries = current.last_log_index.map_or(0, |last| last.saturating_sub(first));
+        let bytes = self.log.shared.index.lock().bytes();
+        // The caller that archives the log is treated like a lagging member.
+        let archived = self.guardian.shared.held_from.load(Ordering::Relaxed).saturating_sub(1);
+        let snapshot_bound = purge_upto(snapshot_bound, Some(archived), entries, bytes);
         if !is_worth_purging(snapshot_bound, self.purge_entries_min) {
             return None;
         }
@@ -93,8 +98,6 @@ impl LogCompactor {
         let responsive =
             others.filter(|(id, _)| self.members.responded_within(**id, RAFT_SNAPSHOT_STALL_TIMEOUT));
         let slowest_index = responsive.map(|(_, matched)| matched.map_or(0, |matched| matched.index)).min();
-        let entries = current.last_log_index.map_or(0, |last| last.saturating_sub(first));
-        let bytes = self.log.shared.index.lock().bytes();
         let upto = purge_upto(snapshot_bound, slowest_index, entries, bytes);
         // Appends wait for each purge, so purge rarely while a member catches up.
         let batch_min = if upto < snapshot_bound { SNAPSHOT_EVERY_ENTRIES } else { self.purge_entries_min };

@@ -82,6 +82,7 @@ pub struct ShipperRow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedPoint {
     pub id: u128,
+    pub number: u32,
     pub time_ms: u64,
     /// The last entry of the Raft log that the point includes.
     pub log_index: u64,

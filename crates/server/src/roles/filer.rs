@@ -19,6 +19,7 @@ use super::database::PostgresFlags;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::integrity::{IntegrityFlags, Membership, Startup};
 use super::listen::Port;
+use super::offsite::OffsiteFlags;
 use super::operations;
 use super::reachable::once_reachable;
 use super::start::{Environment, run as run_role, run_member_until_shutdown};
@@ -136,6 +137,9 @@ pub struct FilerArgs {
     /// Flags shared by all roles.
     #[command(flatten)]
     pub process: ProcessFlags,
+    /// The off-site copy.
+    #[command(flatten)]
+    pub offsite: Box<OffsiteFlags>,
 }
 
 /// Runs a filer until it receives a stop signal.
@@ -146,8 +150,11 @@ pub fn run(args: FilerArgs) -> anyhow::Result<()> {
 
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
+    let offsite =
+        args.offsite.config(args.path_index_mode.embedded().is_none(), &env.key, &env.clock, &env.random)?;
     let port = Port::bind(args.listen, args.service.advertise.as_deref(), &env.tls).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
+    directory.end_standby()?;
     let administrator = Administrator::for_directory(&env, &directory, &args.gateway, args.new_token)?;
     let engine = args.path_index_mode.embedded();
     let signer = env.credentials(Role::Filer, env.new_node());
@@ -193,6 +200,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         s3_lifecycle_day: args.s3_lifecycle_day,
         dedup_across_tenants: args.dedup_across_tenants,
         integrity: args.integrity.config(),
+        offsite,
         ..FilerConfig::new(&dir, env.key.cluster())
     };
     let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
@@ -222,11 +230,12 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let peers = Peers::new(Some(signer.clone()));
     let replicas = Arc::new(ReplicaReader::new(masters.clone(), peers.clone()));
     filer.merge(replicas.clone(), args.merge_every);
-    filer.audit_losses(replicas);
+    filer.audit_losses(replicas.clone());
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
     filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
+    filer.ship(replicas, needles.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
     let watched = startup.started.get_or_init(|| filer.clone()).clone();
     crate::gauges::watch_group("filer", move || watched.group_status());

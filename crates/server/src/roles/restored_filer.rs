@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use hay_client::FilerClient;
-use hay_filer::{Filer, FilerConfig, FilerDeps};
+use hay_filer::{Filer, FilerConfig, FilerDeps, OffsiteConfig};
 use hay_proto::rpc::{Peer, ReadOnly, Role, direct_filer};
 
+use super::offsite::offsite_key;
 use super::start::Environment;
 use crate::directory::DataDirectory;
 
@@ -35,6 +36,7 @@ impl RestoredFiler {
         let config = FilerConfig {
             path_index_mode: hay_filer::store::mode_of(&dir, disk)?.with_context(not_restored)?,
             applies_lifecycle: false,
+            offsite: OffsiteConfig { key: Some(offsite_key(&env.key)), target: None },
             ..FilerConfig::new(dir, env.key.cluster())
         };
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };

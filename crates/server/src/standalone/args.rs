@@ -14,7 +14,8 @@ use crate::flags::{
     replica_count,
 };
 use crate::roles::{
-    BackupFlags, CorsFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OidcFlags, PostgresFlags, S3Flags,
+    BackupFlags, CorsFlags, HttpsFlags, IntegrityFlags, MasterKeyFlags, OffsiteFlags, OidcFlags,
+    PostgresFlags, S3Flags,
 };
 use crate::tiers::{TierFlags, TieringFlags, Tiers, WeightFlags};
 
@@ -167,6 +168,12 @@ pub struct Args {
     /// Per-tenant weights of reads in tiering decisions.
     #[command(flatten)]
     pub weights: WeightFlags,
+    /// The off-site copy.
+    #[command(flatten)]
+    pub offsite: Box<OffsiteFlags>,
+    /// Set by `hay offsite open`. The store then refuses writes, expires no files and fetches no contents.
+    #[arg(skip)]
+    pub is_past_state: bool,
 }
 
 impl Args {

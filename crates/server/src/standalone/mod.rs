@@ -64,6 +64,7 @@ async fn serve_until(
     let disk: SharedDisk = RealDisk::shared();
     let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
     let mut directory = DataDirectory::open(disk.as_ref(), &args.dir)?;
+    directory.end_standby()?;
     let key_path = directory.join("cluster.key");
     let key = match ClusterKey::load(disk.as_ref(), &key_path)? {
         Some(key) => key,

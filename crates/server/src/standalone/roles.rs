@@ -13,7 +13,7 @@ use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, PackerConfig, To
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, ReadyCheck};
 use hay_master::{Master, MasterConfig, MasterCore, MasterDeps};
 use hay_proto::rpc::credential::ClusterKey;
-use hay_proto::rpc::{Guard, Peer, Role, direct_filer, direct_master};
+use hay_proto::rpc::{Guard, Peer, ReadOnly, Role, direct_filer, direct_master};
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -68,6 +68,7 @@ impl Roles {
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
 
         let engine = args.path_index_mode.embedded();
+        let offsite = args.offsite.config(engine.is_none(), &env.key, &env.clock, &env.random)?;
         let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
         // Adding tiers cannot be undone, so check first that the filer will accept the metadata engine.
         if let Some(mode) = mode {
@@ -119,6 +120,8 @@ impl Roles {
             s3_lifecycle_day: args.s3_lifecycle_day,
             dedup_across_tenants: args.dedup_across_tenants,
             integrity: args.integrity.config(),
+            offsite,
+            applies_lifecycle: !args.is_past_state,
             ..FilerConfig::new(dir, cluster)
         };
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
@@ -145,11 +148,14 @@ impl Roles {
         let filer_peers = volumes::peers(volumes.slots(), &guard, as_filer);
         let replicas = Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone()));
         filer.merge(replicas.clone(), args.merge_every);
-        filer.audit_losses(replicas);
+        filer.audit_losses(replicas.clone());
         let needles = Arc::new(Remover::new(masters.clone(), filer_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
         let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
+        if !args.is_past_state {
+            filer.ship(replicas, needles.clone());
+        }
         filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
 
         let master_client = MasterClient::start(
@@ -158,7 +164,10 @@ impl Roles {
             env.random.clone(),
         );
         let filer_client = FilerClient::new(
-            direct_filer(filer.clone(), guard, as_gateway),
+            match args.is_past_state {
+                true => direct_filer(ReadOnly::wrap(filer.clone()), guard, as_gateway),
+                false => direct_filer(filer.clone(), guard, as_gateway),
+            },
             env.clock.clone(),
             env.random.clone(),
         );

@@ -9,12 +9,12 @@ use tokio::sync::watch;
 use crate::server::core::Core;
 
 /// Suspends a job until its wakeup, which must include [`Leadership::changed`].
-pub(super) const STANDBY: Next = Next::Standby(Duration::MAX);
+pub(in crate::server) const STANDBY: Next = Next::Standby(Duration::MAX);
 /// Delay before a job retries after a failure, unless it has a delay of its own.
-pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(in crate::server) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Tracks whether this filer is the leader.
-pub(super) struct Leadership(watch::Receiver<Option<u64>>);
+pub(in crate::server) struct Leadership(watch::Receiver<Option<u64>>);
 
 impl Leadership {
     pub fn watch(core: &Core) -> Self {
@@ -35,7 +35,10 @@ impl Leadership {
 }
 
 /// Turns a `not_leader` failure into a standby for `delay`, because a change of leader is normal.
-pub(super) fn standby_if_deposed(result: Result<Next, Failure>, delay: Duration) -> Result<Next, Failure> {
+pub(in crate::server) fn standby_if_deposed(
+    result: Result<Next, Failure>,
+    delay: Duration,
+) -> Result<Next, Failure> {
     match result {
         Err(failure) if failure.code == ErrorCode::NotLeader => Ok(Next::Standby(delay)),
         other => other,

@@ -8,7 +8,7 @@ pub(super) mod drainer;
 pub(super) mod feed_poller;
 pub(super) mod free_space;
 pub(super) mod hint_refresher;
-mod leadership;
+pub(super) mod leadership;
 pub(super) mod lifecycle;
 pub(super) mod losses;
 pub(super) mod manifest_dedup;

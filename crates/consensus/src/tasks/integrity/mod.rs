@@ -54,6 +54,8 @@ pub(crate) struct Guardian {
 pub(crate) struct GuardianState {
     /// The first log index that must not be purged.
     pub(crate) keep_from: AtomicU64,
+    /// The first log index that the caller has yet to archive.
+    pub(crate) held_from: AtomicU64,
     pub(crate) new_snapshot: Notify,
     /// Locked while the recovery copy may change. Caches its size in bytes.
     copy_bytes: tokio::sync::Mutex<Option<u64>>,

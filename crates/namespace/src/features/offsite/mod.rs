@@ -45,13 +45,16 @@ pub(crate) fn apply(context: &mut Context<'_, '_>, op: &OffsiteOp) -> Result<Rep
 
 fn record_shipped(context: &mut Context<'_, '_>, copies: &[Shipped]) -> Result<(), RowsError> {
     context.batch.prefetch(copies.iter().map(|shipped| keys::copy(&shipped.hash, shipped.copy)).collect())?;
+    let mut state = shipper_row(context.batch)?;
     for Shipped { hash, copy, placement } in copies {
         let key = keys::copy(hash, *copy);
         if let Some(mut row) = context.read::<CopyRow>(&key)?.filter(|row| is_shippable(hash, &row.copy)) {
+            state.unreadable += u64::from(placement.is_none() && row.copy.state != CopyState::Abandoned);
             dequeue(context, hash, &mut row);
             context.batch.put(key, &CopyRow { shipment: placement.map(Shipment::Placed), ..row });
         }
     }
+    context.batch.put(shipper(), &state);
     Ok(())
 }
 
@@ -111,7 +114,7 @@ pub fn queued(
     for (hash, copy) in names {
         copies.extend(read(rows, &keys::copy(&hash, copy))?.map(|row| (hash, row)));
     }
-    Ok((copies, found.last().filter(|_| found.len() == max).map(|last| just_after(last))))
+    Ok((copies, found.last().filter(|_| found.len() == max).map(just_after)))
 }
 
 /// Returns up to `max` copies, starting at the key `from`.

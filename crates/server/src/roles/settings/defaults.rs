@@ -12,7 +12,13 @@ use crate::tiers::check_bucket_setting;
 const TENANT_WEIGHTS: &str = "tenant_weight";
 
 /// The names of settings in sections, each with the flag that it sets.
-const NESTED_SETTINGS: [(&str, &str); 32] = [
+const NESTED_SETTINGS: [(&str, &str); 38] = [
+    ("offsite.url", "offsite_url"),
+    ("offsite.endpoint", "offsite_endpoint"),
+    ("offsite.region", "offsite_region"),
+    ("offsite.credentials", "offsite_credentials"),
+    ("offsite.every", "offsite_every"),
+    ("offsite.base_every", "offsite_base_every"),
     ("storage.path_index.mode", "path_index_mode"),
     ("storage.path_index.layout", "path_index_layout"),
     ("storage.path_index.cache_size_mb", "cache_size_mb"),

@@ -1,5 +1,7 @@
 //! One cluster's objects in a bucket, and the limits on calls to it.
 
+pub(crate) mod immutable;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;

@@ -1,0 +1,120 @@
+//! Finds a recovery point and rebuilds its metadata. If that fails, the error names a point that would work.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use hay_command::{CommandError, Progress};
+use hay_common::clock::SystemClock;
+use hay_common::disk::RealDisk;
+use hay_common::units::pluralize;
+use hay_filer::store::{Detached, Standby};
+use hay_offsite::{Catalog, OffsiteError, Point, Repository};
+use hay_proto::rpc::credential::ClusterKey;
+use tempfile::TempDir;
+
+use super::flags::{Selection, Source};
+use crate::environment::random;
+
+use crate::offline::local_error;
+
+impl Source {
+    pub(super) fn key_path(&self) -> Result<&Path, CommandError> {
+        self.cluster_key
+            .as_deref()
+            .ok_or_else(|| CommandError::usage("name the store's cluster key with --cluster-key FILE"))
+    }
+
+    pub(super) fn connect(&self) -> Result<Repository, CommandError> {
+        let url = self.from.as_ref().ok_or_else(|| CommandError::usage("name the bucket with --from URL"))?;
+        let path = self.key_path()?;
+        let key = ClusterKey::load(&RealDisk, path).map_err(local_error)?.ok_or_else(|| {
+            CommandError::usage(format!(
+                "cluster key file {} not found; correct --cluster-key",
+                path.display()
+            ))
+        })?;
+        self.access
+            .connect(url, &key, &SystemClock::shared(), &random()?)
+            .map_err(|error| CommandError::usage(error.to_string()))
+    }
+}
+
+impl Selection {
+    pub(super) async fn find(&self, catalog: &Catalog<'_>) -> Result<Point, CommandError> {
+        let at_ms = self.at.map(|at| at.unix_ms(SystemClock::shared().wall_ms()));
+        with_advice(catalog, u32::MAX, catalog.find(at_ms).await).await
+    }
+}
+
+/// `last` is the number of the newest point to suggest.
+pub(super) async fn with_advice<T>(
+    catalog: &Catalog<'_>,
+    last: u32,
+    result: Result<T, OffsiteError>,
+) -> Result<T, CommandError> {
+    match result {
+        Err(damage @ OffsiteError::Damaged { .. }) => {
+            Err(CommandError::local(catalog.advise(&damage, last).await))
+        }
+        other => other.map_err(local_error),
+    }
+}
+
+/// Creates a directory that only this user can read, because it holds the metadata in plaintext.
+pub(super) fn temporary(parent: &Path) -> Result<TempDir, CommandError> {
+    let created = tempfile::Builder::new()
+        .prefix("hay-offsite-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent);
+    created.map_err(|error| {
+        CommandError::local(format!("cannot create a temporary directory ({error}); set --temp-dir"))
+    })
+}
+
+pub(super) async fn catch_up(
+    dir: &Path,
+    catalog: &Catalog<'_>,
+    point: &Point,
+) -> Result<Standby, OffsiteError> {
+    let progress = Progress::unknown_size("reading metadata");
+    let standby = Standby::open(dir, RealDisk::shared())?
+        .catch_up(catalog, point, &|bytes| progress.advance(bytes))
+        .await;
+    progress.finish();
+    standby
+}
+
+/// `dir` is the standby's directory.
+pub(super) async fn rebuild(
+    dir: &Path,
+    catalog: &Catalog<'_>,
+    point: &Point,
+) -> Result<Detached, CommandError> {
+    let incarnation = random()?.u128();
+    let detached = async { catch_up(dir, catalog, point).await?.detach(catalog, point, incarnation).await };
+    with_advice(catalog, point.number, Box::pin(detached).await).await
+}
+
+/// Describes the contents that the point lacks, if there are any.
+pub(super) async fn describe_missing(
+    detached: &Detached,
+    catalog: &Catalog<'_>,
+    point: &Point,
+) -> Option<String> {
+    let contents = &detached.contents;
+    let complete = if contents.unshipped > 0 { point.complete.unwrap_or_default() } else { point.number };
+    let (cause, last) = match &detached.damage {
+        Some((object, damage)) => (damage.to_string(), complete.min(object.point.saturating_sub(1))),
+        None if contents.unshipped > 0 => {
+            ("the store could not read them from its volumes".to_owned(), complete)
+        }
+        None => return None,
+    };
+    let count = pluralize(contents.missing + contents.unshipped, "content", "contents");
+    Some(
+        catalog
+            .advise(&OffsiteError::Failed(format!("the recovery point lacks {count}: {cause}")), last)
+            .await,
+    )
+}

@@ -1,0 +1,23 @@
+//! The objects of the off-site copy. See docs/design/offsite.md and docs/formats/offsite.md.
+//!
+//! - A *point* is a state of the store that can be restored. Points are numbered, and each is one small object.
+//! - A *stream* is a list of records in numbered objects, its parts.
+//! - A *base* is a stream of all metadata rows. A point's metadata is its base plus the commands since then.
+//! - A *chain* is a series of points without a gap in the commands. It starts with a base.
+//! - A *timeline* is the points of one store's history. A restored store starts a new one.
+
+mod cipher;
+mod error;
+pub mod limits;
+mod points;
+mod prune;
+mod repository;
+mod stream;
+
+pub use cipher::{OffsiteKey, extent};
+pub use error::{OffsiteError, blocking};
+pub use hay_bucket::{BucketConfig, CredentialSource};
+pub use points::{Base, Catalog, Point};
+pub use prune::PrunePlan;
+pub use repository::{DataListing, Repository};
+pub use stream::{Part, Stream};

@@ -1,0 +1,154 @@
+//! Ships the store to its off-site bucket, and serves a store that was restored from one
+//! (docs/design/offsite.md). The crate `hay-offsite` defines the terms.
+
+mod capture;
+mod claim;
+mod fetcher;
+mod monitor;
+mod scan;
+mod session;
+mod shipper;
+mod upload;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_client::Writer;
+use hay_common::error::Failure;
+use hay_metadata::offsite::{OffsiteStatus, PlacedContent};
+use hay_namespace::command::Op;
+use hay_namespace::command::offsite::OffsiteOp;
+use hay_namespace::offsite::shipper_row;
+use hay_namespace::rows::{Rows, RowsError, read};
+use hay_namespace::schema::offsite::{SourceRow, source};
+use hay_offsite::{BucketConfig, OffsiteError, OffsiteKey, Repository};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use super::backend::Backend;
+use super::core::Core;
+use super::filer::Filer;
+use super::volume_clients::ReadReplicas;
+use crate::limits::OFFSITE_OVERDUE_INTERVALS;
+use crate::store::Effort;
+
+/// A filer's settings for the off-site copy.
+#[derive(Debug, Clone, Default)]
+pub struct OffsiteConfig {
+    /// A restored store needs it even without a target.
+    pub key: Option<OffsiteKey>,
+    pub target: Option<OffsiteTarget>,
+}
+
+/// The bucket to ship to.
+#[derive(Debug, Clone)]
+pub struct OffsiteTarget {
+    pub repository: Repository,
+    /// The interval between points.
+    pub every: Duration,
+    /// The longest interval between bases.
+    pub base_every: Duration,
+}
+
+/// What the jobs share with the request handlers.
+#[derive(Default)]
+pub(crate) struct OffsiteState {
+    config: OffsiteConfig,
+    source: OnceCell<Repository>,
+    problem: Mutex<Option<String>>,
+    fetch_problem: Mutex<Option<String>>,
+}
+
+impl OffsiteState {
+    pub fn new(config: OffsiteConfig) -> Self {
+        Self { config, ..Self::default() }
+    }
+}
+
+impl Filer {
+    /// Starts the jobs of the off-site copy. They stop with the filer.
+    pub fn ship(&self, replicas: Arc<dyn ReadReplicas>, writer: Writer) {
+        self.start_job(shipper::Shipper::new(self.core.clone(), replicas, self.config.dir.clone()));
+        self.start_job(fetcher::Fetcher::new(self.core.clone(), writer));
+        if self.config.offsite.target.is_some() {
+            self.start_job(monitor::Monitor::new(self.core.clone()));
+        }
+    }
+}
+
+async fn query<T: Send + 'static>(
+    core: &Core,
+    effort: Effort,
+    query: impl Fn(&dyn Rows) -> Result<T, RowsError> + Send + 'static,
+) -> Result<T, Failure> {
+    core.reader.query(effort, move |rows| Ok(query(rows)?)).await
+}
+
+async fn propose(core: &Core, op: OffsiteOp) -> Result<(), OffsiteError> {
+    match core.propose_step(Op::Offsite(op)).await?.done {
+        0 => Err(OffsiteError::other("another filer has taken over the off-site copy")),
+        _ => Ok(()),
+    }
+}
+
+async fn source_row(core: &Core) -> Result<Option<SourceRow>, Failure> {
+    query(core, Effort::Small, |rows| read(rows, &source())).await
+}
+
+/// The status without the jobs' problems, which only the leader knows.
+async fn stored_status(core: &Core) -> Result<OffsiteStatus, Failure> {
+    let (unfetched, unfetched_bytes) = source_row(core).await?.map_or((0, 0), |row| (row.copies, row.bytes));
+    let status = OffsiteStatus { unfetched, unfetched_bytes, ..OffsiteStatus::default() };
+    let Some(target) = &core.offsite.config.target else { return Ok(status) };
+    let (row, url) =
+        (query(core, Effort::Small, shipper_row).await?, Some(target.repository.config.url.clone()));
+    let without_log =
+        if matches!(core.backend, Backend::Postgres(_)) { target.base_every } else { Duration::ZERO };
+    Ok(OffsiteStatus {
+        point_ms: row.published.filter(|_| row.url == url).map(|point| point.time_ms),
+        point_age_ms_max: (target.every * OFFSITE_OVERDUE_INTERVALS + without_log).as_millis() as u64,
+        unreadable: row.unreadable,
+        url,
+        ..status
+    })
+}
+
+impl Core {
+    pub(super) async fn offsite_status(&self) -> Result<OffsiteStatus, Failure> {
+        self.backend.read_barrier().await?;
+        let status = stored_status(self).await?;
+        if status != OffsiteStatus::default() {
+            self.backend.check_leader()?;
+        }
+        let OffsiteState { problem, fetch_problem, .. } = &self.offsite;
+        Ok(OffsiteStatus {
+            problem: problem.lock().clone(),
+            fetch_problem: fetch_problem.lock().clone(),
+            ..status
+        })
+    }
+
+    /// The bucket from which the store was restored.
+    async fn offsite_source(&self) -> Result<&Repository, OffsiteError> {
+        let connect = async || {
+            let restored = source_row(self).await?.zip(self.offsite.config.key.clone());
+            let (row, key) = restored
+                .ok_or_else(|| OffsiteError::other("this filer knows no off-site copy to read from"))?;
+            let config: BucketConfig = postcard::from_bytes(&row.bucket).map_err(OffsiteError::other)?;
+            let repository = Repository::connect(config, key, self.clock.clone(), self.random.clone());
+            repository.inspect(Repository::expect_objects)
+        };
+        self.offsite.source.get_or_try_init(connect).await
+    }
+
+    /// Reads a range of a restored copy that is not in a volume yet.
+    pub(super) async fn read_offsite(
+        &self,
+        content: &PlacedContent,
+        range: Range<u32>,
+    ) -> Result<Bytes, Failure> {
+        Ok(self.offsite_source().await?.read(content, range).await?)
+    }
+}

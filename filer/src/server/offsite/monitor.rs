@@ -1,0 +1,48 @@
+//! Runs on every filer. It keeps the unshipped entries of the Raft log, and reports the recovery point's age.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::error::Failure;
+use hay_jobs::{Job, Next, Progress};
+use hay_namespace::offsite::shipper_row;
+
+use super::{query, stored_status};
+use crate::server::backend::Backend;
+use crate::server::core::Core;
+use crate::store::Effort;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Monitor {
+    core: Arc<Core>,
+    /// Without a point, the age counts from here.
+    started_ms: u64,
+}
+
+impl Monitor {
+    pub fn new(core: Arc<Core>) -> Self {
+        Self { started_ms: core.clock.wall_ms(), core }
+    }
+}
+
+impl Job for Monitor {
+    const NAME: &'static str = "offsite-monitor";
+    type Error = Failure;
+
+    async fn run(&mut self, _: &Progress) -> Result<Next, Failure> {
+        let core = &self.core;
+        if let Backend::Raft(group) = &core.backend {
+            let row = query(core, Effort::Small, shipper_row).await?;
+            let first = row.published.map(|point| point.log_index).or(row.is_holding.then_some(0));
+            // A gap costs only a base, whereas a full disk stops writes.
+            group.hold_log(first.filter(|_| !core.reserve.is_near()));
+        }
+        let status = stored_status(core).await?;
+        let age_ms = core.clock.wall_ms().saturating_sub(status.point_ms.unwrap_or(self.started_ms));
+        metrics::gauge!("hay_filer_offsite_point_age_seconds").set(age_ms as f64 / 1e3);
+        metrics::gauge!("hay_filer_offsite_overdue").set(u8::from(age_ms > status.point_age_ms_max));
+        metrics::gauge!("hay_filer_offsite_unreadable_contents").set(status.unreadable as f64);
+        Ok(Next::Idle(INTERVAL))
+    }
+}
