@@ -37,6 +37,7 @@ mod links;
 mod losses;
 mod manifests;
 mod merge;
+mod offsite;
 mod permissions;
 mod prefetch;
 mod principals;

@@ -36,18 +36,21 @@ async fn restore_files(live: Endpoint, masters: &str, key: &Path) {
     let mut runbook = Runbook::read("docs/operations/backup-and-restore.md", "Restore individual files");
     let http = free_address().to_string();
     let restored_url = format!("http://{http}");
-    let values: [(&str, &str); 7] = [
+    let values: [(&str, &str); 6] = [
         ("/mnt/backups/2026-01-31", &path("backup")),
-        ("/srv/haystore/restored", &path("restored")),
         ("/etc/haystore/cluster.key", key),
         ("10.0.0.1:7001", masters),
         ("127.0.0.1:8090", &http),
         ("http://127.0.0.1:8090", &restored_url),
         ("./reports", &path("reports")),
     ];
-    follow(runbook.next("hay filer restore", &values));
+
     let mut command = Command::new(hay_binary());
-    command.args(runbook.next("hay gateway", &values)).env_clear().stdout(Stdio::null());
+    command
+        .args(runbook.next("hay offsite open", &values))
+        .env_clear()
+        .env("TMPDIR", temp_dir.path())
+        .stdout(Stdio::null());
     let _gateway = ChildGuard(command.spawn().unwrap());
     let restored = Api::new(&restored_url, Some(&live.token));
     eventually_async("the gateway serves the backup", START_TIMEOUT, async || {

@@ -39,6 +39,7 @@ use crate::schema::values::*;
 mod commands;
 mod features;
 mod key_layouts;
+mod offsite;
 mod rows;
 mod s3_buckets;
 mod saved;

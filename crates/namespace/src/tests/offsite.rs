@@ -1,0 +1,94 @@
+//! The shipping queue, and the metadata of a restored store.
+
+use hay_common::model::Location;
+use hay_common::offsite::{ObjectId, Placement};
+
+use super::*;
+use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
+use crate::features::offsite::restore::{Origin, detach};
+use crate::features::offsite::{queued, shipper_row, unfetched};
+use crate::schema::keys::Family;
+use crate::schema::offsite::{ShipperRow, SourceRow, source};
+
+const PLACEMENT: Placement = Placement { object: ObjectId { point: 1, nonce: [7; 12] }, offset: 0 };
+
+fn done(world: &mut World, op: Op) -> u64 {
+    let Reply::Progress { done, .. } = world.op(op) else { panic!("not a step") };
+    done
+}
+
+fn advance(world: &mut World, epoch: u64, is_holding: bool) -> u64 {
+    let row = ShipperRow { epoch, url: Some("u".into()), is_holding, ..ShipperRow::default() };
+    done(world, Op::Offsite(OffsiteOp::Advance(Box::new(row))))
+}
+
+fn queue(world: &World) -> Vec<Shipped> {
+    let (copies, _) = queued(&world.rows, &keys::all(Family::ShipQueue), 10).unwrap();
+    copies
+        .into_iter()
+        .map(|(hash, row)| Shipped { hash, copy: row.copy.id, placement: Some(PLACEMENT) })
+        .collect()
+}
+
+fn collect(world: &mut World) -> u64 {
+    world.advance(1);
+    done(world, Op::MarkGarbage { grace_ms: 0, max: 10 })
+}
+
+/// A store that has queued the file `a`, and is in the middle of a point.
+fn shipping() -> World {
+    let mut world = World::new();
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
+    advance(&mut world, 1, true);
+    world.advance(1);
+    world.put("a", with_copy(1, 101)).unwrap();
+    world
+}
+
+#[test]
+fn queued_copy_is_spared_only_during_a_point() {
+    let mut world = shipping();
+    world.act(delete("a", false)).unwrap();
+    assert_eq!((collect(&mut world), queue(&world).len()), (0, 1));
+    advance(&mut world, 2, false);
+    assert_eq!((collect(&mut world), queue(&world).len()), (1, 0));
+}
+
+#[test]
+fn deposed_shipper_changes_nothing() {
+    let mut world = shipping();
+    let copies = queue(&world);
+    assert_eq!([advance(&mut world, 2, true), advance(&mut world, 2, false)], [1, 0]);
+    assert_eq!(done(&mut world, Op::Offsite(OffsiteOp::Shipped { epoch: 1, copies: copies.clone() })), 0);
+    assert!(queue(&world) == copies && shipper_row(&world.rows).unwrap().is_holding);
+}
+
+#[test]
+fn restored_copy_is_fetched_once() {
+    let mut world = shipping();
+    world.op(Op::Offsite(OffsiteOp::Shipped { epoch: 1, copies: queue(&world) }));
+    world.put("unshipped", with_copy(2, 102)).unwrap();
+    world.put("deleted", with_copy(3, 103)).unwrap();
+    world.act(delete("deleted", false)).unwrap();
+    let origin = Origin { bucket: Vec::new(), timeline: 1, incarnation: 2 };
+    let contents = detach(&world.rows.clone(), origin, &|_| true, &mut |key, value| {
+        world.rows.remove(&key);
+        world.rows.extend(value.map(|value| (key, value)));
+        Ok(())
+    });
+    let contents = contents.unwrap();
+    assert_eq!((contents.copies, contents.unshipped, world.counters().copies), (1, 1, 2));
+    let (row, restored) = unfetched(&world.rows, &Vec::new()).unwrap().0[0];
+    assert_eq!(restored.unwrap().location, Location::Offsite(PLACEMENT));
+
+    // A retry changes nothing, and a deposed leader's needle becomes garbage.
+    for needle in [201, 201, 202] {
+        world.op(Op::Offsite(OffsiteOp::Fetched(vec![Fetched { row, needle: Some(copy(needle)) }])));
+    }
+    let fetched = CopyRow::decode(&world.rows[&keys::copy(&row.content.hash, row.copy)]).unwrap();
+    assert_eq!(
+        (fetched.copy.location, fetched.placed(row.content.hash)),
+        (copy(201).location, Some(row.content))
+    );
+    assert_eq!((collect(&mut world), SourceRow::decode(&world.rows[&source()]).unwrap().copies), (1, 0));
+}
