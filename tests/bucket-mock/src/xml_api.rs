@@ -23,6 +23,8 @@ pub(crate) struct Call {
     pub object: String,
     pub range: Option<String>,
     has_checksum: bool,
+    /// An upload must not replace an object.
+    is_create: bool,
     query: BTreeMap<String, String>,
 }
 
@@ -41,6 +43,9 @@ impl Call {
                 .headers
                 .keys()
                 .any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-")),
+            is_create: [("x-goog-if-generation-match", "0"), ("if-none-match", "*")]
+                .into_iter()
+                .any(|(name, value)| head.headers.get(name).is_some_and(|found| found == value)),
             query: pairs.map(|(name, value)| (decode(name), decode(&value.replace('+', " ")))).collect(),
         }
     }
@@ -99,6 +104,9 @@ impl Store {
                 "InvalidRequest",
                 "A checksum is required for uploads with Object Lock parameters.",
             ),
+            (&Method::PUT, name) if call.is_create && self.objects.contains_key(name) => {
+                error(412, "PreconditionFailed", "The object exists.")
+            }
             (&Method::PUT, name) => {
                 self.insert(name, body);
                 let mut response = Response::builder()
@@ -147,7 +155,8 @@ impl Store {
     fn list(&self, call: &Call) -> Reply {
         let prefix = call.query.get("prefix").cloned().unwrap_or_default();
         let start = call.query.get("continuation-token").unwrap_or(&prefix).clone();
-        let mut objects = self.objects.range(start..).take_while(|(name, _)| name.starts_with(&prefix));
+        let objects = self.objects.range(start..).take_while(|(name, _)| name.starts_with(&prefix));
+        let mut objects = objects.filter(|(name, _)| Some(*name) > call.query.get("start-after"));
         let mut xml = String::from("<ListBucketResult>");
         for (name, object) in objects.by_ref().take(GcsMock::PAGE_OBJECTS) {
             let folder =

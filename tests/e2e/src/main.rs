@@ -94,6 +94,10 @@ mod observability;
 #[cfg(test)]
 mod offline;
 #[cfg(test)]
+mod offsite;
+#[cfg(test)]
+mod offsite_faults;
+#[cfg(test)]
 mod oidc;
 #[cfg(test)]
 mod ops;
