@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hay_api::SpaceUse;
+use hay_api::{OffsiteStatus, SpaceUse};
 use hay_client::filer::FilerStatus;
 use hay_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
@@ -40,9 +40,11 @@ pub(crate) struct Totals {
 
 impl Totals {
     /// `abandoned` copies have no needle. They are assumed to be of average size.
-    fn with_metadata(self, filer: &FilerStatus, abandoned: u64) -> Self {
-        let copies = filer.copies.saturating_sub(filer.staging.contents);
-        let copy_bytes = filer.copy_bytes.saturating_sub(filer.staging.bytes);
+    fn with_metadata(self, filer: &FilerStatus, abandoned: u64, offsite: Option<&OffsiteStatus>) -> Self {
+        let (unfetched, unfetched_bytes) =
+            offsite.map_or((0, 0), |status| (status.unfetched, status.unfetched_bytes));
+        let copies = filer.copies.saturating_sub(filer.staging.contents + unfetched);
+        let copy_bytes = filer.copy_bytes.saturating_sub(filer.staging.bytes + unfetched_bytes);
         Self {
             copies: copies.saturating_sub(abandoned),
             copy_bytes: copy_bytes.saturating_sub((copy_bytes / copies.max(1)).saturating_mul(abandoned)),
@@ -166,8 +168,9 @@ impl SpaceMeter {
         volumes: Totals,
         filer: &FilerStatus,
         abandoned: u64,
+        offsite: Option<&OffsiteStatus>,
     ) -> SpaceUse {
-        let (mut state, totals) = (self.0.lock(), volumes.with_metadata(filer, abandoned));
+        let (mut state, totals) = (self.0.lock(), volumes.with_metadata(filer, abandoned, offsite));
         let reading = Reading::after(state.last.map(|(last, _)| last), totals, app.deps.clock.monotonic());
         // A slow upload can hold unrecorded needles for a long time without changing anything.
         let is_receiving = app.bodies.available_permits() < app.config.bodies_max;

@@ -4,6 +4,7 @@ mod flags;
 mod open;
 mod rebuild;
 mod restore;
+mod status;
 mod upkeep;
 
 use hay_command::{CommandError, Exit};
@@ -14,6 +15,9 @@ use crate::environment::{Global, block_on};
 pub fn run(command: OffsiteCommand, global: &Global) -> Result<Exit, CommandError> {
     let out = global.output();
     match command {
+        OffsiteCommand::Status(source) if source.from.is_none() => {
+            block_on(status::status(global.context()?))
+        }
         OffsiteCommand::Status(source) => block_on(upkeep::status(&source, out)),
         OffsiteCommand::Restore(args) => block_on(restore::restore(&args, out)),
         OffsiteCommand::Open(args) => open::open(*args, out),

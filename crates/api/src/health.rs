@@ -7,6 +7,7 @@ use hay_common::units::{format_duration, pluralize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::offsite::OffsiteStatus;
 use crate::status::{ClusterStatus, VolumeServer};
 
 /// The overall state of the cluster.
@@ -83,6 +84,7 @@ impl ClusterStatus {
             let every = format_duration(backups.every_s.unwrap_or_default().saturating_mul(1_000));
             reasons.push(format!("the metadata backup that is scheduled every {every} is overdue"));
         }
+        reasons.extend(self.offsite.iter().flat_map(OffsiteStatus::degraded_reasons));
         reasons
     }
 }

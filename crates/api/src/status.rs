@@ -12,6 +12,7 @@ use crate::cluster::RaftMember;
 use crate::consistency::OrphanCount;
 use crate::health::Health;
 use crate::losses::Losses;
+use crate::offsite::OffsiteStatus;
 use crate::space::SpaceUse;
 use crate::tenants::TenantUsage;
 
@@ -64,6 +65,8 @@ pub struct ClusterStatus {
     /// The data that cannot be read. Null until all filers keep this record.
     pub losses: Option<Losses>,
     pub space: Option<SpaceUse>,
+    /// Null if the store neither writes an off-site copy nor fetches from one, or the filers do not report it.
+    pub offsite: Option<OffsiteStatus>,
 }
 
 /// The status of the gateway that served the request.

@@ -1,7 +1,9 @@
 //! Converts the status of the masters and filers to the API's types.
 
 use hay_api as api;
-use hay_client::filer::{FilerStatus, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus};
+use hay_client::filer::{
+    FilerStatus, GarbageStatus, MergerStatus, OffsiteStatus, ReconcilerTotals, StagingStatus,
+};
 use hay_common::cluster::{ClusterStatus, NodeStatus};
 
 use super::tenant::tenant_usage_json;
@@ -71,6 +73,23 @@ pub(crate) fn filer_status_json(filer: &FilerStatus) -> api::FilerStatus {
         problem: filer.filers_problem.clone(),
         scrubbed_ms: filer.metadata_scrubbed_ms,
     }
+}
+
+/// Returns `None` if the store neither ships nor fetches.
+pub(crate) fn offsite_status_json(status: OffsiteStatus, now_ms: u64) -> Option<api::OffsiteStatus> {
+    let point_age_ms = status.point_ms.map(|point_ms| now_ms.saturating_sub(point_ms));
+    (status.url.is_some() || status.unfetched > 0).then_some(api::OffsiteStatus {
+        url: status.url,
+        point_ms: status.point_ms,
+        point_age_ms,
+        point_age_ms_max: status.point_age_ms_max,
+        overdue: point_age_ms > Some(status.point_age_ms_max),
+        unreadable: status.unreadable,
+        problem: status.problem,
+        unfetched: status.unfetched,
+        unfetched_bytes: status.unfetched_bytes,
+        fetch_problem: status.fetch_problem,
+    })
 }
 
 fn staging_status_json(staging: &StagingStatus) -> api::StagingStatus {

@@ -18,7 +18,9 @@ use crate::encryption::unusable_keys;
 use crate::limits::STATUS_TIMEOUT;
 use crate::reply::cluster::raft_member_json;
 use crate::reply::losses::{loss_warnings, losses_json};
-use crate::reply::status::{filer_status_json, master_status_json, volume_counts_json, volume_server_json};
+use crate::reply::status::{
+    filer_status_json, master_status_json, offsite_status_json, volume_counts_json, volume_server_json,
+};
 use crate::reply::tenant::soft_limit_warnings;
 use crate::reply::{self, HttpError, Reply};
 use crate::space::Totals;
@@ -67,12 +69,24 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     // A slow authorisation, as during an election, must not make the other roles look unresponsive.
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
     let time = STATUS_TIMEOUT.saturating_sub(elapsed).max(STATUS_TIMEOUT / 2);
-    let (cluster, filer, maintenance, backups, losses, s3, volumes, unusable_master_keys, mut not_ready) = tokio::join!(
+    let (
+        cluster,
+        filer,
+        maintenance,
+        backups,
+        losses,
+        offsite,
+        s3,
+        volumes,
+        unusable_master_keys,
+        mut not_ready,
+    ) = tokio::join!(
         within(time, "master", app.deps.master.cluster_status()),
         within(time, "filer", app.deps.filer.status()),
         within(time, "master", app.deps.master.maintenance_status()),
         within(time, "filer", app.deps.filer.backups(None, None)),
         within(time, "filer", app.deps.filer.losses(None)),
+        within(time, "filer", app.deps.filer.offsite_status()),
         within(time, "filer", s3_settings::report(app, caller)),
         within(time, "master", Totals::of_volumes(app)),
         tokio::time::timeout(time, unusable_keys(app)),
@@ -124,15 +138,23 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for warning in backups.iter().flatten().filter_map(restore_warning) {
         warnings.get_or_insert_default().push(warning);
     }
+    // An older filer fails this call.
+    let offsite = offsite.ok().and_then(|status| offsite_status_json(status, app.deps.clock.wall_ms()));
+    for warning in offsite.iter().flat_map(api::OffsiteStatus::warnings) {
+        warnings.get_or_insert_default().push(warning);
+    }
     let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));
     let abandoned = losses.as_ref().map_or(0, |losses| losses.abandoned);
-    let space = volumes.zip(filer).map(|(volumes, filer)| app.space.measure(app, volumes, filer, abandoned));
+    let space = volumes
+        .zip(filer)
+        .map(|(volumes, filer)| app.space.measure(app, volumes, filer, abandoned, offsite.as_ref()));
     let mut status = api::ClusterStatus {
         health: None,
         health_reasons: Vec::new(),
         maintenance: maintenance.ok(),
         backups: backups.ok().map(|retained| backup_status(app, &retained)),
         space: space.or_else(|| app.space.recent(app)),
+        offsite,
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,

@@ -80,6 +80,15 @@ pub(super) fn backup_line(backups: &api::BackupStatus) -> String {
     with_problem(format!("backups     {retained}{schedule}"), backups.problem.as_deref())
 }
 
+/// Its problems are among the state's reasons and the warnings.
+pub(super) fn offsite_line(offsite: &api::OffsiteStatus) -> Option<String> {
+    let point = match offsite.point_age_ms {
+        Some(age_ms) => format!("the newest recovery point is {} old", format_duration(age_ms)),
+        None => "no recovery point yet".to_owned(),
+    };
+    Some(format!("off-site    {}; {point}", escape_controls(offsite.url.as_deref()?)))
+}
+
 fn with_problem(line: String, problem: Option<&str>) -> String {
     match problem {
         Some(problem) => format!("{line}\n{INDENT}{}", escape_controls(problem)),

@@ -7,7 +7,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
-use super::health::{backup_line, maintenance_lines, state_lines};
+use super::health::{backup_line, maintenance_lines, offsite_line, state_lines};
 use super::members::lag;
 use super::space::space_lines;
 use crate::admin::display::{comma_separated, optional, optional_size, print, table_of, text};
@@ -123,7 +123,14 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
         lines.push(format!("            {count} under-replicated: {ids}{ellipsis}"));
     }
     lines.extend(status.space.iter().flat_map(space_lines));
-    lines.extend(status.backups.as_ref().map(backup_line));
+    // The off-site copy includes the metadata, so it makes backups optional.
+    let offsite = status.offsite.as_ref().and_then(offsite_line);
+    let backups = status
+        .backups
+        .iter()
+        .filter(|backups| offsite.is_none() || **backups != api::BackupStatus::default());
+    lines.extend(backups.map(backup_line));
+    lines.extend(offsite);
     lines.extend(
         status.warnings.iter().flatten().map(|warning| format!("warning     {}", escape_controls(warning))),
     );
