@@ -26,7 +26,7 @@ Without --from, the exit code is 1 if the recovery point is overdue or incomplet
     /// Create a store's directory from the bucket. The contents follow once it runs
     #[command(after_help = "\
 Examples:
-  hay offsite restore --from s3://backup/hay --cluster-key cluster.key --dir ./data
+  hay offsite restore --from s3://backup/hay --cluster-key cluster.key --dir ./data --take-over
   hay offsite restore --from s3://backup/hay --cluster-key cluster.key --dir ./data --at 2h
 
 Then start `hay server` there, or the first filer of a new cluster. Repeat the command if it is interrupted.")]
@@ -100,6 +100,10 @@ pub struct RestoreArgs {
     /// Restore even if the bucket lacks some contents. `hay lost` then lists their files
     #[arg(long)]
     pub allow_missing: bool,
+    /// The original store is gone for good: let this one continue its off-site copy, without uploading everything
+    /// again. Omit this in a drill
+    #[arg(long)]
+    pub take_over: bool,
 }
 
 #[derive(Debug, Args)]

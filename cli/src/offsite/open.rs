@@ -41,7 +41,8 @@ pub(super) fn open(args: OpenArgs, out: Output) -> Result<Exit, CommandError> {
         return open_backup(args, &backup, dir, out);
     }
     block_on(async {
-        let (point, _) = Box::pin(restore_to(dir, &args.point, PathIndexMode::default(), true, out)).await?;
+        let (point, _) =
+            Box::pin(restore_to(dir, &args.point, PathIndexMode::default(), true, false, out)).await?;
         out.note(format_args!(
             "serving the store as of {}; for an administrator's access, add --credentials {}",
             rfc3339(point.time_ms),

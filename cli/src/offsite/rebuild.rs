@@ -85,14 +85,16 @@ pub(super) async fn catch_up(
     standby
 }
 
-/// `dir` is the standby's directory.
+/// `dir` is the standby's directory. The store may later succeed `timeline`, unless that is 0.
 pub(super) async fn rebuild(
     dir: &Path,
     catalog: &Catalog<'_>,
     point: &Point,
+    timeline: u128,
 ) -> Result<Detached, CommandError> {
     let incarnation = random()?.u128();
-    let detached = async { catch_up(dir, catalog, point).await?.detach(catalog, point, incarnation).await };
+    let detached =
+        async { catch_up(dir, catalog, point).await?.detach(catalog, point, timeline, incarnation).await };
     with_advice(catalog, point.number, Box::pin(detached).await).await
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn restore_to(
     selection: &Selection,
     mode: PathIndexMode,
     allow_missing: bool,
+    take_over: bool,
     out: Output,
 ) -> Result<(Point, RestoredContents), CommandError> {
     let repository = selection.source.connect()?;
@@ -59,7 +60,8 @@ pub(super) async fn restore_to(
         ))
     })?;
     let standby = directory.join(STANDBY_SUBDIR);
-    let detached = rebuild(&standby, &catalog, &point).await?;
+    let succeeded = catalog.readable(u32::MAX).await.map_err(local_error)?.filter(|_| take_over);
+    let detached = rebuild(&standby, &catalog, &point, succeeded.map_or(0, |newest| newest.timeline)).await?;
     let contents = detached.contents.clone();
     if !allow_missing && let Some(problem) = describe_missing(&detached, &catalog, &point).await {
         return Err(CommandError::local(format!(
@@ -83,7 +85,7 @@ pub(super) async fn restore(args: &RestoreArgs, out: Output) -> Result<Exit, Com
         .with_layout(args.path_index_layout)
         .map_err(|error| CommandError::usage(error.to_string()))?;
     let (point, contents) =
-        Box::pin(restore_to(&args.dir, &args.point, mode, args.allow_missing, out)).await?;
+        Box::pin(restore_to(&args.dir, &args.point, mode, args.allow_missing, args.take_over, out)).await?;
     let (time, missing) = (rfc3339(point.time_ms), contents.missing + contents.unshipped);
     if out.json() {
         out.value(&json!({ "time": time, "point": point.number, "dir": args.dir, "contents": contents.copies, "bytes": contents.bytes, "missing": missing }))?;
@@ -96,6 +98,7 @@ pub(super) async fn restore(args: &RestoreArgs, out: Output) -> Result<Exit, Com
             pluralize(contents.copies, "content", "contents"),
             format_bytes(contents.bytes)
         ))?;
+        out.line(match args.take_over { true => "Do not prune this prefix until that is done and the store has a new recovery point.", false => "Do not prune this point until that is done. For its own off-site copy, the store needs an empty prefix.", })?;
     }
     Ok(Exit::Ok)
 }

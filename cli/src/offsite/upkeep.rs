@@ -66,7 +66,13 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
     let dir = temp.path().join("metadata");
     let is_compared =
         with_advice(&catalog, point.number, Box::pin(compare_bases(&dir, &catalog, &point)).await).await?;
-    let mut detached = rebuild(&dir, &catalog, &point).await?;
+    let with_remedy = |problem: String| {
+        CommandError::local(format!(
+            "{problem}\nIf the store still runs, delete any altered data object and restart its leading filer, which then ships what is missing."
+        ))
+    };
+    let mut detached =
+        rebuild(&dir, &catalog, &point, 0).await.map_err(|error| with_remedy(error.message))?;
     if args.data {
         let progress = Progress::new("reading contents");
         progress.expect(detached.contents.bytes);
@@ -75,7 +81,7 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
         verified.map_err(local_error)?;
     }
     if let Some(problem) = describe_missing(&detached, &catalog, &point).await {
-        return Err(CommandError::local(problem));
+        return Err(with_remedy(problem));
     }
     let (time, contents) = (rfc3339(point.time_ms), &detached.contents);
     if out.json() {

@@ -43,6 +43,11 @@ impl Repository {
         Stream { id: self.new_id(point), parts: 0, bytes: 0 }
     }
 
+    /// Uploads a tiny object that no point needs.
+    pub async fn probe(&self, point: u32) -> Result<(), OffsiteError> {
+        self.put(part_name(self.new_id(point), 0), Vec::new()).await.map(drop)
+    }
+
     /// Uploads a part, unless it is absent or empty. After a failure, the stream must be dropped.
     pub async fn append(&self, stream: &mut Stream, part: Option<Part>) -> Result<(), OffsiteError> {
         if let Some(Part(records)) = part.filter(|part| !part.0.is_empty()) {

@@ -138,6 +138,7 @@ impl Standby {
         self,
         catalog: &Catalog<'_>,
         target: &Point,
+        timeline: u128,
         incarnation: u128,
     ) -> Result<Detached, OffsiteError> {
         let (Self { dir, disk, machine }, repository) = (self, catalog.repository);
@@ -148,9 +149,14 @@ impl Standby {
         drop(machine);
         let db = Database::open(MODE, &path, &BlockCache::new(CACHE_BYTES)).map_err(OffsiteError::other)?;
         repository.read_stream(target.shipped, |records| add_placements(&db, &records)).await?;
-        let timeline = catalog.readable(u32::MAX).await?.unwrap_or(*target).timeline;
+
         let (origin, listing) = (
-            Origin { bucket: encode(&*repository.config)?, timeline, incarnation },
+            Origin {
+                bucket: encode(&*repository.config)?,
+                point: (target.number, target.id),
+                timeline,
+                incarnation,
+            },
             repository.list_data().await?,
         );
         let mut changes = Changes::new();

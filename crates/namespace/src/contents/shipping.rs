@@ -29,5 +29,5 @@ pub(crate) fn dequeue(context: &mut Context<'_, '_>, hash: &ContentHash, row: &m
 
 /// Whether the recovery point in progress may still have to read the copy's needle.
 pub(crate) fn is_awaited(rows: &dyn Rows, row: &CopyRow) -> Result<bool, RowsError> {
-    Ok(matches!(row.shipment, Some(Shipment::Queued(_))) && shipper_row(rows)?.is_holding)
+    Ok(matches!(row.shipment, Some(Shipment::Queued(epoch)) if epoch < shipper_row(rows)?.held_below))
 }

@@ -67,8 +67,8 @@ pub struct ShipperRow {
     pub epoch: u64,
     /// The bucket, while shipping is on.
     pub url: Option<String>,
-    /// Whether garbage collection must spare the queued copies, because a point that needs them is in progress.
-    pub is_holding: bool,
+    /// Garbage collection spares the copies that were queued before this epoch, for the point in progress.
+    pub held_below: u64,
     /// The timeline from which this metadata descends.
     pub timeline: u128,
     /// The id of the point whose upload may have succeeded.
@@ -93,6 +93,8 @@ pub struct PublishedPoint {
 pub struct SourceRow {
     /// The bucket's encoded settings, which hold no credentials.
     pub bucket: Vec<u8>,
+    /// The number and id of the restored point.
+    pub point: (u32, u128),
     pub copies: u64,
     pub bytes: u64,
 }

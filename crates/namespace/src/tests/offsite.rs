@@ -17,8 +17,8 @@ fn done(world: &mut World, op: Op) -> u64 {
     done
 }
 
-fn advance(world: &mut World, epoch: u64, is_holding: bool) -> u64 {
-    let row = ShipperRow { epoch, url: Some("u".into()), is_holding, ..ShipperRow::default() };
+fn advance(world: &mut World, epoch: u64, held_below: u64) -> u64 {
+    let row = ShipperRow { epoch, url: Some("u".into()), held_below, ..ShipperRow::default() };
     done(world, Op::Offsite(OffsiteOp::Advance(Box::new(row))))
 }
 
@@ -39,7 +39,7 @@ fn collect(world: &mut World) -> u64 {
 fn shipping() -> World {
     let mut world = World::new();
     world.op(Op::ActivateVersion { version: STATE_VERSION });
-    advance(&mut world, 1, true);
+    advance(&mut world, 1, 2);
     world.advance(1);
     world.put("a", with_copy(1, 101)).unwrap();
     world
@@ -50,7 +50,7 @@ fn queued_copy_is_spared_only_during_a_point() {
     let mut world = shipping();
     world.act(delete("a", false)).unwrap();
     assert_eq!((collect(&mut world), queue(&world).len()), (0, 1));
-    advance(&mut world, 2, false);
+    advance(&mut world, 2, 1);
     assert_eq!((collect(&mut world), queue(&world).len()), (1, 0));
 }
 
@@ -58,9 +58,9 @@ fn queued_copy_is_spared_only_during_a_point() {
 fn deposed_shipper_changes_nothing() {
     let mut world = shipping();
     let copies = queue(&world);
-    assert_eq!([advance(&mut world, 2, true), advance(&mut world, 2, false)], [1, 0]);
+    assert_eq!([advance(&mut world, 2, 2), advance(&mut world, 2, 1)], [1, 0]);
     assert_eq!(done(&mut world, Op::Offsite(OffsiteOp::Shipped { epoch: 1, copies: copies.clone() })), 0);
-    assert!(queue(&world) == copies && shipper_row(&world.rows).unwrap().is_holding);
+    assert!(queue(&world) == copies && shipper_row(&world.rows).unwrap().held_below == 2);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn restored_copy_is_fetched_once() {
     world.put("unshipped", with_copy(2, 102)).unwrap();
     world.put("deleted", with_copy(3, 103)).unwrap();
     world.act(delete("deleted", false)).unwrap();
-    let origin = Origin { bucket: Vec::new(), timeline: 1, incarnation: 2 };
+    let origin = Origin { bucket: Vec::new(), point: (1, 1), timeline: 1, incarnation: 2 };
     let contents = detach(&world.rows.clone(), origin, &|_| true, &mut |key, value| {
         world.rows.remove(&key);
         world.rows.extend(value.map(|value| (key, value)));

@@ -130,17 +130,25 @@ impl Core {
         })
     }
 
-    /// The bucket from which the store was restored.
+    /// The bucket from which the store was restored. Current settings for it take precedence over the stored ones.
     async fn offsite_source(&self) -> Result<&Repository, OffsiteError> {
+        let OffsiteConfig { key, target } = &self.offsite.config;
         let connect = async || {
-            let restored = source_row(self).await?.zip(self.offsite.config.key.clone());
-            let (row, key) = restored
-                .ok_or_else(|| OffsiteError::other("this filer knows no off-site copy to read from"))?;
+            let unknown = || OffsiteError::other("this filer knows no off-site copy to read from");
+            let (row, key) = source_row(self).await?.zip(key.clone()).ok_or_else(unknown)?;
             let config: BucketConfig = postcard::from_bytes(&row.bucket).map_err(OffsiteError::other)?;
-            let repository = Repository::connect(config, key, self.clock.clone(), self.random.clone());
-            repository.inspect(Repository::expect_objects)
+            if let Some(OffsiteTarget { repository, .. }) = target {
+                // A bucket that has the restored point is the source, wherever it has moved.
+                let (number, id) = row.point;
+                if repository.config.url == config.url
+                    || repository.point(number).await.is_ok_and(|point| point.id == id)
+                {
+                    return Ok(repository.clone());
+                }
+            }
+            Repository::connect(config, key, self.clock.clone(), self.random.clone())
         };
-        self.offsite.source.get_or_try_init(connect).await
+        self.offsite.source.get_or_try_init(connect).await.inspect(|source| source.expect_objects())
     }
 
     /// Reads a range of a restored copy that is not in a volume yet.

@@ -34,7 +34,7 @@ impl Job for Monitor {
         let core = &self.core;
         if let Backend::Raft(group) = &core.backend {
             let row = query(core, Effort::Small, shipper_row).await?;
-            let first = row.published.map(|point| point.log_index).or(row.is_holding.then_some(0));
+            let first = row.published.map(|point| point.log_index).or((row.held_below > 0).then_some(0));
             // A gap costs only a base, whereas a full disk stops writes.
             group.hold_log(first.filter(|_| !core.reserve.is_near()));
         }

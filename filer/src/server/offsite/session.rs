@@ -34,7 +34,7 @@ pub(super) async fn advance(core: &Core, row: ShipperRow) -> Result<ShipperRow, 
 
 /// Forgets the points, so that the next one starts a timeline, after a scan.
 pub(super) fn retargeted(row: &ShipperRow, url: Option<String>) -> ShipperRow {
-    ShipperRow { url, is_holding: false, attempted: 0, published: None, ..row.clone() }
+    ShipperRow { url, held_below: 0, attempted: 0, published: None, ..row.clone() }
 }
 
 fn record_published(row: &mut ShipperRow, point: &Point) {
@@ -64,11 +64,16 @@ struct State {
     /// The timeline's newest point.
     head: Option<Point>,
     next_point: u32,
+    id_seed: Option<u128>,
     point_due: Duration,
     /// The shipping queue is empty below this epoch.
     drained_epoch: u64,
     scan: Option<Scan>,
     scanned_at: Option<Duration>,
+    /// Whether a scan has followed the timeline's first point. Before that point, pruning may delete its objects.
+    is_audited: bool,
+    /// Each leader starts with a base, so that a restart ends the dependence on a damaged object.
+    has_base: bool,
     /// At most one upload of a base, which is aborted when this is dropped.
     base_upload: JoinSet<Result<Base, OffsiteError>>,
     uploaded_base: Option<Base>,
@@ -87,20 +92,27 @@ impl Session {
     pub async fn step(&mut self, progress: &Progress) -> Result<Next, OffsiteError> {
         if !std::mem::take(&mut self.state.is_claimed) {
             self.claim().await?;
+            // A bucket that refuses uploads must not cost a snapshot or an export at every attempt.
+            self.target.repository.probe(self.state.next_point).await?;
         }
         let (now, state, every) = (self.core.clock.monotonic(), &self.state, self.target.every);
-        let scan_every =
-            if state.row.unreadable > 0 { every * OFFSITE_RESCAN_INTERVALS } else { OFFSITE_SCAN_INTERVAL };
+        let scan_every = if state.row.unreadable > 0 || !state.is_audited {
+            every * OFFSITE_RESCAN_INTERVALS
+        } else {
+            OFFSITE_SCAN_INTERVAL
+        };
         let is_scan_due = state.scan.is_some() || state.scanned_at.is_none_or(|at| now >= at + scan_every);
         if (state.head.is_some() || state.scanned_at.is_some()) && now >= state.point_due {
             progress.set_detail(format!("shipping point {}", state.next_point));
             let published = self.publish().await;
-            if published.is_err() && self.state.row.is_holding {
+            if published.is_err() && self.state.row.held_below > 0 {
                 // Garbage collection goes on during an outage. If this fails, the next claim repeats it.
-                drop(self.update(|row| row.is_holding = false).await);
+                drop(self.update(|row| row.held_below = 0).await);
             }
             published?;
-            self.state.point_due = now + every;
+            // Even if points are slow, a scan gets a share of the time.
+            let share = if is_scan_due { every / 4 } else { Duration::ZERO };
+            self.state.point_due = (now + every).max(self.core.clock.monotonic() + share);
         }
         let mut next = Next::Idle(self.state.point_due.saturating_sub(self.core.clock.monotonic()));
         if is_scan_due {
@@ -132,7 +144,7 @@ impl Session {
         }
         self.state.incarnation = restored.map_or(0, |restored| restored.incarnation);
         self.state.row = if row.url == url { row } else { retargeted(&row, url.clone()) };
-        self.update(|row| row.is_holding = false).await?;
+        self.update(|row| row.held_below = 0).await?;
 
         let known =
             self.state.row.published.inspect(|_| repository.expect_objects()).map_or(0, |point| point.number);
@@ -172,8 +184,9 @@ impl Session {
                 rfc3339(point.claimed_until_ms)
             ))),
             (Claim::Conflict, Some(point)) => Err(OffsiteError::other(format!(
-                "another store with this cluster key has written to {repository:?}, up to {}; give this one an \
-                 empty prefix in offsite.url",
+                "another store with this cluster key, or an earlier history of this one, has written to \
+                 {repository:?}, up to {}; set offsite.url to an empty prefix. Only a store that was restored with \
+                 --take-over continues a prefix",
                 rfc3339(point.time_ms)
             ))),
             _ => Ok(()),
@@ -205,6 +218,7 @@ impl Session {
         let is_complete = scan.step(&self.uploader()).await;
         if is_complete == Ok(true) {
             self.update(|row| row.unreadable = row.unreadable.saturating_sub(scan.recounted)).await?;
+            self.state.is_audited |= self.state.head.is_some() && !scan.is_repacking;
             (self.state.scan, self.state.scanned_at) = (scan.next_pass(), Some(started));
         } else {
             self.state.scan = Some(scan);
@@ -212,6 +226,10 @@ impl Session {
         // Only the first copy is urgent.
         let pause = self.core.clock.monotonic().saturating_sub(started).min(self.target.every / 10);
         is_complete.map(|_| self.state.head.map_or(Next::Continue, |_| Next::Throttle(pause)))
+    }
+
+    fn needs_base(&self, head: &Point) -> bool {
+        !self.state.has_base || is_base_due(head, self.target.base_every, self.core.clock.wall_ms())
     }
 
     /// The newest point, with the newest base, if the next point can extend its chain.
@@ -223,6 +241,7 @@ impl Session {
         }
         if let Some(joined) = self.state.base_upload.try_join_next() {
             let uploaded = joined.map_err(OffsiteError::other)?;
+            self.state.has_base |= uploaded.is_ok();
             (self.state.uploaded_base, self.base_problem) = (uploaded.as_ref().ok().copied(), uploaded.err());
         }
         head.base =
@@ -231,7 +250,7 @@ impl Session {
             Backend::Raft(group) => {
                 head.log_digest.is_some() && log_digest(group, head.log_index).await? == head.log_digest
             }
-            Backend::Postgres(_) => !is_base_due(&head, self.target.base_every, self.core.clock.wall_ms()),
+            Backend::Postgres(_) => !self.needs_base(&head),
         };
         Ok(is_extensible.then_some(head))
     }
@@ -243,11 +262,12 @@ impl Session {
             (self.core.clone(), self.target.repository.clone(), self.state.next_point);
         let group = if let Backend::Raft(group) = &core.backend { Some(group) } else { None };
         let head = self.extensible_head().await?;
-        self.update(|row| row.is_holding = true).await?;
+        // This update and the next each raise the epoch.
+        self.update(|row| row.held_below = row.epoch + 2).await?;
         let time_ms = core.clock.wall_ms();
         let can_add_base = group.is_some() && self.state.base_upload.is_empty();
         let mut captured = None;
-        if head.is_none_or(|head| can_add_base && is_base_due(&head, self.target.base_every, time_ms)) {
+        if head.is_none_or(|head| can_add_base && self.needs_base(&head)) {
             captured = Some(Captured::take(&core, &self.dir).await?);
         }
         let log_index = captured
@@ -273,8 +293,9 @@ impl Session {
                 Base { rows: captured.upload(&repository, number).await?, time_ms, log_bytes: 0 }
             }
         };
-        let id = core.random.u128();
-        self.update(|row| (row.is_holding, row.attempted) = (false, id)).await?;
+        // An earlier attempt at this number may still arrive, and must be recognised.
+        let id = self.state.id_seed.get_or_insert_with(|| core.random.u128()).wrapping_add(number.into());
+        self.update(|row| (row.held_below, row.attempted) = (0, id)).await?;
 
         let claimed_until_ms =
             core.clock.wall_ms() + (self.target.every * OFFSITE_CLAIM_INTERVALS).as_millis() as u64;
@@ -312,6 +333,7 @@ impl Session {
         self.update(|row| record_published(row, &point)).await?;
         (self.state.head, self.state.next_point, self.foreign) =
             (Some(point), number.saturating_add(1), None);
+        self.state.has_base |= head.is_none();
         // A base within a chain is uploaded beside the next points, so that it does not delay them.
         if let Some(captured) = captured {
             let log_bytes = point.log_bytes;

@@ -35,7 +35,8 @@ const OMITTED: [Family; 10] = [
 pub struct Origin {
     /// See [`SourceRow::bucket`].
     pub bucket: Vec<u8>,
-    /// The timeline of the bucket's newest point, which the restored store may succeed.
+    pub point: (u32, u128),
+    /// The timeline that the restored store may succeed, or 0.
     pub timeline: u128,
     /// See [`RestoredRow::incarnation`].
     pub incarnation: u128,
@@ -73,7 +74,7 @@ pub fn detach(
     let mut counters = Counters { sessions: 0, ..read(rows, &keys::counters())?.unwrap_or_default() };
     let contents = detach_copies(rows, &mut counters, is_listed, write)?;
     let collected = read(rows, &keys::gc_counters())?.unwrap_or_default();
-    let Origin { bucket, timeline, incarnation } = origin;
+    let Origin { bucket, point, timeline, incarnation } = origin;
     let log_row = LogTimeRow { ship_epoch: None, ..supported_log_row(rows, STATE_VERSION)? };
     for (key, value) in [
         (keys::counters(), counters.encode()),
@@ -84,7 +85,7 @@ pub fn detach(
             shipper(),
             ShipperRow { epoch: shipper_row(rows)?.epoch, timeline, ..ShipperRow::default() }.encode(),
         ),
-        (source(), SourceRow { bucket, copies: contents.copies, bytes: contents.bytes }.encode()),
+        (source(), SourceRow { bucket, point, copies: contents.copies, bytes: contents.bytes }.encode()),
     ] {
         write(key, Some(value))?;
     }

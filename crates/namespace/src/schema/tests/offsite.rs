@@ -22,13 +22,13 @@ fn offsite_encodings_are_stable() {
         CopyRow { shipment: Some(Shipment::Placed(placement)), ..restored },
         &format!("0210{M}02{p}00ac0200000101{p}"),
     );
-    check(SourceRow { bucket: vec![8], copies: 2, bytes: 3 }, "0101080203");
+    check(SourceRow { bucket: vec![8], point: (4, 5), copies: 2, bytes: 3 }, "01010804050203");
 
     let published = Some(PublishedPoint { id: 4, number: 5, time_ms: 6, log_index: 7 });
     let state = ShipperRow {
         epoch: 9,
         url: Some("u".into()),
-        is_holding: true,
+        held_below: 1,
         timeline: 2,
         attempted: 3,
         published,

@@ -280,6 +280,8 @@ fn check_hint(all_rows: &MemoryRows, entry: &EntryRow) {
     let hints = entry.attributes.iter().filter(|attribute| matches!(attribute, Attribute::LocationHint(_)));
     assert_eq!(hints.count(), 1, "{entry:?}");
     match all_rows.get(&keys::copy(&chunk.hash, hinted.id)) {
+        // A restore from the off-site copy makes all hints stale.
+        _ if all_rows.contains_key(&crate::schema::offsite::source()) => {}
         Some(row) => {
             assert_eq!(hinted, Copy { state: CopyState::Live, ..CopyRow::decode(row).unwrap().copy });
         }
