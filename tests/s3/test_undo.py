@@ -29,10 +29,13 @@ def test_one_command_undoes_many_deletes_and_overwrites(tenant, s3, bucket):
     s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys]})
     assert tenant.keys(bucket) == []
 
-    hay(tenant, "trash", "restore", bucket, "--since", "2h", "--until", "1h", expect=3)
+    hay(tenant, "trash", "restore", bucket, "--since", "2h", "--until-id", "0", expect=3)
     hay(tenant, "trash", "restore", bucket, "--since", "1h")
     assert (tenant.keys(bucket), tenant.get(bucket, "z")) == (keys, b"third")
-    hay(tenant, "trash", "restore", bucket, "--since", "1h", "--replace")
+    replace = ("trash", "restore", bucket, "--since", "1h", "--replace")
+    assert b"--until-id 2 " in hay(tenant, *replace, expect=2).stderr
+    for code in (0, 3):
+        hay(tenant, *replace, "--until-id", "2", expect=code)
     for key, etag in zip(keys, etags, strict=True):
         got = s3.get_object(Bucket=bucket, Key=key)
         assert (got["Body"].read(), got["ETag"]) == (key.encode(), etag)

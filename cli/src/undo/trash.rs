@@ -1,7 +1,5 @@
 //! `hay trash …`.
 
-use std::collections::BTreeSet;
-
 use clap::Subcommand;
 use hay_api::{EntryTotals, OnExisting, TrashItem};
 use hay_command::{CommandError, Context, Exit};
@@ -57,8 +55,8 @@ Examples:
   hay trash restore /photos --since 1h            undo many single deletes, as S3 tools make them
 
 Restored files leave the trash. With both --since and --replace, overwritten files are restored too, and
-each file gets the oldest of its states that entered the trash in that time. The replaced files enter the
-trash, so repeating that command reverses it unless --until leaves them out.")]
+each file gets the oldest of its states that entered the trash in that time. That needs --until-id, so that a
+repeated command does not bring back the files that it replaced.")]
     Restore {
         /// Original path
         #[arg(default_value = "/")]
@@ -69,9 +67,9 @@ trash, so repeating that command reverses it unless --until leaves them out.")]
         /// Restore everything that was deleted at or below PATH in this time, e.g. 2h
         #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
         since: Option<u64>,
-        /// With --since, leave out what entered the trash less than this long ago
-        #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "since")]
-        until: Option<u64>,
+        /// With --since, leave out the items that are newer than this one
+        #[arg(long, value_name = "ID", requires = "since")]
+        until_id: Option<u64>,
         #[command(flatten)]
         flags: RestoreFlags,
     },
@@ -101,8 +99,8 @@ pub async fn run(command: TrashCommand, context: Context) -> Result<Exit, Comman
     match command {
         Period { period, .. } => set_period(path, period, context).await,
         List { .. } => list(path, context).await,
-        Restore { since: Some(since), until, flags, .. } => {
-            restore_since(path, since, until, &flags, context).await
+        Restore { since: Some(since), until_id, flags, .. } => {
+            restore_since(path, since, until_id, &flags, context).await
         }
         Restore { id, flags, .. } => restore_newest(path, id, &flags, context).await,
         Empty { id, confirmation, .. } => empty(path, id, confirmation, context).await,
@@ -221,30 +219,34 @@ async fn restore_newest(
 async fn restore_since(
     path: &RemotePath,
     since_s: u64,
-    until_s: Option<u64>,
+    until_id: Option<u64>,
     flags: &RestoreFlags,
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let ago = |seconds: u64| context.clock.wall_ms().saturating_sub(seconds.saturating_mul(1000));
-    let window_ms = ago(since_s)..until_s.map_or(u64::MAX, ago);
+    let since_ms = context.clock.wall_ms().saturating_sub(since_s.saturating_mul(1000));
     let mut items = items(path, None, context).await?;
-    items.retain(|item| parse_timestamp(&item.trashed.0).is_ok_and(|ms| window_ms.contains(&ms)));
-    if flags.replace {
-        // The oldest state is restored last, and so wins. A file's later states need not be restored at all.
-        let mut seen = BTreeSet::new();
-        items.reverse();
-        items.retain(|item| item.path.ends_with('/') || seen.insert(item.path.clone()));
-        items.reverse();
-    } else {
-        items.retain(|item| !item.overwritten);
+    items.retain(|item| {
+        parse_timestamp(&item.trashed.0).is_ok_and(|ms| ms >= since_ms)
+            && until_id.is_none_or(|id| item.id <= id)
+            && (flags.replace || !item.overwritten)
+    });
+    if let Some(TrashItem { id, .. }) = items.first().filter(|_| flags.replace && until_id.is_none()) {
+        return Err(CommandError::usage(format!(
+            "--since with --replace needs the last item to restore, or a repeated command would undo the \
+             restore; add --until-id {id} for the newest one"
+        )));
     }
+    // With --replace, the oldest state comes last and wins. The later ones are restored too, because a repeated
+    // command must find none of them.
     let mut addresses = Vec::new();
     for item in &items {
         addresses.extend(part_of(item, path, context).await?);
     }
     if addresses.is_empty() {
         let path = path.display();
-        return Err(not_found(format!("nothing at {path} was deleted in that time; see `hay trash list`")));
+        return Err(not_found(format!(
+            "the trash has nothing at {path} from that time; see `hay trash list`"
+        )));
     }
     restore(path, &addresses, OnExisting::Keep, flags, context).await
 }

@@ -15,6 +15,7 @@ use hay_common::random::SharedRandom;
 use hay_metadata::files::BeginPut;
 use hay_metadata::lookup::ResolveItem;
 use hay_metadata::status::{MergerStatus, ReconcilerTotals, StorageSizes};
+use hay_metadata::undo::ADDRESS_PREFIX;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{
     Action, Caller, Change, ClientCommand, Details, Op, Proposal, PutFile, Reply, TokenHash,
@@ -32,6 +33,7 @@ use hay_namespace::s3::AGREEMENT_SINCE;
 use hay_namespace::schema::shares::SharingAnswer;
 use hay_namespace::schema::values::{Answer, PERMISSIONS_SINCE};
 use hay_namespace::staging::authorize_put;
+use hay_namespace::undo::SINCE as UNDO_SINCE;
 use hay_namespace::uploads::{SINCE as UPLOADS_SINCE, UploadOp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -163,13 +165,20 @@ pub(super) fn unexpected_reply() -> Failure {
 /// has a check of its own.
 fn required_version(action: &Action) -> Option<u8> {
     match action {
+        // An older filer finds nothing at the address of a version, and would refuse what the others apply.
+        Action::Compose(request)
+            if request.sources.iter().any(|file| file.path.starts_with(ADDRESS_PREFIX)) =>
+        {
+            Some(UNDO_SINCE)
+        }
+        Action::Presigned(event) if event.path.starts_with(ADDRESS_PREFIX) => Some(UNDO_SINCE),
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
         Action::Sharing(request) => Some(hay_namespace::shares::required_version(&request.change)),
         Action::Administer(request) => Some(hay_namespace::tenants::required_version(&request.change)),
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
-        Action::Undo(_) => Some(hay_namespace::undo::SINCE),
+        Action::Undo(_) => Some(UNDO_SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         Action::PutFile(_)

@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::TenantId;
+use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::undo::{SavedList, Source};
 
-use crate::rows::{OpResult, Order, Rows, RowsError, Visit, Walk, read, refuse};
+use crate::rows::{OpResult, Order, Rows, RowsError, Visit, Walk, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::saved::{self, SetNameRow, SetRow};
+use crate::schema::values::{EntryRow, Row};
 
 pub(crate) fn find_set(
     rows: &dyn Rows,
@@ -58,6 +59,9 @@ pub(crate) struct SavedView<'r> {
     rows: &'r dyn Rows,
     /// The key prefixes under which the entries appear, and under which they are stored.
     prefixes: Option<(Key, Key)>,
+    /// For a trash item, the row of each directory that it lacks although it has entries below it. An unfinished
+    /// delete has not added those rows yet, and a partial restore has taken them.
+    implied_directory: Option<Vec<u8>>,
 }
 
 impl<'r> SavedView<'r> {
@@ -66,15 +70,26 @@ impl<'r> SavedView<'r> {
         Self {
             rows,
             prefixes: id.map(|id| (keys::entry(tenant, prefix.as_bytes()), saved::entry(tenant, id, b""))),
+            implied_directory: None,
         }
+    }
+
+    /// Like [`SavedView::new`], for a set that may be a trash item.
+    pub fn of(rows: &'r dyn Rows, tenant: TenantId, prefix: &str, set: &SetRow) -> Self {
+        let implied_directory = matches!(set.source(), Source::Trash(_))
+            .then(|| EntryRow::directory(EntryId::from_random(0), set.created_ms).encode());
+        Self { implied_directory, ..Self::new(rows, tenant, prefix, Some(set.id)) }
     }
 
     /// If `text` is an address in a readable set, presents that set's entries under their addresses. The tree's own
     /// entries stay visible, because they decide access.
     pub fn at(rows: &'r dyn Rows, tenant: TenantId, text: &str) -> Result<Self, RowsError> {
-        let Some((source, path)) = Source::split(text) else { return Ok(Self { rows, prefixes: None }) };
-        let set = find_set(rows, tenant, &source)?.filter(|set| !set.is_capturing());
-        Ok(Self::new(rows, tenant, text.strip_suffix(path).unwrap_or(text), set.map(|set| set.id)))
+        if let Some((source, path)) = Source::split(text)
+            && let Some(set) = find_set(rows, tenant, &source)?.filter(|set| !set.is_capturing())
+        {
+            return Ok(Self::of(rows, tenant, text.strip_suffix(path).unwrap_or(text), &set));
+        }
+        Ok(Self::new(rows, tenant, "", None))
     }
 
     /// A set has no versions, and the tree's must not show through.
@@ -87,13 +102,40 @@ fn rebase(key: &[u8], from: &[u8], to: &[u8]) -> Option<Key> {
     key.strip_prefix(from).map(|path| [to, path].concat())
 }
 
+/// In a forward scan that has reached the key `next`, visits the directories above `key` that it has not seen, and
+/// then the row itself.
+fn visit_with_parents(
+    key: &[u8],
+    value: &[u8],
+    directory: &[u8],
+    next: &mut Key,
+    visit: &mut Visit<'_>,
+) -> Result<Walk, RowsError> {
+    let parents = (0..key.len()).filter_map(|end| key.get(..end)).filter(|parent| parent.ends_with(b"/"));
+    for (key, value) in parents.map(|parent| (parent, directory)).chain([(key, value)]) {
+        if key >= next.as_slice() {
+            *next = match visit(key, value)? {
+                Walk::Continue => [key, &[0]].concat(),
+                Walk::Seek(to) => to,
+                Walk::Stop => return Ok(Walk::Stop),
+            };
+        }
+    }
+    Ok(if next.strip_suffix(&[0]) == Some(key) { Walk::Continue } else { Walk::Seek(next.clone()) })
+}
+
 impl Rows for SavedView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         if self.hides(key) {
             return Ok(None);
         }
         let stored = self.prefixes.as_ref().and_then(|(shown, stored)| rebase(key, shown, stored));
-        self.rows.get(stored.as_deref().unwrap_or(key))
+        match (self.rows.get(stored.as_deref().unwrap_or(key))?, stored, &self.implied_directory) {
+            (None, Some(stored), Some(directory)) if keys::is_directory(key) => {
+                Ok(first(self.rows, &keys::under(stored), Order::Forward)?.map(|_| directory.clone()))
+            }
+            (value, ..) => Ok(value),
+        }
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
@@ -107,8 +149,16 @@ impl Rows for SavedView<'_> {
         };
         let bound =
             |key: &[u8]| rebase(key, shown, stored).unwrap_or_else(|| keys::under(stored.clone()).end);
+        let mut next = range.start.clone();
         self.rows.walk(&(bound(&range.start)..bound(&range.end)), order, &mut |key, value| {
-            Ok(match visit(&rebase(key, stored, shown).unwrap_or_default(), value)? {
+            let key = rebase(key, stored, shown).unwrap_or_default();
+            let step = match (&self.implied_directory, order) {
+                (Some(directory), Order::Forward) => {
+                    visit_with_parents(&key, value, directory, &mut next, visit)?
+                }
+                _ => visit(&key, value)?,
+            };
+            Ok(match step {
                 Walk::Seek(to) => rebase(&to, shown, stored).map_or(Walk::Stop, Walk::Seek),
                 step => step,
             })

@@ -112,6 +112,26 @@ fn recursive_delete_of_many_commands_is_one_item() {
 }
 
 #[test]
+fn rest_of_a_partly_restored_item_can_be_listed() {
+    let mut rows = MemoryRows::new();
+    let (mut driver, address) = (with_trash(&mut rows), Source::Trash(1).address("d/"));
+    let paths = ["d/f", "d/s/t/a", "d/s/t/b", "d/z"];
+    for path in paths {
+        driver.put(1, path, without_copy(1));
+    }
+    let before = [true, false].map(|recursive| driver.below("d/", recursive));
+    driver.put(1, "d/restored/f", NewContent::Empty);
+    driver.act(1, delete("d/", true)).unwrap();
+    for path in paths {
+        driver.put(1, path, NewContent::Empty);
+    }
+    assert_eq!(driver.undo(1, restore(Source::Trash(1), None, Keep)).unwrap().skipped, 4);
+    assert_eq!([true, false].map(|recursive| driver.below(&address, recursive)), before);
+    assert_eq!(driver.resolved_size(1, 1, &format!("{address}s")), Err(ErrorCode::IsDirectory));
+    assert_eq!(driver.below(&format!("{address}restored/"), true), Err(ErrorCode::NotFound));
+}
+
+#[test]
 fn trash_expires_unless_a_past_state_is_served() {
     let mut rows = MemoryRows::new();
     let mut driver = with_trash(&mut rows);
@@ -242,8 +262,9 @@ fn restored_directory_keeps_its_encryption_policy() {
     driver.set_encryption(1, "d/", Some(Encryption::Tenant), Some(key(1))).unwrap();
     driver.undo(1, snapshot("v1", "d/")).unwrap();
     driver.act(1, delete("d/", true)).unwrap();
-    for (source, to) in [(v1(), "a/"), (Source::Trash(2), "b/")] {
-        driver.undo(1, restore(source, Some(to), Refuse)).unwrap();
+    for (source, path, to) in [(v1(), "d/", "a/"), (Source::Trash(2), "d/", "b/"), (v1(), "d/f", "d/")] {
+        let request = Restore { source, path: Some(path.into()), to: Some(to.into()), existing: Refuse };
+        driver.undo(1, UndoOp::Restore(request)).unwrap();
         assert_eq!(
             view(driver.engine, |rows| required_mode(rows, tenant_id(1), Some(to)).unwrap()),
             Encryption::Tenant

@@ -264,7 +264,7 @@ fn not_saved<T>(rows: &dyn Rows, tenant: TenantId, source: &Source, path: EntryP
     }
     let set = require_set(rows, tenant, source)?;
     check_captured(&set)?;
-    match not_found(&SavedView::new(rows, tenant, "", Some(set.id)), tenant, path) {
+    match not_found(&SavedView::of(rows, tenant, "", &set), tenant, path) {
         Err(Refusal::Failure(Failure { code: ErrorCode::NotFound, .. })) => refuse(
             ErrorCode::NotFound,
             format!(

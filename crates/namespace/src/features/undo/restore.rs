@@ -227,6 +227,7 @@ impl Run<'_> {
         }
         let id = self.next_id;
         make_parents(context, tenant, &missing, id.wrapping_add(1))?;
+        missing.iter().rev().try_for_each(|parent| self.restore_policy(context, parent, parent))?;
         self.next_id = id.wrapping_add(1 + missing.len() as u128);
         self.work += missing.len();
         let entry = EntryRow { id: EntryId::from_random(id), ..detached(entry) };
@@ -236,16 +237,20 @@ impl Run<'_> {
                 make_parents(context, tenant, &[to], id)?;
                 context.batch.put(keys::entry(tenant, to.as_bytes()), &entry);
                 track_path_size(context, tenant, to)?;
-                if let Some((_, mode)) =
-                    self.set.iter().flat_map(|set| &set.policies).find(|(path, _)| path == from)
-                {
-                    encryption::on_restore(context, tenant, to, *mode)?;
-                }
+                self.restore_policy(context, from, to)?;
             }
             _ => self.write_file(context, to, entry, existing)?,
         }
         self.progress.totals = self.progress.totals.plus(totals);
         Ok(())
+    }
+
+    /// Gives the new directory `to` the encryption policy that `from` had.
+    fn restore_policy(&self, context: &mut Context<'_, '_>, from: &str, to: &str) -> OpResult<()> {
+        match self.set.iter().flat_map(|set| &set.policies).find(|(path, _)| path == from) {
+            Some((_, mode)) => encryption::on_restore(context, self.requester.auth.tenant, to, *mode),
+            None => Ok(()),
+        }
     }
 
     /// Checks that an entry may be restored, and returns its missing parents.
