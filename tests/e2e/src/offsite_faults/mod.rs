@@ -1,0 +1,10 @@
+//! The off-site copy under kills, damage, outages and competing writers.
+
+mod bad_input;
+mod fixture;
+mod history;
+mod kill;
+mod proxy;
+mod shipping;
+mod site;
+mod writers;
