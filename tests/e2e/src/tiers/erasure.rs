@@ -1,4 +1,4 @@
-//! Deleted bytes leave the disks and the bucket.
+//! Deleted bytes leave the disks, the bucket and the off-site copy.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::admin::Admin;
 use super::files::{File, LARGE_BYTES, SMALL_BYTES};
 use super::store::{MANUAL_TIERING, Store, TierDirs};
-use crate::harness::{Api, Cluster, Pattern, Runbook, Topology, cluster_permit, files_containing, seed};
+use crate::harness::{Api, Cluster, Pattern, Runbook, Topology, cluster_permit, files_containing, hay, seed};
 
 /// Starts every content and name that must be erased.
 const SECRET: &str = "confidential";
@@ -44,6 +44,22 @@ fn until_space(admin: &Admin, description: &str, predicate: impl Fn(&dyn Fn(&str
         space.is_object() && predicate(&|part| space[format!("{part}_bytes")].as_u64().unwrap())
     });
     status["space"].clone()
+}
+
+/// Restarts the server with an off-site copy in the new directory `name`, and returns its URL. Only one point is
+/// published, so all later entries of the Raft log are held for shipping.
+fn ship_to(store: &mut Store, name: &str) -> String {
+    std::fs::create_dir(store.tier_dirs.path(name)).unwrap();
+    let (url, path) =
+        (format!("file://{}", store.tier_dirs.path_text(name)), store.tier_dirs.path("tiers.yaml"));
+    let config = std::fs::read_to_string(&path).unwrap();
+    let tiers = config.split("offsite:").next().unwrap();
+    std::fs::write(path, format!("{tiers}offsite: {{url: {url:?}, every: 1h}}\n")).unwrap();
+    store.server.restart();
+    store.admin().until_reply("a point is published", "cluster/status", |status| {
+        status["offsite"]["point_ms"].is_u64()
+    });
+    url
 }
 
 #[tokio::test]
@@ -111,18 +127,32 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
     }
     assert!(store.server.stop().success());
     store.server.set_clock_skew(0);
-    store.server.restart();
+    ship_to(&mut store, "old-copy");
     let (admin, api) = (store.admin(), store.server.api());
     admin.wait_healthy(1);
     put_secret(&api, "staged", 1_000).await;
     // The audit log would keep the path of an administrator's write.
     api.with_token(Some(&token)).put(&format!("{SECRET} name"), "").await.ok();
+    let (tenant, url) = (api.with_token(Some(&token)), store.server.url());
+    let as_tenant = |args: &[&str]| hay(args, &[("HAY_SERVER", &url), ("HAY_TOKEN", &token)]).ok();
+    // Only a snapshot keeps the first file, and only the trash the second.
+    for (name, keep) in [
+        ("pinned/file", &["snapshot", "create", "v1", "/pinned"][..]),
+        ("trashed", &["trash", "period", "30d"]),
+    ] {
+        put_secret(&api, name, SMALL_BYTES).await;
+        as_tenant(keep);
+        tenant.delete(name).await.ok();
+    }
+    assert!(as_tenant(&["trash", "list"]).text().contains("trashed"));
     let backup = admin.json(&["filer", "backup", "--into-volumes"])["id"].as_str().unwrap().to_owned();
     for (dir, name) in [
         ("archive", "orphan"),
         ("archive", "cold"),
         ("hdd", "warm"),
         ("ssd/volume", "hot"),
+        ("ssd/volume", "pinned"),
+        ("ssd/volume", "trashed"),
         ("ssd/promoted", "cold"),
         ("data/filer/raft", "staged"),
     ] {
@@ -161,13 +191,25 @@ async fn tiers_erasure_procedure_leaves_no_byte_of_a_tenant() {
         .unwrap()
         .lines()
         .for_each(|file| std::fs::remove_file(file).unwrap());
-    runbook.assert_finished();
 
     admin.until("the volumes without a live needle are deleted too", || {
         let found = files_containing(root.as_ref(), SECRET);
         if found.is_empty() { Ok(()) } else { Err(found) }
     });
-    store.server.restart();
+
+    let (url, key) = (ship_to(&mut store, "new-copy"), store.tier_dirs.path_text("data/cluster.key"));
+    let verify = runbook.next("hay offsite verify", &[("s3://backup/hay-2", &url), ("cluster.key", &key)]);
+    runbook.assert_finished();
+    std::fs::remove_dir_all(store.tier_dirs.path("old-copy")).unwrap();
+    hay(&verify.iter().map(String::as_str).collect::<Vec<_>>(), &[]).ok();
+    // The copy is encrypted, so its data is measured, and its metadata is searched in a standby.
+    let offsite = |args: &[&str]| {
+        hay(&[&["offsite"], args, &["--from", &url, "--cluster-key", &key]].concat(), &[]).ok()
+    };
+    let data_bytes = offsite(&["status", "--json"]).json()["data_bytes"].as_u64().unwrap();
+    assert!(data_bytes.abs_diff(3 * LARGE_BYTES) < 1_000, "{data_bytes}");
+    offsite(&["follow", "--once", "--dir", &store.tier_dirs.path_text("standby")]);
+    assert_eq!(files_containing(root.as_ref(), SECRET), "");
     store.admin().assert_intact(&kept, "after the erasure").await;
 }
 
