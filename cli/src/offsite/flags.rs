@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hay_common::address::parse_listen_address;
-use hay_common::units::parse_duration;
+use hay_common::units::{has_unit, parse_duration};
 use hay_server::flags::{FileEngineFlag, LayoutFlag};
 use hay_server::roles::{InternalTlsFlags, MasterKeyFlags, OffsiteAccessFlags};
 
@@ -163,8 +163,14 @@ pub struct PruneArgs {
     #[command(flatten)]
     pub source: Source,
     /// Keep every state of this period restorable, such as 30d. The newest point always stays
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_period)]
     pub keep: Duration,
     #[command(flatten)]
     pub confirmation: Confirmation,
+}
+
+/// A forgotten unit would mean seconds, and delete the history.
+fn parse_period(text: &str) -> anyhow::Result<Duration> {
+    anyhow::ensure!(has_unit(text), "add a unit, as in 30d");
+    Ok(parse_duration(text)?)
 }

@@ -35,7 +35,7 @@ pub(super) fn open(args: OpenArgs, out: Output) -> Result<Exit, CommandError> {
         ));
     }
     args.master_key.keys().map_err(local_error)?;
-    let temp = temporary(&args.temp_dir)?;
+    let (temp, _lock) = temporary(&args.temp_dir)?;
     let dir = temp.path();
     if let Some(backup) = args.backup.clone() {
         return open_backup(args, &backup, dir, out);

@@ -1,6 +1,6 @@
 //! Finds a recovery point and rebuilds its metadata. If that fails, the error names a point that would work.
 
-use std::fs::Permissions;
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -61,13 +61,30 @@ pub(super) async fn with_advice<T>(
     }
 }
 
-/// Creates a directory that only this user can read, because it holds the metadata in plaintext.
-pub(super) fn temporary(parent: &Path) -> Result<TempDir, CommandError> {
-    let created = tempfile::Builder::new()
-        .prefix("hay-offsite-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir_in(parent);
-    created.map_err(|error| {
+/// Creates and locks a directory that only this user can read, because it holds the metadata in plaintext. Removes
+/// those that killed commands have left.
+pub(super) fn temporary(parent: &Path) -> Result<(TempDir, File), CommandError> {
+    const PREFIX: &str = "hay-offsite-temporary-";
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        let path = entry.path();
+        // An empty one may be about to be locked.
+        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry.file_type().is_ok_and(|kind| kind.is_dir())
+            && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some())
+            && File::open(&path).is_ok_and(|dir| dir.try_lock().is_ok())
+        {
+            drop(fs::remove_dir_all(path));
+        }
+    }
+    let create = || {
+        let dir = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
+        let lock = File::open(dir.path())?;
+        lock.lock().map(|()| (dir, lock))
+    };
+    create().map_err(|error| {
         CommandError::local(format!("cannot create a temporary directory ({error}); set --temp-dir"))
     })
 }
@@ -98,22 +115,33 @@ pub(super) async fn rebuild(
     with_advice(catalog, point.number, Box::pin(detached).await).await
 }
 
-/// Describes the contents that the point lacks, if there are any.
+/// Why the point lacks contents, and the number of the newest point that may be whole.
+fn fault(detached: &Detached, point: &Point) -> Option<(String, u32)> {
+    let is_unshipped = detached.contents.unshipped > 0;
+    let complete = if is_unshipped { point.complete.unwrap_or_default() } else { point.number };
+    let last = complete.min(point.number.saturating_sub(1));
+    match &detached.damage {
+        Some((object, damage)) => Some((damage.to_string(), last.min(object.point.saturating_sub(1)))),
+        None => is_unshipped.then(|| ("the store could not read them from its volumes".to_owned(), last)),
+    }
+}
+
+/// Describes the contents that the point lacks, if there are any. Earlier points may lack others, so they are
+/// tried below `dir`.
 pub(super) async fn describe_missing(
     detached: &Detached,
+    dir: &Path,
     catalog: &Catalog<'_>,
     point: &Point,
 ) -> Option<String> {
-    let contents = &detached.contents;
-    let complete = if contents.unshipped > 0 { point.complete.unwrap_or_default() } else { point.number };
-    let (cause, last) = match &detached.damage {
-        Some((object, damage)) => (damage.to_string(), complete.min(object.point.saturating_sub(1))),
-        None if contents.unshipped > 0 => {
-            ("the store could not read them from its volumes".to_owned(), complete)
-        }
-        None => return None,
-    };
-    let count = pluralize(contents.missing + contents.unshipped, "content", "contents");
+    let (cause, mut last) = fault(detached, point)?;
+    while let Ok(Some(earlier)) = catalog.restorable(last).await
+        && let Ok(rebuilt) = rebuild(&dir.join("earlier"), catalog, &earlier, 0).await
+        && let Some((_, next)) = fault(&rebuilt, &earlier)
+    {
+        last = next;
+    }
+    let count = pluralize(detached.contents.missing + detached.contents.unshipped, "content", "contents");
     Some(
         catalog
             .advise(&OffsiteError::Failed(format!("the recovery point lacks {count}: {cause}")), last)

@@ -63,13 +63,13 @@ pub(super) async fn restore_to(
     let succeeded = catalog.readable(u32::MAX).await.map_err(local_error)?.filter(|_| take_over);
     let detached = rebuild(&standby, &catalog, &point, succeeded.map_or(0, |newest| newest.timeline)).await?;
     let contents = detached.contents.clone();
-    if !allow_missing && let Some(problem) = describe_missing(&detached, &catalog, &point).await {
+    if !allow_missing && let Some(problem) = describe_missing(&detached, &standby, &catalog, &point).await {
         return Err(CommandError::local(format!(
             "{problem}. To restore all other files, add --allow-missing"
         )));
     }
     if contents.missing + contents.unshipped > 0 {
-        out.note("hay: warning: the bucket lacks some contents; `hay lost` lists their files");
+        out.note("hay: warning: the bucket lacks some contents; `hay lost` lists their files, and `hay volume abandon` gives them up");
     }
     // `hay server` looks for its key here, and would otherwise create another.
     let key = std::fs::read(selection.source.key_path()?).map_err(local_error)?;

@@ -62,7 +62,7 @@ async fn compare_bases(dir: &Path, catalog: &Catalog<'_>, point: &Point) -> Resu
 pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, CommandError> {
     let repository = args.point.source.connect()?;
     let catalog = repository.catalog(0).await.map_err(local_error)?;
-    let (point, temp) = (args.point.find(&catalog).await?, temporary(&args.temp_dir)?);
+    let (point, (temp, _lock)) = (args.point.find(&catalog).await?, temporary(&args.temp_dir)?);
     let dir = temp.path().join("metadata");
     let is_compared =
         with_advice(&catalog, point.number, Box::pin(compare_bases(&dir, &catalog, &point)).await).await?;
@@ -80,7 +80,7 @@ pub(super) async fn verify(args: &VerifyArgs, out: Output) -> Result<Exit, Comma
         progress.finish();
         verified.map_err(local_error)?;
     }
-    if let Some(problem) = describe_missing(&detached, &catalog, &point).await {
+    if let Some(problem) = describe_missing(&detached, &dir, &catalog, &point).await {
         return Err(with_remedy(problem));
     }
     let (time, contents) = (rfc3339(point.time_ms), &detached.contents);

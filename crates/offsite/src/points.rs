@@ -241,7 +241,10 @@ impl Catalog<'_> {
                 "{error}; the newest point that can still be restored is --at {}",
                 rfc3339(point.time_ms)
             ),
-            Ok(None) => format!("{error}; no earlier point can be restored with this cluster key"),
+            Ok(None) if self.readable(u32::MAX).await == Ok(None) => {
+                format!("{error}; no point can be read with this cluster key")
+            }
+            Ok(None) => format!("{error}; no earlier point can be restored"),
             Err(other) => format!("{error}; the search for an earlier point failed: {other}"),
         }
     }

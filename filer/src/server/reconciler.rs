@@ -16,6 +16,7 @@ use hay_client::replicas::{ListCursor, ListedNeedle};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
 use hay_common::model::{CopyState, Location, VolumeState};
+use hay_metadata::offsite::PlacedContent;
 use hay_metadata::status::{ContentsCheck, ReconcilerTotals, UnreadableCopy, VolumeCheck};
 use hay_namespace::command::LossChange;
 use hay_namespace::encryption::check::missing_metadata;
@@ -189,14 +190,24 @@ impl Filer {
         let count = copies.len() as u64;
         let (replicas, volumes) = (replicas.as_ref(), &volumes);
         let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problem)| async move {
-            let Location::Volume { volume, .. } = copy.location else { return None };
-            let failure = match (key_problem, volumes.get(&volume)?) {
-                // The copy's encryption metadata is incomplete, so it counts as lost without reading its
-                // bytes.
-                (Some(problem), _) => Failure::new(ErrorCode::Corrupt, problem),
-                (None, Ok(info)) => probe(replicas, info, &hash, &copy, false).await.err()?,
-                (None, Err(failure)) => failure.clone(),
+            let (volume, read) = match copy.location {
+                Location::Volume { volume, .. } => match volumes.get(&volume)? {
+                    Ok(info) => (volume, probe(replicas, info, &hash, &copy, false).await),
+                    Err(failure) => (volume, Err(failure.clone())),
+                },
+                Location::Offsite(placement) => {
+                    let content = PlacedContent { hash, placement, stored_bytes: copy.stored_bytes };
+                    let length = if copy.state == CopyState::Live { 1 } else { copy.stored_bytes };
+                    (
+                        losses::LOST_VOLUME,
+                        Box::pin(self.core.read_offsite(&content, 0..length)).await.map(drop),
+                    )
+                }
+                Location::Staged { .. } => return None,
             };
+            // A copy whose encryption metadata is incomplete counts as lost, whatever its bytes.
+            let failure =
+                key_problem.map(|problem| Failure::new(ErrorCode::Corrupt, problem)).or(read.err())?;
             Some((
                 copy.id,
                 UnreadableCopy { hash, volume, lost: is_lost(&failure), problem: failure.message },

@@ -30,6 +30,6 @@ pub struct Shipped {
 pub struct Fetched {
     pub row: FetchRow,
     /// The needle, with a new id under which it is collected if the copy no longer needs it. `None` if the copy
-    /// was deleted before it was fetched.
+    /// was deleted or abandoned before it was fetched.
     pub needle: Option<Copy>,
 }

@@ -19,6 +19,19 @@ pub const SINCE: u8 = 10;
 /// The reason in the row of a volume that a failed read has made suspect.
 pub(crate) const FAILED_READ: &str = "a needle is missing or corrupt on every replica";
 
+/// The copies that a restored store cannot get from its bucket are recorded under this volume, which masters never
+/// assign.
+pub const LOST_VOLUME: VolumeId = VolumeId(u32::MAX);
+
+/// The volume whose row covers a copy.
+pub fn volume_of(copy: &Copy) -> Option<VolumeId> {
+    match copy.location {
+        Location::Volume { volume, .. } => Some(volume),
+        Location::Offsite(_) if copy.state != CopyState::Live => Some(LOST_VOLUME),
+        Location::Offsite(_) | Location::Staged { .. } => None,
+    }
+}
+
 /// All rows of the record.
 pub type Record = BTreeMap<VolumeId, VolumeLoss>;
 
@@ -33,11 +46,11 @@ pub(crate) enum Readability {
 }
 
 pub(crate) fn readability(rows: &dyn Rows, copy: &Copy) -> Result<Readability, RowsError> {
-    let row = match copy.location {
-        Location::Volume { volume, .. } => read(rows, &volume_loss(volume))?,
+    let row = match volume_of(copy) {
+        Some(volume) => read(rows, &volume_loss(volume))?,
         // The object has not been read yet.
-        Location::Offsite(_) if copy.state == CopyState::Live => return Ok(Readability::Doubtful),
-        Location::Staged { .. } | Location::Offsite(_) => None,
+        None if matches!(copy.location, Location::Offsite(_)) => return Ok(Readability::Doubtful),
+        None => None,
     };
     Ok(readability_in(row.as_ref(), copy.state))
 }
@@ -136,7 +149,7 @@ pub(crate) fn mark(
     }
     row.copy.state = state;
     context.batch.put(key, &row);
-    if let Location::Volume { volume, .. } = row.copy.location
+    if let Some(volume) = volume_of(&row.copy)
         && context.version >= SINCE
     {
         let loss = row_to_audit(context, volume, FAILED_READ)?;

@@ -5,14 +5,13 @@ use std::ops::Range;
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, ManifestId, TenantId, VolumeId};
-use hay_common::model::Location;
 use hay_metadata::losses::{LossCursor, LossScope, LostFile, LostFiles, LostFilesQuery};
 use hay_metadata::undo::SavedList;
 
 use crate::access::authentication::require_administrator;
 use crate::access::permissions::{RequiredAccess, identify};
 use crate::contents::leaves;
-use crate::contents::losses::{Readability, Record, readability_in, record};
+use crate::contents::losses::{Readability, Record, readability_in, record, volume_of};
 use crate::limits::{LOST_FILES_LOOKUPS_MAX, PUBLISH_CHECK_CHUNKS_MAX};
 use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, entry_at, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
@@ -240,7 +239,7 @@ fn worst_loss(
     for hash in hashes {
         if let Some(key) = copy_key(rows, tenant, hash)?
             && let Some(CopyRow { copy, .. }) = read(rows, &key)?
-            && let Location::Volume { volume, .. } = copy.location
+            && let Some(volume) = volume_of(&copy)
             && let Some(row) = record.get(&volume)
         {
             match readability_in(Some(row), copy.state) {

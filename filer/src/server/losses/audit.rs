@@ -7,12 +7,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hay_client::master::VolumeInfo;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, VolumeId};
-use hay_common::model::{Copy, CopyState, Location};
+use hay_common::model::{Copy, CopyState};
 use hay_common::tiers::Tier;
 use hay_metadata::losses::{Abandonment, Extent, VolumeLoss};
 use hay_namespace::command::LossChange;
 use hay_namespace::gc::is_held;
-use hay_namespace::losses::Record;
+use hay_namespace::losses::{LOST_VOLUME, Record, volume_of};
 use hay_namespace::reconcile::copies_after;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
@@ -75,10 +75,8 @@ impl<'a> Audit<'a> {
         let after = self.after;
         let query = move |rows: &dyn Rows| Ok(copies_after(rows, after, LOSS_AUDIT_COPIES_MAX)?);
         let (copies, next) = self.core.reader.query(Effort::Large, query).await?;
-        let in_volume = |(hash, copy): (ContentHash, Copy)| match copy.location {
-            Location::Volume { volume, .. } => Some(Needle { hash, volume, copy }),
-            Location::Staged { .. } | Location::Offsite(_) => None,
-        };
+        let in_volume =
+            |(hash, copy): (ContentHash, Copy)| Some(Needle { hash, volume: volume_of(&copy)?, copy });
         let page: Vec<Needle> = copies.into_iter().filter_map(in_volume).collect();
         let (recorded, others): (Vec<_>, Vec<_>) =
             page.iter().partition(|needle| self.record.contains_key(&needle.volume));
@@ -99,7 +97,10 @@ impl<'a> Audit<'a> {
     pub async fn finish(mut self) -> Result<(), Failure> {
         let mut changes = Vec::new();
         for (volume, row) in self.record {
-            let after = rules::audited(&row, self.findings.remove(&volume).unwrap_or_default());
+            let mut after = rules::audited(&row, self.findings.remove(&volume).unwrap_or_default());
+            if let Some(after) = after.as_mut().filter(|_| volume == LOST_VOLUME) {
+                "the off-site copy lacks these contents".clone_into(&mut after.reason);
+            }
             if let Some(after) = after.as_ref().filter(|after| after.unreadable > row.unreadable) {
                 tracing::error!(%volume, contents = after.unreadable, reason = after.reason, "stored data is unreadable");
             }

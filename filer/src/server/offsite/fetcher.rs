@@ -12,6 +12,7 @@ use hay_client::Writer;
 use hay_common::ids::CopyId;
 use hay_common::model::{Copy, CopyState, Location};
 use hay_jobs::{Job, Next, Progress};
+use hay_namespace::command::LossChange;
 use hay_namespace::command::offsite::{Fetched, OffsiteOp};
 use hay_namespace::offsite::unfetched;
 use hay_namespace::schema::keys::Key;
@@ -71,13 +72,21 @@ impl Fetcher {
     async fn fetch(&self, object: Vec<(FetchRow, Option<Copy>)>) -> Result<(), OffsiteError> {
         let (mut fetched, mut wanted) = (Vec::new(), Vec::new());
         for (row, copy) in object {
-            match copy {
+            match copy.filter(|copy| copy.state != CopyState::Abandoned) {
                 Some(copy) => wanted.push((row, copy)),
                 None => fetched.push(Fetched { row, needle: None }),
             }
         }
         let contents = wanted.iter().map(|(row, _)| row.content).collect();
         let data = self.core.offsite_source().await?.read_all(contents).await?;
+        let damaged = wanted
+            .iter()
+            .zip(&data)
+            .filter(|(wanted, data)| data.is_err() && wanted.1.state == CopyState::Live);
+        let found: Vec<_> = damaged
+            .map(|((row, _), _)| LossChange::Found { hash: row.content.hash, copy: row.copy })
+            .collect();
+        self.core.record_losses(&found).await?;
         let stores: Vec<_> =
             wanted.into_iter().zip(data).map(|((row, copy), data)| self.store(row, copy, data)).collect();
         let (mut stores, mut outcome) =

@@ -1,11 +1,12 @@
 //! Turns the metadata of a recovery point into that of a store without volumes.
 
-use hay_common::ids::{BackupId, Cookie, VolumeId};
+use hay_common::ids::{BackupId, Cookie};
 use hay_common::model::{CopyState, Location};
 use hay_metadata::offsite::PlacedContent;
 
 use super::{is_shippable, shipper_row};
 use crate::contents::gc::is_held;
+use crate::contents::losses::LOST_VOLUME;
 use crate::rows::log_state::supported_log_row;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::encryption::encrypted_needle;
@@ -13,9 +14,6 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::losses::{VolumeLoss, volume_loss};
 use crate::schema::offsite::{FetchRow, ShipperRow, SourceRow, fetch_queue, shipper, source};
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
-
-/// The copies that the bucket lacks are recorded as lost with this volume, which masters never assign.
-pub const LOST_VOLUME: VolumeId = VolumeId(u32::MAX);
 
 /// These rows describe the lost store's log, gateways or volumes.
 const OMITTED: [Family; 10] = [
