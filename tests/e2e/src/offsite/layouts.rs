@@ -8,9 +8,10 @@ use hay_bucket_mock::GcsMock;
 use hay_real_postgres::Postgres;
 
 use super::{Procedure, Site, destroy, wait_fetched};
-use crate::harness::{Api, ChildGuard, eventually_async, free_address, hay_binary, seed};
+use crate::harness::{Api, ChildGuard, Endpoint, eventually_async, free_address, hay, hay_binary, seed};
 use crate::tiers::admin::{Admin, TIMEOUT, location};
 use crate::tiers::files::{File, LARGE_BYTES, SMALL_BYTES};
+use crate::tiers::reads::assert_ranges;
 use crate::tiers::store::{MANUAL_TIERING, TierDirs};
 
 /// Stores a staged, a small and a large file.
@@ -25,9 +26,14 @@ async fn put_files(admin: &Admin, dir: &str) -> Vec<File> {
 #[tokio::test]
 async fn offsite_returns_deleted_files_after_garbage_collection() {
     let site = Site::on_directory();
-    let live = site.start_shipping("live", &["--gc-grace=0s", "--stage-max=0"]);
+    let key_file = site.dirs.path_text("master.key");
+    hay(&["encryption", "new-master-key", &key_file], &[]).ok();
+    let master_key = format!("--master-key-file={key_file}");
+    let live = site.start_shipping("live", &["--gc-grace=0s", "--stage-max=0", &master_key]);
     let admin = Admin(live.endpoint());
-    let files = put_files(&admin, "reports").await;
+    let mut files = put_files(&admin, "reports").await;
+    admin.run(&["encryption", "set", "/reports", "tenant"]);
+    files.push(File::random(&admin.api(), seed(), "reports/encrypted", 2_500_000).await);
     let before = site.wait_point(&admin);
     admin.run(&["rm", "-r", "--yes", "/reports"]);
     admin.until_reply("the contents are collected", "cluster/status", |status| {
@@ -37,14 +43,14 @@ async fn offsite_returns_deleted_files_after_garbage_collection() {
     site.wait_point(&admin);
 
     site.restore("past", &["--at", &before]);
-    let restored = site.start("past", &[]);
+    let restored = site.start("past", &[&master_key]);
     Admin(restored.endpoint()).assert_intact(&files, "after the restore").await;
     restored.api().get("later").await.refused(404, "not_found");
 
     let (mut steps, http) = (Procedure::read(&site, &admin, "Read a past state"), free_address().to_string());
     let (url, local) = (format!("http://{http}"), site.dirs.path_text("reports"));
     let mut open = Command::new(hay_binary());
-    open.args(steps.next("hay offsite open", &[("2h", &before), ("127.0.0.1:8090", &http)]));
+    open.args(steps.next("hay offsite open", &[("2h", &before), ("127.0.0.1:8090", &http)])).arg(&master_key);
     open.env_clear().env("TMPDIR", site.dirs.path("")).stdout(Stdio::null()).stderr(Stdio::null());
     let (_open, past) = (ChildGuard(open.spawn().unwrap()), Api::new(&url, Some(live.token())));
     eventually_async("the past state is served", TIMEOUT, async || {
@@ -52,6 +58,9 @@ async fn offsite_returns_deleted_files_after_garbage_collection() {
         if response.is_success() { Ok(()) } else { Err(response.text()) }
     })
     .await;
+    // Unlike a restored store, this one fetches nothing, so every read reaches the bucket.
+    assert_ranges(&Admin(Endpoint { http: http.parse().unwrap(), ..live.endpoint() }), &files[2..], "open")
+        .await;
     for bytes in [0, 100, 30_000] {
         past.put("new", vec![1; bytes]).await.refused(403, "forbidden");
     }

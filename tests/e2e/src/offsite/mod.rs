@@ -8,7 +8,7 @@ mod scale;
 use hay_common::clock::SystemClock;
 use hay_common::date::rfc3339;
 
-use crate::harness::{CommandOutput, Environment, Runbook, Server, StartOptions, hay, is_soak_run};
+use crate::harness::{CommandOutput, Environment, Runbook, Server, StartOptions, hay};
 use crate::tiers::admin::Admin;
 use crate::tiers::store::TierDirs;
 
@@ -43,10 +43,8 @@ impl Site {
         )
     }
 
-    /// A soak run uses the default interval.
-    fn shipping_flags(&self) -> Vec<&str> {
-        let every = (!is_soak_run()).then_some("--offsite-every=300ms");
-        ["--offsite-url", &self.url].into_iter().chain(every).collect()
+    fn shipping_flags(&self) -> [&str; 3] {
+        ["--offsite-url", &self.url, "--offsite-every=300ms"]
     }
 
     fn start_shipping(&self, dir: &str, args: &[&str]) -> Server {

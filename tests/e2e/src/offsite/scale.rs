@@ -20,7 +20,13 @@ impl Files {
 
     /// Stores the files, and destroys the store once the bucket has them.
     async fn ship(&self, site: &Site) {
-        let server = site.start_shipping("lost", &[]);
+        let default_interval = ["--offsite-url", &site.url];
+        let server = if is_soak_run() {
+            site.start("lost", &default_interval)
+        } else {
+            site.start("lost", &site.shipping_flags())
+        };
+        site.keep_key(&server);
         let (api, watch) = (&server.api(), Stopwatch::start());
         stream::iter((0..self.count).map(|n| self.nth(n)))
             .for_each_concurrent(128, async |(path, file)| _ = api.put(&path, file.bytes()).await.ok())
