@@ -272,11 +272,13 @@ async fn empty(
     let question = format!("Permanently remove {} from the trash?", summary(&items));
     let no_terminal = "emptying the trash is permanent, and there is no terminal to confirm on; add --yes";
     confirm(yes, &question, no_terminal, "nothing was removed")?;
-    // The server empties directories. The items of a single file are removed by id.
+    // The server empties directories. The items of a single file are removed by id, and so are
+    // confirmed items, because others may have arrived during the question.
+    let is_by_id = id.is_some() || !yes;
     let singles =
-        items.iter().filter(|item| id.is_some() || (!path.is_directory() && item.path == path.as_str()));
+        items.iter().filter(|item| is_by_id || (!path.is_directory() && item.path == path.as_str()));
     let operations = singles.map(|item| UndoOperation::RemoveTrashItem(path, item.id));
-    let operations = operations.chain(id.is_none().then_some(UndoOperation::EmptyTrash(path)));
+    let operations = operations.chain((!is_by_id).then_some(UndoOperation::EmptyTrash(path)));
     let removed = run_steps("removing", operations, "run the command again", context).await?.totals;
     print(context.out, &json!({ "dry_run": false, "removed": removed }), |_| {
         format!("removed from the trash: {}", describe(removed))
