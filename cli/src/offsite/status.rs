@@ -13,7 +13,10 @@ pub(super) async fn status(context: Context) -> Result<Exit, CommandError> {
     let cluster = context.client.cluster_status().await?;
     let Some(status) = cluster.offsite else {
         return Err(CommandError::local(match cluster.filer {
-            Some(_) => "the store reports no off-site copy; set offsite.url, or inspect a bucket with --from",
+            Some(_) => {
+                "the store reports no off-site copy and nothing left to fetch; offsite.url turns a copy on, and \
+                 --from inspects a bucket"
+            }
             None => "the filers do not answer; see `hay cluster status`, or inspect the bucket with --from",
         }));
     };

@@ -83,7 +83,7 @@ impl OffsiteStatus {
 }
 
 fn advice(problem: &str) -> String {
-    format!("it resumes once you fix this: {problem}")
+    format!("it resumes once this is resolved: {problem}")
 }
 
 #[cfg(test)]

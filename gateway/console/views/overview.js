@@ -40,12 +40,14 @@ async function load(signal) {
 }
 
 /** @type {(status: Api.Status) => View} */
-function summaryOf({ gateway, replicas, backups }) {
+function summaryOf({ gateway, replicas, backups, offsite }) {
   const ageS = backups?.newest_age_s;
+  const pointAgeMs = offsite?.point_age_ms;
   const facts = [
     `Haystore ${gateway.version}`,
     replicas !== null && `${plural(replicas, 'replica')} of each volume`,
     typeof ageS === 'number' && `last backup ${formatDuration(ageS * 1000)} ago`,
+    typeof pointAgeMs === 'number' && `off-site recovery point ${formatDuration(pointAgeMs)} old`,
   ];
   return html`<${Name} text=${facts.filter(Boolean).join(' · ')} wrap />`;
 }

@@ -1,6 +1,7 @@
 //! Restoring lost metadata from a backup recovers all files in the backup, with their contents.
 
 mod downtime;
+mod offsite_status;
 mod single_files;
 
 use std::os::unix::fs::MetadataExt;

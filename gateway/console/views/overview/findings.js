@@ -50,6 +50,7 @@ function ofReason(title, { maintenance, backups, health }) {
     const advice = 'The warnings below give the cause.';
     return { tone: 'bad', title: 'Some data is unreadable', advice, action: GUIDES.unreadable };
   }
+  if (title.includes('the off-site copy')) return ofWarning(title);
   if (title.endsWith('under-replicated')) return { tone: 'warn', title, ...repairStep(maintenance) };
   if (/not (reporting|available)$/.test(title)) {
     const advice = 'Check the process, its machine and the network. Replace a server that is permanently lost.';
@@ -71,6 +72,7 @@ function ofReason(title, { maintenance, backups, health }) {
  */
 function ofWarning(warning) {
   const [, title = warning, advice] = /^(.+?)[.;] (.+)$/s.exec(warning) ?? [];
+  if (title.includes('the off-site copy')) return { tone: 'warn', title, advice, action: GUIDES.offsite };
   return {
     tone: 'warn',
     title,
@@ -136,12 +138,12 @@ function ofMaintenance({ window: { remaining_ms: remainingMs }, drains, balancin
   return findings;
 }
 
-/** @type {(backups: Api.BackupStatus) => Finding[]} */
-function ofBackups({ every_s: everyS, newest_age_s: ageS, overdue, problem }) {
+/** @type {(backups: Api.BackupStatus, hasOffsiteCopy: boolean) => Finding[]} */
+function ofBackups({ every_s: everyS, newest_age_s: ageS, overdue, problem }, hasOffsiteCopy) {
   if (overdue) return [];
   if (problem)
     return [{ tone: 'warn', title: 'The last metadata backup failed', advice: problem, action: GUIDES.overdue }];
-  if (everyS !== null) return [];
+  if (everyS !== null || hasOffsiteCopy) return [];
   const advice =
     ageS === null
       ? 'There is no backup, and stored data cannot be mapped back to files without the metadata.'
@@ -179,6 +181,6 @@ export function findingsOf(status) {
     ...ofMetadata(status),
     ...tenants.flatMap(ofTenant),
     ...(status.maintenance ? ofMaintenance(status.maintenance) : []),
-    ...(status.backups ? ofBackups(status.backups) : []),
+    ...(status.backups ? ofBackups(status.backups, Boolean(status.offsite?.url)) : []),
   ].sort((a, b) => SEVERITY.indexOf(a.tone) - SEVERITY.indexOf(b.tone));
 }

@@ -26,6 +26,15 @@ export const GUIDES = {
     ],
     page: 'operations/backup-and-restore.md',
   },
+  offsite: {
+    title: 'Check the off-site copy',
+    steps: [
+      ['Show the newest recovery point and any error.', 'hay offsite status'],
+      ['Check that every filer can reach the bucket and has its credentials. Filers retry automatically.'],
+      ['Follow the jobs `offsite-shipping` and `offsite-fetch`.', 'hay job list'],
+    ],
+    page: 'operations/offsite.md',
+  },
   quorum: {
     title: 'Restore service',
     steps: [
