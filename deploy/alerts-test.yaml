@@ -185,6 +185,28 @@ tests:
           - {labels: '{alertname="HaystoreBackupOld", namespace="kept"}', value: 1}
           - {labels: '{alertname="HaystoreBackupOld", namespace="expired"}', value: 1}
 
+  - name: Off-site copy
+    interval: 1m
+    input_series:
+      - {series: 'hay_filer_offsite_overdue{namespace="outage"}', values: 0x5 1x55}
+      - {series: 'hay_filer_offsite_overdue{namespace="brief"}', values: 1x5 0x55}
+      - {series: 'hay_filer_offsite_overdue{namespace="lagging", instance="filer-0"}', values: 0x60}
+      - {series: 'hay_filer_offsite_overdue{namespace="lagging", instance="filer-1"}', values: 1x60}
+      - {series: 'hay_filer_offsite_unreadable_contents{namespace="lost"}', values: 3x60}
+      - {series: 'hay_filer_offsite_unreadable_contents{namespace="brief"}', values: 3x20 0x40}
+      - {series: 'hay_filer_offsite_unfetched_contents{namespace="stalled"}', values: 90-1x10 80x50}
+      - {series: 'hay_filer_offsite_unfetched_contents{namespace="fetching", instance="filer-0"}', values: 90-1x60}
+      - {series: 'hay_filer_offsite_unfetched_contents{namespace="fetching", instance="filer-1"}', values: 0x60}
+      - {series: 'hay_filer_offsite_unfetched_contents{namespace="brief"}', values: 5 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
+          - {labels: '{alertname="HaystoreOffsiteCopyOverdue", namespace="outage"}', value: 1}
+          - {labels: '{alertname="HaystoreOffsiteCopyIncomplete", namespace="lost"}', value: 1}
+          - {labels: '{alertname="HaystoreOffsiteFetchStalled", namespace="stalled"}', value: 1}
+
   - name: Metadata
     interval: 1m
     input_series:

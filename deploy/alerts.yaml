@@ -131,6 +131,21 @@ groups:
         expr: max by (namespace) (hay_gateway_backup_overdue) > 0
         for: 30m
         annotations: {summary: "Scheduled metadata backups are failing", read: "docs/operations/backup-and-restore.md#back-up-the-metadata"}
+      # `min` ignores a filer that lags behind the leader.
+      - alert: HaystoreOffsiteCopyOverdue
+        expr: min by (namespace) (hay_filer_offsite_overdue) > 0
+        for: 10m
+        annotations: {summary: "The off-site copy has no recent recovery point; hay offsite status gives the cause", read: "docs/operations/monitoring.md#off-site-copy"}
+      - alert: HaystoreOffsiteCopyIncomplete
+        expr: min by (namespace) (hay_filer_offsite_unreadable_contents) > 0
+        for: 30m
+        annotations: {summary: "The off-site copy lacks {{ $value }} contents that the volumes could not serve", read: "docs/operations/monitoring.md#off-site-copy"}
+      - alert: HaystoreOffsiteFetchStalled
+        expr: |
+          max by (namespace) (hay_filer_offsite_unfetched_contents) > 0
+          and max by (namespace) (changes(hay_filer_offsite_unfetched_contents[15m])) == 0
+        for: 15m
+        annotations: {summary: "The restored store is not fetching its last {{ $value }} contents from the bucket", read: "docs/operations/monitoring.md#off-site-copy"}
       - alert: HaystoreMetadataDamaged
         expr: hay_metadata_damaged > 0
         for: 5m
