@@ -36,12 +36,19 @@ DISKS = (
     "tiers.hot.disks=2,tiers.warm.enabled=true,tiers.warm.disks=3,tiers.erasure.scheme=2+1,tiers.erasure.after=1d,"
     "server.volumeReplicas=2,volumeServer.failureDomain=disk"
 )
+OFFSITE = (
+    "offsite.url=s3://backup/hay,offsite.endpoint=http://127.0.0.1:9000,offsite.region=eu-west-1,"
+    "offsite.existingSecret=offsite-keys,offsite.every=1m,offsite.baseEvery=12h"
+)
+RESTORE = "offsite.restore.from=gs://old/hay,offsite.restore.args={--take-over},offsite.existingSecret=offsite-keys"
 CONFIGURATIONS = [
     (),
     (HA,),
     (SINGLE,),
     (HA, DISKS),
     (SINGLE, DISKS),
+    (HA, OFFSITE, RESTORE),
+    (SINGLE, OFFSITE, RESTORE),
     (SINGLE, COMMON_FEATURES),
     (HA, COMMON_FEATURES, "filer.replicas=2,gateway.autoscaling.enabled=true,internalTls.issuer.name=ca"),
     ("filer.restore.enabled=true,filer.restore.findArgs={--volumes=3},internalTls.secretPrefix=tls",),
@@ -156,7 +163,8 @@ class Rendering(unittest.TestCase):
         rendered.append(parse((DEPLOY / "kubernetes.yaml").read_text()))
         commands = [each["command"] for objects in rendered for spec in pods(objects) for each in containers(spec)]
         lines = {tuple(command[command.index("hay") :]) for command in commands if "hay" in command}
-        self.assertEqual({line[1] for line in lines}, {"server", "master", "volume-server", "filer", "gateway"})
+        expected = {"server", "master", "volume-server", "filer", "gateway", "offsite"}
+        self.assertEqual({line[1] for line in lines}, expected)
         # The parser reports a wrong flag before it reaches --help.
         self.assertEqual(run("hay", "master", "--unknown", "--help").returncode, 2)
         for line in lines:
@@ -176,9 +184,9 @@ class Rendering(unittest.TestCase):
         with self.assertRaisesRegex(Refused, "tiers.warm.disks: "):
             render_in_cluster([key_secret("haystore"), claim("warm4-volume-server-0")], DISKS)
 
-    def test_values_of_a_release_without_disk_settings_render_the_same(self) -> None:
+    def test_values_of_a_release_without_newer_settings_render_the_same(self) -> None:
         fields = ["tiers.hot", "tiers.erasure", "tiers.warm.disks", "server.volumeReplicas"]
-        fields.append("volumeServer.failureDomain")
+        fields += ["volumeServer.failureDomain", "offsite"]
         absent = ",".join(f"{field}=null" for field in fields)
         for preset in HA, SINGLE:
             self.assertEqual(template(preset, COMMON_FEATURES, absent), template(preset, COMMON_FEATURES))
@@ -270,12 +278,47 @@ class Rendering(unittest.TestCase):
             ("backup.schedule=daily-ish", "backup.schedule"),
             ("ingress.enabled=true", "ingress.host"),
             ("tiers.cold.url=s3://archive", "tiers.cold.existingSecret"),
+            ("offsite.url=s3://backup", "offsite.existingSecret"),
+            ("offsite.every=1m", "offsite.url"),
+            (f"{OFFSITE},offsite.every=0s", "offsite.every"),
+            (f"{OFFSITE},offsite.restore.from=s3://backup/hay", "offsite.restore.args: needs --take-over"),
+            (f"{RESTORE},filer.restore.enabled=true", "offsite.restore.from"),
+            (f"{RESTORE},postgresql.existingSecret=database", "offsite.restore.from"),
             ("gateway.autoscaling.enabled=true,gateway.autoscaling.minReplicas=9", "autoscaling.minReplicas"),
             ("mode=single,filer.restore.enabled=true", "filer.restore.enabled"),
         ]:
             # The pattern's dots also match the slashes in the schema's messages.
             with self.subTest(values), self.assertRaisesRegex(Refused, field):
                 render(values)
+
+
+class Offsite(unittest.TestCase):
+    def test_only_filers_and_the_single_pod_get_the_credentials(self) -> None:
+        for preset, workload in (HA, "StatefulSet/filer"), (SINGLE, "StatefulSet/server"):
+            objects = render(preset, OFFSITE, RESTORE)
+            self.assertEqual([name for name, item in objects.items() if "offsite-keys" in str(item)], [workload])
+            restore, server = containers(pod(objects[workload]))[-2:]
+            self.assertLess({"--offsite-url=s3://backup/hay", "--offsite-base-every=12h"}, set(server["command"]))
+            key_file = {"name": "HAY_OFFSITE_GOOGLE_APPLICATION_CREDENTIALS", "value": "/offsite/key.json"}
+            for each in restore, server:
+                self.assertEqual(each["envFrom"], [{"prefix": "HAY_OFFSITE_", "secretRef": {"name": "offsite-keys"}}])
+                self.assertIn(key_file, each["env"])
+            # An egress policy would need a rule for the bucket.
+            self.assertEqual(objects["NetworkPolicy/haystore"]["spec"]["policyTypes"], ["Ingress"])
+
+    def test_only_the_first_pod_restores_and_only_without_a_store(self) -> None:
+        for values, role in ("filer.replicas=1", "filer"), (SINGLE, "server"):
+            restore, server = containers(pod(render(values, RESTORE)[f"StatefulSet/{role}"]))[-2:]
+            # A drill must not write to the bucket.
+            self.assertNotIn("--offsite", str(server["command"]))
+            data = self.enterContext(tempfile.TemporaryDirectory())
+            command = ("sh", "-c", restore["command"][2].replace("/data", data), "sh", "sh", "-c", "exit 7")
+            if role == "filer":
+                self.assertEqual(run(*command, env={"POD": "filer-1"}).returncode, 0)
+            # An interrupted restore leaves the first directory, and a complete one the second.
+            for directory, status in ("standby", 7), ("filer", 0):
+                Path(data, directory).mkdir()
+                self.assertEqual(run(*command, env={"POD": f"{role}-0"}).returncode, status)
 
 
 class Manifest(unittest.TestCase):
@@ -320,6 +363,8 @@ class InCluster(unittest.TestCase):
         self.assertNotIn("Secret/cluster-key", render())
         with self.assertRaisesRegex(Refused, "clusterKey.existingSecret: the claim data-filer-1"):
             render_in_cluster([claim("data-filer-1")])
+        with self.assertRaisesRegex(Refused, "offsite.restore.from: a new cluster key"):
+            render_in_cluster([], RESTORE)
 
     def test_unsafe_upgrades_are_refused_by_name(self) -> None:
         running = stateful_sets()

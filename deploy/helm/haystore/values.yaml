@@ -167,6 +167,24 @@ tiers:
     # For S3, a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For Google, one with key.json.
     existingSecret: ""
 
+# A continuous, encrypted copy of the entire store in a bucket. Applies to both modes.
+offsite:
+  # These five settings are like those of tiers.cold. Only filers and the single pod get the Secret.
+  url: ""
+  endpoint: ""
+  region: ""
+  credentials: env
+  existingSecret: ""
+  # The intervals between recovery points (30s) and between full copies of the metadata (1d; 1h on PostgreSQL).
+  every: ""
+  baseEvery: ""
+  restore:
+    # The URL of a copy. If filer-0 or the single pod starts without a store, and no other filer has one, it
+    # restores this copy. It uses the endpoint, region and credentials above.
+    from: ""
+    # Flags for `hay offsite restore`, such as --at=2026-01-31T08:15:00Z. If `from` equals `url`, add --take-over.
+    args: []
+
 postgresql:
   # A Secret with the database's URL. If set, the metadata is in PostgreSQL and filers have no disks.
   existingSecret: ""

@@ -28,7 +28,7 @@ imagePullSecrets:
 
 {{/*
 The pod template of a server. Takes (list $ SETTINGS CONTAINER). Besides the lists of _container.tpl, CONTAINER
-has `readiness` (that probe's path) and may have `init` (an init container).
+has `readiness` (that probe's path) and may have `init` (a list of init containers).
 */}}
 {{- define "haystore.pod" -}}
 {{- $root := first . }}
@@ -80,10 +80,14 @@ spec:
       {{- end }}
   {{- end }}
   {{- end }}
+  {{- $volumes := $c.volumes }}
   {{- with $c.init }}
-  {{- $_ := set . "resources" $settings.resources }}
   initContainers:
+    {{- range . }}
+    {{- $_ := set . "resources" $settings.resources }}
+    {{- $volumes = concat $volumes .volumes }}
     - {{ include "haystore.container" (list $root .) | indent 6 | trim }}
+    {{- end }}
   {{- end }}
   containers:
     - {{ include "haystore.container" (list $root $c) | indent 6 | trim }}
@@ -98,7 +102,7 @@ spec:
       lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
       {{- end }}
   volumes:
-    {{- range concat $c.volumes (dig "init" "volumes" list $c) | uniq }}
+    {{- range uniq $volumes }}
     - {{ toRawJson . }}
     {{- end }}
 {{- end }}

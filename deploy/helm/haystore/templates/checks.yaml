@@ -68,6 +68,24 @@
     {{- fail "tiers.cold.existingSecret: must name the bucket's Secret, unless tiers.cold.credentials is instance" }}
   {{- end }}
 {{- end }}
+{{- with $v.offsite }}
+  {{- $from := (.restore).from }}
+  {{- if and (not (or .url $from)) (or .existingSecret .endpoint .region .every .baseEvery) }}
+    {{- fail "offsite.url: must be set if other fields of offsite are" }}
+  {{- end }}
+  {{- if and (or .url $from) (eq (.credentials | default "env") "env") (not .existingSecret) }}
+    {{- fail "offsite.existingSecret: must name the bucket's Secret, unless offsite.credentials is instance" }}
+  {{- end }}
+  {{- if and $from (eq (toString $from) (toString .url)) (not (has "--take-over" (.restore.args | default list))) }}
+    {{- fail "offsite.restore.args: needs --take-over to write to the prefix that is restored; for a drill, unset offsite.url instead" }}
+  {{- end }}
+  {{- if and $from $v.filer.restore.enabled }}
+    {{- fail "offsite.restore.from: conflicts with filer.restore.enabled; choose one source" }}
+  {{- end }}
+  {{- if and $from $v.postgresql.existingSecret }}
+    {{- fail "offsite.restore.from: cannot restore into PostgreSQL; fill the database first, as in docs/operations/offsite.md" }}
+  {{- end }}
+{{- end }}
 
 {{- $fields := dict "server" "server" }}
 {{- if $isCluster }}{{ $fields = dict "master" "master" "volume-server" "volumeServer" "filer" "filer" }}{{ end }}

@@ -9,6 +9,9 @@
     {{- $data = $existing.data }}
   {{- end }}
 {{- else if $claims }}
+  {{- if ((.Values.offsite).restore).from }}
+    {{- fail "offsite.restore.from: a new cluster key cannot open the copy; first create the Secret cluster-key from your copy of the key" }}
+  {{- end }}
   {{- range $claims.items }}
     {{- if regexMatch "^(data|warm)-(master|volume-server|filer|server)-[0-9]+$" .metadata.name }}
       {{- fail (printf "clusterKey.existingSecret: the claim %s exists but the Secret cluster-key does not, and a new key cannot open its data; create the Secret from your copy of the key, or delete the claims" .metadata.name) }}

@@ -1,17 +1,19 @@
-{{- /*
-Restores a backup on filer-0 if its disk is empty and no other filer belongs to a Raft group. The script's
-arguments are the find-backup command.
-*/}}
-{{- define "haystore.restoreScript" -}}
+{{- /* Ends a script, unless this is filer-0, its disk is empty and no other filer belongs to a Raft group. */}}
+{{- define "haystore.restoreGuard" -}}
 set -e
 if [ "$POD" != filer-0 ] || [ -e /data/filer ]; then exit 0; fi
 for peer in {{ include "haystore.addresses" (list "filer" .replicas 7100) | splitList "," | rest | join " " }}; do
   if timeout 10 bash -c 'exec 3<>"/dev/tcp/${0%:*}/${0#*:}" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$peer" |
     grep -q '^hay_raft_is_voter.* 1$'; then
-    echo "Skipping the restore, because ${peer%:*} still has the metadata. Unset filer.restore.enabled."
+    echo "Skipping the restore, because ${peer%:*} still has the metadata. Unset {{ .restore.enabled | ternary "filer.restore.enabled" "offsite.restore.from" }}."
     exit 0
   fi
 done
+{{- end }}
+
+{{- /* Restores a backup. The script's arguments are the find-backup command. */}}
+{{- define "haystore.restoreScript" -}}
+{{ include "haystore.restoreGuard" . }}
 rm -rf /tmp/found
 "$@" --to=/tmp/found
 hay filer restore --from=/tmp/found --dir=/data {{- range .restore.restoreArgs }} '{{ replace "'" `'\''` . }}'{{ end }}
@@ -41,7 +43,8 @@ rm -r /tmp/found
 {{- include "haystore.mountScratch" (list $init "tmp") }}
 {{- /* An encrypted backup needs the gateways' master key. */}}
 {{- include "haystore.withExtras" (list .Values.gateway $init) }}
-{{- $_ := set $c "init" $init }}
+{{- include "haystore.add" (list $c "init" $init) }}
 {{- end }}
+{{- include "haystore.withOffsite" (list . $settings (include "haystore.restoreGuard" $settings) $c) }}
 {{- include "haystore.statefulSet" (list . $settings $c) }}
 {{- end }}

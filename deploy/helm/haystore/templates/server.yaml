@@ -34,6 +34,7 @@ mv /data/format.new /data/format
 {{- $init := dict "name" "seed" "command" (list "sh" "-c" (include "haystore.seedScript" .)) }}
 {{- include "haystore.withKey" (list . $init) }}
 {{- include "haystore.add" (list $init "mounts" (dict "name" "data" "mountPath" "/data")) }}
-{{- $_ := set $c "init" $init }}
+{{- include "haystore.add" (list $c "init" $init) }}
+{{- include "haystore.withOffsite" (list . .Values.server "if [ -e /data/filer ]; then exit 0; fi" $c) }}
 {{- include "haystore.statefulSet" (list . .Values.server $c) }}
 {{- end }}
