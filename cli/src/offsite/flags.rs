@@ -26,23 +26,28 @@ Without --from, the exit code is 1 if the recovery point is overdue or incomplet
     /// Create a store's directory from the bucket. The contents follow once it runs
     #[command(after_help = "\
 Examples:
-  hay offsite restore --from s3://backup/hay --cluster-key cluster.key --dir ./data --take-over
-  hay offsite restore --from s3://backup/hay --cluster-key cluster.key --dir ./data --at 2h
+  hay offsite restore --from s3://backup/hay \\
+      --cluster-key cluster.key --dir ./data --take-over
+  hay offsite restore --from s3://backup/hay \\
+      --cluster-key cluster.key --dir ./data --at 2h
 
 Then start `hay server` there, or the first filer of a new cluster. Repeat the command if it is interrupted.")]
     Restore(RestoreArgs),
     /// Serve a past state read-only, to copy files out of it
     #[command(after_help = "\
 Examples:
-  hay offsite open --from s3://backup/hay --cluster-key cluster.key --at 2026-01-31T08:15:00Z
-  hay offsite open --backup /mnt/backups/monday --cluster-key cluster.key --masters 10.0.0.1:7001
+  hay offsite open --from s3://backup/hay \\
+      --cluster-key cluster.key --at 2026-01-31T08:15:00Z
+  hay offsite open --backup /mnt/backups/monday \\
+      --cluster-key cluster.key --masters 10.0.0.1:7001
 
 Keys and permissions are those of that time. Stop the server with Ctrl-C.")]
     Open(Box<OpenArgs>),
     /// Keep a standby directory current, so that a restore into it is quick
     #[command(after_help = "\
 Example:
-  hay offsite follow --from s3://backup/hay --cluster-key cluster.key --dir /srv/standby
+  hay offsite follow --from s3://backup/hay \\
+      --cluster-key cluster.key --dir /srv/standby
 
 To use the standby, stop this command and run `hay offsite restore` with the same --dir.")]
     Follow(FollowArgs),
@@ -54,7 +59,8 @@ Example:
     /// Delete old recovery points, and the objects that only they need
     #[command(after_help = "\
 Example:
-  hay offsite prune --from s3://backup/hay --cluster-key cluster.key --keep 30d --yes
+  hay offsite prune --from s3://backup/hay \\
+      --cluster-key cluster.key --keep 30d --yes
 
 Only this command needs the right to delete. Do not prune a point while a store that was restored from it
 is still fetching its contents.")]

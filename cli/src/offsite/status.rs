@@ -14,8 +14,8 @@ pub(super) async fn status(context: Context) -> Result<Exit, CommandError> {
     let Some(status) = cluster.offsite else {
         return Err(CommandError::local(match cluster.filer {
             Some(_) => {
-                "the store reports no off-site copy and nothing left to fetch; offsite.url turns a copy on, and \
-                 --from inspects a bucket"
+                "the store reports no off-site copy; offsite.url turns one on, --from inspects a bucket, and \
+                 `hay job list` shows whether a restored store is still fetching"
             }
             None => "the filers do not answer; see `hay cluster status`, or inspect the bucket with --from",
         }));
