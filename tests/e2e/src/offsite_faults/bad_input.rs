@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use serde_json::Value;
+
 use super::history::{HISTORY, files_after};
-use super::site::{Site, point_of, wait_problem};
+use super::site::{Site, point_of, wait_problem, wait_status};
 use crate::harness::{hay_with_timeout, is_soak_run, seed};
 use crate::tiers::admin::{Admin, TIMEOUT, list};
 
@@ -86,6 +88,37 @@ fn offsite_altered_content_is_never_served() {
     let original = files.0["last"].clone();
     files.set(&server.endpoint(), "last", original);
     files.assert_served(&server);
+}
+
+#[test]
+fn offsite_content_that_cannot_be_fetched_is_lost_until_it_returns_or_is_abandoned() {
+    for returns in [true, false] {
+        let (site, object) = (Site::on_directory().with_history(), HISTORY.last_data_object());
+        site.run(RESTORE).ok();
+        damage(&site, object, "missing");
+        let server = site.serve("restored", &[]);
+        let admin = Admin(server.endpoint());
+        let wait_listed = |expected: bool| {
+            admin.until("the list of lost files is current", || {
+                let lost = admin.json(&["lost"]);
+                let is_listed = list(&lost["files"]).iter().any(|file| file["path"] == "last");
+                if is_listed == expected { Ok(()) } else { Err(lost.to_string()) }
+            })
+        };
+        wait_listed(true);
+        if returns {
+            site.set_object(object, &HISTORY.objects[object]);
+            wait_listed(false);
+            files_after(4).assert_served(&server);
+        } else {
+            assert!(
+                admin.try_run(TIMEOUT, &["fsck", "--cluster"]).assert_fails_with(&[]).text().contains("last")
+            );
+            admin.run(&["volume", "abandon", "4294967295", "--yes"]);
+        }
+        wait_status(&server, "the fetch has ended", Value::is_null);
+        admin.until_reply("the store is healthy", "cluster/status", |status| status["health"] == "healthy");
+    }
 }
 
 #[test]

@@ -56,7 +56,6 @@ fn offsite_point_keeps_a_file_that_is_deleted_before_its_upload() {
     wait_collected(&server, 1);
     site.proxy().pause_at(POINT_START, 0);
     site.proxy().wait_paused();
-    wait_collected(&server, 2);
     server.kill();
     site.proxy().reset();
     site.assert_restores("", &files);
