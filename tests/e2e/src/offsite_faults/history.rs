@@ -8,9 +8,12 @@ use std::sync::LazyLock;
 
 use super::site::{FILE_BYTES, Files, Site, content, wait_collected};
 
+/// A path and its new content, or `None` to delete it.
+type Change = (&'static str, Option<Vec<u8>>);
+
 /// The writes of each round. A point follows each, and the last two are only in commands, not in a base.
 /// The fixture depends on them.
-fn rounds() -> [Vec<(&'static str, Option<Vec<u8>>)>; 4] {
+fn rounds() -> [Vec<Change>; 4] {
     let file = |label| Some(content(label, FILE_BYTES));
     [
         vec![("deleted", file("deleted")), ("replaced", file("old"))],

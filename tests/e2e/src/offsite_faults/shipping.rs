@@ -33,6 +33,14 @@ fn offsite_outage_stops_neither_writes_nor_garbage_collection() {
     wait_collected(&server, 2);
     site.mock().set_fault(None);
     site.wait_point();
+
+    // As in a long outage, the Raft log loses entries that were not shipped.
+    site.mock().set_fault(Some(Fault::Status(503)));
+    wait_problem(&server, "(503");
+    files.put(&store, "purged");
+    Admin(server.endpoint()).run(&["filer", "compact"]);
+    site.mock().set_fault(None);
+    site.wait_point();
     server.kill();
     site.verify_points();
     site.assert_restores("", &files);
