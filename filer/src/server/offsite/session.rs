@@ -64,6 +64,7 @@ struct State {
     /// The timeline's newest point.
     head: Option<Point>,
     next_point: u32,
+    /// Random. A point's id is this plus its number, so a retry uses the same id.
     id_seed: Option<u128>,
     point_due: Duration,
     /// The shipping queue is empty below this epoch.
@@ -106,7 +107,7 @@ impl Session {
             progress.set_detail(format!("shipping point {}", state.next_point));
             let published = self.publish().await;
             if published.is_err() && self.state.row.held_below > 0 {
-                // Garbage collection goes on during an outage. If this fails, the next claim repeats it.
+                // Garbage collection continues during an outage. If this fails, the next claim repeats it.
                 drop(self.update(|row| row.held_below = 0).await);
             }
             published?;
