@@ -80,7 +80,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 11 changes the rules that S3 and the native API share ([`crate::s3::AGREEMENT_SINCE`]).
 ///
 /// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]), the trash and snapshots ([`crate::undo::SINCE`]).
-pub const STATE_VERSION: u8 = 12;
+///
+/// Version 13 adds actors in the change feed, event rules, imported keys and identities that are mapped by rule.
+pub const STATE_VERSION: u8 = 13;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 
