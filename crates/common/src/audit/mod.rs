@@ -189,6 +189,8 @@ pub enum Action {
     DeleteSnapshot,
     /// Restored from the trash, a snapshot or a version.
     Restore,
+    /// Defined, changed or removed a webhook target or an event rule.
+    ConfigureEvents,
 }
 
 /// The result of the request.

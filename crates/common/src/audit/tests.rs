@@ -117,6 +117,7 @@ fn enum_names_and_numbers_are_stable() {
         (Action::CreateSnapshot, "create_snapshot"),
         (Action::DeleteSnapshot, "delete_snapshot"),
         (Action::Restore, "restore"),
+        (Action::ConfigureEvents, "configure_events"),
     ];
     for (number, (action, _)) in actions.into_iter().enumerate() {
         assert_eq!(postcard::to_allocvec(&action), Ok(vec![number as u8]));

@@ -74,6 +74,8 @@ actions! {
     BypassGovernanceRetention,
     AbortMultipartUpload,
     ListMultipartUploadParts,
+    GetBucketNotification,
+    PutBucketNotification,
 }
 
 /// A property of a request that a policy condition can test.

@@ -71,6 +71,7 @@ impl Right {
             | GetBucketPublicAccessBlock
             | GetBucketOwnershipControls
             | GetBucketCORS
+            | GetBucketNotification
             | GetLifecycleConfiguration
             | GetBucketObjectLockConfiguration
             | GetEncryptionConfiguration
@@ -84,6 +85,7 @@ impl Right {
             | PutBucketPublicAccessBlock
             | PutBucketOwnershipControls
             | PutBucketCORS
+            | PutBucketNotification
             | PutLifecycleConfiguration
             | PutBucketObjectLockConfiguration
             | PutEncryptionConfiguration

@@ -9,11 +9,11 @@ use super::malformed;
 const UNUSED_ACTIONS: &str = "\
     CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration DeleteBucketWebsite \
     GetAccelerateConfiguration GetAnalyticsConfiguration GetBucketLogging GetBucketMetadataTableConfiguration \
-    GetBucketNotification GetBucketRequestPayment GetBucketWebsite GetIntelligentTieringConfiguration \
+    GetBucketRequestPayment GetBucketWebsite GetIntelligentTieringConfiguration \
     GetInventoryConfiguration GetMetricsConfiguration GetObjectTorrent GetObjectVersionForReplication \
     GetObjectVersionTorrent GetReplicationConfiguration InitiateReplication ListAllMyBuckets \
     ListTagsForResource ObjectOwnerOverrideToBucketOwner PauseReplication PutAccelerateConfiguration \
-    PutAnalyticsConfiguration PutBucketLogging PutBucketNotification PutBucketRequestPayment PutBucketWebsite \
+    PutAnalyticsConfiguration PutBucketLogging PutBucketRequestPayment PutBucketWebsite \
     PutIntelligentTieringConfiguration PutInventoryConfiguration PutMetricsConfiguration \
     PutReplicationConfiguration ReplicateDelete ReplicateObject ReplicateTags RestoreObject TagResource \
     UntagResource";
