@@ -34,6 +34,14 @@ pub const CONDITION_ETAGS_MAX: usize = 64;
 pub const RANGES_MAX: usize = 64;
 /// Ranges at most this far apart are merged, since the framing of a part is about as long.
 pub const RANGE_MERGE_GAP_BYTES: u64 = 128;
+/// Paths, and hashes of cached chunks, in one batch read.
+pub const BATCH_PATHS_MAX: usize = 512;
+/// Size of a file in a batch read. A larger one gains nothing from a batch, and would delay the others.
+pub const BATCH_FILE_BYTES_MAX: u64 = MIB as u64;
+/// Files that a batch reads at once. It holds a request permit for each.
+pub const BATCH_READS_IN_FLIGHT: usize = 16;
+/// Size of a batch read's JSON body.
+pub const BATCH_JSON_BYTES_MAX: usize = BATCH_READS_IN_FLIGHT * HTTP_JSON_BYTES_MAX;
 /// Archives that a gateway streams at once.
 pub const ARCHIVES_MAX: usize = 64;
 /// Small files that each archive reads ahead.

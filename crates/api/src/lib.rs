@@ -20,6 +20,7 @@
 
 mod audit;
 mod backups;
+mod batch;
 mod cluster;
 mod consistency;
 mod error;
@@ -49,6 +50,7 @@ mod volumes;
 
 pub use audit::*;
 pub use backups::*;
+pub use batch::*;
 pub use cluster::*;
 pub use consistency::*;
 pub use error::*;

@@ -13,7 +13,7 @@ use crate::download::producer::{PartStream, StreamError};
 use crate::fair_share::SharePermit;
 use crate::server::activity::InFlight;
 
-/// A response body. Its length is known, except for archives and gRPC replies.
+/// A response body. Its length is known, except for archives, batch reads and gRPC replies.
 pub(crate) struct ReplyBody {
     inner: Inner,
     /// The request counts as in flight until the body is dropped.
@@ -81,6 +81,11 @@ impl ReplyBody {
     /// A stream of unknown length. The producer must send the trailers before the stream ends.
     pub(crate) fn chunked(stream: PartStream, trailers: oneshot::Receiver<HeaderMap>) -> Self {
         Self::new(Inner::Chunked { stream, trailers: Some(trailers) })
+    }
+
+    /// A stream of unknown length without trailers.
+    pub(crate) fn streamed(stream: PartStream) -> Self {
+        Self::new(Inner::Chunked { stream, trailers: None })
     }
 
     /// The body of a gRPC reply.

@@ -39,7 +39,7 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-fn file_chunk_json(located: &LocatedChunk) -> api::FileChunk {
+pub(super) fn file_chunk_json(located: &LocatedChunk) -> api::FileChunk {
     api::FileChunk { hash: located.chunk.hash.to_string(), offset: located.offset, size: located.chunk.size }
 }
 

@@ -5,6 +5,7 @@ mod admin;
 mod archive;
 mod audit;
 mod backups;
+mod batch;
 pub(crate) mod changes;
 mod chunking;
 mod chunks;
@@ -90,6 +91,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", chunks::operations()),
         ("Files", chunking::operations()),
         ("Files", archive::operations()),
+        ("Files", batch::operations()),
         ("Files", changes::operations()),
         ("Undo", undo::operations()),
         ("The caller", admin::caller_operations()),

@@ -28,7 +28,11 @@ pub(super) async fn open_for_write(
 /// # Errors
 /// See [`open_for_write`].
 pub(super) async fn parse_lookup(app: &App, caller: Authenticated, raw: &str) -> Result<Lookup, Failure> {
-    let path = TreePath::parse(raw)?;
+    lookup(app, caller, TreePath::parse(raw)?).await
+}
+
+/// Like [`parse_lookup`], for a path that is already parsed.
+pub(super) async fn lookup(app: &App, caller: Authenticated, path: TreePath) -> Result<Lookup, Failure> {
     if path.is_address() || path.depth_below_mounts().is_some() || (path.is_root() && path.tenant().is_some())
     {
         // Boxed, so that these rare calls do not enlarge the future of every read.

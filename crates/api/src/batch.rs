@@ -1,0 +1,42 @@
+//! Reading many small files in one request.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::error::ErrorFields;
+use crate::files::FileChunk;
+use crate::timestamp::Timestamp;
+
+/// Reads many small files.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BatchReadRequest {
+    /// The files to read. They may be in different trees.
+    pub paths: Vec<String>,
+    /// The SHA-256 of chunks that the client has. A file that consists of these is returned without its data.
+    #[serde(default)]
+    pub cached: Vec<String>,
+}
+
+/// The result for one path of a batch read: a line of JSON, which is followed by `length` bytes of data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchRecord {
+    /// 200, 304 if the client has the file's chunks, or the HTTP status of `error`.
+    pub status: u16,
+    /// The file's size if the status is 200, otherwise 0.
+    pub length: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<BatchFile>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorFields>,
+}
+
+/// The version of a file that a batch read found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchFile {
+    pub size: u64,
+    pub etag: Option<String>,
+    pub modified: Timestamp,
+    /// All of the file's chunks, with which a client verifies the data.
+    pub chunks: Vec<FileChunk>,
+}

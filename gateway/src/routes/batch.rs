@@ -1,0 +1,240 @@
+//! Reads many small files in one request.
+//!
+//! Each path takes the same steps as a GET, so access checks, the audit log and tiering cannot differ between
+//! the two. The response has one record for each path, in order:
+//!
+//! ```text
+//! ┌──────────────────────────┬────┬────────────────────────┐
+//! │ api::BatchRecord as JSON │ \n │ `length` bytes of data │
+//! └──────────────────────────┴────┴────────────────────────┘
+//! ```
+
+use std::collections::HashSet;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use hay_api as api;
+use hay_client::filer::HintUse;
+use hay_client::run_in_task;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
+use hay_common::limits::REFS_PER_ROW_MAX;
+use hay_common::model::EntryKind;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response, StatusCode};
+use tokio::sync::mpsc;
+
+use super::chunks::file_chunk_json;
+use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::tree;
+use crate::app::App;
+use crate::auth::Authenticated;
+use crate::download::plan::end_of;
+use crate::download::producer::{StreamItem, forward, send, spawn_producer};
+use crate::limits::{
+    BATCH_FILE_BYTES_MAX, BATCH_JSON_BYTES_MAX, BATCH_PATHS_MAX, BATCH_READS_IN_FLIGHT, DOWNLOAD_PIECE_BYTES,
+};
+use crate::meters::RouteLabel;
+use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
+use crate::reply::entry::sandbox;
+use crate::reply::{HttpError, Reply, ReplyBody};
+use crate::request::conditions::entity_tag;
+use crate::request::json;
+use crate::request::path::TreePath;
+
+const MEDIA_TYPE: &str = "application/x-haystore-batch";
+
+/// Files up to this size are read ahead, because they fit a download's queue. A larger one could hold transit
+/// memory that an earlier file of the batch is waiting for.
+const READ_AHEAD_BYTES_MAX: u64 = 4 * DOWNLOAD_PIECE_BYTES as u64;
+
+/// How long finished records wait for the next one, so that they are sent together.
+const FLUSH_DELAY: Duration = Duration::from_millis(10);
+
+pub(super) fn operations() -> Vec<Operation> {
+    vec![
+        Operation::post("/api/nfs/batch/read", "readBatch", AccessLevel::Authenticated)
+            .handler(handler!(call => read_batch(call.app, call.caller, call.request)))
+            .json_body::<api::BatchReadRequest>()
+            .binary_response(MEDIA_TYPE, [200])
+            .summary(
+                "Reads many files of up to 1 MiB, and checks access to each. For each path, the response has \
+                 a `BatchRecord` as one line of JSON, followed by the file's data.",
+            )
+            .errors([ErrorCode::TooLarge, ErrorCode::Overloaded])
+            .label(RouteLabel::Get),
+    ]
+}
+
+async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    // The request already holds one permit.
+    let mut permits = Vec::new();
+    for _ in 1..BATCH_READS_IN_FLIGHT {
+        permits.push(app.acquire_request_permit(&caller).await?);
+    }
+    let api::BatchReadRequest { paths, cached } =
+        json::read_up_to(request.body, BATCH_JSON_BYTES_MAX).await?;
+    if paths.is_empty() {
+        return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
+    }
+    for (field, count) in [("paths", paths.len()), ("cached", cached.len())] {
+        if count > BATCH_PATHS_MAX {
+            let message = format!("`{field}` has {count} items; send at most {BATCH_PATHS_MAX} in one batch");
+            return Err(HttpError::new(ErrorCode::TooLarge, message));
+        }
+    }
+    let cached =
+        cached.iter().map(|hash| hash.parse::<ContentHash>()).collect::<Result<_, _>>().map_err(|_| {
+            HttpError::new(ErrorCode::InvalidArgument, "each item of `cached` must be a hexadecimal SHA-256")
+        })?;
+    let batch = Arc::new(Batch { app: Arc::clone(app), caller, cached });
+    let stream = spawn_producer(1, |sender| async move {
+        let _permits = permits;
+        batch.send_records(paths, sender).await
+    });
+    let mut reply = Response::new(ReplyBody::streamed(stream.await?));
+    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    sandbox(reply.headers_mut());
+    Ok(reply)
+}
+
+struct Batch {
+    app: Arc<App>,
+    caller: Authenticated,
+    cached: HashSet<ContentHash>,
+}
+
+struct Record {
+    header: api::BatchRecord,
+    data: Option<FileData>,
+}
+
+/// A path whose turn in the response has not come yet.
+enum Prepared {
+    Opened(Record),
+    Deferred { path: String, file: Box<FoundEntry> },
+}
+
+impl Batch {
+    async fn send_records(
+        self: Arc<Self>,
+        paths: Vec<String>,
+        sender: mpsc::Sender<StreamItem>,
+    ) -> Result<(), Failure> {
+        // Each read has its own task, because these futures are not polled while the client is slow.
+        let prepare = |path: String| run_in_task(Arc::clone(&self).prepare(path));
+        let mut files = futures::stream::iter(paths).map(prepare).buffered(BATCH_READS_IN_FLIGHT);
+        let mut buffer = Vec::new();
+        loop {
+            let next = match tokio::time::timeout(FLUSH_DELAY, files.next()).await {
+                Ok(next) => next,
+                Err(_) => {
+                    flush(&sender, &mut buffer).await?;
+                    files.next().await
+                }
+            };
+            let record = match next {
+                None => return flush(&sender, &mut buffer).await,
+                Some(Ok(Prepared::Opened(record))) => Ok(record),
+                Some(Ok(Prepared::Deferred { path, file })) => {
+                    flush(&sender, &mut buffer).await?;
+                    self.open(&path, *file).await
+                }
+                Some(Err(failure)) => Err(failure),
+            };
+            let Record { header, data } = record.unwrap_or_else(|failure| self.error_record(failure));
+            serde_json::to_writer(&mut buffer, &header).map_err(|error| {
+                Failure::new(ErrorCode::Internal, format!("cannot encode a record: {error}"))
+            })?;
+            buffer.push(b'\n');
+            match data {
+                None => {}
+                Some(FileData::Buffered(bytes)) => buffer.extend_from_slice(&bytes),
+                Some(streamed) => {
+                    flush(&sender, &mut buffer).await?;
+                    forward(&sender, ReplyBody::from(streamed), Some).await?;
+                }
+            }
+            if buffer.len() >= DOWNLOAD_PIECE_BYTES {
+                flush(&sender, &mut buffer).await?;
+            }
+        }
+    }
+
+    async fn prepare(self: Arc<Self>, path: String) -> Result<Prepared, Failure> {
+        let file = self.find(&path, HintUse::Accept).await?;
+        if file.entry.size > READ_AHEAD_BYTES_MAX {
+            return Ok(Prepared::Deferred { path, file: Box::new(file) });
+        }
+        self.open(&path, file).await.map(Prepared::Opened)
+    }
+
+    /// Checks access, and returns the file with all its chunks.
+    async fn find(&self, path: &str, hints: HintUse) -> Result<FoundEntry, Failure> {
+        // The filer does not know when a token expires.
+        self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
+        let lookup = tree::lookup(&self.app, self.caller, TreePath::parse_unencoded(path)?).await?;
+        let found = look_up(&self.app, lookup, ChunkPage::at(0).hints(hints)).await?;
+        let Some(file) = found.filter(|found| found.entry.kind == EntryKind::File) else {
+            return Err(Failure::new(
+                ErrorCode::IsDirectory,
+                "the path is a directory; name its files instead",
+            ));
+        };
+        refuse_ciphertext(&file.entry)?;
+        let size = file.entry.size;
+        if size > BATCH_FILE_BYTES_MAX || file.chunks.last().map_or(0, end_of) < size {
+            let message = format!(
+                "a batch reads files of up to {BATCH_FILE_BYTES_MAX} bytes and {REFS_PER_ROW_MAX} chunks; read \
+                 this file with GET"
+            );
+            return Err(Failure::new(ErrorCode::TooLarge, message));
+        }
+        Ok(file)
+    }
+
+    async fn open(&self, path: &str, file: FoundEntry) -> Result<Record, Failure> {
+        match self.open_version(file).await {
+            // The location hint was stale and the file has changed, so the record describes its new state.
+            Err(failure) if failure.code == ErrorCode::CopyGone => {
+                Box::pin(async { self.open_version(self.find(path, HintUse::Ignore).await?).await }).await
+            }
+            result => result,
+        }
+    }
+
+    async fn open_version(&self, found: FoundEntry) -> Result<Record, Failure> {
+        let FoundEntry { entry, chunks, .. } = &found;
+        let size = entry.size;
+        let file = api::BatchFile {
+            size,
+            etag: entry.content_hash.map(entity_tag),
+            modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+            chunks: chunks.iter().map(file_chunk_json).collect(),
+        };
+        let is_cached = size > 0 && chunks.iter().all(|located| self.cached.contains(&located.chunk.hash));
+        let (status, length) = if is_cached { (StatusCode::NOT_MODIFIED, 0) } else { (StatusCode::OK, size) };
+        let data = if length > 0 { Some(read_range(&self.app, found, 0..length).await?) } else { None };
+        let header = api::BatchRecord { status: status.as_u16(), length, file: Some(file), error: None };
+        Ok(Record { header, data })
+    }
+
+    fn error_record(&self, failure: Failure) -> Record {
+        let Failure { code, message, .. } =
+            HttpError::from(self.caller.explain_failure(failure)).into_failure();
+        let status = code.http_status();
+        // The request as a whole is logged as a success.
+        if status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() {
+            tracing::warn!(%code, reason = %message, "read in a batch failed");
+        }
+        let error = api::ErrorFields { code: code.as_str().to_owned(), message };
+        Record { header: api::BatchRecord { status, length: 0, file: None, error: Some(error) }, data: None }
+    }
+}
+
+async fn flush(sender: &mpsc::Sender<StreamItem>, buffer: &mut Vec<u8>) -> Result<(), Failure> {
+    if buffer.is_empty() { Ok(()) } else { send(sender, take(buffer)).await }
+}
