@@ -80,6 +80,8 @@ def type_of(schema: Json) -> str:
         return link(schema["$ref"].rsplit("/", 1)[1])
     if "enum" in schema:
         return "one of " + ", ".join(f"`{value}`" for value in schema["enum"])
+    if "then" in schema:
+        return type_of({"anyOf": [schema["else"], schema["then"]]})
     if "anyOf" in schema:
         return " or ".join(type_of(variant) for variant in schema["anyOf"])
     if choices := re.fullmatch(r"\^\(([a-z|]+)\)\$", schema.get("pattern", "")):

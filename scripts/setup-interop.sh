@@ -70,6 +70,8 @@ fi
 provide minio minio-server 2025.01.20.14.49.07
 if [ "${1:-}" = bench ]; then
     provide seaweedfs seaweedfs 4.18
+    set -- boto3==1.45.8 botocore==1.45.8 urllib3==2.8.1 fsspec==2026.9.0
+    provide_with python-bench "$*" install_python_packages "$@"
     exit
 fi
 provide vault vault 1.21.4
@@ -82,6 +84,10 @@ provide duckdb duckdb-cli 1.5.1 duckdb-extension-httpfs=1.5.1
 # s3fs needs an older botocore than the one in .cache/python.
 set -- s3fs==2026.9.0 fsspec==2026.9.0 aiobotocore==3.10.0 botocore==1.43.117 pyarrow==27.0.0 s3cmd==2.4.0
 provide_with python-clients "$*" install_python_packages "$@"
+# The generator is a Java program. The other packages are those that its Python client needs.
+command -v java >/dev/null 2>&1 || provide java openjdk 17
+set -- openapi-generator-cli==7.26.0 pydantic==2.14.4 python-dateutil==4.0.0 urllib3==2.8.1
+provide_with openapi-generator "$*" install_python_packages "$@"
 
 # conda-forge's Prometheus has no promtool. Debian's package is only unpacked: installing it would start a server.
 prefix=$cache/promtool

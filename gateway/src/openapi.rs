@@ -4,14 +4,14 @@ mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::ErrorBody;
+use hay_api::{BatchRecord, ErrorBody};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use self::constraints::{constrain_fields, merge, text_parameter};
+use self::constraints::{constrain_fields, merge, parameter_schema};
 use crate::routes::TABLE;
 use crate::routes::table::{AccessLevel, BodyType, Handler, Operation, Parameter, ParameterType};
 
@@ -49,6 +49,8 @@ fn document() -> Value {
     });
     let mut responses = settings.clone().for_serialize().into_generator();
     let error = responses.subschema_for::<ErrorBody>().to_value();
+    // It is part of a binary response, so no operation refers to it.
+    responses.subschema_for::<BatchRecord>();
     let requests = settings.for_deserialize().into_generator();
     let mut schemas = Schemas { requests, responses };
     let mut paths = Map::new();
@@ -84,13 +86,13 @@ fn document() -> Value {
             },
         },
     });
-    merge_enums(&mut document);
+    simplify_schemas(&mut document);
     constrain_fields(&mut document);
     document
 }
 
-/// Replaces each `oneOf` of constants with the `enum` that client generators expect.
-fn merge_enums(value: &mut Value) {
+/// Rewrites schemas into equivalent forms from which generators make usable clients.
+fn simplify_schemas(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             if let Some(merged) =
@@ -99,9 +101,33 @@ fn merge_enums(value: &mut Value) {
                 fields.remove("oneOf");
                 fields.extend(merged);
             }
-            fields.values_mut().for_each(merge_enums);
+            // For an `anyOf`, a generated client requires a wrapper object and refuses the plain string.
+            if let Some([text, object]) = fields.get("anyOf").and_then(Value::as_array).map(Vec::as_slice)
+                && *text == json!({ "type": "string" })
+                && object.get("$ref").is_some()
+            {
+                let branches =
+                    [("if", json!({ "type": "object" })), ("then", object.clone()), ("else", text.clone())];
+                fields.remove("anyOf");
+                fields.extend(branches.map(|(keyword, schema)| (keyword.to_owned(), schema)));
+            }
+            // Generators ignore `prefixItems`.
+            if let Some([first, rest @ ..]) =
+                fields.get("prefixItems").and_then(Value::as_array).map(Vec::as_slice)
+                && rest.iter().all(|item| item == first)
+            {
+                let items = first.clone();
+                fields.insert("items".into(), items);
+            }
+            // Generators take an integer of unknown format for a signed one of 32 bits.
+            if let Some(Value::String(format)) = fields.get_mut("format")
+                && format.starts_with("uint")
+            {
+                "int64".clone_into(format);
+            }
+            fields.values_mut().for_each(simplify_schemas);
         }
-        Value::Array(items) => items.iter_mut().for_each(merge_enums),
+        Value::Array(items) => items.iter_mut().for_each(simplify_schemas),
         _ => {}
     }
 }
@@ -121,7 +147,7 @@ fn string_enum(alternatives: &[Value]) -> Option<Map<String, Value>> {
 
 fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
     let path_parameters = path_parameter_names(operation.path).map(|name| {
-        let schema = text_parameter(operation.id, "path", name);
+        let schema = parameter_schema(operation.id, "path", name);
         json!({ "name": name, "in": "path", "required": true, "description": path_parameter_description(name), "schema": schema })
     });
     let query = operation.query.iter().map(|parameter| parameter_json(operation, parameter, "query"));
@@ -161,6 +187,7 @@ fn path_parameter_description(name: &str) -> &'static str {
             tenant's tree."
         }
         "name" | "tenant" => "A percent-encoded name, or an ID.",
+        "number" => "The chunk's number, starting at 0.",
         "file" => "The file's path, such as `main.js`.",
         _ => "The resource's ID.",
     }
@@ -168,7 +195,7 @@ fn path_parameter_description(name: &str) -> &'static str {
 
 fn parameter_json(operation: &Operation, parameter: &Parameter, location: &str) -> Value {
     let schema = match parameter.value_type {
-        ParameterType::Text => text_parameter(operation.id, location, parameter.name),
+        ParameterType::Text => parameter_schema(operation.id, location, parameter.name),
         ParameterType::Flag => json!({ "type": "boolean", "default": false }),
         ParameterType::Number(min, usize::MAX) => {
             json!({ "type": "integer", "format": "int64", "minimum": min })
@@ -190,8 +217,13 @@ fn content(body_type: BodyType, generator: &mut SchemaGenerator) -> Option<Value
     match body_type {
         BodyType::Empty => None,
         BodyType::Json(generate) => Some(json!({ "application/json": { "schema": generate(generator) } })),
-        // In OpenAPI 3.1, binary content has no schema.
-        BodyType::Bytes(media) => Some(json!({ media: {} })),
+        // OpenAPI 3.1 needs no schema here, but without one a generated client drops the body.
+        BodyType::Bytes(media) if media.starts_with("text/") => {
+            Some(json!({ media: { "schema": { "type": "string" } } }))
+        }
+        BodyType::Bytes(media) => {
+            Some(json!({ media: { "schema": { "type": "string", "format": "binary" } } }))
+        }
     }
 }
 

@@ -67,7 +67,8 @@ fn schema_names(path: &str, schema: &Value, names: &mut BTreeSet<String>) {
         names.insert(format!("{path}: {}", reference.rsplit('/').next().unwrap()));
     }
     let variants = ["oneOf", "anyOf", "allOf"].map(|key| schema[key].as_array()).into_iter().flatten();
-    for inner in variants.flatten().chain(schema.get("items")).chain(schema.get("additionalProperties")) {
+    let nested = ["items", "additionalProperties", "then"].into_iter().filter_map(|key| schema.get(key));
+    for inner in variants.flatten().chain(nested) {
         schema_names(path, inner, names);
     }
 }

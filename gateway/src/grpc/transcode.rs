@@ -210,6 +210,7 @@ mod tests {
     /// Returns the object schema among a field's alternatives.
     fn object<'d>(document: &'d Value, schema: &'d Value) -> &'d Value {
         let schema = resolved(document, schema);
+        let schema = schema.get("then").map_or(schema, |then| resolved(document, then));
         let alternatives =
             schema["anyOf"].as_array().into_iter().flatten().map(|schema| object(document, schema));
         alternatives.into_iter().find(|schema| schema["properties"].is_object()).unwrap_or(schema)

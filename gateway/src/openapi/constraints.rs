@@ -10,9 +10,7 @@ use hay_common::limits::{
 };
 use serde_json::{Value, json};
 
-use crate::limits::PRESIGNED_TTL_MAX;
-
-use crate::limits::SHARE_TENANTS_MAX;
+use crate::limits::{BATCH_PATHS_MAX, PRESIGNED_TTL_MAX, SHARE_TENANTS_MAX};
 
 // The filer enforces this limit. An end-to-end test checks that the document matches the filer.
 const NAMESPACE_MEMBERS_MAX: usize = 100;
@@ -86,6 +84,11 @@ fn fields() -> Vec<(&'static str, Value)> {
         ("NewUpload.ttl", json!({ "minimum": 1, "maximum": UPLOAD_TTL_MAX.as_secs() })),
         ("PresignRequest.expires_in", json!({ "minimum": 1, "maximum": PRESIGNED_TTL_MAX.as_secs() })),
         ("NewUpload.sha256", pattern(SHA256)),
+        ("BatchReadRequest.paths", json!({ "minItems": 1, "maxItems": BATCH_PATHS_MAX })),
+        (
+            "BatchReadRequest.cached",
+            json!({ "maxItems": BATCH_PATHS_MAX, "items": { "type": "string", "pattern": SHA256 } }),
+        ),
     ]
 }
 
@@ -105,16 +108,19 @@ pub(super) fn constrain_fields(document: &mut Value) {
     }
 }
 
-/// Returns the schema of a text parameter. `location` is `path`, `query` or `header`.
-pub(super) fn text_parameter(operation: &str, location: &str, name: &str) -> Value {
+/// Returns the schema of a parameter that its handler parses from text. `location` is `path`, `query` or `header`.
+pub(super) fn parameter_schema(operation: &str, location: &str, name: &str) -> Value {
     let constraint = match (operation, location, name) {
         // This filter takes any prefix.
         ("listAudit", _, "path") => Value::Null,
         (_, _, "path") | ("listChanges", _, "prefix") => path(),
         (_, "path", "hash") | (_, _, "X-Haystore-Sha256") => pattern(SHA256),
-        (_, "path", "number" | "volume" | "item")
-        | (_, _, "Upload-Length" | "Upload-Offset")
-        | ("listFileChunks" | "listChunks" | "getUpload", _, "after") => pattern("^[0-9]+$"),
+        // Responses have these values as numbers, and a client passes them back.
+        (_, "path", "number" | "item" | "job")
+        | (_, _, "volume" | "Upload-Length" | "Upload-Offset")
+        | ("listFileChunks" | "listChunks" | "getUpload" | "listVolumes", _, "after") => {
+            json!({ "type": "integer", "format": "int64", "minimum": 0 })
+        }
         (_, _, "Idempotency-Key") => {
             json!({ "minLength": 1, "maxLength": IDEMPOTENCY_KEY_BYTES_MAX, "pattern": r"^[\t -~]+$" })
         }

@@ -54,6 +54,8 @@ fn body_cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         ("groups", json!({}), "name", names.clone()),
         ("keys", json!({ "access": "read" }), "name", names),
         ("archive", json!({}), "path", paths),
+        ("batch/read", json!({}), "paths", json!([[], vec!["file"; 512], vec!["file"; 513]])),
+        ("batch/read", json!({ "paths": ["file"] }), "cached", json!([["aB".repeat(32)], [text(64)]])),
         (
             "upload/init",
             file.clone(),
