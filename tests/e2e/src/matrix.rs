@@ -72,6 +72,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("removeFile.path", "tenant:matrix-a/common/gone-CALLER"),
     ("listDirectory.path", "tenant:matrix-a/common"),
     ("archiveDirectory.path", "tenant:matrix-a/common"),
+    ("readBatch.paths", "tenant:matrix-a/common/file"),
     ("changeFile.path", "tenant:matrix-a/common/log-CALLER"),
     ("changeFile.append", "true"),
     ("createShare.path", "nothing/here"),
