@@ -6,6 +6,8 @@ use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};
 
+use crate::caller::TokenHash;
+
 /// A user or group of a tenant, identified by its name or its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PrincipalRef {
@@ -73,6 +75,37 @@ impl PrincipalChange {
     pub fn grows(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::AddMember { .. } | Self::AddIdentity { .. })
     }
+}
+
+/// Asks for the user of an identity whose token the gateway has verified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignIn {
+    pub identity: Identity,
+    /// Without a rule, the identity must already be mapped to a user.
+    pub rule: Option<RuleMatch>,
+}
+
+/// What a gateway's rule assigns to a token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleMatch {
+    /// The rule's name. A subject has a separate user for each.
+    pub role: String,
+    /// A name or an id.
+    pub tenant: String,
+    /// Groups that must exist.
+    pub groups: Vec<String>,
+    /// Groups from the token's claims. Those that the tenant does not have are skipped.
+    pub claimed_groups: Vec<String>,
+}
+
+/// The user that a [`SignIn`] has found or created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedIn {
+    /// Authenticates the user while it has the identity, and never again.
+    pub token: TokenHash,
+    pub user: PrincipalId,
+    pub user_name: String,
+    pub tenant_name: String,
 }
 
 /// Selects the users or groups to list.

@@ -7,6 +7,7 @@ use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
 use crate::offsite::{OffsiteStatus, PlacedContent};
+use crate::principals::{SignIn, SignedIn};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
 use crate::undo::{SavedPage, SavedQuery, VersionsPage, VersionsQuery};
 
@@ -24,6 +25,9 @@ pub enum MetadataQuery {
     Saved(SavedQuery),
     /// The versions of a file.
     Versions(VersionsQuery),
+    /// The gateway vouches for the identity, and the caller is ignored. Writes the user's rows if they are
+    /// missing or outdated.
+    SignIn(SignIn),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -34,4 +38,5 @@ pub enum MetadataReply {
     ReadOffsite(StagedData),
     Saved(SavedPage),
     Versions(VersionsPage),
+    SignIn(SignedIn),
 }

@@ -199,6 +199,7 @@ impl Postgres {
             proposal.op.inner(),
             Op::OpenSessions { .. }
                 | Op::Bootstrap(_)
+                | Op::SignIn { .. }
                 | Op::RecordLegacyDenials { .. }
                 | Op::RecordDenials { .. }
                 | Op::RecordRead(_)

@@ -1,16 +1,18 @@
 //! Runs queries on behalf of a caller, and audits their denials.
 
-use hay_common::error::Failure;
-use hay_common::ids::ShareId;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, ShareId};
 use hay_common::staged::StagedData;
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{KeyInfo, KeyQuery};
-use hay_metadata::principals::PrincipalsQuery;
+use hay_metadata::principals::{PrincipalsQuery, SignIn, SignedIn};
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
 use hay_namespace::command::denials::Attempt;
+use hay_namespace::command::{Op, Reply};
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
+use hay_namespace::principals::sign_in::{self, Found};
 use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::ShareRow;
@@ -19,7 +21,7 @@ use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
 use hay_namespace::undo::query::{saved, versions};
 
-use super::core::Core;
+use super::core::{Core, unexpected_reply};
 use crate::store::Effort;
 
 impl Core {
@@ -64,11 +66,38 @@ impl Core {
                 let list = move |rows: &dyn Rows| versions(rows, caller, &query).map(MetadataReply::Versions);
                 self.read_as(caller, Attempt::READ, Effort::Large, list).await
             }
+            MetadataQuery::SignIn(request) => self.sign_in(request).await.map(MetadataReply::SignIn),
             MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
             MetadataQuery::ReadOffsite(content, range) => {
                 Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))
             }
         }
+    }
+
+    /// Returns the user of a verified identity. Only its first sign-in, or a change of its groups, is a write.
+    async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
+        if let Found::Current(user) = self.find_sign_in(request.clone()).await? {
+            return Ok(user);
+        }
+        self.reserve.check()?;
+        self.require_version(sign_in::SINCE).await?;
+        let new_user = PrincipalId::from_random(self.random.u128());
+        match self.propose(Op::SignIn { request: Box::new(request.clone()), new_user }).await? {
+            Reply::Client(answer) => answer?,
+            _ => return Err(unexpected_reply()),
+        };
+        match self.find_sign_in(request).await? {
+            // Another token of the subject may have changed the groups again.
+            Found::Current(user) | Found::Outdated(user) => Ok(user),
+            Found::Nothing => {
+                Err(Failure::new(ErrorCode::Forbidden, "the user was deleted while signing in"))
+            }
+        }
+    }
+
+    async fn find_sign_in(&self, request: SignIn) -> Result<Found, Failure> {
+        let caller = Caller::new(TokenHash(request.identity.token_hash()), None);
+        self.read_as(caller, Attempt::READ, Effort::Small, move |rows| sign_in::find(rows, &request)).await
     }
 
     /// Returns a page of tenants, and whether there are more.

@@ -80,16 +80,21 @@ codes! {
     DataLost = 410, DataLost;
     EntityTooLarge = 400, TooLarge;
     EntityTooSmall = 400, InvalidArgument;
+    ExpiredToken = 400, InvalidArgument;
+    ExpiredTokenException = 400, InvalidArgument;
+    IDPCommunicationError = 400, Unavailable;
     IllegalVersioningConfigurationException = 400, InvalidArgument;
     IncompleteBody = 400, IncompleteBody;
     InternalError = 500, Internal;
     InvalidAccessKeyId = 403, Unauthenticated;
+    InvalidAction = 400, InvalidArgument;
     InvalidArgument = 400, InvalidArgument;
     InvalidBucketAclWithObjectOwnership = 400, InvalidArgument;
     InvalidBucketName = 400, InvalidPath;
     InvalidBucketState = 409, InvalidArgument;
     InvalidDigest = 400, InvalidArgument;
     InvalidEncryptionAlgorithmError = 400, InvalidArgument;
+    InvalidIdentityToken = 400, InvalidArgument;
     InvalidPart = 400, InvalidArgument;
     InvalidPartNumber = 416, RangeNotSatisfiable;
     InvalidPartOrder = 400, InvalidArgument;
@@ -136,6 +141,7 @@ codes! {
     SignatureDoesNotMatch = 403, Unauthenticated;
     SlowDown = 503, Overloaded;
     UnresolvableGrantByEmailAddress = 400, InvalidArgument;
+    ValidationError = 400, InvalidArgument;
     XAmzContentSHA256Mismatch = 400, DigestMismatch;
 }
 

@@ -9,7 +9,7 @@ use crate::command::{Context, TokenHash};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read, refuse};
 use crate::schema::keys::{self, Key};
 use crate::schema::principals::{IdentityRow, identities, principal, principal_name};
-use crate::schema::tenants::access_key;
+use crate::schema::tenants::{OldSecret, access_key};
 use crate::schema::values::{
     Access, EntryRow, KeyRow, PrincipalNameRow, PrincipalRow, Row, TenantNameRow, TenantRow, TokenRow,
     UsageRow,
@@ -67,7 +67,7 @@ pub(crate) fn identity_key(row: &IdentityRow) -> KeyRow {
         created_ms: row.created_ms,
         id: None,
         ends_ms: None,
-        previous: Vec::new(),
+        previous: vec![OldSecret { token: row.sign_in_token(), id: None, ends_ms: u64::MAX }],
     }
 }
 

@@ -14,6 +14,7 @@ use crate::command::{
     Action, Audited, Bootstrap, Bootstrapped, ClientCommand, Context, Details, Op, Proposal, Reply,
 };
 use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, references, stored_backup};
+use crate::features::principals::sign_in;
 use crate::features::session::{self, Admission};
 use crate::features::{
     charging, compose, offsite, presigned, refused, shares, staging, tenants, undo, uploads,
@@ -81,6 +82,9 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         }
         Op::Bootstrap(request) => {
             run_or_rollback(context, |c| bootstrap(c, request)).map(Reply::Bootstrapped)
+        }
+        Op::SignIn { request, new_user } => {
+            run_or_rollback(context, |c| sign_in::apply(c, request, *new_user)).map(Reply::Client)
         }
         Op::Tick => Ok(tick(context)),
         Op::Drain => sweep::drain(context),

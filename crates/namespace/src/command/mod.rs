@@ -16,6 +16,7 @@ use hay_common::error::Failure;
 use hay_common::ids::{BackupId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
 use hay_common::model::{Copy, Md5};
 use hay_metadata::policies::KeyMaintenance;
+use hay_metadata::principals::SignIn;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -191,6 +192,12 @@ pub enum Op {
         tasks: Vec<Task>,
         /// Maximum number of entries to copy or release.
         entries: u32,
+    },
+    /// Creates or updates the user of an identity. See [`crate::features::principals::sign_in::SINCE`].
+    SignIn {
+        request: Box<SignIn>,
+        /// The user's id, if the user is new.
+        new_user: PrincipalId,
     },
 }
 

@@ -7,6 +7,7 @@ use hay_common::identity::Identity;
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_metadata::caller::TokenHash;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
@@ -75,6 +76,17 @@ pub struct IdentityRow {
     pub identity: Identity,
     /// When the identity was added, in ms.
     pub created_ms: u64,
+}
+
+impl IdentityRow {
+    /// The hash of a second token row, which is written at the first sign-in. Unlike the identity's own hash, it
+    /// changes when the identity is mapped again, so credentials that were issued before stay invalid.
+    pub fn sign_in_token(&self) -> TokenHash {
+        // Bearer tokens contain no NUL.
+        let hasher = Sha256::new().chain_update(b"sign-in\0").chain_update(self.identity.token_hash());
+        let hasher = hasher.chain_update(self.user.as_bytes()).chain_update(self.created_ms.to_be_bytes());
+        TokenHash(hasher.finalize().into())
+    }
 }
 
 impl TokenRow {

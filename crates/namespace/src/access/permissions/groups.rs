@@ -7,8 +7,8 @@ use uuid::Uuid;
 use super::remove;
 use super::subjects::ReadBudget;
 use crate::command::Context;
-use crate::limits::DELETE_BATCH_MAX;
-use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
+use crate::limits::{DELETE_BATCH_MAX, GROUPS_PER_TENANT_MAX};
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::grants;
 use crate::schema::keys::{Family, Key};
 use crate::schema::principals::principal;
@@ -75,6 +75,22 @@ pub(crate) fn join(
     };
     context.batch.put(grants::subject_index(tenant, tenant, &tuple), &GrantIndexRow { expires_ms: None });
     context.batch.put(grants::grant(tenant, &tuple), &row);
+}
+
+/// Returns the groups that contain a user directly, each with the principal that added the user.
+pub(crate) fn direct_groups(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    user: PrincipalId,
+) -> Result<Vec<(PrincipalId, PrincipalId)>, RowsError> {
+    let (range, mut found) = (grants::memberships(tenant, &subject_of(user, false)), Vec::new());
+    for key in collect_keys(rows, &range, Order::Forward, GROUPS_PER_TENANT_MAX)? {
+        let (_, tuple) =
+            grants::parse_subject_index(&key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
+        let row: Option<GrantRow> = read(rows, &grants::grant(tenant, &tuple))?;
+        found.extend(row.map(|row| (principal_of(&tuple.userset.object.id), row.granted_by)));
+    }
+    Ok(found)
 }
 
 /// Removes a subject from a group. Returns whether it was a member.

@@ -32,7 +32,9 @@ mod shared_namespaces;
 mod subjects;
 
 pub use access::{Requester, RequiredAccess, authorize_for, authorize_full, identify, is_hidden_denial};
-pub(crate) use groups::{join, leave, members, principal_in, remove_principal_grants, subject_of};
+pub(crate) use groups::{
+    direct_groups, join, leave, members, principal_in, remove_principal_grants, subject_of,
+};
 pub(crate) use path_tuples::tenant_has_access;
 pub(crate) use subjects::SubjectSet;
 

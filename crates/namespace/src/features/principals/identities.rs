@@ -6,7 +6,7 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
-use hay_common::ids::TenantId;
+use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::IDENTITY_BYTES_MAX;
 
 use super::PrincipalRef;
@@ -31,13 +31,7 @@ pub(super) fn add(
     user: &str,
     new_identity: &Identity,
 ) -> OpResult<Answer> {
-    if !new_identity.is_usable() {
-        let text = format!(
-            "issuer and subject must each be 1 to {IDENTITY_BYTES_MAX} bytes long, without \
-             control characters"
-        );
-        return refuse(ErrorCode::InvalidArgument, text);
-    }
+    check_usable(new_identity)?;
     let (user, user_row) = find_principal(&PrincipalRef::User(user.to_owned()), context.batch, tenant)?;
     if !auth.administrator && !has_issuer(context.batch, tenant, &new_identity.issuer)? {
         let text = format!(
@@ -51,6 +45,30 @@ pub(super) fn add(
     if let Some(existing) = context.read::<TokenRow>(&keys::token(&hash))? {
         return refuse(ErrorCode::AlreadyExists, conflict_message(context.batch, auth, &existing)?);
     }
+    let role = if let PrincipalKind::User(role) = user_row.kind { role } else { Role::Member };
+    insert(context, tenant, user, role, new_identity).map(|_| Answer::Done)
+}
+
+pub(super) fn check_usable(new_identity: &Identity) -> OpResult<()> {
+    if !new_identity.is_usable() {
+        let text = format!(
+            "issuer and subject must each be 1 to {IDENTITY_BYTES_MAX} bytes long, without \
+             control characters"
+        );
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    Ok(())
+}
+
+/// Writes the rows of an identity that is not mapped yet.
+pub(super) fn insert(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    user: PrincipalId,
+    role: Role,
+    new_identity: &Identity,
+) -> OpResult<(TokenRow, IdentityRow)> {
+    let hash = TokenHash(new_identity.token_hash());
     for (range, max, holder) in [
         (identities(tenant, Some(user)), IDENTITIES_PER_USER_MAX, "a user"),
         (identities(tenant, None), IDENTITIES_PER_TENANT_MAX, "a tenant"),
@@ -59,13 +77,12 @@ pub(super) fn add(
             return refuse(ErrorCode::TooLarge, format!("{holder} can have at most {max} identities"));
         }
     }
-    let role = if let PrincipalKind::User(role) = user_row.kind { role } else { Role::Member };
     let is_suspended = existing_tenant(context.batch, tenant)?.suspended_ms.is_some();
     let token = TokenRow { user: Some(role), is_suspended, ..TokenRow::new(user, tenant, Access::Write) };
     context.batch.put(keys::token(&hash), &token);
     let row = IdentityRow { user, identity: new_identity.clone(), created_ms: context.wall_ms };
     context.batch.put(identity(tenant, user, &hash), &row);
-    Ok(Answer::Done)
+    Ok((token, row))
 }
 
 /// Whether the tenant already has an identity from this issuer. An administrator must have added the first.

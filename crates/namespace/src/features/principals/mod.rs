@@ -24,6 +24,7 @@ pub use hay_metadata::principals::{PrincipalChange, PrincipalRef};
 
 pub mod identities;
 pub mod query;
+pub mod sign_in;
 
 /// First state-machine version with users and groups.
 pub const SINCE: u8 = 3;
