@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::stream;
 use hay_client::filer::Connection;
-use hay_client::filer::{ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
+use hay_client::filer::{ChangeKind, ChangesQuery, FeedChange, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
 use hay_proto::api::v1;
@@ -25,7 +25,7 @@ use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MA
 use crate::reply::{Reply, ReplyBody};
 use crate::request::conditions::entity_tag;
 use crate::request::path::TreePath;
-use crate::routes::changes::{next_page, since};
+use crate::routes::changes::{encode_page, next_page, since};
 use crate::routes::tree;
 
 /// Whether a request is a gRPC call. It must be a POST, because an uploaded file may have any content type.
@@ -100,7 +100,9 @@ impl Watcher {
             next_page(&self.app, &self.caller, self.query.clone(), self.wait).await.map_err(to_status)?;
         self.caller.check_not_expired(self.app.deps.clock.as_ref()).map_err(to_status)?;
         self.query.since = Since::Cursor(page.next);
-        Ok(reply(page, &self.tree_prefix))
+        let page =
+            encode_page(&self.app, page, |change, cursor| change_message(change, cursor, &self.tree_prefix));
+        Ok(v1::WatchReply { changes: page.changes, next: page.next })
     }
 }
 
@@ -113,9 +115,10 @@ impl Service for ChangeFeed {
         let prefix = TreePath::parse_unencoded(&prefix).map_err(to_status)?;
         let (prefix, caller) = tree::open(&self.0, self.1, prefix).await.map_err(to_status)?;
         let query = ChangesQuery {
-            since: since(&after).map_err(to_status)?,
+            since: since(&self.0, &after).map_err(to_status)?,
             prefix: prefix.as_str().to_owned(),
             limit: CHANGES_PAGE_DEFAULT,
+            can_encrypt: true,
         };
         let wait = std::time::Duration::ZERO;
         let mut watcher =
@@ -139,12 +142,7 @@ impl Service for ChangeFeed {
     }
 }
 
-fn reply(page: FeedPage, tree_prefix: &str) -> v1::WatchReply {
-    let changes = page.changes.into_iter().map(|change| change_message(change, tree_prefix)).collect();
-    v1::WatchReply { changes, next: hex::encode(page.next.0) }
-}
-
-fn change_message(change: FeedChange, tree_prefix: &str) -> v1::Change {
+fn change_message(change: FeedChange, cursor: String, tree_prefix: &str) -> v1::Change {
     let kind = match change.kind {
         ChangeKind::Created => v1::change::Kind::Created,
         ChangeKind::Replaced => v1::change::Kind::Replaced,
@@ -159,6 +157,12 @@ fn change_message(change: FeedChange, tree_prefix: &str) -> v1::Change {
         size: change.file.map_or(0, |(_, size)| size),
         etag: change.file.map(|(hash, _)| entity_tag(hash)).unwrap_or_default(),
         time_ms: change.ms,
-        cursor: hex::encode(change.cursor.0),
+        cursor,
+        actor: change.actor.map(|actor| v1::ChangeActor {
+            r#type: actor.kind.name().to_owned(),
+            tenant: actor.tenant.unwrap_or_default(),
+            principal: actor.principal.map(|id| id.to_string()).unwrap_or_default(),
+            name: actor.name.unwrap_or_default(),
+        }),
     }
 }

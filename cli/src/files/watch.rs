@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use hay_api::{ChangeEvent, ChangePage};
+use hay_api::{AttributedChange, ChangeActor, ChangePage};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
 use hay_http_client::ApiError;
@@ -46,10 +46,10 @@ async fn page(
     prefix: &RemotePath,
     after: Option<&str>,
     wait_s: u64,
-) -> Result<ChangePage, CommandError> {
+) -> Result<ChangePage<AttributedChange>, CommandError> {
     let mut is_reported = false;
     loop {
-        match context.client.changes(prefix, after, wait_s).await {
+        match context.client.attributed_changes(prefix, after, wait_s).await {
             Ok(page) => {
                 if is_reported {
                     context.out.note("hay: reconnected");
@@ -70,7 +70,7 @@ fn report_once(context: &Context, error: &ApiError, is_reported: &mut bool) {
 }
 
 /// Prints and flushes complete lines, so that the cursor can safely be saved afterwards.
-fn print(changes: &[ChangeEvent], json: bool) -> io::Result<()> {
+fn print(changes: &[AttributedChange], json: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for change in changes {
         if json {
@@ -85,13 +85,27 @@ fn print(changes: &[ChangeEvent], json: bool) -> io::Result<()> {
     out.flush()
 }
 
-fn line(change: &ChangeEvent) -> String {
+fn line(AttributedChange { event: change, actor }: &AttributedChange) -> String {
     let path = format!("/{}", escape_controls(&change.path));
     let path = match change.from.as_deref().unwrap_or_default() {
         "" => path,
         from => format!("/{} → {path}", escape_controls(from)),
     };
-    format!("{:<24}  {:<8}  {path}", escape_controls(&change.time.0), escape_controls(&change.change))
+    let by = actor
+        .as_ref()
+        .map(|actor| format!("  (by {})", escape_controls(&describe(actor))))
+        .unwrap_or_default();
+    format!("{:<24}  {:<8}  {path}{by}", escape_controls(&change.time.0), escape_controls(&change.change))
+}
+
+fn describe(actor: &ChangeActor) -> String {
+    match (actor.name.as_ref().or(actor.principal.as_ref()), &actor.tenant) {
+        (Some(who), Some(tenant)) => format!("{who} of {tenant}"),
+        (Some(who), None) => who.clone(),
+        (None, Some(tenant)) => format!("tenant:{tenant}"),
+        (None, None) if actor.kind == "principal" => "another tenant".to_owned(),
+        (None, None) => actor.kind.clone(),
+    }
 }
 
 fn read_cursor(path: &Path) -> Result<Option<String>, CommandError> {
@@ -132,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn change(value: serde_json::Value) -> ChangeEvent {
+    fn change(value: serde_json::Value) -> AttributedChange {
         serde_json::from_value(value).unwrap()
     }
 

@@ -178,11 +178,35 @@ pub struct ChangeEvent {
     pub cursor: String,
 }
 
+/// Who made a change. A field is null if the caller may not know it, or if its subject was deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangeActor {
+    /// `principal` (a user or key), `anonymous`, `lifecycle` or `system`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The name of the principal's tenant.
+    pub tenant: Option<String>,
+    /// The principal's ID.
+    pub principal: Option<String>,
+    /// `user:NAME` or `key:NAME`.
+    pub name: Option<String>,
+}
+
+/// A change to a file or directory, and who made it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Change")]
+pub struct AttributedChange {
+    #[serde(flatten)]
+    pub event: ChangeEvent,
+    /// Null for changes that an earlier release recorded.
+    pub actor: Option<ChangeActor>,
+}
+
 /// A page of the change feed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ChangesPage")]
-pub struct ChangePage {
-    pub changes: Vec<ChangeEvent>,
+pub struct ChangePage<C = ChangeEvent> {
+    pub changes: Vec<C>,
     /// Pass this as `after` to continue.
     pub next: String,
     /// Whether further changes are already available.

@@ -21,4 +21,17 @@ impl Client {
     ) -> Result<api::ChangePage, ApiError> {
         self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
     }
+
+    /// Like [`Client::changes`], with the actor of each change.
+    ///
+    /// # Errors
+    /// As [`Client::changes`].
+    pub async fn attributed_changes(
+        &self,
+        prefix: &RemotePath,
+        after: Option<&str>,
+        wait_s: u64,
+    ) -> Result<api::ChangePage<api::AttributedChange>, ApiError> {
+        self.json_once(Method::GET, &routes::changes(prefix, after, wait_s)).await
+    }
 }

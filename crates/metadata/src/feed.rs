@@ -1,7 +1,11 @@
 //! The change feed of a tree.
 
-use hay_common::ids::{ContentHash, EntryId};
+use std::fmt;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, EntryId, PrincipalId};
 use hay_common::limits::CHANGE_CURSOR_BYTES;
+use serde::{Deserialize, Serialize};
 
 /// A position in a feed, just after a change. Opaque to clients.
 ///
@@ -10,6 +14,20 @@ use hay_common::limits::CHANGE_CURSOR_BYTES;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChangeCursor(pub [u8; CHANGE_CURSOR_BYTES]);
+
+pub fn cursor_expired() -> Failure {
+    changes_gone("the changes after this cursor have expired")
+}
+
+pub fn foreign_cursor() -> Failure {
+    changes_gone("the cursor does not belong to this tree's change feed")
+}
+
+fn changes_gone(reason: &str) -> Failure {
+    let remedy = "get a new cursor by sending a request without one, list the tree again, then resume \
+         from that cursor";
+    Failure::new(ErrorCode::ChangesGone, format!("{reason}; {remedy}"))
+}
 
 /// Where a read of the feed starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +48,8 @@ pub struct ChangesQuery {
     pub prefix: String,
     /// Maximum number of changes. 0 selects the default.
     pub limit: usize,
+    /// Whether the gateway obeys [`FeedPage::private_ttl_ms`]. Otherwise grantees are refused.
+    pub can_encrypt: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +81,8 @@ pub struct FeedChange {
     pub file: Option<(ContentHash, u64)>,
     /// Whether the entry is the mount of a shared namespace.
     pub is_mount: bool,
+    /// `None` in the records of earlier releases.
+    pub actor: Option<NamedActor>,
 }
 
 /// A page of changes, in commit order.
@@ -71,4 +93,51 @@ pub struct FeedPage {
     pub next: ChangeCursor,
     /// Whether more changes are already available.
     pub more: bool,
+    /// Set for a grantee, to the feed's retention period. The cursors and the page's end then reveal hidden
+    /// changes, so the gateway must not pass them on.
+    pub private_ttl_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ActorKind {
+    /// A user or an access key.
+    Principal,
+    /// An unsigned S3 request.
+    Anonymous,
+    Lifecycle,
+    /// Any other background job.
+    System,
+}
+
+impl ActorKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Principal => "principal",
+            Self::Anonymous => "anonymous",
+            Self::Lifecycle => "lifecycle",
+            Self::System => "system",
+        }
+    }
+}
+
+/// Who made a change. A field is `None` if the reader may not know it, or if its subject was deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedActor {
+    pub kind: ActorKind,
+    pub tenant: Option<String>,
+    pub principal: Option<PrincipalId>,
+    /// `user:NAME` or `key:NAME`.
+    pub name: Option<String>,
+}
+
+impl fmt::Display for NamedActor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self { name: Some(name), .. } => f.write_str(name),
+            Self { tenant: Some(tenant), .. } => write!(f, "tenant:{tenant}"),
+            Self { principal: Some(id), .. } => write!(f, "{id}"),
+            Self { kind: ActorKind::Principal, .. } => f.write_str("unknown"),
+            Self { kind, .. } => f.write_str(kind.name()),
+        }
+    }
 }

@@ -153,15 +153,16 @@ pub(super) fn upload_status(state: UploadState) -> Result<UploadStatus, Failure>
     Ok(UploadStatus::Done { result, client_metadata: row.client_metadata, expires_ms: row.expires_ms })
 }
 
-pub(super) fn feed_page(page: ChangesPage) -> FeedPage {
+pub(super) fn feed_page(page: ChangesPage, retention_ms: u64) -> FeedPage {
     FeedPage {
-        changes: page.changes.into_iter().map(feed_change).collect(),
+        changes: page.changes.into_iter().filter_map(feed_change).collect(),
+        private_ttl_ms: page.is_private.then_some(retention_ms),
         next: page.next,
         more: page.more,
     }
 }
 
-fn feed_change(FeedRecord { cursor, row }: FeedRecord) -> FeedChange {
+fn feed_change(FeedRecord { cursor, row, actor }: FeedRecord) -> Option<FeedChange> {
     let id = row.change.id();
     let is_mount = matches!(row.change, TreeChange::Mounted { .. });
     let (kind, path, from, file) = match row.change {
@@ -172,8 +173,9 @@ fn feed_change(FeedRecord { cursor, row }: FeedRecord) -> FeedChange {
         | TreeChange::Mounted { path, .. } => (ChangeKind::Created, path, None, None),
         TreeChange::Removed { path, .. } => (ChangeKind::Removed, path, None, None),
         TreeChange::Renamed { from, path, file, .. } => (ChangeKind::Renamed, path, Some(from), file),
+        TreeChange::ObjectOnly { .. } => return None,
     };
-    FeedChange {
+    Some(FeedChange {
         cursor,
         ms: row.ms,
         kind,
@@ -182,7 +184,8 @@ fn feed_change(FeedRecord { cursor, row }: FeedRecord) -> FeedChange {
         from,
         file: file.map(|file| (file.hash, file.size)),
         is_mount,
-    }
+        actor,
+    })
 }
 
 pub(super) fn encryption(

@@ -108,7 +108,8 @@ impl v1::filer_server::Filer for Filer {
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesReply> {
         let (caller, query, wait) = decode(request)?;
-        self.reply(self.core.changes(caller, query, wait).await.map(replies::feed_page))
+        let page = self.core.changes(caller, query, wait).await;
+        self.reply(page.map(|page| replies::feed_page(page, self.core.changes_retention_ms())))
     }
 
     async fn open_sessions(&self, request: Request<v1::OpenSessionsRequest>) -> Reply<v1::OpenSessionsReply> {

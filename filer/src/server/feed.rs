@@ -48,6 +48,8 @@ impl Core {
                 break;
             }
             tokio::time::sleep(CHANGES_BATCH_DELAY).await;
+            // The reset would revive this entry, and filtered changes would add one after another.
+            self.feed_waiters.remove((caller, page.next));
             notifier.reset();
             request.since = Since::Cursor(page.next);
             page = self.page(Effort::Small, caller, &request).await?.0;
@@ -107,10 +109,14 @@ impl Core {
         found
     }
 
+    pub fn changes_retention_ms(&self) -> u64 {
+        u64::try_from(self.changes_retention.as_millis()).unwrap_or(u64::MAX)
+    }
+
     /// Expires change records older than the retention period. A large backlog, as after lowering
     /// `--changes-retention`, is left for the next call.
     pub async fn expire_changes(&self) -> Result<(), Failure> {
-        let kept_ms = u64::try_from(self.changes_retention.as_millis()).unwrap_or(u64::MAX);
+        let kept_ms = self.changes_retention_ms();
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
         for _ in 0..EXPIRE_COMMANDS_MAX {
             if !self.reader.query(Effort::Small, is_due).await? {

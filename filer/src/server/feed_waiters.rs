@@ -71,6 +71,10 @@ impl FeedWaiters {
         Ok(())
     }
 
+    pub fn remove(&self, key: WaiterKey) {
+        self.waiters.lock().remove(&key);
+    }
+
     /// Removes entries that have expired or whose notifier has fired. Returns true if none is left.
     pub fn remove_stale(&self, now: Duration) -> bool {
         let mut waiters = self.waiters.lock();

@@ -35,11 +35,16 @@ pub(super) fn response(
         ..Default::default()
     };
     let changes = path.map(change).into_iter().collect();
-    Ok(tonic::Response::new(v1::ChangesReply { changes, next: cursor_at(next), more: false }))
+    Ok(tonic::Response::new(v1::ChangesReply {
+        changes,
+        next: cursor_at(next),
+        more: false,
+        private_ttl_ms: None,
+    }))
 }
 
 fn changes_query() -> ChangesQuery {
-    ChangesQuery { since: Since::Now, prefix: String::new(), limit: 10 }
+    ChangesQuery { since: Since::Now, prefix: String::new(), limit: 10, can_encrypt: true }
 }
 
 #[tokio::test]

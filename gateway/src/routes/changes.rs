@@ -1,10 +1,16 @@
 //! The change feed route, with pagination and long polling.
+//!
+//! A grantee's pages are *private*: it must not learn of the changes that the filer left out. Its cursors are
+//! therefore encrypted afresh for each reply and expire by age, and its pages end only when they are full.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
+use hay_client::filer::{
+    ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, NamedActor, Since, cursor_expired,
+    foreign_cursor,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
@@ -21,12 +27,19 @@ use crate::request::conditions::entity_tag;
 use crate::request::path::TreePath;
 use crate::request::query::Query;
 
+/// The label of the key for private cursors. It must never change.
+const CURSOR_KEY: &str = "cursors of the change feed";
+/// Version, nonce, cursor, expiry and authentication tag.
+const PRIVATE_CURSOR_BYTES: usize = 1 + 12 + CHANGE_CURSOR_BYTES + 8 + 16;
+/// Filer calls that may be spent on filling one private page.
+const FILL_CALLS_MAX: usize = 100;
+
 pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Tenant)
             .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
-            .json_response::<api::ChangePage>(200)
-            .summary("Returns the changes to a tenant's or shared namespace's files, in commit order.")
+            .json_response::<api::ChangePage<api::AttributedChange>>(200)
+            .summary("Returns the changes to the files that the caller may read, in commit order.")
             .query([
                 Parameter::text(
                     "after",
@@ -47,9 +60,18 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-fn change_event_json(change: FeedChange, tree_prefix: &str) -> api::ChangeEvent {
+fn actor_json(NamedActor { kind, tenant, principal, name }: NamedActor) -> api::ChangeActor {
+    api::ChangeActor {
+        kind: kind.name().to_owned(),
+        tenant,
+        principal: principal.map(|id| id.to_string()),
+        name,
+    }
+}
+
+fn change_json(change: FeedChange, cursor: String, tree_prefix: &str) -> api::AttributedChange {
     let prefixed = |path: String| format!("{tree_prefix}{path}");
-    api::ChangeEvent {
+    let event = api::ChangeEvent {
         change: match change.kind {
             ChangeKind::Created => "created",
             ChangeKind::Replaced => "replaced",
@@ -70,9 +92,10 @@ fn change_event_json(change: FeedChange, tree_prefix: &str) -> api::ChangeEvent 
         size: change.file.map(|(_, size)| size),
         etag: change.file.map(|(hash, _)| entity_tag(hash)),
         time: api::Timestamp::from_unix_ms(change.ms),
-        cursor: hex::encode(change.cursor.0),
+        cursor,
         path: prefixed(change.path),
-    }
+    };
+    api::AttributedChange { event, actor: change.actor.map(actor_json) }
 }
 
 pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts) -> Result<Reply, HttpError> {
@@ -82,30 +105,100 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let wait = query.seconds("wait", 0, 0, CHANGES_WAIT_MAX.as_secs() as usize)?;
     let feed_query = ChangesQuery {
-        since: since(query.text("after").unwrap_or(""))?,
+        since: since(app, query.text("after").unwrap_or(""))?,
         prefix: prefix.as_str().to_owned(),
         limit,
+        can_encrypt: true,
     };
     let page = next_page(app, &caller, feed_query, Duration::from_secs(wait as u64)).await?;
     let tree_prefix = prefix.tree_prefix();
-    let changes = page.changes.into_iter().map(|change| change_event_json(change, &tree_prefix)).collect();
-    let page = api::ChangePage { changes, next: hex::encode(page.next.0), more: page.more };
+    let page = encode_page(app, page, |change, cursor| change_json(change, cursor, &tree_prefix));
     Ok(reply::json(StatusCode::OK, &page))
 }
 
+/// Encodes a page's cursors for the client, and passes each change with its cursor to `convert`.
+pub(crate) fn encode_page<C>(
+    app: &App,
+    page: FeedPage,
+    convert: impl Fn(FeedChange, String) -> C,
+) -> api::ChangePage<C> {
+    let private = page.private_ttl_ms.map(|ttl_ms| (app.deps.key.cipher(CURSOR_KEY), ttl_ms));
+    // No change after the cursor is older than `ms`, so the cursor expires before any of them.
+    let encode = |cursor: ChangeCursor, ms: u64| match &private {
+        Some((cipher, ttl_ms)) => {
+            let fields = [&cursor.0[..], &ms.saturating_add(*ttl_ms).to_be_bytes()].concat();
+            hex::encode(cipher.encrypt(&[], &fields, app.deps.random.as_ref()))
+        }
+        None => hex::encode(cursor.0),
+    };
+    let next_ms = page.changes.last().filter(|_| page.more).map_or(app.deps.clock.wall_ms(), |last| last.ms);
+    let changes = page.changes.into_iter().map(|change| {
+        let cursor = encode(change.cursor, change.ms);
+        convert(change, cursor)
+    });
+    api::ChangePage { changes: changes.collect(), next: encode(page.next, next_ms), more: page.more }
+}
+
+fn decrypt_cursor(app: &App, encrypted: &[u8]) -> Result<ChangeCursor, Failure> {
+    let fields = app.deps.key.cipher(CURSOR_KEY).decrypt(&[], encrypted).unwrap_or_default();
+    let (cursor, expires_ms) = fields.first_chunk().zip(fields.last_chunk()).ok_or_else(foreign_cursor)?;
+    if u64::from_be_bytes(*expires_ms) <= app.deps.clock.wall_ms() {
+        return Err(cursor_expired());
+    }
+    Ok(ChangeCursor(*cursor))
+}
+
 /// Parses the `after` parameter into a feed position.
-pub(crate) fn since(after: &str) -> Result<Since, Failure> {
+pub(crate) fn since(app: &App, after: &str) -> Result<Since, Failure> {
     match after {
         "" => Ok(Since::Now),
         "oldest" => Ok(Since::Oldest),
         cursor => match hex::decode(cursor).map(<[u8; CHANGE_CURSOR_BYTES]>::try_from) {
             Ok(Ok(cursor)) => Ok(Since::Cursor(ChangeCursor(cursor))),
+            Ok(Err(bytes)) if bytes.len() == PRIVATE_CURSOR_BYTES => {
+                decrypt_cursor(app, &bytes).map(Since::Cursor)
+            }
             _ => {
                 let hint = "`after` must be a `next` or `cursor` from an earlier response, or `oldest`";
                 Err(Failure::new(ErrorCode::InvalidArgument, hint))
             }
         },
     }
+}
+
+/// Reads one page. The filer also ends a page after many hidden changes, so a private one is continued.
+async fn read_page(
+    app: &App,
+    caller: &Authenticated,
+    query: &ChangesQuery,
+    wait: Duration,
+) -> Result<FeedPage, Failure> {
+    let mut page = app.deps.filer.changes(token(caller), query.clone(), wait).await?;
+    let Some(ttl_ms) = page.private_ttl_ms else { return Ok(page) };
+    let limit = query.limit.min(CHANGES_PAGE_DEFAULT);
+    for calls in 1.. {
+        if query.since == Since::Oldest {
+            // These changes are about to expire, and their cursors already have.
+            let oldest_ms = app.deps.clock.wall_ms().saturating_sub(ttl_ms);
+            page.changes.retain(|change| change.ms > oldest_ms);
+        }
+        if !page.more || page.changes.len() >= limit || calls == FILL_CALLS_MAX {
+            break;
+        }
+        let rest = ChangesQuery {
+            since: Since::Cursor(page.next),
+            limit: limit - page.changes.len(),
+            ..query.clone()
+        };
+        let rest = app.deps.filer.changes(token(caller), rest, Duration::ZERO).await?;
+        page.changes.extend(rest.changes);
+        (page.next, page.more) = (rest.next, rest.more);
+    }
+    page.changes.truncate(limit);
+    if let Some(last) = page.changes.last().filter(|_| page.changes.len() == limit) {
+        (page.next, page.more) = (last.cursor, true);
+    }
+    Ok(page)
 }
 
 /// Returns the next non-empty page, or an empty one when the wait ends. Polls the filer in short steps,
@@ -126,11 +219,7 @@ pub(crate) async fn next_page(
     };
     loop {
         let remaining = deadline.saturating_sub(app.deps.clock.monotonic());
-        let page = app
-            .deps
-            .filer
-            .changes(token(caller), feed_query.clone(), remaining.min(CHANGES_POLL_INTERVAL))
-            .await?;
+        let page = read_page(app, caller, &feed_query, remaining.min(CHANGES_POLL_INTERVAL)).await?;
         // During shutdown, return early so that the client resumes from its cursor on another gateway.
         if !page.changes.is_empty() || remaining.is_zero() || app.is_stopping() {
             return Ok(page);

@@ -96,6 +96,9 @@ impl S3Request {
         // The parsed id, so that another spelling cannot avoid a Deny.
         let version = self.params.get("versionId").and_then(VersionId::parse);
         values.extend(version.map(|version| (ConditionKey::VersionId, version.to_string())));
+        if self.method == Method::POST && self.params.iter().next().is_none() {
+            values.push((RequestContext::FORM_UPLOAD, String::new()));
+        }
         self.context = RequestContext { values, expected_owner };
         self.check_context_size()
     }

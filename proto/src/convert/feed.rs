@@ -10,7 +10,7 @@ use hay_metadata::feed::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, Fee
 
 use super::{
     ConvertError, WireId, array, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
-    non_empty, optional, text, unknown,
+    from_postcard, non_empty, optional, text, to_postcard, unknown,
 };
 use crate::v1;
 use crate::v1::changes_request::Since as WireSince;
@@ -37,6 +37,7 @@ impl v1::ChangesRequest {
                 Since::Cursor(cursor) => Some(WireSince::Cursor(cursor.to_wire())),
             },
             limit: encode_limit(query.limit),
+            can_encrypt: query.can_encrypt,
             wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
         }
     }
@@ -56,6 +57,7 @@ impl TryFrom<v1::ChangesRequest> for (Caller, ChangesQuery, Duration) {
             },
             prefix: text("changes.prefix", request.prefix)?,
             limit: request.limit as usize,
+            can_encrypt: request.can_encrypt,
         };
         Ok((decode_caller(request.caller)?, query, Duration::from_millis(request.wait_ms.into())))
     }
@@ -63,7 +65,12 @@ impl TryFrom<v1::ChangesRequest> for (Caller, ChangesQuery, Duration) {
 
 impl From<FeedPage> for v1::ChangesReply {
     fn from(page: FeedPage) -> Self {
-        Self { changes: encode_all(page.changes), next: page.next.to_wire(), more: page.more }
+        Self {
+            changes: encode_all(page.changes),
+            next: page.next.to_wire(),
+            more: page.more,
+            private_ttl_ms: page.private_ttl_ms,
+        }
     }
 }
 
@@ -75,6 +82,7 @@ impl TryFrom<v1::ChangesReply> for FeedPage {
             changes: decode_all(reply.changes)?,
             next: ChangeCursor::from_wire("changes.next", &reply.next)?,
             more: reply.more,
+            private_ttl_ms: reply.private_ttl_ms,
         })
     }
 }
@@ -97,6 +105,7 @@ impl From<FeedChange> for v1::Change {
             from: change.from.unwrap_or_default().into(),
             content_hash: encode_optional(hash),
             size: size.unwrap_or(0),
+            actor: change.actor.as_ref().map(to_postcard).unwrap_or_default(),
             is_mount: change.is_mount,
         }
     }
@@ -121,6 +130,8 @@ impl TryFrom<v1::Change> for FeedChange {
             path: text("change.path", change.path)?,
             from: non_empty(text("change.from", change.from)?),
             file: optional("change.content_hash", &change.content_hash)?.map(|hash| (hash, change.size)),
+            // An older filer sends none, and a newer one may send a kind that is unknown here.
+            actor: from_postcard("change.actor", &change.actor).ok(),
             is_mount: change.is_mount,
         })
     }

@@ -200,7 +200,12 @@ impl Filer for FakeFiler {
             Some(hay_proto::v1::changes_request::Since::Cursor(cursor)) => cursor,
             _ => Bytes::from_static(b"now"),
         };
-        Ok(Response::new(hay_proto::v1::ChangesReply { changes: Vec::new(), next, more: false }))
+        Ok(Response::new(hay_proto::v1::ChangesReply {
+            changes: Vec::new(),
+            next,
+            more: false,
+            private_ttl_ms: None,
+        }))
     }
 
     async fn open_sessions(

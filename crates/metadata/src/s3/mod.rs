@@ -52,3 +52,13 @@ pub struct RequestContext {
     /// `x-amz-expected-bucket-owner`.
     pub expected_owner: Option<String>,
 }
+
+impl RequestContext {
+    /// The key among `values` that marks a form upload, for its event. Older filers can decode it, and no policy
+    /// sees it, because an object's tags come from the object.
+    pub const FORM_UPLOAD: ConditionKey = ConditionKey::ExistingObjectTag(String::new());
+
+    pub fn has(&self, key: &ConditionKey) -> bool {
+        self.values.iter().any(|(present, _)| present == key)
+    }
+}

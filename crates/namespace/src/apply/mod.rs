@@ -23,7 +23,9 @@ use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
 use crate::s3::{self, lifecycle};
 use crate::schema::keys;
-use crate::schema::values::{Access, Answer, LogTimeRow, SessionRow, TenantNameRow, TokenRow};
+use crate::schema::values::{
+    Access, Actor, Answer, LogTimeRow, ObjectOperation, SessionRow, TenantNameRow, TokenRow,
+};
 use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename, saved};
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
@@ -49,6 +51,8 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
         audited_caller: None,
         across_tenants: false,
         details: Details::default(),
+        actor: Actor::System,
+        operation: ObjectOperation::Put,
         counters: None,
         deferred_releases: Vec::new(),
     };
@@ -127,6 +131,7 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
         Op::DedupLeaf { tenant, manifest } => leaves::dedup_leaf(context, *tenant, *manifest),
         Op::Lifecycle(request) => {
+            context.actor = Actor::Lifecycle;
             let removed = run_or_rollback(context, |c| lifecycle::expire(c, request))?;
             if let Err(failure) = &removed {
                 tracing::warn!(tenant = %request.tenant, error = %failure, "lifecycle command refused");
@@ -240,6 +245,7 @@ fn apply_client_command(
     command: &ClientCommand,
     tree: Option<TenantId>,
 ) -> OpResult<Answer> {
+    feed::actors::attribute(context, command)?;
     if let (Action::S3(request), None) = (&command.action, tree) {
         return s3::apply(context, command, request);
     }

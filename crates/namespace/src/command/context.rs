@@ -10,7 +10,9 @@ use crate::rows::meter::{self, apply_round, charging_state};
 use crate::rows::{Batch, Rows, RowsError, read};
 use crate::schema::charging::usage_day;
 use crate::schema::keys;
-use crate::schema::values::{Content, Counters, LogTimeRow, Row, TenantRow, UsageRow};
+use crate::schema::values::{
+    Actor, Content, Counters, LogTimeRow, ObjectOperation, Row, TenantRow, UsageRow,
+};
 
 /// The state-machine version from which timestamps may lead the log time by [`TIMESTAMP_LEAD_MAX`].
 pub(crate) const LONG_LEAD_SINCE: u8 = 10;
@@ -32,6 +34,10 @@ pub(crate) struct Context<'c, 'b> {
     /// Whether the command may reference other tenants' copies. See [`crate::contents::cross_tenant`].
     pub across_tenants: bool,
     pub details: Details,
+    /// For the change feed, which shortens a principal of the changed tree to [`Actor::Local`].
+    pub actor: Actor,
+    /// The event of the objects that the command creates.
+    pub operation: ObjectOperation,
     /// The counters as updated so far. Cached because one command may update them several times.
     pub counters: Option<Counters>,
     /// The contents to release when the command finishes, because a snapshot may need them first.

@@ -1,10 +1,13 @@
 //! Values of the change feed. See [`super::values`].
 
-use hay_common::ids::{ContentHash, EntryId};
+use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId};
+use hay_metadata::s3::{ETag, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::hot_rows::hot_row;
-use super::values::{Content, Row};
+use super::keys::{Family, Key, key};
+use super::s3::objects::etag_of;
+use super::values::{Content, DecodeRowError, EntryRow, Row, decode_current, decode_fields, encode_fields};
 
 /// The range of change numbers in a tenant's feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -22,6 +25,69 @@ pub struct ChangeRow {
     /// starts then.
     pub ms: u64,
     pub change: TreeChange,
+    /// `None` before [`crate::feed::ACTORS_SINCE`], and then so is `event`.
+    pub actor: Option<Actor>,
+    /// Set if the change creates or deletes an S3 object or version.
+    pub event: Option<ObjectEvent>,
+}
+
+/// Who made a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Actor {
+    /// A background job other than lifecycle expiry.
+    System,
+    Lifecycle,
+    /// An unsigned S3 request.
+    Anonymous,
+    /// A user or key of the tree's tenant.
+    Local(PrincipalId),
+    Foreign(TenantId, PrincipalId),
+}
+
+/// A change in the terms of S3's event notifications.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectEvent {
+    pub operation: ObjectOperation,
+    /// The version or delete marker that was created or deleted.
+    pub version: Option<VersionId>,
+    /// Set for a new object.
+    pub etag: Option<ETag>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectOperation {
+    Put,
+    Post,
+    /// Also a file's rename, import or restore.
+    Copy,
+    CompleteMultipartUpload,
+    Delete,
+    DeleteMarkerCreated,
+}
+
+impl ObjectEvent {
+    pub fn created(operation: ObjectOperation, entry: &EntryRow) -> Self {
+        Self { operation, version: entry.version.map(VersionId::Id), etag: Some(etag_of(entry)) }
+    }
+
+    pub fn deleted(version: Option<VersionId>) -> Self {
+        Self { operation: ObjectOperation::Delete, version, etag: None }
+    }
+
+    pub fn marker_created(marker: VersionId) -> Self {
+        Self { operation: ObjectOperation::DeleteMarkerCreated, version: Some(marker), etag: None }
+    }
+}
+
+/// The change that moved a directory to its path. The row expires with that change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastRenameRow {
+    pub number: u64,
+}
+
+/// The key of a [`LastRenameRow`].
+pub fn last_rename(tenant: TenantId, directory: EntryId) -> Key {
+    key(Family::LastRename, &[tenant.as_bytes(), directory.as_bytes()])
 }
 
 /// A change to a tree. Applying these in order reproduces the tree after each commit.
@@ -58,6 +124,9 @@ pub enum TreeChange {
     Linked { id: EntryId, path: String },
     /// A shared namespace was mounted.
     Mounted { id: EntryId, path: String },
+    /// Only carries a [`ChangeRow::event`]: for a version, a folder marker, or a file whose directory has the
+    /// record of the removal.
+    ObjectOnly { id: EntryId, path: String },
 }
 
 /// The summary of a file's content in a change record.
@@ -85,7 +154,30 @@ impl TreeChange {
             | Self::Removed { id, .. }
             | Self::Renamed { id, .. }
             | Self::Linked { id, .. }
+            | Self::ObjectOnly { id, .. }
             | Self::Mounted { id, .. } => *id,
+        }
+    }
+
+    /// The entry's path, or its last path if it was removed.
+    pub fn path(&self) -> &str {
+        match self {
+            Self::Put { path, .. }
+            | Self::DirectoryCreated { path, .. }
+            | Self::Removed { path, .. }
+            | Self::Renamed { path, .. }
+            | Self::Linked { path, .. }
+            | Self::ObjectOnly { path, .. }
+            | Self::Mounted { path, .. } => path,
+        }
+    }
+
+    /// The content of a file that exists after the change.
+    pub fn file(&self) -> Option<FileSummary> {
+        match self {
+            Self::Put { file, .. } => Some(*file),
+            Self::Renamed { file, .. } => *file,
+            _ => None,
         }
     }
 
@@ -99,6 +191,7 @@ impl TreeChange {
             | Self::DirectoryCreated { path, .. }
             | Self::Linked { path, .. }
             | Self::Mounted { path, .. } => path.starts_with(prefix),
+            Self::ObjectOnly { .. } => false,
             Self::Removed { path, .. } => touches(path),
             Self::Renamed { from, path, .. } => touches(from) || touches(path),
         }
@@ -112,4 +205,28 @@ impl Row for FeedRow {
 
 impl Row for ChangeRow {
     const NAME: &'static str = "change";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        match self.actor {
+            None => encode_fields(1, &(self.ms, &self.change), 0),
+            Some(_) => encode_fields(Self::VERSION, self, 0),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        match bytes {
+            [1, rest @ ..] => decode_fields(Self::NAME, rest).map(|(ms, change)| Self {
+                ms,
+                change,
+                actor: None,
+                event: None,
+            }),
+            _ => decode_current(bytes),
+        }
+    }
+}
+
+impl Row for LastRenameRow {
+    const NAME: &'static str = "last-rename";
 }

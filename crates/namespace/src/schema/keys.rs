@@ -238,6 +238,9 @@ pub enum Family {
     SavedTask = 0xb4,
     /// {tenant}{bucket name} → the last set that existed when the bucket was deleted with its policy.
     DeletedPolicy = 0xb5,
+
+    /// {tenant}{directory id} → its last rename in the change feed.
+    LastRename = 0xb6,
 }
 
 /// Bytes of an id in a key.

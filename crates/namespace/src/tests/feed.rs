@@ -22,6 +22,7 @@ impl World {
             TreeChange::Renamed { from, path, .. } => format!("renamed {from} to {path}"),
             TreeChange::Linked { path, .. } => format!("link {path}"),
             TreeChange::Mounted { path, .. } => format!("mount {path}"),
+            TreeChange::ObjectOnly { path, .. } => format!("object {path}"),
         };
         (page.changes.iter().map(|record| text(&record.row.change)).collect(), page.next)
     }

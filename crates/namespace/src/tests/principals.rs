@@ -116,7 +116,9 @@ fn ordinary_users_cannot_query_tenant() {
             driver.act(1, permit("", Grantee::Named(user("ann")), Relation::OWNER)).unwrap();
         }
         let audit_query = AuditQuery::default();
-        let since = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
+        // An older gateway would show the change numbers.
+        let since =
+            ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0, can_encrypt: false };
         for (token_number, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
             let caller = Caller::new(user_token(token_number), None);
             view(driver.engine, |rows| {

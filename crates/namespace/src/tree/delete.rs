@@ -1,5 +1,7 @@
 //! Deletion of files and directories.
 
+use std::collections::BTreeMap;
+
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 use hay_metadata::s3::Versioning;
@@ -11,13 +13,13 @@ use crate::command::{Context, Delete};
 use crate::contents::manifest::drop_content;
 use crate::contents::{chunking, encryption};
 use crate::limits::DELETE_BATCH_MAX;
-use crate::rows::{OpResult, RowsError, entry_at, last_entries, refuse};
+use crate::rows::{OpResult, RowsError, entry_at, has_marker, last_entries, refuse};
 use crate::schema::keys::{self, Key};
 use crate::schema::path::EntryPath;
-use crate::schema::values::{Answer, Content, EntryRow, TokenRow, TreeChange};
+use crate::schema::values::{Answer, Content, EntryRow, ObjectEvent, TokenRow, TreeChange};
 use crate::tree::buckets::{self, record_bucket_deleted};
 use crate::tree::directory::{check_condition, check_no_directory_conflict, check_no_file_conflict};
-use crate::tree::feed::append_changes;
+use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
 use crate::tree::saved::trash;
 use crate::tree::versioning::native::{retain_versions, versioning_at};
@@ -75,18 +77,17 @@ pub(crate) fn delete(
     }
     let more = !to_remove.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
     let removed = u32::try_from(to_remove.len()).unwrap_or(u32::MAX);
-    if more {
-        // The client may never continue, which leaves the rest in place. Each removed entry therefore gets
-        // its own feed record.
-        let removal = |(key, entry): &(Key, EntryRow)| {
-            let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
-            TreeChange::Removed { id: entry.id, path }
-        };
-        append_changes(context, tenant, to_remove.iter().map(removal))?;
-    } else {
-        append_changes(context, tenant, [TreeChange::Removed { id, path: request.path.clone() }])?;
+    // The client may never continue a partial delete, so each of its entries is a change to the tree.
+    let mut records: Vec<_> = to_remove
+        .iter()
+        .map(|(key, entry)| removal(key, entry, more || keys::entry_path(key) == request.path.as_bytes()))
+        .collect();
+    let mut markers = BTreeMap::new();
+    let to_remove = retain_versions(context, tenant, path, to_remove, &mut markers)?;
+    for (change, event) in &mut records {
+        *event = markers.remove(&change.id()).map(ObjectEvent::marker_created).or(*event);
     }
-    let to_remove = retain_versions(context, tenant, path, to_remove)?;
+    append_events(context, tenant, records)?;
     match to_remove.as_slice() {
         [(_, file)] if !path.is_directory() => {
             trash::keep_file(context, tenant, SavedKind::Deleted, path.as_str(), file)?
@@ -103,6 +104,14 @@ pub(crate) fn delete(
         true if context.version >= SINCE => Answer::PartlyDeleted(id, removed),
         _ => Answer::Deleted { removed, more },
     })
+}
+
+/// The feed record of a removed entry. Unless `is_change`, the record of a directory above it implies it.
+fn removal(key: &Key, entry: &EntryRow, is_change: bool) -> (TreeChange, Option<ObjectEvent>) {
+    let (id, path) = (entry.id, String::from_utf8_lossy(keys::entry_path(key)).into_owned());
+    let change =
+        if is_change { TreeChange::Removed { id, path } } else { TreeChange::ObjectOnly { id, path } };
+    (change, (entry.content.hash().is_some() || has_marker(entry)).then(|| ObjectEvent::deleted(None)))
 }
 
 /// Removes entries for good, whatever their versioning and locks.

@@ -19,13 +19,13 @@ use crate::schema::path::EntryPath;
 use crate::schema::s3::AGREEMENT_SINCE;
 use crate::schema::s3::buckets::BucketSettings;
 use crate::schema::values::{
-    Answer, Attribute, Content, EntryRow, FileSummary, TokenRow, TreeChange, UsageRow,
+    Answer, Attribute, Content, EntryRow, FileSummary, ObjectEvent, TokenRow, TreeChange, UsageRow,
 };
 use crate::tree::directory::{
     check_condition, check_no_directory_conflict, is_link_error, make_parents, missing_parents,
     track_path_size,
 };
-use crate::tree::feed::append_changes;
+use crate::tree::feed::append_events;
 use crate::tree::hints;
 use crate::tree::lost_files::check_manifest;
 use crate::tree::pending_renames::check_name_available;
@@ -241,7 +241,8 @@ pub(crate) fn store_entry(
         None if row.is_mount() => TreeChange::Mounted { id, path },
         None => TreeChange::Linked { id, path },
     };
-    append_changes(context, tenant, [change])?;
+    let event = change.file().map(|_| ObjectEvent::created(context.operation, &row));
+    append_events(context, tenant, [(change, event)])?;
     Ok(row)
 }
 

@@ -12,14 +12,16 @@ use crate::limits::{PENDING_RENAMES_MAX, RENAME_BATCH_BYTES_MAX, RENAME_CHECKED_
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, entry_at, last_entries, refuse};
 use crate::schema::keys::{self, Key};
 use crate::schema::path::EntryPath;
-use crate::schema::values::{Answer, FileSummary, PendingRename, TenantRow, TokenRow, TreeChange};
+use crate::schema::values::{
+    Answer, FileSummary, ObjectEvent, PendingRename, TenantRow, TokenRow, TreeChange,
+};
 use crate::tree::buckets::{self, check_renamable};
 use crate::tree::delete::remove_all;
 use crate::tree::directory::{
     check_condition, check_no_directory_conflict, check_no_file_conflict, make_parents, missing_parents,
     segments, track_path_size,
 };
-use crate::tree::feed::append_changes;
+use crate::tree::feed::append_events;
 use crate::tree::follow::check_no_link;
 use crate::tree::pending_renames::{check_name_available, check_subtree_available, pending};
 use crate::tree::saved::trash;
@@ -66,7 +68,8 @@ fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename
         path: request.to.clone(),
         file: FileSummary::of(&existing.content),
     };
-    append_changes(context, tenant, [renamed])?;
+    let event = renamed.file().map(|_| ObjectEvent::created(context.operation, &existing));
+    append_events(context, tenant, [(renamed, event)])?;
     encryption::on_rename(context, tenant, from.as_str(), to.as_str())?;
     chunking::on_rename(context, tenant, from.as_str(), to.as_str())?;
     buckets::on_rename(context, tenant, from, to, existing.id)?;

@@ -85,6 +85,7 @@ impl Affected {
                 Some(
                     TreeChange::DirectoryCreated { .. }
                     | TreeChange::Linked { .. }
+                    | TreeChange::ObjectOnly { .. }
                     | TreeChange::Mounted { .. },
                 )
                 | None => {}

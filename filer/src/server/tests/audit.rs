@@ -152,7 +152,7 @@ async fn each_denied_query_is_counted_once() {
     let unknown_caller = Caller::from(&token);
     let period = Period { tenant: None, from_ms: 0, to_ms: 0 };
     let shared = SharedQuery { side: Side::From, hash: None, after: Vec::new(), limit: 0 };
-    let changes = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0 };
+    let changes = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0, can_encrypt: true };
     let refused = [
         core.audit(token, AuditQuery::default()).await.err(),
         core.usage_report(token, period).await.err(),

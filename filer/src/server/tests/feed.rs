@@ -90,7 +90,7 @@ async fn changes_expire_after_the_retention_period() {
 type Watcher = (Caller, ChangesQuery);
 
 async fn watcher(filer: &Filer, caller: Caller) -> Watcher {
-    let now = ChangesQuery { since: query::Since::Now, prefix: String::new(), limit: 0 };
+    let now = ChangesQuery { since: query::Since::Now, prefix: String::new(), limit: 0, can_encrypt: true };
     let page = filer.core.changes(caller, now.clone(), Duration::ZERO).await.unwrap();
     (caller, ChangesQuery { since: query::Since::Cursor(page.next), ..now })
 }

@@ -16,7 +16,7 @@ use crate::schema::values::{AuditChainRow, AuditRow, EmptyValue, Row, TenantRow}
 
 mod events;
 mod merge;
-mod names;
+pub(crate) mod names;
 pub mod query;
 
 pub(crate) use events::{

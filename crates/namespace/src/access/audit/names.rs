@@ -58,11 +58,7 @@ pub(super) fn names(
     let mut key_names = KeyNames::default();
     for (id, homes) in actors.into_iter().take(AUDIT_NAMES_MAX) {
         for tenant in [reader.tenant].into_iter().chain(homes.into_iter().flatten()) {
-            let name = match read::<PrincipalRow>(rows, &principals::principal(tenant, id))? {
-                Some(user) => Some(format!("user:{}", user.name)),
-                None => key_names.find(rows, tenant, id)?.map(|name| format!("key:{name}")),
-            };
-            if let Some(name) = name {
+            if let Some(name) = key_names.principal(rows, tenant, id)? {
                 names.principals.insert(id, name);
                 break;
             }
@@ -72,7 +68,11 @@ pub(super) fn names(
 }
 
 /// Whether `holder` has a grant in one of `trees`. The tree's permission list then shows the holder's name.
-fn has_grant(rows: &dyn Rows, holder: TenantId, trees: &BTreeSet<TenantId>) -> Result<bool, RowsError> {
+pub(crate) fn has_grant(
+    rows: &dyn Rows,
+    holder: TenantId,
+    trees: &BTreeSet<TenantId>,
+) -> Result<bool, RowsError> {
     for tree in trees {
         let range = keys::under([grants::holder_range(holder).start.as_slice(), tree.as_bytes()].concat());
         if first(rows, &range, Order::Forward)?.is_some() {
@@ -84,12 +84,25 @@ fn has_grant(rows: &dyn Rows, holder: TenantId, trees: &BTreeSet<TenantId>) -> R
 
 /// Key names by principal. Keys are stored by name, so a tenant's keys are scanned once, on first use.
 #[derive(Default)]
-struct KeyNames {
+pub(crate) struct KeyNames {
     by_tenant: BTreeMap<TenantId, BTreeMap<PrincipalId, String>>,
     scanned: usize,
 }
 
 impl KeyNames {
+    /// Returns `user:NAME` or `key:NAME`, if the tenant has this principal.
+    pub fn principal(
+        &mut self,
+        rows: &dyn Rows,
+        tenant: TenantId,
+        id: PrincipalId,
+    ) -> Result<Option<String>, RowsError> {
+        Ok(match read::<PrincipalRow>(rows, &principals::principal(tenant, id))? {
+            Some(user) => Some(format!("user:{}", user.name)),
+            None => self.find(rows, tenant, id)?.map(|name| format!("key:{name}")),
+        })
+    }
+
     fn find(
         &mut self,
         rows: &dyn Rows,

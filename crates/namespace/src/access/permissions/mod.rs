@@ -40,6 +40,10 @@ pub(crate) use subjects::SubjectSet;
 
 pub use hay_metadata::permissions::{Grantee, PermissionChange, SetPermission};
 
+/// First state-machine version in which a renewed grant keeps its creation time, from which on the change feed
+/// is open to the grantee.
+const RENEWAL_SINCE: u8 = 13;
+
 /// The relations that can be granted, strongest first.
 const GRANTABLE: [Relation; 3] = [Relation::OWNER, Relation::EDITOR, Relation::VIEWER];
 
@@ -191,7 +195,7 @@ fn insert_grant(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     tuple: &Tuple,
-    row: GrantRow,
+    mut row: GrantRow,
 ) -> OpResult<()> {
     let Tuple { userset: Userset { object, relation }, subject } = tuple;
     let is_valid =
@@ -217,6 +221,13 @@ fn insert_grant(
             row.path
         );
         return refuse(ErrorCode::TooLarge, text);
+    }
+    if context.version >= RENEWAL_SINCE
+        && let Some(old) = context.read::<GrantRow>(&key)?
+        && old.path == row.path
+        && old.expires_ms.is_none_or(|end| end > row.created_ms)
+    {
+        row.created_ms = old.created_ms;
     }
     // An existing tuple may have a different expiry.
     remove(context, key.clone())?;

@@ -12,9 +12,9 @@ use crate::contents::quota;
 use crate::rows::{OpResult, entry_at};
 use crate::s3::{AGREEMENT_SINCE, audit};
 use crate::schema::keys;
-use crate::schema::values::{Attribute, EntryRow, FileSummary, TreeChange};
+use crate::schema::values::{Attribute, EntryRow, FileSummary, ObjectEvent, TreeChange};
 use crate::tree::directory::track_path_size;
-use crate::tree::feed::append_changes;
+use crate::tree::feed::{append_changes, append_events, append_object_event};
 use crate::tree::saved::trash;
 use crate::tree::versioning::history::{self, Version, find_version};
 use crate::tree::versioning::lock;
@@ -115,13 +115,21 @@ fn hide(context: &mut Context<'_, '_>, target: Target<'_>, latest: Option<Versio
     let (current_id, usage_before) =
         (current.as_ref().map(|entry| entry.id), quota::usage(context.batch, tenant)?);
     let marker = history::add_marker(context, tenant, path, current, versioning, seed)?;
+    let event = ObjectEvent::marker_created(marker);
     match current_id {
         Some(id) => {
-            append_changes(context, tenant, [TreeChange::Removed { id, path: path.to_owned() }])?;
+            append_events(
+                context,
+                tenant,
+                [(TreeChange::Removed { id, path: path.to_owned() }, Some(event))],
+            )?;
             folders::remove_empty_parents(context, tenant, path, top)?;
         }
         // A full quota never blocks deleting an object, but it bounds the markers that hide nothing.
-        None => quota::enforce(context, tenant, &usage_before)?,
+        None => {
+            quota::enforce(context, tenant, &usage_before)?;
+            append_object_event(context, tenant, path, EntryId::from_random(seed), event)?;
+        }
     }
     Ok(marker)
 }
@@ -130,9 +138,11 @@ fn hide(context: &mut Context<'_, '_>, target: Target<'_>, latest: Option<Versio
 fn remove(context: &mut Context<'_, '_>, target: Target<'_>, version: Version) -> OpResult<()> {
     let Target { tenant, path, top, versioning, .. } = target;
     let Version { entry, number } = version;
+    let event = ObjectEvent::deleted((versioning != Versioning::Off).then(|| entry.version_id()));
     if let Some(number) = number {
         history::unlink(context, tenant, path.as_bytes(), number, &entry);
         history::release(context, tenant, &entry)?;
+        append_object_event(context, tenant, path, entry.id, event)?;
         let current = entry_at(context.batch, tenant, path)?;
         if entry.delete_marker
             && current.as_ref().is_none_or(EntryRow::is_link)
@@ -147,6 +157,7 @@ fn remove(context: &mut Context<'_, '_>, target: Target<'_>, version: Version) -
         && let Some(next) = take_next(context, target)?
     {
         history::release(context, tenant, &entry)?;
+        append_object_event(context, tenant, path, entry.id, event)?;
         return uncover(context, target, next, Some(&entry));
     }
     if versioning == Versioning::Off {
@@ -154,7 +165,7 @@ fn remove(context: &mut Context<'_, '_>, target: Target<'_>, version: Version) -
     }
     match path.ends_with('/') {
         true => folders::delete_marker(context, tenant, path, entry)?,
-        false => folders::remove_entry(context, tenant, path, entry)?,
+        false => folders::remove_entry(context, tenant, path, entry, Some(event))?,
     }
     folders::remove_empty_parents(context, tenant, path, top)
 }

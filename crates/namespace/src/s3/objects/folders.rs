@@ -19,10 +19,10 @@ use crate::schema::encryption::{EncryptionRow, encryption};
 use crate::schema::keys::{self, Key};
 use crate::schema::path::EntryPath;
 use crate::schema::shares::{ShareRow, shares};
-use crate::schema::values::{Attribute, Content, EntryRow, Row, TreeChange};
+use crate::schema::values::{Attribute, Content, EntryRow, ObjectEvent, Row, TreeChange};
 use crate::tree::delete::remove_all;
 use crate::tree::directory::{make_parents, make_parents_with, track_path_size};
-use crate::tree::feed::append_changes;
+use crate::tree::feed::{append_events, append_object_event};
 use crate::tree::pending_renames::check_name_available;
 
 /// Returns the directories that a new object at `path` lacks, from the innermost outwards. Refuses a
@@ -144,6 +144,13 @@ pub(super) fn put_marker(
     if let Some(mut entry) = existing {
         entry.modified_ms = context.wall_ms;
         set_marker(&mut entry, attributes);
+        append_object_event(
+            context,
+            tenant,
+            path,
+            entry.id,
+            ObjectEvent::created(context.operation, &entry),
+        )?;
         context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
     }
     Ok(())
@@ -157,7 +164,10 @@ pub(super) fn delete_marker(
     mut entry: EntryRow,
 ) -> Result<(), RowsError> {
     if is_empty(context.batch, tenant, path, path)? {
-        return remove_entry(context, tenant, path, entry);
+        return remove_entry(context, tenant, path, entry, Some(ObjectEvent::deleted(None)));
+    }
+    if has_marker(&entry) {
+        append_object_event(context, tenant, path, entry.id, ObjectEvent::deleted(None))?;
     }
     set_marker(&mut entry, [Attribute::Implicit]);
     context.batch.put(keys::entry(tenant, path.as_bytes()), &entry);
@@ -170,8 +180,9 @@ pub(super) fn remove_entry(
     tenant: TenantId,
     path: &str,
     entry: EntryRow,
+    event: Option<ObjectEvent>,
 ) -> Result<(), RowsError> {
-    append_changes(context, tenant, [TreeChange::Removed { id: entry.id, path: path.to_owned() }])?;
+    append_events(context, tenant, [(TreeChange::Removed { id: entry.id, path: path.to_owned() }, event)])?;
     remove_all(context, tenant, vec![(keys::entry(tenant, path.as_bytes()), entry)])
 }
 
@@ -205,7 +216,7 @@ pub(super) fn remove_empty_parents(
                 break;
             }
         }
-        remove_entry(context, tenant, parent, entry)?;
+        remove_entry(context, tenant, parent, entry, None)?;
     }
     Ok(())
 }

@@ -188,9 +188,9 @@ fn golden_links() {
     let entry = EntryRow { content: Content::Link, attributes, ..sample_entry() };
     check(entry, &format!("0110{M}00000480d095ffbc31020610{T}02612f10{M}07"));
     let change = TreeChange::Linked { id, path: "a".into() };
-    check(ChangeRow { ms: 5, change }, &format!("01050410{M}0161"));
+    check(ChangeRow { ms: 5, change, actor: None, event: None }, &format!("01050410{M}0161"));
     let change = TreeChange::Mounted { id, path: "a".into() };
-    check(ChangeRow { ms: 5, change }, &format!("01050510{M}0161"));
+    check(ChangeRow { ms: 5, change, actor: None, event: None }, &format!("01050510{M}0161"));
     check(Answer::Sharing(SharingAnswer::Linked), "010a04");
     let link = CreateLink {
         source_tree: tenant(),
@@ -212,12 +212,28 @@ fn golden_changes() {
     let (id, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
     check(FeedRow { last: 300, expired: 7 }, "01ac0207");
-    let row = |change| ChangeRow { ms: 5, change };
+    let row = |change| ChangeRow { ms: 5, change, actor: None, event: None };
     let (a, b) = (|| "a".to_owned(), || "b/".to_owned());
     let put = TreeChange::Put { id, path: a(), created: true, file };
     check(row(put), &format!("01050010{M}016101{h}ac02"));
     check(row(TreeChange::DirectoryCreated { id, path: b() }), &format!("01050110{M}02622f"));
     check(row(TreeChange::Removed { id, path: a() }), &format!("01050210{M}0161"));
+    let removed = row(TreeChange::ObjectOnly { id, path: a() });
+    let event = Some(ObjectEvent::marker_created(hay_metadata::s3::VersionId::Id(7)));
+    let principal = sample_id(PrincipalId::from_random);
+    for (actor, bytes) in [
+        (Actor::System, "00".to_owned()),
+        (Actor::Lifecycle, "01".to_owned()),
+        (Actor::Anonymous, "02".to_owned()),
+        (Actor::Local(principal), format!("0310{M}")),
+        (Actor::Foreign(tenant(), principal), format!("0410{T}10{M}")),
+    ] {
+        check(
+            ChangeRow { actor: Some(actor), event, ..removed.clone() },
+            &format!("02050610{M}016101{bytes}010501010700"),
+        );
+    }
+    check(LastRenameRow { number: 300 }, "01ac02");
     let file = Some(file);
     check(
         row(TreeChange::Renamed { id, from: b(), path: a(), file: None }),

@@ -37,7 +37,7 @@ pub fn page(
     prefix: &str,
     limit: usize,
 ) -> Result<ChangesPage, ErrorCode> {
-    let request = ChangesQuery { since, prefix: prefix.to_owned(), limit };
+    let request = ChangesQuery { since, prefix: prefix.to_owned(), limit, can_encrypt: true };
     match changes(rows, token, &request) {
         Ok(page) => Ok(page),
         Err(Refusal::Failure(failure)) => Err(failure.code),
@@ -97,6 +97,7 @@ impl Follower {
             | TreeChange::Mounted { id, path } => {
                 assert_eq!(self.tree.insert(path.clone(), (*id, None)), None, "{change:?}");
             }
+            TreeChange::ObjectOnly { .. } => panic!("readers never get {change:?}"),
             TreeChange::Removed { id, path } => {
                 assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");
                 self.tree.retain(|existing, _| !is_at_or_below(existing, path));
@@ -126,6 +127,12 @@ pub fn audit_feeds(all_rows: &MemoryRows) {
             .entry(tenant_in_key(&key))
             .or_default()
             .push((keys::change_number(&key).unwrap(), row.ms));
+    }
+    for (key, rename) in rows_of::<LastRenameRow>(all_rows, Family::LastRename) {
+        assert!(
+            all_rows.contains_key(&keys::change(tenant_in_key(&key), rename.number)),
+            "{rename:?} has expired"
+        );
     }
     let mut expected_keys: Vec<Vec<u8>> = Vec::new();
     for (key, feed) in rows_of::<FeedRow>(all_rows, Family::Feed) {

@@ -5,14 +5,22 @@
 //! about other tenants. The retention period limits how long a reader may be offline
 //! (docs/design/metadata.md).
 
-use hay_common::ids::TenantId;
+use hay_common::ids::{EntryId, TenantId};
 
 use crate::command::{Context, Reply, retention};
+use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family};
-use crate::schema::values::{ChangeRow, EmptyValue, FeedRow, Row, TreeChange};
+use crate::schema::values::{
+    Actor, ChangeRow, EmptyValue, FeedRow, LastRenameRow, ObjectEvent, Row, TreeChange, last_rename,
+};
 
+pub mod actors;
 pub mod query;
+mod visibility;
+
+/// First state-machine version whose records have an actor and an S3 event, and which grantees may read.
+pub const ACTORS_SINCE: u8 = 13;
 
 /// Appends changes to a tenant's feed, in order.
 pub(crate) fn append_changes(
@@ -20,7 +28,25 @@ pub(crate) fn append_changes(
     tenant: TenantId,
     changes: impl IntoIterator<Item = TreeChange>,
 ) -> Result<(), RowsError> {
-    let mut changes = changes.into_iter().peekable();
+    append_events(context, tenant, changes.into_iter().map(|change| (change, None)))
+}
+
+/// Like [`append_changes`], for changes that may concern S3 objects.
+pub(crate) fn append_events(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    changes: impl IntoIterator<Item = (TreeChange, Option<ObjectEvent>)>,
+) -> Result<(), RowsError> {
+    let actor = (context.version >= ACTORS_SINCE).then_some(match context.actor {
+        Actor::Foreign(home, principal) if home == tenant => Actor::Local(principal),
+        actor => actor,
+    });
+    let mut changes = changes
+        .into_iter()
+        .filter(|(change, event)| {
+            !matches!(change, TreeChange::ObjectOnly { .. }) || (actor.is_some() && event.is_some())
+        })
+        .peekable();
     if changes.peek().is_none() {
         return Ok(());
     }
@@ -30,12 +56,30 @@ pub(crate) fn append_changes(
     if feed.last == feed.expired {
         context.batch.put(keys::change_expiry(ms, tenant), &EmptyValue);
     }
-    for change in changes {
+    for (change, event) in changes {
         feed.last += 1;
-        context.batch.put(keys::change(tenant, feed.last), &ChangeRow { ms, change });
+        if let Some(id) = actor.and(renamed_directory(&change)) {
+            context.batch.put(last_rename(tenant, id), &LastRenameRow { number: feed.last });
+        }
+        context.batch.put(keys::change(tenant, feed.last), &ChangeRow { ms, change, actor, event });
     }
     context.batch.put(key, &feed);
     Ok(())
+}
+
+/// Appends an S3 event that is no change to the tree.
+pub(crate) fn append_object_event(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: &str,
+    id: EntryId,
+    event: ObjectEvent,
+) -> Result<(), RowsError> {
+    append_events(context, tenant, [(TreeChange::ObjectOnly { id, path: path.to_owned() }, Some(event))])
+}
+
+fn renamed_directory(change: &TreeChange) -> Option<EntryId> {
+    matches!(change, TreeChange::Renamed { path, .. } if path.ends_with('/')).then(|| change.id())
 }
 
 /// Whether any records have expired. Checking first avoids proposing a command, which costs an fsync.
@@ -65,21 +109,29 @@ pub(crate) fn drop_oldest(
 ) -> Result<usize, RowsError> {
     let Some(mut feed) = context.read::<FeedRow>(&keys::feed(tenant))? else { return Ok(0) };
     let (mut dropped, mut oldest_ms, mut next_ms) = (0, None, None);
+    let mut renames = Vec::new();
     let retained_range = keys::change(tenant, feed.expired.saturating_add(1))..keys::change(tenant, u64::MAX);
     context.batch.walk(&retained_range, Order::Forward, &mut |_, value| {
-        let ms = ChangeRow::decode(value)?.ms;
+        let ChangeRow { ms, change, .. } = ChangeRow::decode(value)?;
         oldest_ms.get_or_insert(ms);
         if ms > until_ms || dropped == max {
             next_ms = Some(ms);
             return Ok(Walk::Stop);
         }
         dropped += 1;
+        renames.extend(renamed_directory(&change).map(|id| last_rename(tenant, id)));
         Ok(Walk::Continue)
     })?;
     let Some(oldest_ms) = oldest_ms else { return Ok(0) };
     for _ in 0..dropped {
         feed.expired += 1;
         context.batch.remove(keys::change(tenant, feed.expired));
+    }
+    context.batch.prefetch(renames.clone())?;
+    for key in renames {
+        if context.read::<LastRenameRow>(&key)?.is_some_and(|row| row.number <= feed.expired) {
+            context.batch.remove(key);
+        }
     }
     context.batch.remove(keys::change_expiry(oldest_ms, tenant));
     if let Some(ms) = next_ms {
@@ -90,6 +142,34 @@ pub(crate) fn drop_oldest(
 }
 
 /// Returns the numbers of a tenant's newest and last expired changes.
-fn read_feed(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
+pub fn read_feed(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
     Ok(read(rows, &keys::feed(tenant))?.unwrap_or_default())
+}
+
+/// Returns the records after the number `after`, which must not have expired, with their numbers. It returns at
+/// least one if there is any, and at most `max` or a page's bytes. Access is not checked.
+pub fn records(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    after: u64,
+    max: usize,
+) -> Result<Vec<(u64, ChangeRow)>, RowsError> {
+    let last = read_feed(rows, tenant)?.last.min(after.saturating_add(max as u64));
+    let (mut records, mut number, mut bytes) = (Vec::new(), after, 0);
+    if after >= last {
+        return Ok(records);
+    }
+    let range = keys::change(tenant, after + 1)..keys::change(tenant, last.saturating_add(1));
+    rows.walk(&range, Order::Forward, &mut |key, value| {
+        if bytes >= LIST_PAGE_BYTES_MAX || keys::change_number(key) != Some(number + 1) {
+            return Ok(Walk::Stop);
+        }
+        (number, bytes) = (number + 1, bytes + value.len());
+        records.push((number, ChangeRow::decode(value)?));
+        Ok(Walk::Continue)
+    })?;
+    if number < last && bytes < LIST_PAGE_BYTES_MAX {
+        return Err(RowsError::Contradiction(format!("change {} of tenant {tenant} is missing", number + 1)));
+    }
+    Ok(records)
 }

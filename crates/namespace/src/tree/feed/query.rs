@@ -3,23 +3,32 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX};
+use hay_metadata::feed::{NamedActor, cursor_expired, foreign_cursor};
+use hay_permissions::Relation;
 use sha2::{Digest, Sha256};
 
-use super::{read_feed, truncated};
-use crate::access::buckets::Denials;
+use super::actors::ActorNames;
+use super::visibility::{LOOKUPS_MAX, Visibility};
+use super::{ACTORS_SINCE, read_feed, records};
+use crate::access::authentication::authenticate;
 use crate::access::membership::is_shared_namespace;
-use crate::access::permissions::{RequiredAccess, authorize_for, authorize_full, identify};
+use crate::access::permissions::{Requester, RequiredAccess, SubjectSet, authorize_full, identify};
 use crate::command::Caller;
 use crate::limits::{CHANGES_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
-use crate::rows::{OpResult, Order, Rows, RowsError, TreeView, Walk, read, refuse};
+use crate::rows::log_state::{active_version, log_time};
+use crate::rows::{OpResult, Rows, RowsError, TreeView, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::shared_namespaces::member;
-use crate::schema::values::{ChangeRow, EntryRow, RestoredRow, Row, TokenRow, TreeChange};
+use crate::schema::values::{ChangeRow, EntryRow, RestoredRow, TokenRow, TreeChange};
 
 pub use hay_metadata::feed::{ChangeCursor, ChangesQuery, Since};
 
 /// Length of the change number in a cursor. The remaining bytes bind the cursor to its feed.
 const NUMBER_BYTES: usize = 8;
+/// Records read at a time.
+const BATCH_RECORDS: usize = 500;
+/// An allowance for all but the paths of a record in the reply.
+const RECORD_BYTES: usize = 384;
 
 /// A change record as returned to readers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +36,7 @@ pub struct FeedRecord {
     /// The position just after this change.
     pub cursor: ChangeCursor,
     pub row: ChangeRow,
+    pub actor: Option<NamedActor>,
 }
 
 /// A page of a feed.
@@ -37,6 +47,8 @@ pub struct ChangesPage {
     pub ends_ms: Option<u64>,
     /// Whether the caller keeps its access to the feed as long as the rows of [`dependencies`] are unchanged.
     pub is_access_stable: bool,
+    /// Whether the caller sees only what it was granted.
+    pub is_private: bool,
     /// In commit order.
     pub changes: Vec<FeedRecord>,
     /// The cursor for the next page. It can be past the last of `changes`, if later records were filtered
@@ -95,22 +107,42 @@ pub fn dependencies(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Resul
     Ok(watched_keys)
 }
 
-/// Returns a page of the changes to the caller's tree.
+/// Checks that the caller may follow the query's prefix. Returns its subjects if grants decide what it sees.
+fn authorize(
+    rows: &dyn Rows,
+    caller: Caller,
+    requester: &Requester,
+    query: &ChangesQuery,
+) -> OpResult<Option<SubjectSet>> {
+    let Some(home) = requester.restricted_home else { return Ok(None) };
+    if is_shared_namespace(rows, requester.auth.tenant)? {
+        // Members may read all of it.
+        return requester.authorize_now(rows, RequiredAccess::Read("")).map(|()| None);
+    }
+    if !query.can_encrypt || active_version(rows, u8::MAX)? < ACTORS_SINCE {
+        return authorize_full(rows, caller).map(|_| None);
+    }
+    let need = match query.prefix.as_str() {
+        "" => RequiredAccess::AnywhereInTree(Relation::VIEWER),
+        prefix => RequiredAccess::Read(prefix),
+    };
+    requester.authorize_now(rows, need)?;
+    Ok(Some(SubjectSet::for_token(rows, home, &requester.auth)?))
+}
+
+/// Returns a page of the changes that the caller may see.
 ///
 /// # Errors
-/// `unauthenticated`; `changes_gone` if the cursor does not belong to this feed, or the changes after it have
-/// expired.
+/// `unauthenticated`; `not_found` without access to the prefix; `changes_gone` if the cursor does not belong to
+/// this feed, or the changes after it have expired.
 pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery) -> OpResult<ChangesPage> {
     let caller = caller.into();
-    let (TokenRow { tenant, ends_ms, .. }, is_access_stable) = match caller.tree {
-        // Members of a shared namespace may read its feed.
-        Some(tree) if is_shared_namespace(rows, tree)? => {
-            let auth = authorize_for(rows, caller, RequiredAccess::Read(""))?;
-            // An ordinary user's access also depends on the grants and groups of the user's own tenant.
-            (auth, !auth.is_ordinary_user())
-        }
-        _ => (authorize_full(rows, caller)?, true),
-    };
+    let requester = identify(rows, caller)?;
+    let TokenRow { tenant, ends_ms, .. } = requester.auth;
+    let subjects = authorize(rows, caller, &requester, query)?;
+    let is_private = subjects.is_some();
+    // Grants and groups are not among the watched rows.
+    let is_access_stable = !is_private && !requester.auth.is_ordinary_user();
     if query.prefix.len() > PATH_BYTES_MAX {
         return refuse(
             ErrorCode::InvalidArgument,
@@ -128,59 +160,35 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         Since::Cursor(cursor) => match signer.number(cursor) {
             Some(number) if (feed.expired..=feed.last).contains(&number) => number,
             Some(number) if number < feed.expired => {
-                return changes_gone("the changes after this cursor have expired");
+                return Err(cursor_expired().into());
             }
-            Some(_) | None => return changes_gone("the cursor does not belong to this tree's change feed"),
+            Some(_) | None => return Err(foreign_cursor().into()),
         },
     };
-    let (mut changes, mut scanned, mut bytes) = (Vec::new(), 0, 0);
     let tree = TreeView::new(rows, tenant)?;
-    let mut denials = Denials::new(&tree, &identify(rows, caller)?);
-    let range =
-        keys::change(tenant, position.saturating_add(1))..keys::change(tenant, feed.last.saturating_add(1));
-    rows.walk(&range, Order::Forward, &mut |key, value| {
-        if changes.len() == limit || scanned == CHANGES_SCANNED_MAX || bytes >= LIST_PAGE_BYTES_MAX {
-            return Ok(Walk::Stop);
-        }
-        let number = keys::change_number(key).ok_or_else(|| truncated("Change"))?;
-        if number != position + 1 {
-            return Err(missing_change(tenant, position + 1));
-        }
-        (position, scanned) = (number, scanned + 1);
-        let row = ChangeRow::decode(value)?;
-        // The record of a file has its hash, which is as good as its content.
-        let is_denied = match &row.change {
-            TreeChange::Put { path, .. } => denials.hides(path)? || denials.denies_read(path)?,
-            TreeChange::Renamed { from, path, file, .. } => {
-                denials.hides(from)?
-                    || denials.hides(path)?
-                    || (file.is_some() && denials.denies_read(path)?)
+    let mut visibility = Visibility::new(&tree, &requester, subjects, log_time(rows)?.max(rows.clock_ms()));
+    let mut names = ActorNames::for_reader(rows, tenant, &authenticate(rows, &caller.token)?)?;
+    let (mut changes, mut bytes) = (Vec::new(), 0);
+    let end = feed.last.min(position.saturating_add(CHANGES_SCANNED_MAX as u64));
+    'page: while position < end {
+        for (number, row) in records(rows, tenant, position, BATCH_RECORDS)? {
+            position = number;
+            if let Some(change) = visibility.filter(number, &row, &query.prefix)? {
+                let from_bytes = if let TreeChange::Renamed { from, .. } = &change { from.len() } else { 0 };
+                bytes += RECORD_BYTES + from_bytes + change.path().len();
+                let actor = row.actor.map(|actor| names.name(actor)).transpose()?;
+                changes.push(FeedRecord {
+                    cursor: signer.cursor(number),
+                    row: ChangeRow { change, ..row },
+                    actor,
+                });
             }
-            TreeChange::DirectoryCreated { path, .. }
-            | TreeChange::Removed { path, .. }
-            | TreeChange::Linked { path, .. }
-            | TreeChange::Mounted { path, .. } => denials.hides(path)?,
-        };
-        if row.change.affects(&query.prefix) && !is_denied {
-            // The 128 bytes allow for the record's cursor and framing in the reply.
-            bytes += value.len() + 128;
-            changes.push(FeedRecord { cursor: signer.cursor(number), row });
+            let is_full = changes.len() == limit || bytes >= LIST_PAGE_BYTES_MAX;
+            if is_full || visibility.is_exhausted() || names.lookups() > LOOKUPS_MAX {
+                break 'page;
+            }
         }
-        Ok(Walk::Continue)
-    })?;
-    if position < feed.last && scanned == 0 {
-        return Err(missing_change(tenant, position + 1).into());
     }
     let (next, more) = (signer.cursor(position), position < feed.last);
-    Ok(ChangesPage { tenant, ends_ms, is_access_stable, changes, next, more })
-}
-
-fn changes_gone<T>(reason: &str) -> OpResult<T> {
-    let remedy = "get a new cursor by sending a request without one, list the tree again, then resume \
-         from that cursor";
-    refuse(ErrorCode::ChangesGone, format!("{reason}; {remedy}"))
-}
-
-fn missing_change(tenant: TenantId, number: u64) -> RowsError {
-    RowsError::Contradiction(format!("change {number} of tenant {tenant} is missing"))
+    Ok(ChangesPage { tenant, ends_ms, is_access_stable, is_private, changes, next, more })
 }

@@ -1,9 +1,11 @@
 //! How a bucket's settings and an object's S3 state affect native commands.
 
+use std::collections::BTreeMap;
+
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
-use hay_common::ids::TenantId;
-use hay_metadata::s3::{ObjectEncryption, Versioning};
+use hay_common::ids::{EntryId, TenantId};
+use hay_metadata::s3::{ObjectEncryption, VersionId, Versioning};
 
 use super::history::add_marker;
 use crate::access::buckets::{is_encrypted_by_default, settings_at};
@@ -56,12 +58,13 @@ pub(crate) fn check_rename(
 }
 
 /// Takes the entries that a delete of `path` removes. In a versioned bucket, hides the files among them with
-/// delete markers. Returns the entries that remain to be removed.
+/// delete markers, which it adds to `markers`. Returns the entries that remain to be removed.
 pub(crate) fn retain_versions(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     path: EntryPath<'_>,
     entries: Vec<(Key, EntryRow)>,
+    markers: &mut BTreeMap<EntryId, VersionId>,
 ) -> OpResult<Vec<(Key, EntryRow)>> {
     let versioning = versioning_at(context.batch, tenant, path.as_str())?;
     if versioning == Versioning::Off {
@@ -82,7 +85,7 @@ pub(crate) fn retain_versions(
         // A native delete carries no random value, but an entry's id is random and is deleted only once.
         let seed = entry.id.0.as_u128().rotate_left(64);
         let path = String::from_utf8_lossy(keys::entry_path(&key));
-        add_marker(context, tenant, &path, Some(entry), versioning, seed)?;
+        markers.insert(entry.id, add_marker(context, tenant, &path, Some(entry), versioning, seed)?);
     }
     Ok(others)
 }
