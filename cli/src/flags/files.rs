@@ -305,6 +305,7 @@ Examples:
 
 Runs until it is stopped, even across server restarts. Changes are printed in commit order, without gaps.
 Removing or renaming a directory produces one line, with no lines for the files inside it.
+Each line ends with who made the change. You see only the changes to what you may read.
 
 To process each change exactly once, save its `cursor` (--json) atomically with your result, and restart
 with --after and that cursor. --resume FILE saves the cursor for you, but repeats changes if `hay watch`
