@@ -50,6 +50,38 @@ pub struct CreateKeyRequest {
     pub expires_at: Option<String>,
 }
 
+/// Creates a key with an existing S3 access key ID and secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportKeyRequest {
+    /// The tenant's name or ID. Default: the caller's tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    pub name: String,
+    pub access: Access,
+    /// The user who will own the key. Omit it for a key that belongs to the tenant itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// A date or an RFC 3339 timestamp. Default: the key never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+    /// 3 to 128 ASCII letters, digits and `-_.@+`. The store must never have had this ID.
+    pub access_key_id: String,
+    /// 16 to 128 characters. A weak secret is refused.
+    pub secret_access_key: String,
+}
+
+/// A key whose secret signs S3 requests, but is not a bearer token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImportedKey {
+    pub tenant: TenantId,
+    pub name: String,
+    pub user: Option<String>,
+    pub access: Access,
+    pub expires_at: Option<Timestamp>,
+    pub access_key_id: String,
+}
+
 /// Gives a key a new secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Rotation")]

@@ -246,6 +246,7 @@ pub fn quota(tenant: &str) -> String {
 }
 
 /// Keys (named bearer tokens).
+pub const IMPORTED_KEYS: &str = "/api/nfs/imported-keys";
 pub const KEYS: &str = "/api/nfs/keys";
 /// One key of a tenant.
 pub fn key(tenant: &str, name: &str) -> String {

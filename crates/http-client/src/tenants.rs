@@ -77,6 +77,11 @@ impl Client {
         self.mutate_with(Method::POST, routes::KEYS, request).await
     }
 
+    /// Creates a key with an existing S3 access key ID and secret.
+    pub async fn import_key(&self, request: &api::ImportKeyRequest) -> Result<api::ImportedKey, ApiError> {
+        self.mutate_with(Method::POST, routes::IMPORTED_KEYS, request).await
+    }
+
     /// Gives a key a new secret, returned in the response. Older secrets stay valid for `overlap_s` seconds.
     pub async fn rotate_key(
         &self,

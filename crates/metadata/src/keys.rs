@@ -82,4 +82,6 @@ pub struct KeyInfo {
     pub ends_ms: Option<u64>,
     /// The access key id and expiry of each replaced secret.
     pub previous: Vec<(Option<KeyId>, u64)>,
+    /// The text of the oldest secret's access key id, if that secret was imported.
+    pub imported_id: Option<String>,
 }

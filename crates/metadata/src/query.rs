@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::offsite::{OffsiteStatus, PlacedContent};
 use crate::principals::{SignIn, SignedIn};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
+use crate::tenants::InitialItem;
 use crate::undo::{SavedPage, SavedQuery, VersionsPage, VersionsQuery};
 
 /// A read from one snapshot, on behalf of a caller.
@@ -28,6 +29,9 @@ pub enum MetadataQuery {
     /// The gateway vouches for the identity, and the caller is ignored. Writes the user's rows if they are
     /// missing or outdated.
     SignIn(SignIn),
+    /// Whether the item has ever been created. The caller is ignored, because its token may have been revoked
+    /// since. The reply is `None` until the first tenant exists.
+    WasCreated(InitialItem),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -39,4 +43,5 @@ pub enum MetadataReply {
     Saved(SavedPage),
     Versions(VersionsPage),
     SignIn(SignedIn),
+    WasCreated(Option<bool>),
 }

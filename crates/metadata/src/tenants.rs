@@ -1,7 +1,7 @@
 //! Administrative changes, and tenants with their usage and quota.
 
 use hay_common::charging::Charging;
-use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::{Idempotency, TokenHash};
@@ -76,13 +76,22 @@ pub enum Change {
     Encryption(SetEncryption),
     /// Sets a directory's chunking policy.
     Chunking(SetChunking),
+    /// Creates a key with an access key id and secret from another store. `key.secret.id` is derived from
+    /// `access_key_id`.
+    ImportKey { key: NewKey, access_key_id: String },
+    /// Creates a bucket from a server's configuration in the caller's tree, once for each name.
+    CreateInitialBucket { name: String, entry_id: EntryId },
 }
 
 impl Change {
     /// Whether the change increases the space used.
     pub fn grows(&self) -> bool {
         match self {
-            Self::CreateTenant { .. } | Self::CreateKey { .. } | Self::MakeKey(_) => true,
+            Self::CreateTenant { .. }
+            | Self::CreateKey { .. }
+            | Self::MakeKey(_)
+            | Self::ImportKey { .. }
+            | Self::CreateInitialBucket { .. } => true,
             Self::Principals { change, .. } => change.grows(),
             Self::Namespace(request) => request.op.grows(),
             // A leaked secret must be replaceable even on a full disk.
@@ -98,6 +107,13 @@ impl Change {
             | Self::SetQuota { .. } => false,
         }
     }
+}
+
+/// A key or bucket that a server's configuration asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InitialItem {
+    Key(KeyId),
+    Bucket(String),
 }
 
 /// A tenant's limits. Writes beyond a hard limit are refused; exceeding a soft limit only produces a warning.

@@ -47,8 +47,9 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
             _ => {}
         },
         Action::Administer(administer) => {
-            if let Change::MakeKey(NewKey { secret, .. }) | Change::RotateKey { secret, .. } =
-                &administer.change
+            if let Change::MakeKey(NewKey { secret, .. })
+            | Change::ImportKey { key: NewKey { secret, .. }, .. }
+            | Change::RotateKey { secret, .. } = &administer.change
                 && secret.encrypted.0.len() > ENCRYPTED_SECRET_BYTES_MAX
             {
                 let text =

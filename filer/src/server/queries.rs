@@ -19,6 +19,7 @@ use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::shared_with_me;
 use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
+use hay_namespace::tenants::was_created;
 use hay_namespace::undo::query::{saved, versions};
 
 use super::core::{Core, unexpected_reply};
@@ -67,6 +68,10 @@ impl Core {
                 self.read_as(caller, Attempt::READ, Effort::Large, list).await
             }
             MetadataQuery::SignIn(request) => self.sign_in(request).await.map(MetadataReply::SignIn),
+            MetadataQuery::WasCreated(item) => {
+                let check = move |rows: &dyn Rows| was_created(rows, &item).map(MetadataReply::WasCreated);
+                self.admin_read(caller.token, Effort::Small, check).await
+            }
             MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
             MetadataQuery::ReadOffsite(content, range) => {
                 Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))

@@ -115,6 +115,7 @@ impl From<KeyInfo> for v1::KeyReport {
             access_key_id: encode_optional(key.id),
             expires_ms: key.ends_ms,
             replaced: key.previous.into_iter().map(previous).collect(),
+            imported_id: key.imported_id,
         }
     }
 }
@@ -136,6 +137,7 @@ impl TryFrom<v1::KeyReport> for KeyInfo {
             id: optional("key.access_key_id", &key.access_key_id)?,
             ends_ms: key.expires_ms,
             previous: key.replaced.iter().map(previous).collect::<Result<_, _>>()?,
+            imported_id: key.imported_id,
         })
     }
 }

@@ -3,11 +3,10 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_metadata::s3::{
     ANONYMOUS, Acl, CreateBucket, LockSettings, S3Action, S3Code, Setting, Versioning, Written,
-    is_bucket_name,
 };
 
 use super::{audit, objects, settings};
-use crate::access::buckets::scope::{Caller, SHARED_PREFIX};
+use crate::access::buckets::scope::{Caller, check_new_name};
 use crate::access::buckets::{Bucket, Route, settings_of};
 use crate::command::{Condition, Context, Delete, MakeDirectory};
 use crate::rows::{OpResult, Refusal, RenameOverlay, entry_at};
@@ -19,12 +18,7 @@ pub(super) fn create(
     name: &str,
     request: &CreateBucket,
 ) -> OpResult<Written> {
-    if !is_bucket_name(name) || name.starts_with(SHARED_PREFIX) {
-        return S3Code::InvalidBucketName.fail(format!(
-            "{name:?} is not a valid bucket name; use 3 to 63 lower-case letters, digits, dots and hyphens, \
-             without the prefix {SHARED_PREFIX:?}"
-        ));
-    }
+    check_new_name(name)?;
     let mut bucket = Bucket::new(context.batch, caller, name, request.entry_id);
     if caller.0 == ANONYMOUS {
         return Err(bucket.denial().into());

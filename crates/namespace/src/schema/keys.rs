@@ -241,6 +241,12 @@ pub enum Family {
 
     /// {tenant}{directory id} → its last rename in the change feed.
     LastRename = 0xb6,
+
+    // ---- names that are used only once: see [`super::tenants`] ----
+    /// {access key id} → the text of an imported id.
+    ImportedAccessKey = 0xbe,
+    /// {name} → a bucket that was created by configuration.
+    InitialBucket = 0xbf,
 }
 
 /// Bytes of an id in a key.

@@ -223,6 +223,22 @@ pub struct AccessKeyRow {
     pub encrypted: EncryptedSecret,
 }
 
+/// The key of the [`UsedNameRow`] for an imported access key id.
+pub fn imported_access_key(id: KeyId) -> Key {
+    key(Family::ImportedAccessKey, &[id.as_bytes()])
+}
+
+/// The key of the [`UsedNameRow`] for a bucket that was created by configuration.
+pub fn initial_bucket(name: &str) -> Key {
+    key(Family::InitialBucket, &[name.as_bytes()])
+}
+
+/// A name that cannot be used again. The row outlives its key or bucket, and their tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedNameRow {
+    pub name: String,
+}
+
 /// A deleted tenant whose data is still being removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTenantRow {
@@ -329,6 +345,10 @@ impl Row for KeyRow {
 
 impl Row for AccessKeyRow {
     const NAME: &'static str = "access-key";
+}
+
+impl Row for UsedNameRow {
+    const NAME: &'static str = "used-name";
 }
 
 impl Row for DeletedTenantRow {

@@ -35,6 +35,17 @@ use crate::schema::values::{Access, Attribute, EntryRow, PrincipalRow, Role, Tok
 /// The start of the bucket name of a shared namespace.
 pub(crate) const SHARED_PREFIX: &str = "shared--";
 
+/// Validates the name of a new bucket.
+pub(crate) fn check_new_name(name: &str) -> OpResult<()> {
+    if !is_bucket_name(name) || name.starts_with(SHARED_PREFIX) {
+        return S3Code::InvalidBucketName.fail(format!(
+            "{name:?} is not a valid bucket name; use 3 to 63 lower-case letters, digits, dots and hyphens, \
+             without the prefix {SHARED_PREFIX:?}"
+        ));
+    }
+    Ok(())
+}
+
 /// A token with its row, whose `tenant` is the caller's own.
 pub(crate) type Caller = (TokenHash, TokenRow);
 

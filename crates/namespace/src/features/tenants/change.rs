@@ -9,7 +9,7 @@ use hay_metadata::policies::{SetChunking, SetEncryption};
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
-use super::{create, delete_tenant, lifecycle, secrets};
+use super::{create, delete_tenant, imported, lifecycle, secrets};
 use crate::access::accounts::{is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
@@ -45,6 +45,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::SetCharging { .. } => charging::SINCE,
         Change::Encryption(_) => encryption::SINCE,
         Change::Chunking(_) => chunking::SINCE,
+        Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
     }
 }
 
@@ -88,6 +89,10 @@ fn apply(
         }
         // `MakeKey` is the newer form of `CreateKey`: its secret has an access key id and an encrypted copy.
         Change::MakeKey(request) => secrets::create_rotatable(context, request),
+        Change::ImportKey { key, access_key_id } => imported::import_key(context, key, access_key_id),
+        Change::CreateInitialBucket { name, entry_id } => {
+            imported::create_bucket(context, auth, name, *entry_id)
+        }
         Change::RotateKey { tenant, name, secret, overlap_ms } => {
             secrets::rotate(context, *tenant, name, secret, *overlap_ms)
         }
@@ -123,11 +128,14 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         Change::CreateKey { .. } | Change::Principals { change: PrincipalChange::Create { .. }, .. } => {
             matches!(answer, Answer::Key { .. })
         }
-        Change::MakeKey(_) | Change::RotateKey { .. } => matches!(answer, Answer::Secret { .. }),
+        Change::MakeKey(_) | Change::ImportKey { .. } | Change::RotateKey { .. } => {
+            matches!(answer, Answer::Secret { .. })
+        }
         Change::Principals { .. }
         | Change::Namespace(_)
         | Change::RevokeKey { .. }
         | Change::SetQuota { .. }
+        | Change::CreateInitialBucket { .. }
         | Change::SetCharging { .. }
         | Change::Encryption(_)
         | Change::Chunking(_) => *answer == Answer::Done,
@@ -162,14 +170,19 @@ fn change_event(
             let detail = format!("principal {principal} may {}", describe_access(*access));
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
-        Change::MakeKey(NewKey { tenant, name, user, principal, access, secret, .. }) => {
-            is_manager_action = user.is_some();
+        Change::MakeKey(key) | Change::ImportKey { key, .. } => {
+            let NewKey { tenant, name, user, principal, access, secret, .. } = key;
+            let id = if let Change::ImportKey { access_key_id, .. } = change {
+                format!("{access_key_id} (imported)")
+            } else {
+                is_manager_action = user.is_some();
+                secret.id.0.simple().to_string()
+            };
             let holder = match user {
                 Some(user) => format!("user {user}"),
                 None => format!("principal {principal}"),
             };
-            let detail =
-                format!("{holder} may {}, access key {}", describe_access(*access), secret.id.0.simple());
+            let detail = format!("{holder} may {}, access key {id}", describe_access(*access));
             (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
         Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. } => {
@@ -219,6 +232,10 @@ fn change_event(
         Change::Chunking(SetChunking { tenant, path, chunking }) => {
             let detail = chunking.map_or_else(|| "as above".to_owned(), |chunking| chunking.to_string());
             (tenant, Event { detail, ..new_event(Action::SetChunking, path.clone()) })
+        }
+        Change::CreateInitialBucket { name, .. } => {
+            let detail = "created by the server's configuration".to_owned();
+            (&auth.tenant, Event { detail, ..new_event(Action::ConfigureBucket, format!("{name}/")) })
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuota { tenant, quota } => {

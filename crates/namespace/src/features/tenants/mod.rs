@@ -16,12 +16,14 @@ use crate::schema::values::{Answer, DeletedTenantRow, KeyRow, Row, TenantNameRow
 use crate::tree::buckets::check_tenant_deletable;
 
 mod change;
+mod imported;
 mod lifecycle;
 pub mod query;
 mod secrets;
 
 pub(crate) use change::administer;
 pub use change::{Administer, Change, is_valid_answer, required_version};
+pub use imported::was_created;
 pub use secrets::{NewKey, NewSecret};
 
 /// The name prefix of the administrator keys that a server registers at its first start.

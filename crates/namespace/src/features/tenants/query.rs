@@ -13,6 +13,7 @@ use crate::limits::TENANTS_REPORTED_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, first, read, refuse};
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::principals::principal;
+use crate::schema::tenants::{UsedNameRow, imported_access_key};
 use crate::schema::values::{
     DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
 };
@@ -117,6 +118,9 @@ pub fn tenant_keys(
     let (found, more) = page(rows, range, limit)?;
     let info = |(key, row): (Key, KeyRow)| {
         let user: Option<PrincipalRow> = read(rows, &principal(tenant, row.principal))?;
+        let oldest_id = row.previous.first().map_or(row.id, |old| old.id);
+        let imported =
+            oldest_id.map_or(Ok(None), |id| read::<UsedNameRow>(rows, &imported_access_key(id)))?;
         Ok(KeyInfo {
             name: String::from_utf8_lossy(keys::tenant_key_name(&key)).into_owned(),
             principal: row.principal,
@@ -127,6 +131,7 @@ pub fn tenant_keys(
             id: row.id,
             ends_ms: row.ends_ms,
             previous: row.previous.iter().map(|old| (old.id, old.ends_ms)).collect(),
+            imported_id: imported.map(|row| row.name),
         })
     };
     Ok((found.into_iter().map(info).collect::<Result<_, RowsError>>()?, more))

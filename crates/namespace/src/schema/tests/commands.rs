@@ -115,7 +115,11 @@ fn golden_commands() {
         ends_ms: Some(300),
     };
     let make = format!("{head}060610{T}016b01016110{M}0110{M}{h}02010201ac0200");
-    check(administer(Change::MakeKey(key)), &make);
+    check(administer(Change::MakeKey(key.clone())), &make);
+    let import = administer(Change::ImportKey { key, access_key_id: "b".into() });
+    check(import, &format!("{head}060f10{T}016b01016110{M}0110{M}{h}02010201ac02016200"));
+    let bucket = Change::CreateInitialBucket { name: "b".into(), entry_id: sample_id(EntryId::from_random) };
+    check(administer(bucket), &format!("{head}0610016210{M}00"));
     let rotate = Change::RotateKey { tenant: tenant(), name: "k".into(), secret: secret(), overlap_ms: 300 };
     check(administer(rotate), &format!("{head}060710{T}016b10{M}{h}020102ac0200"));
     check(administer(Change::SuspendTenant { tenant: tenant() }), &format!("{head}060810{T}00"));

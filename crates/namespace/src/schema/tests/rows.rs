@@ -84,6 +84,7 @@ fn golden_values() {
     check(row, &format!("02{h}10{M}0000050110{M}010701{h}0110{M}ac02"));
     let encrypted = EncryptedSecret(vec![1, 2]);
     check(AccessKeyRow { token: TokenHash([0xab; 32]), encrypted }, &format!("01{h}020102"));
+    check(UsedNameRow { name: "a".into() }, "010161");
     check(Answer::Secret { id: sample_id(KeyId::from_random) }, &format!("010b10{M}"));
     check(DeletedTenantRow { name: "a".into(), created_ms: 5, deleted_ms: 300 }, "01016105ac02");
     check(
