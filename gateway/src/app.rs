@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::Writer;
-use hay_client::filer::{Caller, TokenHash, Whoami};
+use hay_client::filer::s3::ANONYMOUS;
+use hay_client::filer::{Caller, MetadataQuery, MetadataReply, SignIn, SignedIn, TokenHash, Whoami};
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHANGES_LONG_POLLS_MAX, CHUNK_BYTES_MAX};
@@ -15,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::Authenticated;
+use crate::auth::{Authenticated, bearer_token};
 use crate::chunk_codec::ChunkCodec;
 use crate::config::{GatewayConfig, GatewayDeps};
 use crate::download::cache::ReadCache;
@@ -32,12 +33,12 @@ use crate::memory::responses::ResponseMemory;
 use crate::memory::spill::SpillDir;
 use crate::memory::uploads::UploadMemory;
 use crate::meters::Meters;
-use crate::oidc::Issuers;
+use crate::oidc::{Issuers, Verified};
 use crate::passwords::Passwords;
 use crate::path_locks::PathLocks;
 use crate::presigned::{AuditedDownloads, UrlSigner};
 use crate::resumable::rereads::Rereads;
-use crate::s3::{HashWorkers, SecretCache};
+use crate::s3::{HashWorkers, SecretCache, SessionKeys};
 use crate::space::SpaceMeter;
 use crate::tenant_cache::TenantCache;
 use crate::tokens::Tokens;
@@ -99,6 +100,7 @@ pub(crate) struct App {
     pub(crate) key_secret_cipher: SecretCipher,
     /// The secrets with which S3 requests are signed.
     pub(crate) s3_secrets: SecretCache,
+    pub(crate) s3_sessions: SessionKeys,
     pub(crate) s3_hash_workers: HashWorkers,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
@@ -154,6 +156,7 @@ impl App {
             key_secret_cipher: deps.key.cipher("secrets of keys"),
             gear_table: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
             s3_secrets: SecretCache::default(),
+            s3_sessions: SessionKeys::new(&deps.key),
             s3_hash_workers: HashWorkers::default(),
             readiness: tokio::sync::Mutex::new(None),
             space: SpaceMeter::default(),
@@ -209,8 +212,31 @@ impl App {
 
     /// Parses the bearer token and verifies what the gateway can. The filer does the rest on each call.
     pub(crate) async fn authenticate(&self, headers: &HeaderMap) -> Result<Authenticated, Failure> {
+        if self.issuers.has_rules()
+            && let Some(token) = self.issuers.read(bearer_token(headers)?).await?
+        {
+            // Boxed, so that it does not enlarge the future of every request.
+            return Box::pin(self.apply_rules(token)).await;
+        }
         let clock = self.deps.clock.as_ref();
         Authenticated::from_headers(headers, &self.tokens, &self.issuers, clock).await
+    }
+
+    /// Rules come before mapped identities, or a tenant's manager could claim the subjects of another's rule.
+    async fn apply_rules(&self, token: Verified) -> Result<Authenticated, Failure> {
+        let token_hash = match self.issuers.match_rule(&token, None)? {
+            None => token.identity.token_hash(),
+            rule => self.sign_in(SignIn { identity: token.identity, rule }).await?.token.0,
+        };
+        Ok(Authenticated::from_identity(token_hash, token.expires_ms))
+    }
+
+    /// Returns the user of a verified identity.
+    pub(crate) async fn sign_in(&self, request: SignIn) -> Result<SignedIn, Failure> {
+        match self.deps.filer.query(Caller::from(&ANONYMOUS), &MetadataQuery::SignIn(request)).await? {
+            MetadataReply::SignIn(user) => Ok(user),
+            _ => Err(Failure::new(ErrorCode::Internal, "the filer's reply has an unexpected type")),
+        }
     }
 
     /// Verifies the caller's token with the filer. For requests that would otherwise make no filer call.

@@ -46,22 +46,9 @@ impl Authenticated {
         issuers: &Issuers,
         clock: &dyn Clock,
     ) -> Result<Self, Failure> {
-        let mut values = headers.get_all(AUTHORIZATION).iter();
-        let (Some(value), None) = (values.next(), values.next()) else {
-            return Err(unauthenticated("send exactly one header \"Authorization: Bearer TOKEN\""));
-        };
-        let text = value.to_str().map_err(|_| unauthenticated("the Authorization header is not ASCII"))?;
-        let (scheme, token) = text.trim().split_once(' ').unwrap_or((text, ""));
-        let token = token.trim();
-        if !scheme.eq_ignore_ascii_case("bearer") {
-            return Err(unauthenticated("the scheme of the Authorization header is not Bearer"));
-        }
+        let token = bearer_token(headers)?;
         if let Some((token_hash, expires_ms)) = issuers.verify(token).await? {
-            return Ok(Self {
-                expires_ms: Some(expires_ms),
-                is_external: true,
-                ..Self::from_signature(token_hash)
-            });
+            return Ok(Self::from_identity(token_hash, expires_ms));
         }
         if token.is_empty() || token.len() > TOKEN_BYTES_MAX || token.contains([' ', '\t']) {
             return Err(unauthenticated("the bearer token is empty, too long or contains spaces"));
@@ -83,6 +70,11 @@ impl Authenticated {
             is_presigned: false,
             connection: None,
         }
+    }
+
+    /// Returns the caller of an external issuer's verified token, or of S3 credentials that were issued for one.
+    pub(crate) fn from_identity(token_hash: [u8; 32], expires_ms: u64) -> Self {
+        Self { expires_ms: Some(expires_ms), is_external: true, ..Self::from_signature(token_hash) }
     }
 
     /// Returns the key for which a verified presigned URL acts. The handler must keep to the grant.
@@ -182,6 +174,20 @@ impl Authenticated {
     pub(crate) fn token_hash(&self) -> [u8; 32] {
         self.token_hash
     }
+}
+
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Result<&str, Failure> {
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let (Some(value), None) = (values.next(), values.next()) else {
+        return Err(unauthenticated("send exactly one header \"Authorization: Bearer TOKEN\""));
+    };
+    let text = value.to_str().map_err(|_| unauthenticated("the Authorization header is not ASCII"))?;
+    let (scheme, token) = text.trim().split_once(' ').unwrap_or((text, ""));
+    let token = token.trim();
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(unauthenticated("the scheme of the Authorization header is not Bearer"));
+    }
+    Ok(token)
 }
 
 fn unauthenticated(reason: &str) -> Failure {

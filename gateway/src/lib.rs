@@ -64,7 +64,7 @@ pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
 pub use limits::READ_CACHE_BYTES;
-pub use oidc::{Algorithm, OidcConfig, OidcConfigError, ParseAlgorithmError};
+pub use oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError};
 pub use openapi::openapi;
 pub use outbound::{CaBundle, CaBundleError};
 pub use s3::S3Config;

@@ -152,6 +152,16 @@ pub const OIDC_RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 pub const OIDC_WAITING_MAX: usize = 64;
 /// Allowed clock skew between an issuer and a gateway.
 pub const OIDC_LEEWAY: Duration = Duration::from_secs(60);
+/// Rules that map claims to tenants.
+pub const OIDC_RULES_MAX: usize = 1_000;
+/// Length of a role's name, as in AWS.
+pub const OIDC_ROLE_BYTES_MAX: usize = 64;
+/// Groups that a rule yields for one token.
+pub const OIDC_GROUPS_MAX: usize = 256;
+/// Lifetimes that an STS request may ask for, as in AWS.
+pub const STS_DURATION_SECONDS: std::ops::RangeInclusive<u64> = 900..=12 * 3600;
+/// Size of the body of an STS request.
+pub const STS_BODY_BYTES_MAX: usize = OIDC_TOKEN_BYTES_MAX + 8 * KIB;
 
 // ---- shares between tenants ----
 

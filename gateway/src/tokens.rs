@@ -45,12 +45,13 @@ pub(crate) struct Tokens {
 
 impl Tokens {
     pub(crate) fn new(key: &ClusterKey) -> Self {
-        let secret = |purpose| hmac::Key::new(HMAC_SHA256, &key.derive(purpose));
-        Self {
-            audience: key.cluster(),
-            signing_key: secret("signatures of bearer tokens"),
-            masking_key: secret("masks of bearer tokens"),
-        }
+        Self::of_kind(key, "bearer tokens")
+    }
+
+    /// Tokens of one kind are invalid as any other. `kind` is a key derivation label, and must never change.
+    pub(crate) fn of_kind(key: &ClusterKey, kind: &str) -> Self {
+        let secret = |purpose| hmac::Key::new(HMAC_SHA256, &key.derive(&format!("{purpose} of {kind}")));
+        Self { audience: key.cluster(), signing_key: secret("signatures"), masking_key: secret("masks") }
     }
 
     /// Issues a token for the key with the hash `token_hash`.
@@ -74,6 +75,17 @@ impl Tokens {
     /// # Errors
     /// Returns `unauthenticated` if the token is forged, expired or from another cluster.
     pub(crate) fn verify(&self, token: &str, clock: &dyn Clock) -> Result<Option<([u8; 32], u64)>, Failure> {
+        match self.open(token)? {
+            Some((_, expires_ms)) if clock.wall_ms() >= expires_ms => Err(Failure::new(
+                ErrorCode::Unauthenticated,
+                "the bearer token has expired; request a new one",
+            )),
+            opened => Ok(opened),
+        }
+    }
+
+    /// Like [`Tokens::verify`], but leaves the expiry to the caller.
+    pub(crate) fn open(&self, token: &str) -> Result<Option<([u8; 32], u64)>, Failure> {
         let Some(encoded) = token.strip_prefix(PREFIX) else { return Ok(None) };
         let unauthenticated = |reason: &str| Failure::new(ErrorCode::Unauthenticated, reason);
         let unknown = || unauthenticated("the bearer token was not issued by this cluster");
@@ -85,9 +97,6 @@ impl Tokens {
         let (cluster, expires_ms, hash) = self.read(signed).ok_or_else(unknown)?;
         if cluster != self.audience {
             return Err(unauthenticated("the bearer token is for another cluster"));
-        }
-        if clock.wall_ms() >= expires_ms {
-            return Err(unauthenticated("the bearer token has expired; request a new one"));
         }
         Ok(Some((hash, expires_ms)))
     }

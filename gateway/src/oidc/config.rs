@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use super::fetch;
 use super::keys::{Algorithm, KeySet, USABLE_KEY};
-use crate::limits::OIDC_ISSUERS_MAX;
+use super::rules::OidcRule;
+use crate::limits::{OIDC_ISSUERS_MAX, OIDC_RULES_MAX};
 use crate::outbound::{CaBundle, trusted};
 
 /// The external issuers whose tokens a gateway accepts.
@@ -16,7 +17,10 @@ pub struct OidcConfig {
     pub(super) algorithms: Vec<Algorithm>,
     /// The issuers whose keys come from a file instead of discovery.
     pub(super) key_files: HashMap<String, PathBuf>,
+    /// The issuers that require a bearer token for discovery.
+    pub(super) token_files: HashMap<String, PathBuf>,
     pub(super) ca: CaBundle,
+    pub(super) rules: Vec<OidcRule>,
 }
 
 /// An invalid issuer configuration.
@@ -33,15 +37,21 @@ pub enum OidcConfigError {
     /// There are too many issuers.
     #[error("at most {OIDC_ISSUERS_MAX} issuers can be configured")]
     TooMany,
-    /// A key file belongs to no issuer, or to one that already has a file.
+    /// A key or token file belongs to no issuer, or to one that already has a file.
     #[error("{0:?} must have the form ISSUER=FILE, with an issuer of --oidc-issuer that has no other file")]
     KeyFileIssuer(String),
-    /// A key file cannot be read or parsed.
+    /// A key or token file cannot be read or parsed.
     #[error("{0}")]
     KeyFile(String),
     /// No key in a file can verify tokens.
     #[error("{0} has no usable key: {USABLE_KEY}")]
     NoUsableKey(PathBuf),
+    /// The rule for this role is invalid.
+    #[error("the rule for role {0:?} is invalid: {1}")]
+    Rule(String, String),
+    /// There are too many rules.
+    #[error("at most {OIDC_RULES_MAX} rules can be configured")]
+    TooManyRules,
 }
 
 impl OidcConfig {
@@ -86,6 +96,51 @@ impl OidcConfig {
     /// # Errors
     /// Fails if the issuer is ambiguous, or the file has no usable key.
     pub fn with_key_file(mut self, setting: &str) -> Result<Self, OidcConfigError> {
+        let (issuer, file) = self.issuer_and_file(setting)?;
+        let keys = fetch::keys_in_file(&file).map_err(|error| OidcConfigError::KeyFile(error.to_string()))?;
+        if KeySet::new(keys, &self.algorithms).is_empty() {
+            return Err(OidcConfigError::NoUsableKey(file));
+        }
+        match self.key_files.insert(issuer, file) {
+            None => Ok(self),
+            Some(_) => Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
+        }
+    }
+
+    /// Authenticates to an issuer with the token in a file. `setting` is as in [`OidcConfig::with_key_file`].
+    ///
+    /// # Errors
+    /// Fails if the issuer is ambiguous, or the file cannot be read.
+    pub fn with_token_file(mut self, setting: &str) -> Result<Self, OidcConfigError> {
+        let (issuer, file) = self.issuer_and_file(setting)?;
+        fetch::token_in_file(&file).map_err(|error| OidcConfigError::KeyFile(error.to_string()))?;
+        match self.token_files.insert(issuer, file) {
+            None => Ok(self),
+            Some(_) => Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
+        }
+    }
+
+    /// Adds a rule after those already added.
+    ///
+    /// # Errors
+    /// Fails if the rule is malformed, repeats a role or has an unknown issuer.
+    pub fn with_rule(mut self, rule: OidcRule) -> Result<Self, OidcConfigError> {
+        let invalid = |reason: &str| OidcConfigError::Rule(rule.role.clone(), reason.to_owned());
+        rule.check().map_err(|reason| invalid(&reason))?;
+        if !self.issuers.iter().any(|(name, _)| *name == rule.issuer) {
+            return Err(invalid("its issuer is not one of --oidc-issuer"));
+        }
+        if self.rules.iter().any(|other| other.role == rule.role) {
+            return Err(invalid("another rule has the same role"));
+        }
+        if self.rules.len() == OIDC_RULES_MAX {
+            return Err(OidcConfigError::TooManyRules);
+        }
+        self.rules.push(rule);
+        Ok(self)
+    }
+
+    fn issuer_and_file(&self, setting: &str) -> Result<(String, PathBuf), OidcConfigError> {
         let mut names = self.issuers.iter().map(|(name, _)| name);
         let issuer_and_file =
             names.find_map(|name| Some((name, setting.strip_prefix(name)?.strip_prefix('=')?)));
@@ -94,14 +149,6 @@ impl OidcConfig {
             (None, [(only, _)]) if !setting.contains("://") => (only, setting),
             (None, _) => return Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
         };
-        let file = PathBuf::from(file);
-        let keys = fetch::keys_in_file(&file).map_err(|error| OidcConfigError::KeyFile(error.to_string()))?;
-        if KeySet::new(keys, &self.algorithms).is_empty() {
-            return Err(OidcConfigError::NoUsableKey(file));
-        }
-        match self.key_files.insert(issuer.clone(), file) {
-            None => Ok(self),
-            Some(_) => Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
-        }
+        Ok((issuer.clone(), PathBuf::from(file)))
     }
 }

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use hay_common::text_file;
-use reqwest::Url;
+use reqwest::{StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::limits::OIDC_DOCUMENT_BYTES_MAX;
+use crate::limits::{OIDC_DOCUMENT_BYTES_MAX, OIDC_TOKEN_BYTES_MAX};
 use crate::outbound::{self, CaBundle, certificate_advice, root_cause, trusted};
 
 /// Why an issuer's keys could not be fetched.
@@ -17,7 +17,13 @@ pub(super) enum FetchError {
     #[error("{url} does not answer: {cause}{advice}", url = .0, cause = root_cause(.1), advice = certificate_advice(.1, "--oidc-ca-file"))]
     Http(Url, #[source] reqwest::Error),
     #[error("{0} returned {1}")]
-    Status(Url, reqwest::StatusCode),
+    Status(Url, StatusCode),
+    #[error(
+        "{0} returned {1}; give the gateway a token for it with --oidc-token-file, or use --oidc-jwks-file"
+    )]
+    Denied(Url, StatusCode),
+    #[error("cannot read the token in {0}: {1}")]
+    TokenFile(PathBuf, String),
     #[error("the document at {0} has more than {OIDC_DOCUMENT_BYTES_MAX} bytes")]
     TooLarge(Url),
     #[error("cannot parse the document at {0}: {1}")]
@@ -51,13 +57,23 @@ pub(super) fn keys_in_file(path: &Path) -> Result<Vec<Value>, FetchError> {
     Ok(set.keys)
 }
 
+/// Reads the token with which the gateway authenticates to an issuer. This blocks.
+pub(super) fn token_in_file(path: &Path) -> Result<String, FetchError> {
+    let text = text_file::read_path(path, OIDC_TOKEN_BYTES_MAX as u64);
+    Ok(text.map_err(|error| FetchError::TokenFile(path.to_owned(), error.to_string()))?.trim().to_owned())
+}
+
 /// Fetches all keys that `issuer` publishes.
-pub(super) async fn keys(issuer: &str, ca: &CaBundle) -> Result<Vec<Value>, FetchError> {
+pub(super) async fn keys(
+    issuer: &str,
+    ca: &CaBundle,
+    token_file: Option<&Path>,
+) -> Result<Vec<Value>, FetchError> {
     let trusted_url =
         |address: &str| trusted(address).ok_or_else(|| FetchError::InsecureUrl(address.to_owned()));
     let discovery_url =
         trusted_url(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
-    let found: Discovery = fetch_json(discovery_url.clone(), ca).await?;
+    let found: Discovery = fetch_json(discovery_url.clone(), ca, token_file).await?;
     if found.issuer != issuer {
         return Err(FetchError::IssuerMismatch(found.issuer));
     }
@@ -65,14 +81,29 @@ pub(super) async fn keys(issuer: &str, ca: &CaBundle) -> Result<Vec<Value>, Fetc
     if discovery_url.scheme() == "https" && keys_url.scheme() != "https" {
         return Err(FetchError::InsecureUrl(found.jwks_uri));
     }
-    Ok(fetch_json::<KeySetDocument>(keys_url, ca).await?.keys)
+    Ok(fetch_json::<KeySetDocument>(keys_url, ca, token_file).await?.keys)
 }
 
-async fn fetch_json<T: DeserializeOwned>(url: Url, ca: &CaBundle) -> Result<T, FetchError> {
+async fn fetch_json<T: DeserializeOwned>(
+    url: Url,
+    ca: &CaBundle,
+    token_file: Option<&Path>,
+) -> Result<T, FetchError> {
     let failed = |error| FetchError::Http(url.clone(), error);
     // Use a new client each time. Fetches are too rare to benefit from pooled connections.
     let http = outbound::client(&url, ca).build().map_err(failed)?;
     let mut response = http.get(url.clone()).send().await.map_err(failed)?;
+    let is_denied = |status| matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+    // The token is sent only on demand, because a third party may host the key set. The kubelet renews the file.
+    if let Some(file) = token_file.filter(|_| is_denied(response.status())) {
+        let path = file.to_owned();
+        let read = tokio::task::spawn_blocking(move || token_in_file(&path)).await;
+        let token = read.map_err(|error| FetchError::TokenFile(file.to_owned(), error.to_string()))??;
+        response = http.get(url.clone()).bearer_auth(token).send().await.map_err(failed)?;
+    }
+    if is_denied(response.status()) {
+        return Err(FetchError::Denied(url, response.status()));
+    }
     if !response.status().is_success() {
         return Err(FetchError::Status(url, response.status()));
     }

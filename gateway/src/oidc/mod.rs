@@ -8,6 +8,7 @@
 mod config;
 mod fetch;
 mod keys;
+mod rules;
 mod token;
 
 #[cfg(test)]
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hay_client::filer::RuleMatch;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
@@ -39,6 +41,19 @@ use token::Jwt;
 
 pub use config::{OidcConfig, OidcConfigError};
 pub use keys::{Algorithm, ParseAlgorithmError};
+pub use rules::OidcRule;
+pub(crate) use token::EXPIRED;
+
+/// Precedes the reason in the error for an invalid token.
+pub(crate) const INVALID_TOKEN: &str = "the bearer token is invalid: ";
+
+/// A token whose signature, audience and times have been checked.
+pub(crate) struct Verified {
+    pub(crate) identity: Identity,
+    /// In Unix milliseconds, including the allowance for clock skew.
+    pub(crate) expires_ms: u64,
+    claims: Value,
+}
 
 /// The cached keys of an issuer.
 #[derive(Default)]
@@ -55,6 +70,8 @@ struct Issuer {
     algorithms: Vec<Algorithm>,
     /// If set, the keys come from this file, and the issuer is never contacted.
     key_file: Option<PathBuf>,
+    /// Holds the bearer token for an issuer that does not publish its keys openly.
+    token_file: Option<PathBuf>,
     ca: CaBundle,
     clock: SharedClock,
     cached: Mutex<KeyCache>,
@@ -64,12 +81,14 @@ struct Issuer {
 }
 
 fn unauthenticated(reason: &str) -> Failure {
-    Failure::new(ErrorCode::Unauthenticated, format!("the bearer token is invalid: {reason}"))
+    Failure::new(ErrorCode::Unauthenticated, format!("{INVALID_TOKEN}{reason}"))
 }
 
 impl Issuer {
     async fn load_keys(&self) -> Result<Vec<Value>, FetchError> {
-        let Some(file) = &self.key_file else { return fetch::keys(&self.name, &self.ca).await };
+        let Some(file) = &self.key_file else {
+            return fetch::keys(&self.name, &self.ca, self.token_file.as_deref()).await;
+        };
         let path = file.clone();
         let read = tokio::task::spawn_blocking(move || fetch::keys_in_file(&path)).await;
         read.map_err(|error| FetchError::File(file.clone(), error.to_string()))?
@@ -154,6 +173,7 @@ impl Issuer {
 /// Verifies tokens from the configured issuers.
 pub(crate) struct Issuers {
     all: Vec<Arc<Issuer>>,
+    rules: Vec<OidcRule>,
     clock: SharedClock,
     /// One permit per request waiting for an issuer. This is limited because each also holds one of the
     /// gateway's shared request permits.
@@ -168,6 +188,7 @@ impl Issuers {
                 audiences: audiences.clone(),
                 algorithms: config.algorithms.clone(),
                 key_file: config.key_files.get(name).cloned(),
+                token_file: config.token_files.get(name).cloned(),
                 ca: config.ca.clone(),
                 clock: clock.clone(),
                 cached: Mutex::default(),
@@ -175,7 +196,12 @@ impl Issuers {
             })
         };
         let all = config.issuers.iter().map(issuer).collect();
-        Self { all, clock: clock.clone(), wait_permits: Arc::new(Semaphore::new(OIDC_WAITING_MAX)) }
+        Self {
+            all,
+            rules: config.rules.clone(),
+            clock: clock.clone(),
+            wait_permits: Arc::new(Semaphore::new(OIDC_WAITING_MAX)),
+        }
     }
 
     /// Fetches all keys at startup and then periodically, so that withdrawn keys soon stop working. Never
@@ -212,6 +238,31 @@ impl Issuers {
     /// Returns `unauthenticated` for an invalid token, `unavailable` if the issuer's keys are needed and
     /// cannot be fetched, or `overloaded`.
     pub(crate) async fn verify(&self, token: &str) -> Result<Option<([u8; 32], u64)>, Failure> {
+        Ok(self.read(token).await?.map(|token| (token.identity.token_hash(), token.expires_ms)))
+    }
+
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.rules.is_empty()
+    }
+
+    /// Applies the rule of `role`, or else the first rule that matches. Returns `None` if there is no such rule.
+    ///
+    /// # Errors
+    /// Returns `forbidden` if the rule does not admit the token.
+    pub(crate) fn match_rule(
+        &self,
+        token: &Verified,
+        role: Option<&str>,
+    ) -> Result<Option<RuleMatch>, Failure> {
+        let is_selected = |rule: &&OidcRule| match role {
+            Some(role) => rule.role == role,
+            None => rule.mismatch(token).is_none(),
+        };
+        self.rules.iter().find(is_selected).map(|rule| rule.apply(token)).transpose()
+    }
+
+    /// Like [`Issuers::verify`], but returns the token's identity and claims.
+    pub(crate) async fn read(&self, token: &str) -> Result<Option<Verified>, Failure> {
         if self.all.is_empty() || !token::looks_like_jwt(token) {
             return Ok(None);
         }
@@ -228,6 +279,6 @@ impl Issuers {
             return Err(unauthenticated("its signature does not match"));
         }
         let identity = Identity { issuer: jwt.claims.iss, subject: jwt.claims.sub };
-        Ok(Some((identity.token_hash(), expires_ms)))
+        Ok(Some(Verified { identity, expires_ms, claims: jwt.document }))
     }
 }

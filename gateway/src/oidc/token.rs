@@ -9,6 +9,9 @@ use serde_json::Value;
 use super::keys::{Algorithm, KeySet};
 use crate::limits::OIDC_LEEWAY;
 
+/// The reason for refusing an expired token.
+pub(crate) const EXPIRED: &str = "it has expired; request a new one";
+
 /// Whether a bearer token looks like a JWT. The cluster's own tokens never contain a dot.
 pub(super) fn looks_like_jwt(token: &str) -> bool {
     token.contains('.')
@@ -50,6 +53,8 @@ pub(super) struct Jwt<'t> {
     /// ID of the signing key.
     pub key: String,
     pub claims: Claims,
+    /// All claims, for the rules.
+    pub document: Value,
     algorithm: Algorithm,
     message: &'t [u8],
     signature: Vec<u8>,
@@ -89,11 +94,12 @@ impl<'t> Jwt<'t> {
             return Err("it requires extensions (`crit`), which are not supported");
         }
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed)?;
+        let document = decoded(claims).ok_or(malformed)?;
         let claims: Claims = decoded(claims).ok_or(malformed)?;
         if claims.events.is_some() {
             return Err("it is a security event token, which grants no access");
         }
-        Ok(Self { key: kid, claims, algorithm, message: message.as_bytes(), signature })
+        Ok(Self { key: kid, claims, document, algorithm, message: message.as_bytes(), signature })
     }
 
     /// Whether one of `keys` signed the token.
@@ -120,7 +126,7 @@ impl<'t> Jwt<'t> {
             return Err("it is for another audience");
         }
         if expires_ms <= now_ms {
-            return Err("it has expired; request a new one");
+            return Err(EXPIRED);
         }
         if valid_from_ms > now_ms.saturating_add(leeway) {
             return Err("it is not valid yet; check the clocks of its issuer and of this gateway");

@@ -78,6 +78,12 @@ pub(crate) async fn authenticate(
 /// Checks a signature against the secret of its access key. The sender of a presigned URL or form does not
 /// hold that secret.
 pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Result<Identity, Failure> {
+    if let Some(token) = &claim.session_token {
+        let caller = app.s3_sessions.caller(&claim.access_key_id, token, app.deps.clock.wall_ms())?;
+        let key = claim.signing_key(app.s3_sessions.secret(token).as_bytes());
+        let signing = claim.verify(&key)?;
+        return Ok(Identity { caller: caller.presigned(is_presigned), is_anonymous: false, signing });
+    }
     let id: KeyId = claim.access_key_id.parse().map_err(|_| unknown_key(&claim.access_key_id))?;
     let (token_hash, signing) = match app.s3_secrets.get(id) {
         Some(cached) if claim.accepts(&cached.signing_key) => {

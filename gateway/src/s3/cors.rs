@@ -13,7 +13,7 @@ use hay_client::filer::s3::{CorsRule, ErrorFields, S3Code, S3Read};
 use hay_common::error::{ErrorCode, Failure};
 use hay_s3::documents::cors::find_rule;
 use hay_s3::limits::CORS_REQUEST_HEADERS_MAX;
-use hay_s3::signature::presigning_key;
+use hay_s3::signature::{presigning_key, presigning_session};
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, AUTHORIZATION, VARY};
 use http::{HeaderValue, StatusCode};
 
@@ -116,7 +116,17 @@ async fn rules(request: &S3Request, caller: Option<Authenticated>) -> Result<Vec
 
 /// An invalid key gets the same answer as a bucket without rules.
 async fn rules_for_key(request: &S3Request, id: &str) -> Result<Vec<CorsRule>, Failure> {
-    let found = async { rules(request, Some(unverified_caller(&request.app, id).await?)).await };
+    let app = &request.app;
+    let found = async {
+        let caller = match presigning_session(&request.params) {
+            Some(token) => match app.s3_sessions.caller(id, token, app.deps.clock.wall_ms()) {
+                Ok(caller) => caller,
+                Err(_) => return Ok(Vec::new()),
+            },
+            None => unverified_caller(app, id).await?,
+        };
+        rules(request, Some(caller)).await
+    };
     match found.await {
         Err(failure) if matches!(failure.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
             Ok(Vec::new())

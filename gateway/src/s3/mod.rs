@@ -18,10 +18,13 @@ mod payload;
 pub(crate) mod request;
 mod response;
 mod service;
+mod sessions;
+mod sts;
 
 pub(crate) use auth::SecretCache;
 pub(crate) use payload::HashWorkers;
 pub(crate) use service::answer;
+pub(crate) use sessions::SessionKeys;
 
 /// Operator settings of the S3 API.
 #[derive(Debug, Clone, Default)]

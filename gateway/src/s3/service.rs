@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
 use super::request::{Permits, S3Request};
-use super::{buckets, cors, dispatch, form, response};
+use super::{buckets, cors, dispatch, form, response, sts};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::fair_share::try_acquire;
@@ -67,6 +67,9 @@ async fn admit(
     let params = Params::parse(head.uri.query().unwrap_or_default())?;
     // Held until the operation is known, because authentication may call the filer.
     let request_permit = try_acquire(&app.requests)?;
+    if sts::is_call(&head.method, &address, &params) {
+        return Ok(Box::pin(sts::answer(app, &head, body)).await);
+    }
     let identity = match head.method {
         // A browser sends a preflight request to the signed URL, but with another method.
         Method::OPTIONS => Identity::anonymous(),

@@ -28,10 +28,13 @@ pub use streaming::{BodySigning, ChunkSigner};
 pub use v4::SigningKey;
 
 const AMZ_PREFIX: &str = "x-amz-";
+const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// A signature that has not been verified yet.
 pub struct Claim {
     pub access_key_id: String,
+    /// Set if the access key is a temporary one.
+    pub session_token: Option<String>,
     /// `DATE/REGION/s3/aws4_request` for version 4. `None` for version 2.
     scope: Option<String>,
     /// The time of a version 4 request, if signed chunks may follow it.
@@ -79,8 +82,7 @@ impl Claim {
             }
             _ => return S3Code::InvalidArgument.fail("the request has several signatures; send only one"),
         };
-        refuse_session_token(head.headers.get("x-amz-security-token").map(text_of))?;
-        Ok(Some(claim))
+        Ok(Some(claim.with_session_token(head.headers.get(SESSION_TOKEN).map(text_of))))
     }
 
     /// Reads the signature of a form's policy, or returns `None` if the form has neither.
@@ -89,14 +91,18 @@ impl Claim {
     /// Returns `InvalidArgument` if one of the fields that make up a signature is missing or malformed.
     pub fn from_form(form: &Form) -> Result<Option<Self>, Failure> {
         let has_any = |names: &[&str]| names.iter().any(|name| form.get(name).is_some());
-        refuse_session_token(form.get("x-amz-security-token"))?;
-        if has_any(&["x-amz-algorithm", "x-amz-credential", "x-amz-signature"]) {
-            v4::from_form(form).map(Some)
+        let claim = if has_any(&["x-amz-algorithm", "x-amz-credential", "x-amz-signature"]) {
+            v4::from_form(form)?
         } else if has_any(&["awsaccesskeyid", "signature", "policy"]) {
-            v2::from_form(form).map(Some)
+            v2::from_form(form)?
         } else {
-            Ok(None)
-        }
+            return Ok(None);
+        };
+        Ok(Some(claim.with_session_token(form.get(SESSION_TOKEN))))
+    }
+
+    fn with_session_token(self, token: Option<&str>) -> Self {
+        Self { session_token: token.filter(|token| !token.is_empty()).map(str::to_owned), ..self }
     }
 
     /// Whether `key` is the one that this claim needs, given that it comes from the same secret.
@@ -136,6 +142,13 @@ impl Claim {
 /// Returns the access key id that a presigned URL names. Nothing is verified.
 pub fn presigning_key(params: &Params) -> Option<&str> {
     params.get("X-Amz-Credential").and_then(|text| text.split('/').next()).or(params.get("AWSAccessKeyId"))
+}
+
+/// Returns the session token of a presigned URL. Nothing is verified.
+pub fn presigning_session(params: &Params) -> Option<&str> {
+    params.iter().find_map(|(name, value)| {
+        (name.eq_ignore_ascii_case(SESSION_TOKEN) && !value.is_empty()).then_some(value)
+    })
 }
 
 /// The decoded parameters of a URL.
@@ -180,13 +193,6 @@ fn unsupported_scheme(scheme: &str) -> Failure {
     let code =
         if scheme.starts_with("AWS4-ECDSA") { S3Code::NotImplemented } else { S3Code::InvalidArgument };
     code.failure("the signature algorithm is not supported; sign with AWS4-HMAC-SHA256")
-}
-
-fn refuse_session_token(token: Option<&str>) -> Result<(), Failure> {
-    match token {
-        None | Some("") => Ok(()),
-        Some(_) => S3Code::InvalidToken.fail("session tokens are not supported; unset AWS_SESSION_TOKEN"),
-    }
 }
 
 /// Checks the time of a request that is signed in its headers.

@@ -73,6 +73,7 @@ fn claim(
 ) -> Claim {
     Claim {
         access_key_id: access_key_id.to_owned(),
+        session_token: None,
         scope: None,
         timestamp: None,
         string_to_sign,

@@ -119,6 +119,7 @@ pub(super) fn from_form(form: &Form) -> Result<Claim, Failure> {
     let (access_key_id, scope) = split_credential(credential, timestamp, S3Code::InvalidArgument)?;
     Ok(Claim {
         access_key_id: access_key_id.to_owned(),
+        session_token: None,
         scope: Some(scope.to_owned()),
         timestamp: None,
         string_to_sign: form.require("policy")?.into(),
@@ -145,6 +146,7 @@ impl Fields<'_> {
         let path: Cow<str> = percent_encode(&decoded, ESCAPED_IN_PATH).into();
         Ok(Claim {
             access_key_id: access_key_id.to_owned(),
+            session_token: None,
             scope: Some(scope.to_owned()),
             timestamp: self.payload_hash.starts_with(SIGNED_CHUNKS).then(|| self.timestamp.to_owned()),
             string_to_sign: string_to_sign(&path),

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
+use hay_common::text_file;
 use hay_common::units::parse_size;
-use hay_gateway::{Algorithm, CaBundle, OidcConfig};
+use hay_gateway::{Algorithm, CaBundle, OidcConfig, OidcRule};
 
 use super::internal_tls::InternalTlsFlags;
 use crate::flags::{DurabilityFlag, LogFormatFlag};
@@ -66,6 +67,27 @@ pub struct OidcFlags {
     /// several issuers
     #[arg(long, value_name = "[ISSUER=]FILE,…", value_delimiter = ',', env = "HAY_OIDC_JWKS_FILE")]
     pub oidc_jwks_file: Vec<String>,
+    /// File with a bearer token for an issuer that demands one for its keys, as Kubernetes does. `ISSUER=` is
+    /// required if there are several issuers
+    #[arg(long, value_name = "[ISSUER=]FILE,…", value_delimiter = ',', env = "HAY_OIDC_TOKEN_FILE")]
+    pub oidc_token_file: Vec<String>,
+    /// TOML file with rules that map the claims of tokens to a tenant and groups
+    #[arg(long, value_name = "FILE", env = "HAY_OIDC_RULES_FILE")]
+    pub oidc_rules_file: Option<PathBuf>,
+}
+
+const RULES_FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RulesFile {
+    #[serde(default)]
+    rule: Vec<OidcRule>,
+}
+
+fn with_rules(config: OidcConfig, file: &Path) -> anyhow::Result<OidcConfig> {
+    let rules: RulesFile = toml::from_str(&text_file::read_path(file, RULES_FILE_BYTES_MAX)?)?;
+    Ok(rules.rule.into_iter().try_fold(config, OidcConfig::with_rule)?)
 }
 
 impl OidcFlags {
@@ -75,6 +97,13 @@ impl OidcFlags {
         let mut config = config.context("invalid --oidc-issuer or --oidc-audience")?;
         for setting in &self.oidc_jwks_file {
             config = config.with_key_file(setting).context("--oidc-jwks-file")?;
+        }
+        for setting in &self.oidc_token_file {
+            config = config.with_token_file(setting).context("--oidc-token-file")?;
+        }
+        if let Some(file) = &self.oidc_rules_file {
+            config =
+                with_rules(config, file).with_context(|| format!("--oidc-rules-file {}", file.display()))?;
         }
         Ok(config.with_ca(ca_bundle("--oidc-ca-file", self.oidc_ca_file.as_deref())?))
     }
