@@ -10,6 +10,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import tomllib
 import unittest
 from http.client import HTTPConnection
 from pathlib import Path
@@ -41,6 +42,10 @@ OFFSITE = (
     "offsite.existingSecret=offsite-keys,offsite.every=1m,offsite.baseEvery=12h"
 )
 RESTORE = "offsite.restore.from=gs://old/hay,offsite.restore.args={--take-over},offsite.existingSecret=offsite-keys"
+OIDC = (
+    "oidc.issuer=https://127.0.0.1:6443,oidc.inCluster=true,oidc.rules[0].role=pod,oidc.rules[0].tenant=acme,"
+    r"oidc.rules[0].claims./kubernetes\.io/namespace=ml"
+)
 CONFIGURATIONS = [
     (),
     (HA,),
@@ -203,6 +208,17 @@ class Rendering(unittest.TestCase):
             rule = objects["Ingress/gateway"]["spec"]["rules"][1]
             backend = rule["http"]["paths"][0]["backend"]["service"]
             self.assertEqual((rule["host"], backend["name"]), ("*.s3.example.com", "s3"))
+
+    def test_identity_rules_reach_the_gateway_and_restart_it(self) -> None:
+        for preset, workload in (HA, "Deployment/gateway"), (SINGLE, "StatefulSet/server"):
+            objects = render(preset, OIDC)
+            (rule,) = tomllib.loads(objects["ConfigMap/oidc-rules"]["data"]["rules.toml"])["rule"]
+            self.assertEqual(rule["claims"], {"/kubernetes.io/namespace": "ml"})
+            for flag in f"issuer={rule['issuer']}", "rules-file=/oidc/rules.toml", "token-file=/oidc/token":
+                self.assertIn(f"--oidc-{flag}", pod(objects[workload])["containers"][0]["command"])
+            self.assertNotEqual(pod(objects[workload]), pod(render(preset, OIDC + "2")[workload]))
+        with self.assertRaisesRegex(Refused, "need oidc.issuer"):
+            render("oidc.inCluster=true")
 
     def test_cors_origins_reach_the_gateway_in_both_modes(self) -> None:
         for mode in (HA, SINGLE):

@@ -79,11 +79,13 @@ class Put:
         return requests.put(url, data=body, headers=self.headers, verify=self.server.verify, timeout=60)
 
 
-def chunked(key, bucket, mode, data, chunk_bytes=65536, length=None, checksum=None):
+def chunked(key, bucket, mode, data, chunk_bytes=65536, length=None, checksum=None, session_token=None):
     """Returns a request and the pieces of its aws-chunked body. The last piece is the trailer."""
     headers = {"content-encoding": "aws-chunked", "x-amz-decoded-content-length": str(length or len(data))}
     if mode != SIGNED:
         headers["x-amz-trailer"] = "x-amz-checksum-crc32"
+    if session_token:
+        headers["x-amz-security-token"] = session_token
     put, pieces = Put(key, bucket, mode, headers), []
     for chunk in [data[at : at + chunk_bytes] for at in range(0, len(data), chunk_bytes)] + [b""]:
         header = f"{len(chunk):x}"

@@ -35,7 +35,7 @@ internalTls:
 podAntiAffinity: required
 # Allows an upgrade to change the number of masters or filers. The guide lists the steps that go with it.
 allowMembershipChange: false
-# An existing service account for all pods, for example for a cloud identity. Its API token is not mounted.
+# An existing service account for all pods, for example for a cloud identity. Only oidc.inCluster mounts its API token.
 serviceAccountName: ""
 priorityClassName: ""
 
@@ -130,6 +130,15 @@ s3:
   # With ingress.enabled, the host names that the Ingress sends to the S3 API, such as s3.example.com and
   # "*.s3.example.com". The certificate in ingress.tlsSecretName must cover them.
   ingressHosts: []
+
+# Accepts the tokens of an OpenID Connect issuer: see docs/pod-identities.md. Applies to both modes.
+oidc:
+  issuer: ""
+  audience: haystore
+  # Whether the issuer is this cluster's API server. The gateways then get its CA and a token to fetch its keys.
+  inCluster: false
+  # Each has `role`, `claims`, `tenant` and optionally `groups`.
+  rules: []
 
 # The pod of single mode.
 server:

@@ -27,6 +27,7 @@ spec:
 {{- include "haystore.withHttps" (list . $c) }}
 {{- include "haystore.withCors" (list . $c) }}
 {{- include "haystore.withS3" (list . $c) }}
+{{- include "haystore.withOidc" (list . $c) }}
 ---
 apiVersion: apps/v1
 kind: Deployment

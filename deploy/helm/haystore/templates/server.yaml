@@ -22,6 +22,7 @@ mv /data/format.new /data/format
 {{- include "haystore.withHttps" (list . $c) }}
 {{- include "haystore.withCors" (list . $c) }}
 {{- include "haystore.withS3" (list . $c) }}
+{{- include "haystore.withOidc" (list . $c) }}
 {{- include "haystore.withTiers" (list . $c) }}
 {{- if gt (int (.Values.tiers.hot).disks) 1 }}
 {{- include "haystore.add" (list $c "command" (print "--replicas=" (.Values.server.volumeReplicas | default 1))) }}
