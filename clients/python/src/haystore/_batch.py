@@ -1,0 +1,95 @@
+"""The batch read. For each path, the response has a line of JSON and then `length` bytes."""
+
+import io
+import json
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any
+
+from . import errors
+from ._download import corrupt, read_verified
+from ._http import Transport, is_transient
+from ._manifest import CHUNK_BYTES, Chunk, etag_of
+
+PATHS_MAX = 512
+LINE_BYTES_MAX = 1 << 20
+BUFFER_BYTES = 256 << 10
+
+Result = bytes | errors.HaystoreError
+
+
+def read_many(http: Transport, paths: Iterable[str]) -> Iterator[tuple[str, Result]]:
+    remaining = iter(paths)
+    while batch := list(islice(remaining, PATHS_MAX)):
+        for path, result in zip(batch, _read_batch(http, batch), strict=True):
+            yield path, _read_one(http, path) if result is None else result
+
+
+def _read_one(http: Transport, path: str) -> Result:
+    try:
+        return b"".join(read_verified(http, path))
+    except errors.HaystoreError as error:
+        # An outage says nothing about this file, so it must not be omitted silently.
+        if is_transient(error) or isinstance(error, errors.Unauthenticated):
+            raise
+        return error
+
+
+def _read_batch(http: Transport, paths: list[str]) -> Iterator[Result | None]:
+    """Yields None for a file that needs its own request. A broken response resumes at the first unread file."""
+    done = failures = 0
+    while done < len(paths):
+        body = json.dumps({"paths": paths[done:]}, ensure_ascii=False).encode()
+        try:
+            with http.open("POST", "batch/read", {"Content-Type": "application/json"}, body) as response:
+                # Otherwise the reader refuses its buffered data once the response has ended.
+                response.auto_close = False  # type: ignore[attr-defined]
+                reader = io.BufferedReader(response, BUFFER_BYTES)
+                request_id = response.headers.get("X-Request-Id")
+                for path in paths[done:]:
+                    yield _read_record(reader, path, request_id)
+                    done, failures = done + 1, 0
+                response.drain_conn()
+        except (errors.NotFound, errors.TooLarge):
+            # The gateway predates the route, or the paths are too long for one request.
+            yield from [None] * (len(paths) - done)
+            return
+        except errors.HaystoreError as error:
+            failures += 1
+            http.back_off(error, failures)
+
+
+def _read_record(reader: io.BufferedIOBase, path: str, request_id: str | None) -> Result | None:
+    line = reader.readline(LINE_BYTES_MAX)
+    if not line.endswith(b"\n"):
+        raise _truncated(path)
+    try:
+        record = json.loads(line.decode())
+        if not 0 <= record["length"] <= CHUNK_BYTES:
+            raise ValueError("the length is out of range")
+        data = reader.read(record["length"])
+        if len(data) < record["length"]:
+            raise _truncated(path)
+        if record["status"] == 200:
+            return _verified(path, data, record["file"])
+        code, message = record["error"]["code"], record["error"]["message"]
+    except (ValueError, KeyError, TypeError) as cause:
+        raise errors.InvalidResponse(
+            f"{path}: its record in the batch is malformed; check any proxy"
+        ) from cause
+    error = errors.ApiError.from_code(code, message, record["status"], request_id)
+    if isinstance(error, errors.TooLarge | errors.Unauthenticated) or is_transient(error):
+        return None
+    return error
+
+
+def _verified(path: str, data: bytes, file: Any) -> Result:
+    chunks, offset = [], 0
+    for chunk in file["chunks"]:
+        chunks.append(Chunk.of(data[offset : offset + chunk["size"]]))
+        offset += chunk["size"]
+    return data if offset == len(data) and etag_of(chunks) == file["etag"] else corrupt(path)
+
+
+def _truncated(path: str) -> errors.ConnectionFailed:
+    return errors.ConnectionFailed(f"the batch ended before all of {path} arrived; read it again")

@@ -1,0 +1,209 @@
+"""Requests to the gateways: connection pools, retries, failover and pagination."""
+
+import json
+import logging
+import os
+import random
+import secrets
+import ssl
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, TypeVar
+from urllib.parse import quote, urlencode
+
+import urllib3
+from urllib3 import BaseHTTPResponse
+
+from . import errors
+from ._config import Target
+
+T = TypeVar("T")
+Fields = Mapping[str, Any]
+
+IDLE_CONNECTIONS_MAX = 64
+CONNECT_TIMEOUT_S = 5
+ERROR_BYTES_MAX = 64 << 10
+BACKOFF_FIRST_S = 0.1
+BACKOFF_S_MAX = 5
+# The server forgets an idempotency key after ten minutes, so a later retry could repeat a change.
+RETRY_S_MAX = 8 * 60
+
+log = logging.getLogger("haystore")
+
+
+def encode_path(path: str) -> str:
+    # urllib3 would resolve dot segments, and so address another file or even another route.
+    if not {".", ".."}.isdisjoint(path.split("/")):
+        raise errors.InvalidPath(f"{path!r} has a . or .. segment; give the path from the root")
+    return quote(path.removeprefix("/"), errors="surrogatepass")
+
+
+def file_route(path: str) -> str:
+    return f"files/{encode_path(path)}"
+
+
+def is_transient(error: errors.HaystoreError) -> bool:
+    if isinstance(error, errors.ApiError):
+        return error.status in (502, 503, 504) and not isinstance(error, errors.KeyUnavailable)
+    return isinstance(error, errors.ConnectionFailed)
+
+
+def header(response: BaseHTTPResponse, name: str) -> str:
+    if name not in response.headers:
+        raise errors.InvalidResponse(f"the response lacks {name}; check the server's address and any proxy")
+    return response.headers[name]
+
+
+class Transport:
+    def __init__(self, target: Target, timeout_s: float, retries: int) -> None:
+        self.target, self._timeout_s, self._retries = target, timeout_s, retries
+        self._server = target.servers[0]
+        # Keyed by process id. A forked child must touch neither its parent's sockets nor their locks.
+        self._pools: dict[int, urllib3.PoolManager] = {}
+
+    def __getstate__(self) -> dict[str, Any]:
+        return self.__dict__ | {"_pools": {}}
+
+    def close(self) -> None:
+        if pool := self._pools.pop(os.getpid(), None):
+            pool.clear()
+
+    @contextmanager
+    def open(
+        self,
+        method: str,
+        route: str,
+        headers: Fields | None = None,
+        body: bytes | None = None,
+        extra_time_s: float = 0,
+    ) -> Iterator[BaseHTTPResponse]:
+        """Makes one attempt, and yields a successful response whose body is unread."""
+        server, response = self._server, None
+        url = f"{server}/api/nfs/{route}"
+        headers = {"Authorization": f"Bearer {self.target.token}", **_present(headers)}
+        try:
+            response = self._pool().urlopen(
+                method,
+                url,
+                headers={name: value.encode() for name, value in headers.items()},
+                body=body,
+                # urllib3 applies the connect timeout to sending the body too.
+                timeout=urllib3.Timeout(
+                    connect=self._timeout_s if body else min(self._timeout_s, CONNECT_TIMEOUT_S),
+                    read=self._timeout_s + extra_time_s,
+                ),
+                retries=False,
+                redirect=False,
+                preload_content=False,
+            )
+            if response.status >= 300:
+                if response.status in (502, 503, 504):
+                    self._fail_over(server)
+                raise _api_error(f"{method} {url}", response)
+            yield response
+        except urllib3.exceptions.HTTPError as error:
+            self._fail_over(server)
+            if any(isinstance(cause, ssl.SSLCertVerificationError) for cause in error.args):
+                raise errors.ConfigError(f"{server}: {error}; pass ca_file or set HAY_CA_FILE") from None
+            message = f"{method} {url} failed: {error}; check that the server is running and reachable"
+            raise errors.ConnectionFailed(message) from error
+        finally:
+            # Reading the whole body has returned the connection to the pool. Any other must not be reused.
+            if response is not None:
+                response.close()
+                response.release_conn()
+
+    def back_off(self, error: errors.HaystoreError, failures: int) -> None:
+        """Waits before the next attempt, or raises `error` if there is to be none."""
+        if failures > self._retries or not is_transient(error):
+            raise error
+        log.info("retrying: %s", error)
+        # The global generator is left alone, because training runs seed it.
+        jitter = random.SystemRandom().uniform(0.5, 1)
+        time.sleep(min(BACKOFF_FIRST_S * 2 ** min(failures - 1, 16), BACKOFF_S_MAX) * jitter)
+
+    def retry(self, attempt: Callable[[], T]) -> T:
+        deadline, failures = time.monotonic() + RETRY_S_MAX, 0
+        while True:
+            try:
+                return attempt()
+            except errors.HaystoreError as error:
+                if time.monotonic() > deadline:
+                    raise
+                failures += 1
+                self.back_off(error, failures)
+
+    def call(
+        self,
+        method: str,
+        route: str,
+        body: Fields | bytes | None = None,
+        *,
+        query: Fields | None = None,
+        headers: Fields | None = None,
+        extra_time_s: float = 0,
+    ) -> Any:
+        """Sends a request with retries, and returns its JSON response. Fields that are None are omitted."""
+        headers = dict(headers or {})
+        if method != "GET":
+            headers["Idempotency-Key"] = secrets.token_hex(16)
+        if isinstance(body, Mapping):
+            headers["Content-Type"] = "application/json"
+            body = json.dumps(_present(body)).encode()
+        if query := _present(query):
+            pairs = {k: str(v).lower() if isinstance(v, bool) else v for k, v in query.items()}
+            route += "?" + urlencode(pairs, quote_via=quote)
+
+        def attempt() -> bytes:
+            with self.open(method, route, headers, body, extra_time_s) as response:
+                return response.read()
+
+        text = self.retry(attempt)
+        try:
+            return json.loads(text) if text else None
+        except ValueError:
+            message = f"the response to {method} {route} is not JSON; check the server's address"
+            raise errors.InvalidResponse(message) from None
+
+    def pages(self, route: str, **query: Any) -> Iterator[Any]:
+        while True:
+            page = self.call("GET", route, query=query)
+            yield page
+            if page["next"] is None:
+                return
+            query["after"] = page["next"]
+
+    def items(self, route: str, field: str, **query: Any) -> Iterator[Any]:
+        return (item for page in self.pages(route, **query) for item in page[field])
+
+    def _fail_over(self, failed: str) -> None:
+        servers = self.target.servers
+        self._server = servers[(servers.index(failed) + 1) % len(servers)]
+
+    def _pool(self) -> urllib3.PoolManager:
+        if pool := self._pools.get(os.getpid()):
+            return pool
+        context = None
+        if any(server.startswith("https:") for server in self.target.servers):
+            context = ssl.create_default_context()
+            if ca_file := self.target.ca_file:
+                try:
+                    context.load_verify_locations(ca_file)
+                except OSError as error:
+                    raise errors.ConfigError(f"cannot read PEM certificates in {ca_file}: {error}") from None
+        pool = urllib3.PoolManager(maxsize=IDLE_CONNECTIONS_MAX, ssl_context=context)
+        return self._pools.setdefault(os.getpid(), pool)
+
+
+def _present(fields: Fields | None) -> dict[str, Any]:
+    return {name: value for name, value in (fields or {}).items() if value is not None}
+
+
+def _api_error(request: str, response: BaseHTTPResponse) -> errors.ApiError:
+    try:
+        error = json.loads(response.read(ERROR_BYTES_MAX))["error"]
+        code, message = error["code"], error["message"]
+    except (ValueError, KeyError, TypeError):
+        code, message = None, f"{request} returned {response.status} {response.reason}"
+    return errors.ApiError.from_code(code, message, response.status, response.headers.get("X-Request-Id"))

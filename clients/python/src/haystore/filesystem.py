@@ -1,0 +1,303 @@
+"""The fsspec file system `hay://`.
+
+It derives from the synchronous base class, because the asynchronous one does not survive `fork`.
+Listings are not cached, so every call sees the writes of other clients.
+"""
+
+import os
+import posixpath
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import datetime
+from glob import has_magic
+from typing import Any
+
+from fsspec.callbacks import DEFAULT_CALLBACK
+from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
+from fsspec.utils import isfilelike, stringify_path
+
+from . import errors
+from ._download import pinned, save
+from ._manifest import CHUNK_BYTES
+from ._upload import Upload
+from .client import Client
+
+Info = dict[str, Any]
+
+# Libraries pass these to any file system.
+CACHE_OPTIONS = ("use_listings_cache", "listings_expiry_time", "max_paths")
+
+
+class HayFileSystem(AbstractFileSystem):
+    """Takes the keyword arguments of `Client`. `hay://a/b`, `hay:///a/b` and `/a/b` all name `a/b`."""
+
+    protocol = "hay"
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__()
+        self.client = Client(**{name: value for name, value in options.items() if name not in CACHE_OPTIONS})
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(item) for item in path]
+        return stringify_path(path).removeprefix("hay://").strip("/")
+
+    def info(self, path: str, **_: Any) -> Info:
+        path = self._strip_protocol(path)
+        try:
+            return _info(path, self.client.stat(path))
+        except errors.NotDirectory as error:
+            raise errors.NotFound(str(error)) from None
+
+    # The base class would answer these three with False after an outage or a refused token.
+
+    def exists(self, path: str, **_: Any) -> bool:
+        return self.client.exists(self._strip_protocol(path))
+
+    def isdir(self, path: str) -> bool:
+        return self.client.exists(self._strip_protocol(path) + "/")
+
+    def isfile(self, path: str) -> bool:
+        with suppress(FileNotFoundError):
+            return bool(self.info(path)["type"] == "file")
+        return False
+
+    def modified(self, path: str) -> datetime:
+        if modified := self.client.stat(self._strip_protocol(path))["modified"]:
+            return datetime.fromisoformat(modified)
+        raise errors.IsDirectory(f"{path} is a directory, which has no modification time")
+
+    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
+        try:
+            infos = list(self._descendants(self._strip_protocol(path), 1))
+        except errors.NotDirectory:
+            infos = [self.info(path)]
+        return infos if detail else [info["name"] for info in infos]
+
+    def find(
+        self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **_: Any
+    ) -> list[str] | dict[str, Info]:
+        if maxdepth is not None and maxdepth < 1:
+            raise ValueError("maxdepth must be at least 1")
+        try:
+            top = self.info(path)
+        except FileNotFoundError:
+            return {} if detail else []
+        infos = [top] if top["name"] else []
+        if top["type"] == "directory":
+            infos += self._descendants(top["name"], maxdepth)
+        found = {info["name"]: info for info in infos if withdirs or info["type"] != "directory"}
+        return dict(sorted(found.items())) if detail else sorted(found)
+
+    def glob(self, path: str, maxdepth: int | None = None, **kwargs: Any) -> Any:
+        # Otherwise `cat` or `rm` of the listed name "a[1]" would act on "a1".
+        if "[" in path and "*" not in path and self.exists(path):
+            info = self.info(path)
+            return {info["name"]: info} if kwargs.get("detail") else [info["name"]]
+        return super().glob(path, maxdepth, **kwargs)
+
+    def _descendants(self, path: str, depth: int | None) -> Iterator[Info]:
+        for entry in self.client.list(path, recursive=depth is None):
+            info = _info(entry["path"].strip("/"), entry)
+            is_link = entry["type"] in ("symlink", "mount")
+            if is_link:
+                try:
+                    info = self.info(info["name"])
+                except (FileNotFoundError, errors.Forbidden, errors.LinkRevoked, errors.IsLink):
+                    info["type"] = "other"
+            yield info
+            # A recursive listing stops at links. The server follows only one in a path, so no cycle arises.
+            if info["type"] == "directory" and (is_link if depth is None else depth > 1):
+                yield from self._descendants(info["name"], depth and depth - 1)
+
+    def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
+        if not create_parents:
+            self.info(self._parent(path))
+        self.makedirs(path)
+
+    def makedirs(self, path: str, exist_ok: bool = False) -> None:
+        # Creating a root, or the directory that was granted to the caller, is refused even if it exists.
+        if not self.isdir(path):
+            self.client.mkdir(self._strip_protocol(path), exist_ok=exist_ok)
+        elif not exist_ok:
+            raise errors.AlreadyExists(f"{path} already exists")
+
+    def rmdir(self, path: str) -> None:
+        self.client.delete(self._strip_protocol(path) + "/")
+
+    def rm_file(self, path: str) -> None:
+        self.client.delete(self._strip_protocol(path))
+
+    def rm(self, path: str | list[str], recursive: bool = False, maxdepth: int | None = None) -> None:
+        if maxdepth is not None:
+            super().rm(path, recursive, maxdepth)
+            return
+        for name in reversed(self.expand_path(path)) if path != [] else []:
+            self.client.delete(name, recursive=recursive)
+
+    def cp_file(self, path1: str, path2: str, **_: Any) -> None:
+        try:
+            self.client.copy(self._strip_protocol(path1), self._strip_protocol(path2))
+        except errors.IsDirectory:
+            if not self.isdir(path1):
+                raise
+            self.makedirs(path2, exist_ok=True)
+
+    def mv(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
+    ) -> None:
+        """Renames each source atomically. As with mv(1), a target that is a directory receives the sources."""
+        if maxdepth is not None:
+            raise ValueError("mv renames whole directories; omit maxdepth")
+        source, target = self._strip_protocol(path1), self._strip_protocol(path2)
+        if source == target:
+            return
+        is_several = isinstance(source, list) or (has_magic(source) and not self.exists(source))
+        if isinstance(target, list):
+            moves = dict(zip(source if isinstance(source, list) else [source], target, strict=True))
+        elif is_several or self.isdir(target) or (str(path2).endswith("/") and self.isfile(source)):
+            names = self.expand_path(source) if is_several else [source]
+            moves = {name: posixpath.join(target, posixpath.basename(name)) for name in names}
+        else:
+            moves = {source: target}
+        if len(set(moves.values())) < len(moves):
+            raise ValueError(f"several sources would get the same name in {path2}; move them separately")
+        for old, new in moves.items():
+            if old != new and self._parent(old) not in moves:
+                self.client.rename(old, new, overwrite=True)
+
+    def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
+        return self.client.read(self._strip_protocol(path), start or 0, end)
+
+    def cat(self, path: Any, recursive: bool = False, on_error: Any = "raise", **kwargs: Any) -> Any:
+        """Reads several files in batches. Directories that a pattern or `recursive` finds are left out."""
+        if "start" in kwargs or "end" in kwargs:
+            return super().cat(path, recursive, on_error, **kwargs)
+        given = self._strip_protocol(path)
+        paths = self.expand_path(path, recursive=recursive, **kwargs) if path != [] else []
+        if paths == [given]:
+            return self.cat_file(given)
+        named = set(given) if isinstance(given, list) and not recursive else set()
+        results: dict[str, bytes | Exception] = {}
+        for name, result in self.client.read_many(paths, on_error="return"):
+            if isinstance(result, errors.IsDirectory) and name not in named:
+                continue
+            if isinstance(result, bytes) or on_error == "return":
+                results[name] = result
+            elif on_error != "omit":
+                raise result
+        return results
+
+    def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
+        if self._intrans:
+            with self.open(path, "xb" if mode == "create" else "wb", **kwargs) as file:
+                file.write(value)
+        else:
+            self.client.write(self._strip_protocol(path), value, **_write_options(mode, kwargs))
+
+    def put_file(
+        self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any
+    ) -> None:
+        if self._intrans or os.path.isdir(lpath):
+            super().put_file(lpath, rpath, callback, mode, **kwargs)
+            return
+        callback.set_size(os.path.getsize(lpath))
+        options = _write_options(mode, kwargs)
+        self.client.upload(lpath, self._strip_protocol(rpath), progress=callback.relative_update, **options)
+
+    def get_file(
+        self, rpath: str, lpath: Any = None, callback: Any = DEFAULT_CALLBACK, outfile: Any = None, **_: Any
+    ) -> None:
+        info = self.info(rpath)
+        callback.set_size(info["size"])
+
+        def pieces() -> Iterator[bytes]:
+            for piece in self.client.stream(info["name"]):
+                yield piece
+                callback.relative_update(len(piece))
+
+        if outfile is not None or isfilelike(lpath):
+            (lpath if outfile is None else outfile).writelines(pieces())
+        elif info["type"] == "directory":
+            os.makedirs(lpath, exist_ok=True)
+        else:
+            os.makedirs(os.path.dirname(lpath) or ".", exist_ok=True)
+            save(pieces(), lpath)
+
+    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "HayFile":
+        # This only reports the conflict early. The commit checks it atomically.
+        if mode == "xb" and self.exists(path):
+            raise errors.AlreadyExists(f"{path} already exists")
+        return HayFile(self, path, mode, **kwargs)
+
+
+class HayFile(AbstractBufferedFile):
+    """A reader sees the version that it opened. A writer's data appears at `close`, unless it appends."""
+
+    DEFAULT_BLOCK_SIZE = CHUNK_BYTES
+
+    def __init__(self, fs: HayFileSystem, path: str, mode: str, **kwargs: Any) -> None:
+        self._client = fs.client
+        self._is_finished = False
+        if mode == "rb":
+            self.details = fs.info(path)
+            if self.details["type"] != "file":
+                raise errors.IsDirectory(f"{path} is a directory")
+            # The base class pickles `kwargs`, so an unpickled reader keeps the version.
+            kwargs.setdefault("if_match", self.details["etag"])
+        elif mode == "ab" and not kwargs.get("autocommit", True):
+            raise ValueError(f"cannot append to {path} in a transaction; append after it")
+        else:
+            self._upload = Upload(fs.client._http, path, **_write_options(mode, kwargs))
+        super().__init__(fs, path, mode, **kwargs)
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type and self.writable():
+            self.discard()
+        self.close()
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        with pinned(self.path):
+            # An open end makes the client verify a read of the whole file.
+            stop = end if end < self.size else None
+            return self._client.read(self.path, start, stop, if_match=self.kwargs["if_match"])
+
+    def _upload_chunk(self, final: bool = False) -> None:
+        try:
+            if self.mode == "ab":
+                self._client.append(self.path, self.buffer.getvalue())
+                return
+            self._upload.write(self.buffer.getvalue())
+        except BaseException:
+            # Otherwise `close` would store a file that lacks this block.
+            self.discard()
+            raise
+        if final and self.autocommit:
+            self.commit()
+
+    def commit(self) -> None:
+        if not self.forced:
+            self.autocommit = False
+            self.close()
+        if not self._is_finished:
+            with self._upload:
+                self._upload.commit()
+            self._is_finished = True
+
+    def discard(self) -> None:
+        self._is_finished = self.closed = True
+        self._upload.close()
+
+
+def _info(name: str, entry: Mapping[str, Any]) -> Info:
+    # Only what listings and HEAD report alike, because fsspec derives cache keys from this.
+    info = {"name": name, "type": entry["type"], "size": entry["size"]}
+    if entry["type"] == "file":
+        info.update(etag=entry["etag"], mtime=int(datetime.fromisoformat(entry["modified"]).timestamp()))
+    return info
+
+
+def _write_options(mode: str, kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    options = {name: kwargs.get(name) for name in ("content_type", "metadata", "if_match")}
+    return options | {"overwrite": mode not in ("create", "xb")}

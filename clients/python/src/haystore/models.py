@@ -1,0 +1,154 @@
+"""Types of arguments and results. Results are the HTTP API's JSON objects, with times in RFC 3339."""
+
+from collections.abc import Mapping
+from typing import Literal, NotRequired, TypedDict
+
+EntryType = Literal["file", "directory", "symlink", "mount"]
+Permission = Literal["viewer", "editor", "owner"]
+
+
+class WriteOptions(TypedDict, total=False):
+    """By default a write replaces any file, and guesses the content type from the path's extension."""
+
+    content_type: str | None
+    metadata: Mapping[str, str] | None
+    overwrite: bool
+    if_match: str | None
+
+
+class ShareRef(str):
+    """The secret reference of a new share. `id` names the share in listings and in `revoke_share`."""
+
+    id: str
+
+
+class Stat(TypedDict):
+    """`modified` has whole seconds. `target` is the real path, if a link was followed."""
+
+    type: Literal["file", "directory"]
+    size: int
+    etag: str | None
+    modified: str | None
+    content_type: str | None
+    metadata: dict[str, str]
+    target: str | None
+
+
+class Entry(TypedDict):
+    name: str
+    path: str
+    type: EntryType
+    size: int
+    etag: str | None
+    modified: str
+    content_type: str | None
+    metadata: NotRequired[dict[str, str]]
+    target: NotRequired[str]
+
+
+class Actor(TypedDict):
+    """Who made a change. A field is None if the caller may not know it."""
+
+    type: Literal["principal", "anonymous", "lifecycle", "system"]
+    tenant: str | None
+    principal: str | None
+    name: str | None
+
+
+Change = TypedDict(
+    "Change",
+    {
+        "change": Literal["created", "replaced", "removed", "renamed"],
+        "type": EntryType,
+        "path": str,
+        "from": str | None,
+        "id": str,
+        "size": int | None,
+        "etag": str | None,
+        "time": str,
+        "actor": NotRequired[Actor | None],
+        "cursor": str,
+    },
+)
+
+
+class ChangePage(TypedDict):
+    changes: list[Change]
+    next: str
+    more: bool
+
+
+class Grant(TypedDict):
+    path: str
+    to: str
+    principal: str | None
+    permission: Permission
+    expires_at: str | None
+    granted_at: str
+    granted_by: str
+
+
+class Link(TypedDict):
+    source: str
+    target: str
+    type: EntryType
+    permissions: list[Permission]
+
+
+class Share(TypedDict):
+    id: str
+    path: str
+    allowed_tenants: list[str]
+    created: str
+    expires_at: str | None
+    expired: bool
+    imports: int
+    max_imports: int | None
+    password: bool
+    locked: bool
+    on_revoke: Literal["withdraw", "keep"]
+
+
+class Totals(TypedDict):
+    files: int
+    directories: int
+    bytes: int
+
+
+class Imported(Totals):
+    path: str
+    type: EntryType
+    left_out: int
+
+
+class Restored(Totals):
+    skipped: int
+
+
+class Snapshot(Totals):
+    name: str
+    path: str
+    address: str
+    created: str
+    complete: bool
+
+
+class Member(TypedDict):
+    tenant: str
+    permission: Permission
+    joined: bool
+    since: str
+
+
+class Namespace(TypedDict):
+    id: str
+    name: str
+    path: str
+    created: str
+    default_permission: Permission
+    permission: Permission | None
+    joined: bool | None
+    members: NotRequired[list[Member]]
+    files: int
+    directories: int
+    logical_bytes: int
