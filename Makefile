@@ -71,6 +71,7 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
+	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
 
 bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO and nginx [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
 	@python3 -B -m bench $(if $(HAY_BINARY),--hay '$(HAY_BINARY)') $(if $(BASELINE),--baseline '$(BASELINE)') \
@@ -96,9 +97,11 @@ lint: lint-scripts ## Run rustfmt, clippy, shellcheck, ruff and mypy
 
 lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm
-	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts
-	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts
+	.cache/python/bin/ruff check --no-cache --quiet tests bench scripts clients
+	.cache/python/bin/ruff format --no-cache --quiet --diff bench tests/s3 scripts clients
 	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy bench scripts
+	.cache/python/bin/mypy --strict --no-error-summary --cache-dir target/mypy \
+		--config-file clients/python/pyproject.toml clients/python/src
 	.cache/python/bin/python -B scripts/http_reference.py --check
 
 lint-console: ## Run Prettier, ESLint and the TypeScript checker on the web console

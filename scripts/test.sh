@@ -47,9 +47,10 @@ rust_tests() {
         -Z unstable-options --report-time
 }
 
-s3_tests() {
-    HAY_BINARY=$logs/../hay .cache/python/bin/python -B -m pytest --quiet --tb=short --durations=10 tests/s3 "$@"
+python_tests() {
+    HAY_BINARY=$logs/../hay .cache/python/bin/python -B -m pytest --quiet --tb=short --durations=10 "$@"
 }
+s3_tests() { python_tests tests/s3 "$@"; }
 
 slowest_tests() {
     awk '$1 == "test" && $3 == "waited" { waited[$2] = $4 }
@@ -74,6 +75,7 @@ end_to_end() {
     local status=0
     step "end-to-end tests" rust_tests --test e2e -- --skip interop || status=1
     step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
+    step "Python package" python_tests clients/python || status=1
     # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make soak` runs them all.
     step "S3 tests (postgres)" s3_tests --backend postgres -m "not interop and not soak" \
         -k "test_agreement.py or test_listing.py or test_lock.py or test_objects.py or test_versions.py" || status=1

@@ -1,0 +1,115 @@
+"""Broken connections, damaged data and concurrent changes."""
+
+import pytest
+
+from haystore import Client, errors
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize("fault", ["corrupt", "truncate", "truncate silently"])
+def test_damaged_download_raises_and_leaves_no_partial_file(client, proxy, tmp_path, large, is_large, fault):
+    client.write("f", large if is_large else b"some data")
+    (tmp_path / "old").write_bytes(b"old")
+    # Of a large file, only the last chunk is damaged, so that data has been written by then.
+    proxy.inject(fault, f"bytes={16 << 20}-" if is_large else "GET")
+    for read in (
+        lambda: proxy.client.download("f", tmp_path / "new"),
+        lambda: proxy.fs.get_file("f", tmp_path / "old"),
+        lambda: proxy.fs.open("f").read(),
+    ):
+        with pytest.raises((errors.CorruptDownload, errors.ConnectionFailed)):
+            read()
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {"old": b"old"}
+
+
+def test_truncated_range_raises(client, proxy):
+    client.write("f", b"0123456789")
+    proxy.inject("truncate silently")
+    with pytest.raises(errors.ConnectionFailed):
+        proxy.client.read("f", 1, 9)
+
+
+def test_broken_download_repeats_only_one_chunk(client, proxy, large):
+    client.write("f", large)
+    proxy.inject("truncate", f"bytes={8 << 20}-", times=1)
+    assert proxy.client.read("f") == large
+    assert proxy.count("bytes=") == 4
+
+
+def test_batch_resumes_and_detects_damage(client, proxy):
+    files = {f"f{n}": bytes([n]) * 1000 for n in range(5)}
+    for path, data in files.items():
+        client.write(path, data)
+    proxy.inject("truncate", times=1)
+    assert list(proxy.client.read_many(files)) == list(files.items())
+    assert proxy.count("batch/read") == len(proxy.requests) == 2
+    proxy.inject("truncate")
+    with pytest.raises(errors.ConnectionFailed, match="f4"):
+        list(proxy.client.read_many(files, on_error="omit"))
+    proxy.inject("corrupt")
+    with pytest.raises(errors.CorruptDownload, match="f4"):
+        proxy.fs.cat(list(files))
+
+
+def test_changes_take_effect_once_when_responses_are_lost(client, proxy):
+    for change in (
+        lambda: proxy.client.write("a", b"1", overwrite=False),
+        lambda: proxy.client.append("a", b"2"),
+        lambda: proxy.client.rename("a", "b"),
+        lambda: proxy.client.copy("b", "c", overwrite=False),
+        lambda: proxy.client.delete("b"),
+    ):
+        proxy.inject("lose response", times=1)
+        change()
+        assert len(proxy.requests) == 2
+    assert [(entry["path"], client.read(entry["path"])) for entry in client.list()] == [("c", b"12")]
+
+
+def test_fails_over_and_stays_with_the_working_gateway(client, proxy):
+    proxy.inject("refuse")
+    both = Client(f"{proxy.url},{client.options['server']}", client.options["token"], retries=1)
+    both.write("f", b"x")
+    assert both.read("f") == b"x"
+    assert len(proxy.requests) == 1
+
+
+def test_damaged_upload_stores_nothing(client, proxy, large):
+    proxy.inject("corrupt request", "PUT")
+    for data in (b"small", large):
+        with pytest.raises(errors.DigestMismatch):
+            proxy.client.write("f", data)
+    assert not client.exists("f")
+    assert client.request("GET", "uploads")["uploads"] == []
+
+
+def test_repeated_upload_sends_only_missing_and_changed_chunks(client, proxy, tmp_path, large):
+    source = tmp_path / "f"
+    source.write_bytes(large)
+    proxy.inject("refuse", "chunk/2")
+    with pytest.raises(errors.ApiError, match="502"):
+        proxy.client.upload(source, "f")
+    assert not client.exists("f")
+
+    source.write_bytes(b"edit" + large[4:])
+    proxy.inject("lose response", "complete", times=1)
+    Client(proxy.url, client.options["token"]).upload(source, "f")
+    assert [proxy.count(f"chunk/{n}") for n in range(3)] == [1, 0, 1]
+    assert client.read("f") == source.read_bytes()
+
+
+def test_file_that_changes_during_its_upload_is_not_stored(client, tmp_path, large):
+    source = tmp_path / "f"
+    source.write_bytes(large)
+    with pytest.raises(errors.FileChanged):
+        client.upload(source, "f", progress=lambda _: source.write_bytes(b"shorter"))
+    assert not client.exists("f")
+    assert client.request("GET", "uploads")["uploads"] == []
+
+
+def test_close_after_a_failed_write_stores_nothing(client, proxy, large):
+    proxy.inject("refuse", "upload/init", times=2)
+    file = proxy.fs.open("f", "wb")
+    with pytest.raises(errors.ApiError):
+        file.write(large)
+    file.close()
+    assert not client.exists("f")
