@@ -165,6 +165,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Permission(command) => block_on(admin::permissions::run(command, global.context()?)),
         Command::Encryption(command) => block_on(admin::encryption::run(command, &global)),
         Command::S3(command) => block_on(admin::s3::run(command, global.context()?)),
+        Command::Webhook(command) => block_on(admin::webhooks::run(command, global.context()?)),
         Command::Chunking(command) => block_on(admin::chunking::run(command, global.context()?)),
         Command::Cluster(command) => block_on(admin::cluster::run(command, &global)),
         Command::Offsite(command) => offsite::run(command, &global),

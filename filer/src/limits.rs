@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hay_common::limits::{CHANGES_LONG_POLLS_MAX, CHANGES_POLL_INTERVAL, KIB, MIB};
+use hay_common::retry::RetryPolicy;
 
 // ---- filer ----
 
@@ -228,6 +229,25 @@ pub const CHANGES_WAITER_TTL: Duration = Duration::from_secs(10);
 const _: () = assert!(CHANGES_POLL_INTERVAL.as_millis() * 2 < CHANGES_WAITER_TTL.as_millis());
 /// Delay after the first change, so that further changes can be returned in the same page.
 pub const CHANGES_BATCH_DELAY: Duration = Duration::from_millis(20);
+
+/// How often the leader looks for changed webhook targets and new rules.
+pub const WEBHOOK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a moving webhook cursor is stored. A crash repeats the events of this long.
+pub const WEBHOOK_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// Concurrent requests to one webhook target, each for another tree.
+pub const WEBHOOK_REQUESTS_MAX: usize = 8;
+/// Time for a webhook target to answer.
+pub const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delays between the requests to a failing webhook target.
+pub const WEBHOOK_RETRIES: RetryPolicy = RetryPolicy {
+    attempts_max: u32::MAX,
+    initial_delay: Duration::from_millis(250),
+    max_delay: Duration::from_secs(30),
+};
+/// How much of a webhook target's response is read.
+pub const WEBHOOK_RESPONSE_BYTES_MAX: usize = 64 * 1_024;
+/// Length of the stored cause of a failed delivery.
+pub const WEBHOOK_PROBLEM_CHARS_MAX: usize = 256;
 /// Consecutive commands that expire change records, before log time advances and other jobs run.
 pub const EXPIRE_COMMANDS_MAX: usize = 64;
 

@@ -34,4 +34,5 @@ pub mod usage;
 pub mod users;
 pub mod volume;
 pub mod wait;
+pub mod webhooks;
 pub mod whoami;

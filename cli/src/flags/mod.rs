@@ -156,6 +156,9 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Presign(PresignArgs),
     /// Stream changes to files and directories
     Watch(WatchArgs),
+    /// Send events about changed files to HTTP receivers
+    #[command(subcommand)]
+    Webhook(admin::webhooks::WebhookCommand),
     /// Show storage usage, quotas and charges
     #[command(
         after_help = "Examples:\n  hay usage\n  hay usage --json\n  hay usage report --from 2026-12-01"

@@ -1,6 +1,6 @@
 //! The commands that bring back earlier states of files: `hay trash`, `hay versions` and `hay snapshot`.
 
-mod restore;
+pub mod restore;
 pub mod snapshots;
 mod steps;
 pub mod trash;

@@ -47,6 +47,7 @@ mod uploads;
 mod usage;
 mod users;
 mod volumes;
+mod webhooks;
 
 pub use audit::*;
 pub use backups::*;
@@ -77,3 +78,4 @@ pub use uploads::*;
 pub use usage::*;
 pub use users::*;
 pub use volumes::*;
+pub use webhooks::*;

@@ -75,6 +75,7 @@ mod undo;
 mod uploads;
 mod usage;
 mod users;
+mod webhooks;
 
 pub use hay_api as api;
 

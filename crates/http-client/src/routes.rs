@@ -287,6 +287,10 @@ pub fn group_members(group: &str) -> String {
 
 /// Encryption policies.
 pub const ENCRYPTION: &str = "/api/nfs/encryption";
+/// Webhook targets.
+pub const WEBHOOK_TARGETS: &str = "/api/nfs/webhooks/targets";
+/// Event rules.
+pub const WEBHOOK_RULES: &str = "/api/nfs/webhooks/rules";
 /// Chunking policies.
 pub const CHUNKING: &str = "/api/nfs/chunking";
 

@@ -8,6 +8,7 @@ pub mod action;
 pub mod audit;
 pub mod backups;
 pub mod caller;
+pub mod events;
 pub mod feed;
 pub mod files;
 pub mod keys;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
+use crate::events::{TargetInfo, TreeRules};
 use crate::offsite::{OffsiteStatus, PlacedContent};
 use crate::principals::{SignIn, SignedIn};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
@@ -32,6 +33,9 @@ pub enum MetadataQuery {
     /// Whether the item has ever been created. The caller is ignored, because its token may have been revoked
     /// since. The reply is `None` until the first tenant exists.
     WasCreated(InitialItem),
+    WebhookTargets,
+    /// The event rules of the caller's tree.
+    EventRules,
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -44,4 +48,6 @@ pub enum MetadataReply {
     Versions(VersionsPage),
     SignIn(SignedIn),
     WasCreated(Option<bool>),
+    WebhookTargets(Vec<TargetInfo>),
+    EventRules(TreeRules),
 }

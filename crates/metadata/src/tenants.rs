@@ -5,6 +5,7 @@ use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::{Idempotency, TokenHash};
+use crate::events::EventChange;
 use crate::keys::{Access, NewKey, NewSecret};
 use crate::namespaces::ChangeNamespace;
 use crate::policies::{SetChunking, SetEncryption};
@@ -81,6 +82,8 @@ pub enum Change {
     ImportKey { key: NewKey, access_key_id: String },
     /// Creates a bucket from a server's configuration in the caller's tree, once for each name.
     CreateInitialBucket { name: String, entry_id: EntryId },
+    /// Changes a webhook target or an event rule.
+    Events(Box<EventChange>),
 }
 
 impl Change {
@@ -104,6 +107,7 @@ impl Change {
             | Self::SetCharging { .. }
             | Self::Encryption(_)
             | Self::Chunking(_)
+            | Self::Events(_)
             | Self::SetQuota { .. } => false,
         }
     }

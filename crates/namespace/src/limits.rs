@@ -135,6 +135,26 @@ pub const IMPORTS_KEPT_MAX: usize = 16;
 
 /// Change records scanned for one page, whether or not they match the filter.
 pub const CHANGES_SCANNED_MAX: usize = 10_000;
+
+/// Webhook targets in a store.
+pub const WEBHOOK_TARGETS_MAX: usize = 64;
+/// Length of a webhook target's name.
+pub const WEBHOOK_NAME_BYTES_MAX: usize = 63;
+/// Length of a webhook target's URL.
+pub const WEBHOOK_URL_BYTES_MAX: usize = 2_048;
+/// Tenants that a webhook target can name.
+pub const WEBHOOK_AUDIENCE_MAX: usize = 32;
+/// Pairs of tree and webhook target in a store. The leader runs a task for each.
+pub const WEBHOOK_CURSORS_MAX: usize = 1_000;
+/// Events in one request to a webhook target.
+pub const WEBHOOK_BATCH_MAX: usize = 100;
+/// Change records that the deliverer reads at once.
+pub const WEBHOOK_SCANNED_MAX: usize = 256;
+/// Encoded size of a tree's event rules.
+pub const EVENT_RULES_BYTES_MAX: usize = 32 * 1_024;
+/// Length of an event rule's name, as in S3.
+pub const EVENT_RULE_NAME_BYTES_MAX: usize = 255;
+
 /// Change records removed by one expiry command.
 pub const RETENTION_BATCH_MAX: usize = 4_096;
 

@@ -50,6 +50,8 @@ pub const TAG_VALUE_CHARS_MAX: usize = 256;
 pub const CORS_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of CORS rules of a bucket.
 pub const CORS_RULES_MAX: usize = 100;
+/// Rules in a notification configuration.
+pub const NOTIFICATION_RULES_MAX: usize = 100;
 /// Maximum number of header names in a preflight request.
 pub const CORS_REQUEST_HEADERS_MAX: usize = 100;
 /// Maximum number of lifecycle rules of a bucket.

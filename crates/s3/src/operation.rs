@@ -53,7 +53,7 @@ pub enum ObjectSetting {
     LegalHold,
 }
 
-const BUCKET_SETTINGS: [(&str, SettingKind); 10] = [
+const BUCKET_SETTINGS: [(&str, SettingKind); 11] = [
     ("versioning", SettingKind::Versioning),
     ("tagging", SettingKind::Tags),
     ("acl", SettingKind::Acl),
@@ -64,6 +64,7 @@ const BUCKET_SETTINGS: [(&str, SettingKind); 10] = [
     ("lifecycle", SettingKind::Lifecycle),
     ("object-lock", SettingKind::Lock),
     ("encryption", SettingKind::Encryption),
+    ("notification", SettingKind::Notifications),
 ];
 
 const OBJECT_SETTINGS: [(&str, ObjectSetting); 4] = [
@@ -180,11 +181,11 @@ fn find<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
 }
 
 fn on_bucket(method: &str, selector: &str) -> Option<Operation> {
-    use SettingKind::{Acl, Lock, Versioning};
+    use SettingKind::{Acl, Lock, Notifications, Versioning};
     Some(match (method, selector, find(&BUCKET_SETTINGS, selector)) {
         ("GET", _, Some(kind)) => Operation::GetSetting(kind),
         ("PUT", _, Some(kind)) => Operation::PutSetting(kind),
-        ("DELETE", _, Some(kind)) if !matches!(kind, Versioning | Acl | Lock) => {
+        ("DELETE", _, Some(kind)) if !matches!(kind, Versioning | Acl | Lock | Notifications) => {
             Operation::DeleteSetting(kind)
         }
         ("PUT", "", _) => Operation::CreateBucket,

@@ -225,6 +225,7 @@ impl Postgres {
             // These affect only one tenant, so they need only that tenant's lock.
             Op::MoveEntries { tenant, .. }
             | Op::SweepSaved { tenant, .. }
+            | Op::AdvanceWebhook { tenant, .. }
             | Op::DedupLeaf { tenant, .. }
             | Op::RefreshHints { tenant, .. } => Some(*tenant),
             Op::Lifecycle(expiry) => Some(expiry.tenant),

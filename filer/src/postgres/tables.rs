@@ -226,7 +226,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 pub(super) fn table_of(family: u8) -> &'static Table {
     let dedicated =
         DEDICATED_TABLES.iter().find(|table| table.family.is_some_and(|dedicated| dedicated as u8 == family));
-    let is_queue = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98 | 0xa9 | 0xab | 0xb4);
+    let is_queue = matches!(family, 0x26..=0x2f | 0x31 | 0x34 | 0x42 | 0x52 | 0x71 | 0x74..=0x76 | 0x81 | 0x83 | 0x98 | 0xa9 | 0xab | 0xb4 | 0xba);
     dedicated.unwrap_or(if is_queue { &QUEUES } else { &METADATA })
 }
 

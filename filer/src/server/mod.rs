@@ -35,6 +35,7 @@ mod tenant_locks;
 mod tests;
 pub(crate) mod uploads;
 mod volume_clients;
+mod webhooks;
 
 pub use self::config::{FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, default_cache_size_mb};
 pub use self::conversion::{ConversionError, Progress, from_postgres, into_postgres};

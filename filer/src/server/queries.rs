@@ -11,6 +11,7 @@ use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{Op, Reply};
+use hay_namespace::events::query::{rules, targets};
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
 use hay_namespace::principals::sign_in::{self, Found};
 use hay_namespace::refusal::OpResult;
@@ -71,6 +72,15 @@ impl Core {
             MetadataQuery::WasCreated(item) => {
                 let check = move |rows: &dyn Rows| was_created(rows, &item).map(MetadataReply::WasCreated);
                 self.admin_read(caller.token, Effort::Small, check).await
+            }
+            MetadataQuery::WebhookTargets => {
+                let list =
+                    move |rows: &dyn Rows| targets(rows, &caller.token).map(MetadataReply::WebhookTargets);
+                self.admin_read(caller.token, Effort::Large, list).await
+            }
+            MetadataQuery::EventRules => {
+                let list = move |rows: &dyn Rows| rules(rows, caller).map(MetadataReply::EventRules);
+                self.read_as(caller, Attempt::ADMINISTER, Effort::Large, list).await
             }
             MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
             MetadataQuery::ReadOffsite(content, range) => {

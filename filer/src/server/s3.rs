@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_metadata::s3::{ObjectData, PutObject, S3Command, S3Query, S3Read, S3Reply, S3Write};
+use hay_metadata::s3::{ObjectData, PutObject, S3Command, S3Query, S3Read, S3Reply, S3Write, Setting};
 use hay_namespace::command::denials::Attempt;
 use hay_namespace::command::{
     Action, ChunkRef, ClientCommand, CrossTenantRead, NewContent, Op, Reply, TokenHash,
@@ -106,6 +106,9 @@ impl Core {
             || matches!(&command.op, S3Write::Multipart(write) if !write.is_known_to_all_versions())
         {
             Box::pin(self.require_version(s3::AGREEMENT_SINCE)).await?;
+        }
+        if matches!(command.op, S3Write::SetBucket(Setting::Notifications(_))) {
+            Box::pin(self.require_version(hay_namespace::events::SINCE)).await?;
         }
         if let Some(ObjectData::Staged(_)) = command.op.data() {
             command = self.admit_staged_object(token, command).await?;

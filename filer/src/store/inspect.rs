@@ -18,7 +18,7 @@ use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 
 /// The kinds of rows, each with the first family that belongs to it.
-const KINDS: [(Family, &str); 19] = [
+const KINDS: [(Family, &str); 20] = [
     (Family::Format, "counters and global state"),
     (Family::Tenant, "tenants, keys and users"),
     (Family::Entry, "paths"),
@@ -38,6 +38,7 @@ const KINDS: [(Family, &str); 19] = [
     (Family::History, "S3 object versions"),
     (Family::Multipart, "S3 multipart uploads"),
     (Family::SavedState, "trash and snapshots"),
+    (Family::WebhookTarget, "webhooks"),
 ];
 
 /// The families whose rows are described with their tenant, whose id follows the family byte.

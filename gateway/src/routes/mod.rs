@@ -48,6 +48,7 @@ mod uploads;
 mod usage;
 mod users;
 mod volumes;
+mod webhooks;
 mod write_reply;
 
 use std::sync::{Arc, LazyLock};
@@ -94,6 +95,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", batch::operations()),
         ("Files", changes::operations()),
         ("Undo", undo::operations()),
+        ("Webhooks", webhooks::operations()),
         ("The caller", admin::caller_operations()),
         ("Tenants and keys", tenants::operations()),
         ("Tenants and keys", keys::operations()),

@@ -9,8 +9,8 @@ use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::health::not_ready_reasons;
-use super::s3_settings;
 use super::table::{AccessLevel, Operation, handler};
+use super::{s3_settings, webhooks};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::backup_schedule::{backup_status, restore_warning};
@@ -77,6 +77,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         losses,
         offsite,
         s3,
+        webhook_warnings,
         volumes,
         unusable_master_keys,
         mut not_ready,
@@ -88,6 +89,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         within(time, "filer", app.deps.filer.losses(None)),
         within(time, "filer", app.deps.filer.offsite_status()),
         within(time, "filer", s3_settings::report(app, caller)),
+        within(time, "filer", webhooks::warnings(app, caller)),
         within(time, "master", Totals::of_volumes(app)),
         tokio::time::timeout(time, unusable_keys(app)),
         not_ready_reasons(app),
@@ -138,9 +140,11 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     for warning in backups.iter().flatten().filter_map(restore_warning) {
         warnings.get_or_insert_default().push(warning);
     }
-    // An older filer fails this call.
+    // An older filer fails these two calls.
     let offsite = offsite.ok().and_then(|status| offsite_status_json(status, app.deps.clock.wall_ms()));
-    for warning in offsite.iter().flat_map(api::OffsiteStatus::warnings) {
+    for warning in
+        offsite.iter().flat_map(api::OffsiteStatus::warnings).chain(webhook_warnings.unwrap_or_default())
+    {
         warnings.get_or_insert_default().push(warning);
     }
     let volumes = volumes.ok().filter(|_| cluster.is_some_and(|status| !status.servers_unknown));

@@ -32,6 +32,7 @@ pub use hay_metadata::action::*;
 pub use hay_metadata::audit::*;
 pub use hay_metadata::backups::*;
 pub use hay_metadata::caller::*;
+pub use hay_metadata::events;
 pub use hay_metadata::feed::*;
 pub use hay_metadata::files::*;
 pub use hay_metadata::keys::*;

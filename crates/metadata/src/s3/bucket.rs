@@ -4,6 +4,7 @@ use hay_permissions::s3::{Acl, Policy, PublicAccessBlock};
 use serde::{Deserialize, Serialize};
 
 use super::{RetentionMode, Tags};
+use crate::events::EventRule;
 
 /// Whether a bucket keeps old versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -132,6 +133,7 @@ pub enum Setting {
     Encryption(bool),
     /// In place of `Lifecycle`, if the spelling is not the default one.
     SpelledLifecycle(Vec<LifecycleRule>, LifecycleSpelling),
+    Notifications(Vec<EventRule>),
 }
 
 /// Selects a [`Setting`].
@@ -147,6 +149,7 @@ pub enum SettingKind {
     Lifecycle,
     Lock,
     Encryption,
+    Notifications,
 }
 
 /// Creates a bucket.

@@ -17,7 +17,7 @@ use crate::contents::{backup, encryption, gc, leaves, losses, manifest, merge, r
 use crate::features::principals::sign_in;
 use crate::features::session::{self, Admission};
 use crate::features::{
-    charging, compose, offsite, presigned, refused, shares, staging, tenants, undo, uploads,
+    charging, compose, events, offsite, presigned, refused, shares, staging, tenants, undo, uploads,
 };
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
@@ -140,6 +140,9 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         }
         Op::RecordLosses(changes) => losses::apply(context, changes),
         Op::Offsite(op) => offsite::apply(context, op),
+        Op::AdvanceWebhook { tenant, target, checkpoint } => {
+            events::advance(context, *tenant, target, checkpoint)
+        }
         Op::Detailed(details, op) => {
             context.details = *details;
             dispatch(context, op)

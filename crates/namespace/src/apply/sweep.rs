@@ -14,7 +14,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::refused::refused_uploads_key;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
-use crate::tree::{delete, feed, saved};
+use crate::tree::{delete, event_rules, feed, saved};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
@@ -168,6 +168,7 @@ pub(crate) fn clear_tenants(context: &mut Context<'_, '_>) -> Result<Reply, Rows
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let tenant = keys::tenant_in(&key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
+    event_rules::discard(context, tenant, |_| true)?;
     let mut done = saved::sweep::clear(context, tenant, DELETE_BATCH_MAX)?;
     if done == 0 {
         let tree = keys::under(keys::entry(tenant, b""));

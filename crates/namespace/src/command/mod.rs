@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::denials::Denial;
 use self::metering::Metering;
+use crate::schema::events::Checkpoint;
 use crate::schema::hints::FilePath;
 use crate::schema::saved::Task;
 use crate::schema::values::{Answer, DecodeRowError, Row};
@@ -199,6 +200,8 @@ pub enum Op {
         /// The user's id, if the user is new.
         new_user: PrincipalId,
     },
+    /// Records how far a tree's events have been delivered. See [`crate::features::events::SINCE`].
+    AdvanceWebhook { tenant: TenantId, target: String, checkpoint: Box<Checkpoint> },
 }
 
 /// What the gateway knows about a native command besides its action.

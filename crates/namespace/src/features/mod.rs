@@ -3,6 +3,7 @@
 pub mod charging;
 pub mod compose;
 pub mod denials;
+pub mod events;
 pub mod links;
 pub mod offsite;
 pub mod presigned;

@@ -101,6 +101,9 @@ pub(super) fn record_setting(
         Setting::Ownership(Some(Ownership::BucketOwnerEnforced)) => "ACLs disabled".to_owned(),
         Setting::Ownership(_) => "ACLs enabled".to_owned(),
         Setting::Cors(cors) => rules(cors.len()),
+        Setting::Notifications(all) => {
+            all.iter().fold(rules(all.len()), |text, rule| format!("{text}, to {}", rule.target))
+        }
         Setting::Lifecycle(lifecycle) | Setting::SpelledLifecycle(lifecycle, _) => rules(lifecycle.len()),
         Setting::Lock(Some(lock)) => match lock.default {
             None => "no default retention".to_owned(),

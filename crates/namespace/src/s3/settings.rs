@@ -20,6 +20,7 @@ use crate::schema::s3::buckets::{
 };
 use crate::schema::values::{Attribute, TenantRow};
 use crate::tree::buckets::release_name;
+use crate::tree::event_rules;
 use crate::tree::versioning::lock::check_default_period;
 
 /// The action that changes a setting to this value.
@@ -33,6 +34,7 @@ pub(super) fn action_for(setting: &Setting) -> S3Action {
         Setting::PublicAccessBlock(_) => S3Action::PutBucketPublicAccessBlock,
         Setting::Ownership(_) => S3Action::PutBucketOwnershipControls,
         Setting::Cors(_) => S3Action::PutBucketCORS,
+        Setting::Notifications(_) => S3Action::PutBucketNotification,
         Setting::Lifecycle(_) | Setting::SpelledLifecycle(..) => S3Action::PutLifecycleConfiguration,
         Setting::Lock(_) => S3Action::PutBucketObjectLockConfiguration,
         Setting::Encryption(_) => S3Action::PutEncryptionConfiguration,
@@ -65,6 +67,10 @@ pub(super) fn set(
         Setting::Encryption(is_encrypted) => settings.is_encrypted = *is_encrypted,
         Setting::Tags(tags) => {
             settings.has_tags = write(context, bucket, listed(tags).map(|tags| TagsRow { tags }))?
+        }
+        Setting::Notifications(rules) => {
+            event_rules::end(context, bucket.tenant, |old| old.configures(&bucket.directory))?;
+            event_rules::add(context, bucket.tenant, &bucket.directory, rules)?;
         }
         Setting::Cors(rules) => {
             settings.has_cors = write(context, bucket, listed(rules).map(|rules| CorsRow { rules }))?;
@@ -176,6 +182,10 @@ pub(super) fn get(rows: &dyn Rows, bucket: &Bucket, kind: SettingKind) -> OpResu
         SettingKind::Ownership => {
             authorize(S3Action::GetBucketOwnershipControls)?;
             Setting::Ownership(settings.ownership)
+        }
+        SettingKind::Notifications => {
+            authorize(S3Action::GetBucketNotification)?;
+            Setting::Notifications(event_rules::of_bucket(rows, bucket.tenant, &bucket.directory)?)
         }
         SettingKind::Cors => {
             authorize(S3Action::GetBucketCORS)?;

@@ -242,6 +242,14 @@ pub enum Family {
     /// {tenant}{directory id} → its last rename in the change feed.
     LastRename = 0xb6,
 
+    // ---- webhooks: see [`super::events`] ----
+    /// {name} → a URL that can receive events.
+    WebhookTarget = 0xb8,
+    /// {tenant} → its event rules.
+    EventRules = 0xb9,
+    /// {target}{0}{tenant} → how far the tenant's feed has been delivered.
+    WebhookCursor = 0xba,
+
     // ---- names that are used only once: see [`super::tenants`] ----
     /// {access key id} → the text of an imported id.
     ImportedAccessKey = 0xbe,

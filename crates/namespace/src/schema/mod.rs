@@ -5,6 +5,7 @@ mod backups;
 pub mod charging;
 pub mod chunking;
 pub mod encryption;
+pub mod events;
 mod feed;
 pub mod grants;
 pub mod hints;

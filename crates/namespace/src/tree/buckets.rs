@@ -21,6 +21,7 @@ use crate::schema::s3::buckets::{
 use crate::schema::s3::{self, multipart as schema};
 use crate::schema::saved::{self, SavedStateRow, SetNameRow};
 use crate::schema::values::{EmptyValue, EntryRow, Row, TenantRow, TokenRow};
+use crate::tree::event_rules;
 
 /// Records that a bucket with settings was deleted, through either API. Its policy and ACL end with it.
 pub(crate) fn record_bucket_deleted(
@@ -61,6 +62,7 @@ pub(crate) fn on_delete(
         return Ok(());
     }
     on_bucket_deleted(context, tenant, directory.id)?;
+    event_rules::end(context, tenant, |rule| rule.configures(&String::from_utf8_lossy(path)))?;
     let Some(settings) = settings_of(context.batch, tenant, directory)? else { return Ok(()) };
     release_name(context, tenant, &settings.name)?;
     if settings.has_policy
@@ -82,14 +84,18 @@ pub(crate) fn on_delete(
 }
 
 /// Aborts the uploads of a top-level directory that moves below another, where no request could reach them.
+/// Refuses to rename a bucket with notifications, like one with other settings.
 pub(crate) fn on_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     from: EntryPath<'_>,
     to: EntryPath<'_>,
     id: EntryId,
-) -> Result<(), RowsError> {
+) -> OpResult<()> {
     let is_bucket = |path: EntryPath<'_>| path.is_directory() && path.parents().next().is_none();
+    if is_bucket(from) && !event_rules::of_bucket(context.batch, tenant, from.as_str())?.is_empty() {
+        return not_renamable(from.as_str());
+    }
     if context.version >= s3::SINCE && is_bucket(from) && !is_bucket(to) {
         on_bucket_deleted(context, tenant, id)?;
     }
@@ -99,9 +105,10 @@ pub(crate) fn on_rename(
 /// Refuses to rename or replace a bucket that has settings. Its policy, history and public name all depend on
 /// its name.
 pub(crate) fn check_renamable(path: &str, entry: &EntryRow) -> OpResult<()> {
-    if !entry.has_settings() {
-        return Ok(());
-    }
+    if entry.has_settings() { not_renamable(path) } else { Ok(()) }
+}
+
+fn not_renamable(path: &str) -> OpResult<()> {
     let text = format!(
         "{path:?} is an S3 bucket with settings and cannot be renamed or replaced; remove its settings, or copy \
          its files instead"

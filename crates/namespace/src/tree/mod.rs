@@ -3,6 +3,7 @@
 pub(crate) mod buckets;
 pub mod delete;
 pub(crate) mod directory;
+pub(crate) mod event_rules;
 pub mod feed;
 pub mod follow;
 pub mod hints;

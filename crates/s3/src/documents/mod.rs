@@ -7,6 +7,7 @@ pub mod bucket;
 pub mod cors;
 pub mod lifecycle;
 pub mod lock;
+mod notification;
 pub mod policy;
 pub mod tags;
 
@@ -35,6 +36,7 @@ pub fn parse_setting(
         SettingKind::PublicAccessBlock => Setting::PublicAccessBlock(Some(bucket::parse_block(body)?)),
         SettingKind::Ownership => Setting::Ownership(Some(bucket::parse_ownership(body)?)),
         SettingKind::Cors => Setting::Cors(cors::parse(body)?),
+        SettingKind::Notifications => Setting::Notifications(notification::parse(body)?),
         SettingKind::Lifecycle => lifecycle::parse(headers, body)?,
         SettingKind::Lock => Setting::Lock(Some(lock::parse_settings(body)?)),
         SettingKind::Encryption => bucket::check_encryption(body).map(|()| Setting::Encryption(true))?,
@@ -51,6 +53,7 @@ pub fn unset(kind: SettingKind) -> Setting {
         SettingKind::PublicAccessBlock => Setting::PublicAccessBlock(None),
         SettingKind::Ownership => Setting::Ownership(None),
         SettingKind::Cors => Setting::Cors(Vec::new()),
+        SettingKind::Notifications => Setting::Notifications(Vec::new()),
         SettingKind::Lifecycle => Setting::Lifecycle(Vec::new()),
         SettingKind::Lock => Setting::Lock(None),
         SettingKind::Encryption => Setting::Encryption(false),
@@ -74,6 +77,7 @@ pub fn write_setting(setting: &Setting, owner: &str) -> Result<String, Failure> 
         Setting::Ownership(Some(ownership)) => return Ok(bucket::write_ownership(*ownership)),
         Setting::Cors(rules) if rules.is_empty() => (S3Code::NoSuchCORSConfiguration, "CORS rules"),
         Setting::Cors(rules) => return Ok(cors::write(rules)),
+        Setting::Notifications(rules) => return Ok(notification::write(rules)),
         Setting::Lifecycle(rules) if rules.is_empty() => {
             (S3Code::NoSuchLifecycleConfiguration, "lifecycle rules")
         }

@@ -236,6 +236,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
     let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
     filer.ship(replicas, needles.clone());
+    filer.deliver_events(env.key.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
     let watched = startup.started.get_or_init(|| filer.clone()).clone();
     crate::gauges::watch_group("filer", move || watched.group_status());

@@ -155,6 +155,7 @@ impl Roles {
         let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
         if !args.is_past_state {
             filer.ship(replicas, needles.clone());
+            filer.deliver_events(env.key.clone());
         }
         filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
 

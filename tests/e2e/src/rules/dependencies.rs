@@ -27,7 +27,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("client", "common metadata proto"),
     ("master", "common jobs proto consensus"),
     ("volume-server", "common jobs blocking bucket kv needle proto client"),
-    ("filer", "common jobs blocking kv permissions metadata namespace offsite proto client consensus"),
+    ("filer", "common jobs blocking kv permissions metadata namespace offsite tls proto client consensus"),
     ("api", "common"),
     ("gateway", "common api jobs proto client s3 tls"),
     ("http-client", "common api tls"),

@@ -14,7 +14,7 @@ use crate::access::accounts::{is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
 use crate::contents::{chunking, encryption};
-use crate::features::{charging, principals, shared_namespaces};
+use crate::features::{charging, events, principals, shared_namespaces};
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::rows::{OpResult, RowsError};
 use crate::schema::keys;
@@ -45,6 +45,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::SetCharging { .. } => charging::SINCE,
         Change::Encryption(_) => encryption::SINCE,
         Change::Chunking(_) => chunking::SINCE,
+        Change::Events(_) => events::SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
     }
 }
@@ -110,6 +111,7 @@ fn apply(
         }
         Change::Encryption(request) => encryption::set(context, auth, request),
         Change::Chunking(request) => chunking::set(context, auth, request),
+        Change::Events(change) => events::change(context, token, auth, change),
         Change::RevokeKey { tenant, name } => secrets::revoke(context, token, *tenant, name),
     }
 }
@@ -138,6 +140,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::CreateInitialBucket { .. }
         | Change::SetCharging { .. }
         | Change::Encryption(_)
+        | Change::Events(_)
         | Change::Chunking(_) => *answer == Answer::Done,
     }
 }
@@ -236,6 +239,11 @@ fn change_event(
         Change::CreateInitialBucket { name, .. } => {
             let detail = "created by the server's configuration".to_owned();
             (&auth.tenant, Event { detail, ..new_event(Action::ConfigureBucket, format!("{name}/")) })
+        }
+        Change::Events(change) => {
+            let (owner, event) = events::audit_event(auth, change);
+            is_manager_action = *owner != CLUSTER;
+            (owner, event)
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuota { tenant, quota } => {

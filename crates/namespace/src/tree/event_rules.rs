@@ -1,0 +1,168 @@
+//! Changes a tree's event rules, and keeps one cursor for each target that they name.
+
+use std::collections::BTreeSet;
+
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+use hay_metadata::events::{DeliveryStatus, EVENT_NAMES, EventRule, selects};
+
+use crate::command::Context;
+use crate::limits::{EVENT_RULE_NAME_BYTES_MAX, EVENT_RULES_BYTES_MAX, WEBHOOK_CURSORS_MAX};
+use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
+use crate::schema::events::{self as schema, CursorRow, RulesRow, SINCE, StoredRule, TargetRow};
+use crate::schema::keys::{self, Family};
+use crate::schema::values::Row;
+use crate::tree::feed::read_feed;
+
+/// Includes the removed rules that still have events to deliver.
+pub(crate) fn load(rows: &dyn Rows, tree: TenantId) -> Result<Vec<StoredRule>, RowsError> {
+    Ok(read::<RulesRow>(rows, &schema::rules(tree))?.unwrap_or_default().rules)
+}
+
+/// Returns a bucket's notification configuration.
+pub(crate) fn of_bucket(
+    rows: &dyn Rows,
+    tree: TenantId,
+    directory: &str,
+) -> Result<Vec<EventRule>, RowsError> {
+    let rules = load(rows, tree)?.into_iter().filter(|stored| stored.configures(directory));
+    Ok(rules.map(|stored| stored.rule).collect())
+}
+
+/// Adds rules, which apply from the next change on.
+pub(crate) fn add(
+    context: &mut Context<'_, '_>,
+    tree: TenantId,
+    directory: &str,
+    new: &[EventRule],
+) -> OpResult<()> {
+    if new.is_empty() {
+        return Ok(());
+    }
+    let (mut rules, after) = (load(context.batch, tree)?, read_feed(context.batch, tree)?.last);
+    for rule in new {
+        check(context.batch, tree, rule)?;
+        if rules
+            .iter()
+            .any(|old| old.until.is_none() && old.directory == directory && old.rule.name == rule.name)
+        {
+            return invalid(format!(
+                "{directory:?} already has an event rule {:?}; choose another name",
+                rule.name
+            ));
+        }
+        open_cursor(context, tree, &rule.target, after)?;
+        rules.push(StoredRule { directory: directory.to_owned(), rule: rule.clone(), after, until: None });
+    }
+    let row = RulesRow { rules };
+    if row.encode().len() > EVENT_RULES_BYTES_MAX {
+        return invalid(format!(
+            "a tenant's event rules can take at most {EVENT_RULES_BYTES_MAX} bytes; delete some, and wait until \
+             their events have been delivered"
+        ));
+    }
+    context.batch.put(schema::rules(tree), &row);
+    Ok(())
+}
+
+fn invalid(text: String) -> OpResult<()> {
+    refuse(ErrorCode::InvalidArgument, text)
+}
+
+fn check(rows: &dyn Rows, tree: TenantId, rule: &EventRule) -> OpResult<()> {
+    let EventRule { name, target, events, .. } = rule;
+    if !(1..=EVENT_RULE_NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+        return invalid(format!(
+            "an event rule's name must have 1 to {EVENT_RULE_NAME_BYTES_MAX} bytes, without control characters"
+        ));
+    }
+    // One error for both cases, so that a tenant cannot probe for the targets of others.
+    if !read::<TargetRow>(rows, &schema::target(target))?.is_some_and(|row| row.admits(tree)) {
+        return invalid(format!(
+            "webhook target {target:?} does not exist, or is not open to this tenant or namespace; an administrator \
+             defines targets with `hay webhook target set`"
+        ));
+    }
+    match events.iter().find(|pattern| !EVENT_NAMES.iter().any(|event| selects(pattern, event))) {
+        Some(unknown) => invalid(format!(
+            "event {unknown:?} is not supported; use s3:ObjectCreated:*, s3:ObjectRemoved:*, \
+             s3:LifecycleExpiration:* or one of their events"
+        )),
+        None if events.is_empty() => invalid(format!("event rule {name:?} needs at least one event")),
+        None => Ok(()),
+    }
+}
+
+fn open_cursor(context: &mut Context<'_, '_>, tree: TenantId, target: &str, position: u64) -> OpResult<()> {
+    let key = schema::cursor(target, tree);
+    if context.exists(&key)? {
+        return Ok(());
+    }
+    let all =
+        collect_keys(context.batch, &keys::all(Family::WebhookCursor), Order::Forward, WEBHOOK_CURSORS_MAX)?;
+    if all.len() == WEBHOOK_CURSORS_MAX {
+        return invalid(format!(
+            "the store's limit of {WEBHOOK_CURSORS_MAX} pairs of tenant and webhook target is reached; use a target \
+             that one of your rules already has"
+        ));
+    }
+    context
+        .batch
+        .put(key, &CursorRow { tree, position, lost_until: position, status: DeliveryStatus::default() });
+    Ok(())
+}
+
+/// Ends the selected rules. The events that they have matched so far are still delivered.
+pub(crate) fn end(
+    context: &mut Context<'_, '_>,
+    tree: TenantId,
+    is_selected: impl Fn(&StoredRule) -> bool,
+) -> Result<(), RowsError> {
+    if context.version < SINCE {
+        return Ok(());
+    }
+    let mut rules = load(context.batch, tree)?;
+    if !rules.iter().any(&is_selected) {
+        return Ok(());
+    }
+    let last = read_feed(context.batch, tree)?.last;
+    for rule in rules.iter_mut().filter(|rule| is_selected(rule)) {
+        rule.until.get_or_insert(last);
+    }
+    context.batch.put(schema::rules(tree), &RulesRow { rules });
+    discard_finished(context, tree)
+}
+
+/// Removes the ended rules that have nothing left to deliver.
+pub(crate) fn discard_finished(context: &mut Context<'_, '_>, tree: TenantId) -> Result<(), RowsError> {
+    let mut finished = Vec::new();
+    for stored in load(context.batch, tree)? {
+        let Some(until) = stored.until else { continue };
+        let cursor = context.read::<CursorRow>(&schema::cursor(&stored.rule.target, tree))?;
+        if cursor.is_none_or(|cursor| until <= cursor.position.max(stored.after)) {
+            finished.push(stored);
+        }
+    }
+    discard(context, tree, |stored| finished.contains(stored))
+}
+
+/// Removes the selected rules with their undelivered events, and the cursors that no rule needs any more.
+pub(crate) fn discard(
+    context: &mut Context<'_, '_>,
+    tree: TenantId,
+    is_selected: impl Fn(&StoredRule) -> bool,
+) -> Result<(), RowsError> {
+    let (discarded, rules): (Vec<_>, Vec<_>) = load(context.batch, tree)?.into_iter().partition(is_selected);
+    if discarded.is_empty() {
+        return Ok(());
+    }
+    let in_use: BTreeSet<_> = rules.iter().map(|kept| &kept.rule.target).collect();
+    for old in discarded.iter().filter(|old| !in_use.contains(&old.rule.target)) {
+        context.batch.remove(schema::cursor(&old.rule.target, tree));
+    }
+    match rules.is_empty() {
+        true => context.batch.remove(schema::rules(tree)),
+        false => context.batch.put(schema::rules(tree), &RulesRow { rules }),
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! Posts events in S3's format, signed as the Standard Webhooks specification describes.
+
+use std::error::Error;
+use std::iter::successors;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hay_common::address::is_loopback;
+use hay_common::date::rfc3339;
+use hay_common::hashing::content_hash;
+use hay_metadata::events::secret_purpose;
+use hay_namespace::events::pending::Notification;
+use hay_namespace::schema::events::TargetRow;
+use hay_proto::rpc::credential::ClusterKey;
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, Url, redirect};
+use ring::hmac;
+use serde_json::{Map, Value, json};
+use tokio::sync::{OnceCell, Semaphore};
+
+use crate::limits::{
+    WEBHOOK_PROBLEM_CHARS_MAX, WEBHOOK_REQUESTS_MAX, WEBHOOK_RESPONSE_BYTES_MAX, WEBHOOK_TIMEOUT,
+};
+
+/// The connections to one target, which the tasks of all trees share.
+pub(super) struct Sender {
+    pub target: TargetRow,
+    pub permits: Arc<Semaphore>,
+    key: hmac::Key,
+    client: OnceCell<Client>,
+}
+
+impl Sender {
+    pub fn new(target: TargetRow, key: &ClusterKey) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key.derive(&secret_purpose(target.salt)));
+        Self { target, permits: Arc::new(Semaphore::new(WEBHOOK_REQUESTS_MAX)), key, client: OnceCell::new() }
+    }
+
+    /// Sends one request. The error contains neither the URL nor the response's body, which can hold secrets.
+    pub async fn send(&self, batch: &[Notification], now_ms: u64) -> Result<(), String> {
+        let records: Vec<_> = batch.iter().map(|event| record(event, self.target.epoch_ms)).collect();
+        let result = self.post(json!({ "Records": records }).to_string(), now_ms / 1_000).await;
+        let target = self.target.name.clone();
+        match result {
+            Ok(()) => metrics::counter!("hay_filer_webhook_events_total", "target" => target)
+                .increment(batch.len() as u64),
+            Err(_) => metrics::counter!("hay_filer_webhook_failures_total", "target" => target).increment(1),
+        }
+        result
+    }
+
+    async fn post(&self, body: String, now_s: u64) -> Result<(), String> {
+        let client = self.client.get_or_try_init(|| new_client(&self.target.url)).await?;
+        let id = format!("msg_{}", content_hash(body.as_bytes()));
+        let signature = hmac::sign(&self.key, format!("{id}.{now_s}.{body}").as_bytes());
+        let request = client
+            .post(&self.target.url)
+            .header(CONTENT_TYPE, "application/json")
+            .header("webhook-id", id)
+            .header("webhook-timestamp", now_s)
+            .header("webhook-signature", format!("v1,{}", BASE64_STANDARD.encode(signature)));
+        let mut response = request.body(body).send().await.map_err(describe)?;
+        // The connection is reused only if the body has been read.
+        let mut bytes = 0;
+        while bytes < WEBHOOK_RESPONSE_BYTES_MAX
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            bytes += chunk.len();
+        }
+        match response.status() {
+            status if status.is_success() => Ok(()),
+            status if status.is_redirection() => {
+                Err(format!("it answered {status}, and redirects are not followed"))
+            }
+            status => Err(format!("it answered {status}")),
+        }
+    }
+}
+
+async fn new_client(url: &str) -> Result<Client, String> {
+    // It reads the system's certificates from disk.
+    let tls = tokio::task::spawn_blocking(|| hay_tls::client_config(None)).await;
+    let tls = tls.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(redirect::Policy::none())
+        .user_agent("haystore")
+        .timeout(WEBHOOK_TIMEOUT);
+    // Proxies from the environment are meant for external hosts.
+    let is_local = Url::parse(url).is_ok_and(|url| url.host_str().is_some_and(is_loopback));
+    if is_local { builder.no_proxy() } else { builder }.build().map_err(describe)
+}
+
+fn describe(error: reqwest::Error) -> String {
+    if error.is_timeout() {
+        return format!("it did not answer within {} s", WEBHOOK_TIMEOUT.as_secs());
+    }
+    let error = error.without_url();
+    let cause = successors(error.source(), |&cause| cause.source()).last().unwrap_or(&error);
+    cause.to_string().chars().take(WEBHOOK_PROBLEM_CHARS_MAX).collect()
+}
+
+fn record(event: &Notification, epoch_ms: u64) -> Value {
+    let (bucket, key) = event.bucket_and_key();
+    // S3 encodes a key like a form value, but keeps its slashes.
+    let key = form_urlencoded::byte_serialize(key.as_bytes()).collect::<String>().replace("%2F", "/");
+    let fields = [
+        ("key", Some(Value::from(key))),
+        ("size", event.size.map(Value::from)),
+        ("eTag", event.object.and_then(|object| object.etag).map(|etag| etag.to_string().into())),
+        ("versionId", event.object.and_then(|object| object.version).map(|id| id.to_string().into())),
+        ("sequencer", Some(format!("{epoch_ms:012X}{:016X}", event.number).into())),
+    ];
+    let object: Map<_, _> =
+        fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+    json!({
+        "eventVersion": "2.1",
+        "eventSource": "aws:s3",
+        "awsRegion": "us-east-1",
+        "eventTime": rfc3339(event.ms),
+        "eventName": event.event,
+        "userIdentity": { "principalId": event.actor },
+        // The feed records none of these, but strict parsers require them.
+        "requestParameters": { "sourceIPAddress": "0.0.0.0" },
+        "responseElements": { "x-amz-request-id": "", "x-amz-id-2": "" },
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": event.rule,
+            "bucket": {
+                "name": bucket,
+                "ownerIdentity": { "principalId": event.tree },
+                "arn": format!("arn:aws:s3:::{bucket}"),
+            },
+            "object": object,
+        },
+        "haystore": { "path": event.native_path() },
+    })
+}
