@@ -14,7 +14,7 @@ use hay_http_client::config;
 use hay_server::roles::SettingsError;
 use hay_server::{roles, standalone};
 
-use crate::admin::keys::KeyCommand;
+use crate::admin::keys::{KeyCommand, NewKeyFlags};
 use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
 use crate::environment::{Global, block_on, connect, random, server_exit};
@@ -84,7 +84,10 @@ fn report(out: Output, error: &CommandError) {
 
 /// Converts a duration in `--expires` into a timestamp, which every version of the server accepts.
 fn resolve_expires_flag(command: &mut Command) -> Result<(), CommandError> {
-    if let Command::Key(KeyCommand::Create { expires: Some(text), .. })
+    if let Command::Key(
+        KeyCommand::Create { key: NewKeyFlags { expires: Some(text), .. }, .. }
+        | KeyCommand::Import { key: NewKeyFlags { expires: Some(text), .. }, .. },
+    )
     | Command::Permission(PermissionCommand::Grant { expires: Some(text), .. })
     | Command::Share(ShareCommand::Create(ShareArgs { expires: Some(text), .. })) = command
     {

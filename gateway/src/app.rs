@@ -152,8 +152,8 @@ impl App {
             url_signer: UrlSigner::new(&deps.key),
             audited_downloads: AuditedDownloads::default(),
             issuers: Issuers::new(&config.oidc, &deps.clock),
-            // These two key derivation labels must never change.
-            key_secret_cipher: deps.key.cipher("secrets of keys"),
+            key_secret_cipher: crate::access_keys::cipher(&deps.key),
+            // This key derivation label must never change.
             gear_table: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
             s3_secrets: SecretCache::default(),
             s3_sessions: SessionKeys::new(&deps.key),

@@ -7,6 +7,7 @@
 //!
 //! `docs/ARCHITECTURE.md` defines the terms that all crates share. Each module defines its own.
 
+mod access_keys;
 mod app;
 mod archive;
 mod auth;
@@ -24,6 +25,7 @@ mod faults;
 mod fingerprint;
 mod grpc;
 mod ingest;
+mod initial;
 mod limits;
 mod memory;
 mod meters;
@@ -57,12 +59,14 @@ use tokio_util::sync::CancellationToken;
 use backup_schedule::ScheduledBackups;
 use memory::spill::SpillDir;
 
+pub use access_keys::AccessKey;
 pub use backup_schedule::{BackupSchedule, BackupScheduleError};
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
 pub use cors::{CorsOrigin, ParseCorsOriginError};
 pub use encryption::{
     BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
+pub use initial::InitialSetup;
 pub use limits::READ_CACHE_BYTES;
 pub use oidc::{Algorithm, OidcConfig, OidcConfigError, OidcRule, ParseAlgorithmError};
 pub use openapi::openapi;

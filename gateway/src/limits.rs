@@ -358,3 +358,12 @@ pub(crate) const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Volumes with unreadable data that get a warning of their own in the status.
 pub(crate) const LOSS_WARNINGS_MAX: usize = 5;
+
+/// Characters in an imported access key id. MinIO's minimum is 3, and AWS's maximum 128.
+pub(crate) const IMPORTED_ID_CHARS: std::ops::RangeInclusive<usize> = 3..=128;
+/// Characters in an imported secret. One signed request lets an eavesdropper test guesses offline.
+pub(crate) const IMPORTED_SECRET_CHARS: std::ops::RangeInclusive<usize> = 16..=128;
+/// Different characters in an imported secret.
+pub(crate) const IMPORTED_SECRET_DISTINCT_CHARS_MIN: usize = 6;
+/// How long a start waits for the filers to create an initial key or bucket.
+pub(crate) const INITIAL_SETUP_TIMEOUT: Duration = Duration::from_mins(5);

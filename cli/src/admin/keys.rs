@@ -1,6 +1,7 @@
 //! `hay key …`.
 
-use std::io::{ErrorKind, IoSlice};
+use std::fs::File;
+use std::io::{ErrorKind, IoSlice, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,14 +11,43 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::disk::{OpenMode, RealDisk};
 use hay_common::limits::ISSUED_TOKEN_TTL_MAX;
 use hay_common::units::parse_duration;
+use hay_gateway::AccessKey;
 use hay_http_client::ApiError;
 use hay_server::directory::Credentials;
+use hay_server::key_file;
 use serde::Serialize;
 use serde_json::json;
 
 use super::display::{optional, print, table_of, text, variant_name};
 use super::paging::all_pages;
 use crate::prompt::{Confirmation, confirm, dry_run_help};
+
+/// The owner, name and limits of a new key.
+#[derive(Debug, Clone, clap::Args)]
+pub struct NewKeyFlags {
+    /// Tenant name
+    tenant: String,
+    /// Key name
+    name: String,
+    /// User who owns the key; by default it is a tenant key, with access to the entire tree
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Allow only reading and listing
+    #[arg(long)]
+    read_only: bool,
+    /// Expiry: a duration such as 7d, a date (valid to the end of that day in UTC) or a time such as
+    /// 2026-12-31T18:00:00Z
+    #[arg(long, value_name = "WHEN")]
+    pub expires: Option<String>,
+}
+
+impl NewKeyFlags {
+    fn request(self) -> api::CreateKeyRequest {
+        let Self { tenant, name, user, read_only, expires } = self;
+        let access = if read_only { api::Access::Read } else { api::Access::Write };
+        api::CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires }
+    }
+}
 
 /// `hay key …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -40,23 +70,26 @@ Examples:
 If the token is lost, `hay key rotate` issues a new one. A tenant key has access to the tenant's tree and
 to whatever other tenants grant it. A user's key has that user's access.")]
     Create {
-        /// Tenant name
-        tenant: String,
-        /// Key name
-        name: String,
-        /// User who owns the key; by default it is a tenant key, with access to the entire tree
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
-        /// Allow only reading and listing
-        #[arg(long)]
-        read_only: bool,
-        /// Expiry: a duration such as 7d, a date (valid to the end of that day in UTC) or a time such as
-        /// 2026-12-31T18:00:00Z
-        #[arg(long, value_name = "WHEN")]
-        expires: Option<String>,
+        #[command(flatten)]
+        key: NewKeyFlags,
         /// Write the server URL and token to a new credentials file instead of printing the token
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
+    },
+    /// Import an S3 access key id and secret, so that an application keeps its settings
+    #[command(after_help = "\
+Examples:
+  hay key import acme app --file app.env
+  hay key import acme ann-laptop --user ann --file credentials.json
+
+The input is a line ID:SECRET, an environment, AWS or rclone file with one key, or MinIO's JSON. The secret
+only signs S3 requests; it is not a token. An id can be imported only once, even if its key is revoked.")]
+    Import {
+        #[command(flatten)]
+        key: NewKeyFlags,
+        /// File with the id and secret, or - for standard input
+        #[arg(long, value_name = "FILE", default_value = "-")]
+        file: PathBuf,
     },
     /// Generate and print a new secret for a key; the old one stays valid for an overlap period
     #[command(after_help = "\
@@ -119,12 +152,8 @@ fn parse_ttl(text: &str) -> Result<Duration, String> {
 pub async fn run(command: KeyCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         KeyCommand::List { tenant } => list(&tenant, context).await,
-        KeyCommand::Create { tenant, name, user, read_only, expires, save } => {
-            let access = if read_only { api::Access::Read } else { api::Access::Write };
-            let request =
-                api::CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires };
-            create(&request, save.as_deref(), context).await
-        }
+        KeyCommand::Create { key, save } => create(&key.request(), save.as_deref(), context).await,
+        KeyCommand::Import { key, file } => import(key, &file, context).await,
         KeyCommand::Rotate { tenant, name, overlap, save } => {
             rotate(&tenant, &name, overlap, save.as_deref(), context).await
         }
@@ -176,6 +205,31 @@ async fn create(
         "the key was created but its token was not saved; revoke it with `hay key revoke {tenant} {name}`"
     );
     deliver_token(&created, &created.token, tenant, name, save, &recovery_hint, &context)
+}
+
+async fn import(key: NewKeyFlags, file: &Path, context: Context) -> Result<Exit, CommandError> {
+    let AccessKey { id: access_key_id, secret: secret_access_key } = read_key(file)?;
+    let message = format!("imported {access_key_id} as key {} of tenant {}", key.name, key.tenant);
+    let api::CreateKeyRequest { tenant, name, access, user, expires_at } = key.request();
+    let request =
+        api::ImportKeyRequest { tenant, name, access, user, expires_at, access_key_id, secret_access_key };
+    print(context.out, &context.client.import_key(&request).await?, |_| message.clone())
+}
+
+fn read_key(file: &Path) -> Result<AccessKey, CommandError> {
+    let (source, keys) = if file != Path::new("-") {
+        (file.display().to_string(), File::open(file).map_err(anyhow::Error::from).and_then(key_file::read))
+    } else if std::io::stdin().is_terminal() {
+        return Err(CommandError::usage("no key was given; pass --file FILE, or pipe ID:SECRET to stdin"));
+    } else {
+        ("standard input".to_owned(), key_file::read(std::io::stdin()))
+    };
+    let cause = match keys.map(<[AccessKey; 1]>::try_from) {
+        Ok(Ok([key])) => return Ok(key),
+        Ok(Err(keys)) => format!("it contains {} keys; import one at a time", keys.len()),
+        Err(error) => error.to_string(),
+    };
+    Err(CommandError::usage(format!("cannot import a key from {source}: {cause}")))
 }
 
 /// Rotates a key and prints the new token or saves it to a file.

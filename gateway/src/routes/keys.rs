@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hay_api as api;
 use hay_client::filer::{
-    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyQuery, NewKey, NewSecret, TokenHash,
+    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyQuery, NewKey, NewSecret, TokenHash, Whoami,
 };
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId};
@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 
 use super::table::{AFTER, AccessLevel, HttpRequest, LIMIT, Operation, Parameter, TENANT, handler};
 use super::tenants::managed_tenant;
+use crate::access_keys::{AccessKey, generated_id, key_id};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::fingerprint::Fingerprint;
@@ -48,6 +49,13 @@ pub(super) fn operations() -> Vec<Operation> {
                 "Creates a key for a user or, as an administrator, for the tenant itself. The token is \
                  shown only in this response.",
             )
+            .idempotent()
+            .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
+        Operation::post("/api/nfs/imported-keys", "importKey", AccessLevel::Administrator)
+            .handler(handler!(call => import(call.app, &call.caller, call.request)))
+            .json_body::<api::ImportKeyRequest>()
+            .json_response::<api::ImportedKey>(201)
+            .summary("Creates a key with an existing access key ID and secret, which only sign S3 requests.")
             .idempotent()
             .errors([ErrorCode::NotFound, ErrorCode::AlreadyExists, ErrorCode::TooLarge]),
         Operation::post("/api/nfs/keys/{name}/rotate", "rotateKey", AccessLevel::Manager)
@@ -99,8 +107,10 @@ pub(super) async fn list(
 }
 
 fn key_json(key: &KeyInfo) -> api::Key {
+    let id_text =
+        |id| key.imported_id.clone().filter(|text| key_id(text) == id).unwrap_or_else(|| format_key_id(id));
     let replaced = |(id, until_ms): &(Option<KeyId>, u64)| api::ReplacedSecret {
-        access_key_id: id.map(format_key_id),
+        access_key_id: id.map(id_text),
         valid_until: api::Timestamp::from_unix_ms(*until_ms),
     };
     api::Key {
@@ -110,7 +120,7 @@ fn key_json(key: &KeyInfo) -> api::Key {
         access: access_json(key.access),
         administrator: key.administrator,
         created: api::Timestamp::from_unix_ms(key.created_ms),
-        access_key_id: key.id.map(format_key_id),
+        access_key_id: key.id.map(id_text),
         expires_at: key.ends_ms.map(api::Timestamp::from_unix_ms),
         replaced: key.previous.iter().map(replaced).collect(),
     }
@@ -126,7 +136,7 @@ fn generate_secret(app: &App) -> (String, NewSecret) {
     let random = app.deps.random.as_ref();
     let mut secret = [0; 32];
     random.fill(&mut secret);
-    let (secret, id) = (format!("hay_{}", hex::encode(secret)), KeyId::from_random(random.u128()));
+    let (secret, id) = (format!("hay_{}", hex::encode(secret)), generated_id(&app.deps.key, random.u128()));
     let encrypted = app.key_secret_cipher.encrypt(id.as_bytes(), secret.as_bytes(), random);
     let token = TokenHash(Sha256::digest(secret.as_bytes()).into());
     (secret, NewSecret { id, token, encrypted: EncryptedSecret(encrypted) })
@@ -154,32 +164,15 @@ pub(super) async fn create(
     let identity = app.manager(caller).await?;
     caller.require_api_key()?;
     let idempotency_key = idempotency::key(&request.head.headers)?;
-    let api::CreateKeyRequest { tenant, name, access, user, expires_at } = json::read(request.body).await?;
-    if user.as_deref() == Some("") {
-        let text = "`user` is empty; omit it to create a key for the tenant itself";
-        return Err(HttpError::new(ErrorCode::InvalidArgument, text));
-    }
-    let tenant = managed_tenant(app, caller, &identity, tenant.as_deref()).await?;
-    let expires_ms = expires_at.as_deref().map(parse_expiry).transpose()?;
-    let principal = PrincipalId::from_random(app.deps.random.u128());
+    let request: api::CreateKeyRequest = json::read(request.body).await?;
     let (token_text, secret) = generate_secret(app);
-    let id = secret.id;
-    let change = Change::MakeKey(NewKey {
-        tenant,
-        name: name.clone(),
-        user: user.clone(),
-        principal,
-        secret,
-        access: if access == api::Access::Read { Access::Read } else { Access::Write },
-        ends_ms: expires_ms,
-    });
-    let fingerprint = Fingerprint::new("create key").with(tenant.as_bytes()).with(name.as_bytes());
-    let fingerprint = fingerprint.with(&[u8::from(access == api::Access::Read)]);
-    let fingerprint = fingerprint.with(user.as_deref().unwrap_or_default().as_bytes());
-    let fingerprint = fingerprint.with(&expires_ms.unwrap_or_default().to_be_bytes()).finish();
+    let key = new_key(app, caller, &identity, &request, secret).await?;
+    let api::CreateKeyRequest { name, access, user, .. } = request;
+    let NewKey { tenant, principal, ends_ms, secret: NewSecret { id, .. }, .. } = key;
+    let fingerprint = key_fingerprint(Fingerprint::new("create key"), &key).finish();
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     tracing::info!(by = %identity.principal.id, %tenant, name, read_only = access == api::Access::Read, "key creation requested");
-    let created = app.deps.filer.administer(token(caller), change, idempotency_key).await?;
+    let created = app.deps.filer.administer(token(caller), Change::MakeKey(key), idempotency_key).await?;
     reject_replay(created, id, &name)?;
     let created = api::CreatedKey {
         id: user.is_none().then_some(principal),
@@ -187,11 +180,66 @@ pub(super) async fn create(
         name,
         user,
         access,
-        expires_at: expires_ms.map(api::Timestamp::from_unix_ms),
+        expires_at: ends_ms.map(api::Timestamp::from_unix_ms),
         access_key_id: format_key_id(id),
         token: token_text,
     };
     Ok(reply::json(StatusCode::CREATED, &created))
+}
+
+/// Imports a key. Ids are unique in the cluster, so a manager who could import would learn other tenants' ids.
+async fn import(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
+    let identity = app.administrator(caller).await?;
+    caller.require_api_key()?;
+    let idempotency_key = idempotency::key(&request.head.headers)?;
+    let api::ImportKeyRequest { tenant, name, access, user, expires_at, access_key_id, secret_access_key } =
+        json::read(request.body).await?;
+    let imported = AccessKey { id: access_key_id.clone(), secret: secret_access_key };
+    let secret = imported.encrypt(&app.deps.key, app.deps.random.as_ref())?;
+    let request = api::CreateKeyRequest { tenant, name, access, user, expires_at };
+    let key = new_key(app, caller, &identity, &request, secret).await?;
+    // The fingerprint is stored, so it covers the secret only through a keyed hash.
+    let digest = app.deps.key.derive(&format!("imported key {}:{}", imported.id, imported.secret));
+    let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key).with(&digest).finish();
+    let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
+    let (tenant, expires_at) = (key.tenant, key.ends_ms.map(api::Timestamp::from_unix_ms));
+    let api::CreateKeyRequest { name, user, .. } = request;
+    tracing::info!(by = %identity.principal.id, %tenant, name, "key import requested");
+    let change = Change::ImportKey { key, access_key_id: imported.id };
+    app.deps.filer.administer(token(caller), change, idempotency_key).await?;
+    let imported = api::ImportedKey { tenant, name, user, access, expires_at, access_key_id };
+    Ok(reply::json(StatusCode::CREATED, &imported))
+}
+
+async fn new_key(
+    app: &App,
+    caller: &Authenticated,
+    identity: &Whoami,
+    request: &api::CreateKeyRequest,
+    secret: NewSecret,
+) -> Result<NewKey, HttpError> {
+    if request.user.as_deref() == Some("") {
+        let text = "`user` is empty; omit it to create a key for the tenant itself";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, text));
+    }
+    Ok(NewKey {
+        tenant: managed_tenant(app, caller, identity, request.tenant.as_deref()).await?,
+        name: request.name.clone(),
+        user: request.user.clone(),
+        principal: PrincipalId::from_random(app.deps.random.u128()),
+        secret,
+        access: if request.access == api::Access::Read { Access::Read } else { Access::Write },
+        ends_ms: request.expires_at.as_deref().map(parse_expiry).transpose()?,
+    })
+}
+
+fn key_fingerprint(operation: Fingerprint, key: &NewKey) -> Fingerprint {
+    operation
+        .with(key.tenant.as_bytes())
+        .with(key.name.as_bytes())
+        .with(&[u8::from(key.access == Access::Read)])
+        .with(key.user.as_deref().unwrap_or_default().as_bytes())
+        .with(&key.ends_ms.unwrap_or_default().to_be_bytes())
 }
 
 /// Rotates a key of `tenant=`. The new token appears only in this response.

@@ -1,4 +1,5 @@
-//! Verifies request signatures. The secret access key is the key's token, which the filer stores encrypted.
+//! Verifies request signatures. The secret access key is the key's token or an imported secret. The filer
+//! stores it encrypted.
 //!
 //! An access key id never gets another secret, so secrets are cached without expiry. A verified signature only
 //! yields the token's hash, which the filer checks on every call. Revocation is therefore immediate.
@@ -6,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hay_client::filer::s3::{ANONYMOUS, BucketRequest, ErrorFields, RequestContext, S3Code, S3Read, S3Reply};
+use hay_client::filer::s3::{ANONYMOUS, ErrorFields, S3Code};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::KeyId;
 use hay_s3::address::Address;
@@ -14,8 +15,8 @@ use hay_s3::signature::{ChunkSigner, Claim, SigningKey};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
+use crate::access_keys::{StoredSecret, fetch, key_id};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::CALLER_CACHE_ENTRIES_MAX;
@@ -36,8 +37,7 @@ impl Identity {
 
 /// An access key's secret, with the signing key of its latest request.
 struct Secret {
-    token: Vec<u8>,
-    token_hash: [u8; 32],
+    stored: StoredSecret,
     signing_key: SigningKey,
 }
 
@@ -84,21 +84,21 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
         let signing = claim.verify(&key)?;
         return Ok(Identity { caller: caller.presigned(is_presigned), is_anonymous: false, signing });
     }
-    let id: KeyId = claim.access_key_id.parse().map_err(|_| unknown_key(&claim.access_key_id))?;
+    let id = key_id(&claim.access_key_id);
     let (token_hash, signing) = match app.s3_secrets.get(id) {
         Some(cached) if claim.accepts(&cached.signing_key) => {
-            (cached.token_hash, claim.verify(&cached.signing_key)?)
+            (cached.stored.token_hash, claim.verify(&cached.signing_key)?)
         }
         cached => {
-            let token = match cached {
-                Some(cached) => cached.token.clone(),
+            let stored = match cached {
+                Some(cached) => cached.stored.clone(),
                 // Boxed, so that this rare call does not enlarge the future of every request.
-                None => Box::pin(fetch_token(app, id)).await?,
+                None => Box::pin(fetch_secret(app, &claim.access_key_id)).await?,
             };
-            let (token_hash, signing_key) = (Sha256::digest(&token).into(), claim.signing_key(&token));
+            let (token_hash, signing_key) = (stored.token_hash, claim.signing_key(&stored.secret));
             // Only a valid signature changes the cache.
             let signing = claim.verify(&signing_key)?;
-            app.s3_secrets.insert(id, Secret { token, token_hash, signing_key });
+            app.s3_secrets.insert(id, Secret { stored, signing_key });
             (token_hash, signing)
         }
     };
@@ -109,25 +109,18 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
 /// Returns the caller that an access key id stands for, without any proof that the request comes from it.
 /// It may be used only to find the CORS rules of that key's tenant.
 pub(super) async fn unverified_caller(app: &App, id: &str) -> Result<Authenticated, Failure> {
-    let token = fetch_token(app, id.parse().map_err(|_| unknown_key(id))?).await?;
-    Ok(Authenticated::from_signature(Sha256::digest(&token).into()))
+    Ok(Authenticated::from_signature(fetch_secret(app, id).await?.token_hash))
 }
 
-async fn fetch_token(app: &App, id: KeyId) -> Result<Vec<u8>, Failure> {
-    let query = BucketRequest {
-        bucket: String::new(),
-        context: RequestContext::default(),
-        op: S3Read::AccessKey(id),
-    };
-    let token = match app.deps.filer.s3_query(ANONYMOUS, query).await {
-        Ok(S3Reply::Secret(encrypted)) => app.key_secret_cipher.decrypt(id.as_bytes(), &encrypted.0),
-        Ok(_) => return S3Code::InternalError.fail("the filer's reply has an unexpected type"),
+async fn fetch_secret(app: &App, id: &str) -> Result<StoredSecret, Failure> {
+    let stored = match fetch(&app.deps.filer, &app.key_secret_cipher, key_id(id)).await {
+        Ok(stored) => stored,
         Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {
             return Err(unknown_key(id));
         }
         Err(failure) => return Err(failure),
     };
-    token.ok_or_else(|| {
+    stored.ok_or_else(|| {
         S3Code::InvalidAccessKeyId
             .failure("the key's secret was stored under another cluster key; rotate the key")
     })

@@ -11,11 +11,13 @@ use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::address::parse_listen_address;
 use hay_common::disk::{DirLock, Disk};
 use hay_common::units::parse_size;
+use hay_filer::TokenHash;
 use hay_gateway::{Gateway, GatewayConfig, GatewayDeps, Listeners, READ_CACHE_BYTES};
 use hay_proto::rpc::Role;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use super::administrator::first_credentials;
 use super::backups::BackupFlags;
 use super::cors::CorsFlags;
 use super::flags::{OidcFlags, ProcessFlags};
@@ -108,6 +110,7 @@ pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
 
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
+    let initial_setup = args.restored_dir.is_none().then(|| args.s3.initial_setup()).transpose()?;
     let certificate = args.https.certificate(&env.clock)?;
     let (tenant_weights, backups) = (args.weights.by_tenant()?, args.backups.schedule()?);
     let master_members = Members::from_addresses(&args.masters).context("--masters")?;
@@ -149,6 +152,9 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         // The gateway already checks the filers and masters itself.
         ready: Vec::new(),
     };
+    if let Some(setup) = initial_setup {
+        setup.apply(&deps, TokenHash(first_credentials("", &env.key).token_hash())).await?;
+    }
     let (metrics, memory) = (env.metrics, crate::process::memory_limit());
     let mut config = GatewayConfig {
         certificate,

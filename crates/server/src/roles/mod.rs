@@ -11,6 +11,7 @@ mod flags;
 mod gateway;
 mod healing;
 mod https;
+mod initial;
 mod integrity;
 mod internal_tls;
 pub(crate) mod listen;

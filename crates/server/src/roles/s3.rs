@@ -6,8 +6,10 @@ use std::time::Duration;
 use anyhow::Context;
 use hay_common::address::parse_listen_address;
 use hay_common::units::parse_duration;
-use hay_gateway::S3Config;
+use hay_gateway::{InitialSetup, S3Config};
 use tokio::net::TcpListener;
+
+use super::initial::InitialFlags;
 
 /// Settings of the S3 API.
 #[derive(Debug, Clone, clap::Args)]
@@ -24,6 +26,8 @@ pub struct S3Flags {
     /// Answer a slower S3 copy or completion with 200 and whitespace until its result is known [default: 3s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, env = "HAY_S3_KEEP_ALIVE_AFTER")]
     pub s3_keep_alive_after: Option<Duration>,
+    #[command(flatten)]
+    initial: InitialFlags,
 }
 
 impl S3Flags {
@@ -41,6 +45,16 @@ impl S3Flags {
         listener
             .map(Some)
             .with_context(|| format!("cannot listen on {address}; choose another address with --s3"))
+    }
+
+    /// The keys and buckets to create.
+    pub fn initial_setup(&self) -> anyhow::Result<InitialSetup> {
+        let setup = self.initial.setup()?;
+        anyhow::ensure!(
+            setup.keys.is_empty() || self.s3.is_some(),
+            "initial keys only sign S3 requests, so they also need --s3, the S3 API's address"
+        );
+        Ok(setup)
     }
 
     /// The gateway's settings.

@@ -35,6 +35,9 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     args.tiering.policy()?;
     args.weights.by_tenant()?;
     args.backups.schedule()?;
+    if !args.is_past_state {
+        args.s3.initial_setup()?;
+    }
     let workers = if args.workers == 0 { process::cores() } else { args.workers };
     process::run(args.log_format, workers, tiers.disks(), serve(args))
 }

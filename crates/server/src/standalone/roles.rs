@@ -183,6 +183,9 @@ impl Roles {
             metrics: env.metrics,
             ready: ready_checks(&master, &volumes, &filer),
         };
+        if !args.is_past_state && filer.group_status().integrity.damage.is_none() {
+            args.s3.initial_setup()?.apply(&deps, token).await?;
+        }
         // `--http` defaults to loopback, so any other address is an explicit choice.
         let config = GatewayConfig {
             certificate: args.https.certificate(&deps.clock)?,
