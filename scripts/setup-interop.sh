@@ -74,6 +74,7 @@ if [ "${1:-}" = bench ]; then
     provide_with python-bench "$*" install_python_packages "$@"
     exit
 fi
+provide mc minio-client 2025.08.13.08.35.41
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0
 provide awscli awscli 2.36.47

@@ -47,6 +47,8 @@ if [ "$mode" = tests ]; then
     # The S3 tests make a certificate, and mount a bucket.
     need openssl command -v openssl
     need fuse3 command -v fusermount3
+    # The migration guide uses it.
+    need jq command -v jq
     need chromium command -v chromium
     need chromium-driver command -v chromedriver
     # Tests of old data run servers with a shifted clock.
