@@ -207,6 +207,20 @@ tests:
           - {labels: '{alertname="HaystoreOffsiteCopyIncomplete", namespace="lost"}', value: 1}
           - {labels: '{alertname="HaystoreOffsiteFetchStalled", namespace="stalled"}', value: 1}
 
+  - name: Webhooks
+    interval: 1m
+    input_series:
+      - {series: 'hay_filer_webhook_targets_failing{namespace="dead"}', values: 1x60}
+      - {series: 'hay_filer_webhook_targets_failing{namespace="brief"}', values: 1x5 0x55}
+      - {series: 'hay_filer_webhook_lag_seconds{namespace="slow"}', values: 4000x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="HaystoreMetricsAbsent"}', value: 1}
+          - {labels: '{alertname="HaystoreWebhookFailing", namespace="dead"}', value: 1}
+          - {labels: '{alertname="HaystoreWebhookFailing", namespace="slow"}', value: 1}
+
   - name: Metadata
     interval: 1m
     input_series:

@@ -146,6 +146,12 @@ groups:
           and max by (namespace) (changes(hay_filer_offsite_unfetched_contents[15m])) == 0
         for: 15m
         annotations: {summary: "The restored store is not fetching its last {{ $value }} contents from the bucket", read: "docs/operations/monitoring.md#off-site-copy"}
+      - alert: HaystoreWebhookFailing
+        expr: |
+          max by (namespace) (hay_filer_webhook_targets_failing) > 0
+          or max by (namespace) (hay_filer_webhook_lag_seconds) > 3600
+        for: 30m
+        annotations: {summary: "A webhook target is failing, paused or far behind; see hay webhook target list", read: "docs/events.md#a-dead-receiver"}
       - alert: HaystoreMetadataDamaged
         expr: hay_metadata_damaged > 0
         for: 5m

@@ -28,6 +28,7 @@ mod restarts;
 mod scrub;
 mod tls;
 mod unreadable;
+mod webhooks;
 
 use crate::harness::{Cluster, Pattern, Topology, load_permit, seed};
 

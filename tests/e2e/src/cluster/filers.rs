@@ -17,7 +17,7 @@ fn filers(cluster: &Cluster) -> Vec<Value> {
     listing["filers"].as_array().unwrap().clone()
 }
 
-fn leader(cluster: &Cluster) -> String {
+pub(super) fn leader(cluster: &Cluster) -> String {
     let address = eventually("a filer is leader", START_TIMEOUT, || {
         let status = cluster.status();
         let members = status["filers"].as_array().ok_or("no filers")?;

@@ -37,6 +37,7 @@ use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::*;
 
 mod commands;
+mod events;
 mod features;
 mod key_layouts;
 mod offsite;
