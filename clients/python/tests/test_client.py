@@ -1,5 +1,6 @@
 """The client's operations."""
 
+import io
 import pickle
 import re
 from datetime import UTC, datetime, timedelta
@@ -43,9 +44,15 @@ def test_streams_and_uneven_chunks(client, large, tmp_path):
     assert target.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.parametrize("metadata", [{"a b": "1"}, {"a": 1}, {"a": "two\nlines"}])
+def test_invalid_metadata_is_named(client, metadata):
+    with pytest.raises(errors.InvalidArgument, match="metadata 'a"):
+        client.write("f", b"", metadata=metadata)
+
+
 def test_conditional_writes(client, large):
     first = client.write("f", b"1")
-    client.write("f", b"2", if_match=first["etag"])
+    client.write("f", io.BytesIO(b"2"), if_match=first["etag"])
     for data in (b"3", large):
         with pytest.raises(errors.PreconditionFailed):
             client.write("f", data, if_match=first["etag"])

@@ -22,6 +22,18 @@ def test_damaged_download_raises_and_leaves_no_partial_file(client, proxy, tmp_p
     assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {"old": b"old"}
 
 
+def test_file_that_is_read_in_pieces_is_verified(client, proxy, large):
+    def read():
+        with proxy.fs.open("f", block_size=1_000_000) as file:
+            return b"".join(iter(lambda: file.read(700_000), b""))
+
+    client.write("f", large)
+    assert read() == large
+    proxy.inject("corrupt", "bytes=[1-9]", times=1)
+    with pytest.raises(errors.CorruptDownload):
+        read()
+
+
 def test_truncated_range_raises(client, proxy):
     client.write("f", b"0123456789")
     proxy.inject("truncate silently")

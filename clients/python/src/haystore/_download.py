@@ -8,7 +8,9 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
+from hashlib import sha256
 from pathlib import Path
+from threading import Lock
 from urllib.parse import unquote
 
 from urllib3 import BaseHTTPResponse
@@ -79,7 +81,7 @@ def read_verified(http: Transport, path: str, if_match: str | None = None) -> It
 
     etag, data = http.retry(attempt)
     if data is None:
-        with pinned(path):
+        with _pinned(path):
             yield from _read_chunks(http, path, etag)
     elif etag_of([Chunk.of(data)]) == etag:
         yield data
@@ -87,8 +89,48 @@ def read_verified(http: Transport, path: str, if_match: str | None = None) -> It
         raise corrupt(path)
 
 
+class RangeReader:
+    """Reads ranges of one version. While they run on from its start, each chunk is verified at its end."""
+
+    def __init__(self, http: Transport, path: str, etag: str, size: int) -> None:
+        self._http, self._path, self._etag, self._size = http, path, etag, size
+        self._unverified: deque[Chunk] = deque()
+        self._hash = sha256()
+        self._chunk_start = self._hashed_end = 0
+        self._is_corrupt = False
+        # Some of fsspec's caches read ahead in a thread.
+        self._lock = Lock()
+
+    def read(self, start: int, end: int) -> bytes:
+        if start >= min(end, self._size):
+            return b""
+        with _pinned(self._path):
+            if start == 0 and end >= self._size:
+                return b"".join(read_verified(self._http, self._path, self._etag))
+            data = read_range(self._http, self._path, start, end, self._etag)
+            with self._lock:
+                if start <= self._hashed_end:
+                    self._verify(memoryview(data)[self._hashed_end - start :])
+        if self._is_corrupt:
+            raise corrupt(self._path)
+        return data
+
+    def _verify(self, data: memoryview) -> None:
+        if self._hashed_end == 0:
+            self._unverified = deque(_list_chunks(self._http, self._path, self._etag))
+        while data and self._unverified:
+            chunk_end = self._chunk_start + self._unverified[0].size
+            part = data[: chunk_end - self._hashed_end]
+            data = data[len(part) :]
+            self._hash.update(part)
+            self._hashed_end += len(part)
+            if self._hashed_end == chunk_end:
+                self._is_corrupt |= self._hash.digest() != self._unverified.popleft().digest
+                self._hash, self._chunk_start = sha256(), chunk_end
+
+
 @contextmanager
-def pinned(path: str) -> Iterator[None]:
+def _pinned(path: str) -> Iterator[None]:
     """Explains the failure of an `If-Match` that the client added by itself."""
     try:
         yield
@@ -124,7 +166,7 @@ def save(pieces: Iterable[bytes], local_path: LocalPath) -> None:
         partial.unlink(missing_ok=True)
 
 
-def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
+def _list_chunks(http: Transport, path: str, etag: str) -> list[Chunk]:
     chunks: list[Chunk] = []
     for page in http.pages(f"chunks/{encode_path(path)}"):
         if page["etag"] != etag:
@@ -132,7 +174,10 @@ def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
         chunks += (Chunk(bytes.fromhex(chunk["hash"]), chunk["size"]) for chunk in page["chunks"])
     if etag_of(chunks) != etag:
         raise corrupt(path)
+    return chunks
 
+
+def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
     def fetch(start: int, end: int, expected: list[Chunk]) -> bytes:
         data = read_range(http, path, start, end, etag)
         rest = memoryview(data)
@@ -144,7 +189,7 @@ def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
 
     with ThreadPoolExecutor(CHUNKS_IN_FLIGHT) as threads:
         pending: deque[Future[bytes]] = deque()
-        for span in _spans(chunks):
+        for span in _spans(_list_chunks(http, path, etag)):
             if len(pending) == CHUNKS_IN_FLIGHT:
                 yield pending.popleft().result()
             pending.append(threads.submit(fetch, *span))

@@ -33,6 +33,8 @@ log = logging.getLogger("haystore")
 
 
 def encode_path(path: str) -> str:
+    if not isinstance(path, str):
+        raise TypeError(f"a stored path must be a str, not {path!r}; check the order of the arguments")
     # urllib3 would resolve dot segments, and so address another file or even another route.
     if not {".", ".."}.isdisjoint(path.split("/")):
         raise errors.InvalidPath(f"{path!r} has a . or .. segment; give the path from the root")

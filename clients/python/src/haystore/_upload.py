@@ -2,6 +2,7 @@
 
 import mimetypes
 import os
+import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -19,6 +20,7 @@ from ._http import Transport, encode_path, file_route
 from ._manifest import CHUNK_BYTES, CHUNKS_IN_FLIGHT, Chunk, etag_of
 from .models import Entry
 
+HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 DAY_S = 24 * 60 * 60
 # An idle upload holds quota until it expires. That of a killed stream can never be resumed.
 STREAM_TTL_S = DAY_S
@@ -49,9 +51,14 @@ class Upload:
         overwrite: bool = True,
         if_match: str | None = None,
     ) -> None:
+        guessed, compression = mimetypes.guess_type("/" + encode_path(path))
         if not path or path.endswith("/"):
             raise errors.InvalidPath(f"{path!r} names a directory; add the file's name")
-        guessed, compression = mimetypes.guess_type("/" + encode_path(path))
+        for name, value in (metadata or {}).items():
+            if not HEADER_NAME.fullmatch(name) or not isinstance(value, str) or re.search("[\0\r\n]", value):
+                raise errors.InvalidArgument(
+                    f"the metadata {name!r} needs a valid HTTP header name and one line of text"
+                )
         self._http, self._path, self._overwrite, self._if_match = http, path, overwrite, if_match
         self._content_type = content_type or (None if compression else guessed)
         self._metadata = dict(metadata or {})

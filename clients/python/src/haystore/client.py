@@ -9,6 +9,7 @@ from typing import Any, Literal, Self, Unpack, cast, overload
 from . import _batch, _download, errors, models
 from ._config import LocalPath, resolve
 from ._http import Fields, Transport, encode_path, file_route
+from ._manifest import CHUNK_BYTES
 from ._upload import Upload, creating
 from .models import Entry, Permission, WriteOptions
 
@@ -134,9 +135,12 @@ class Client:
         data: bytes | bytearray | memoryview | Iterable[bytes],
         **options: Unpack[WriteOptions],
     ) -> Entry:
-        """Stores bytes, or a stream of them, atomically. Missing parent directories are created."""
+        """Stores bytes, an iterable of them or a binary file object atomically, and creates missing parents."""
         if isinstance(data, str):
             raise TypeError(f"the data for {path} is text; encode it, or call upload for a local file")
+        if read := getattr(data, "read", None):
+            # Iterating over a file would yield lines, which can have any length.
+            data = iter(lambda: read(CHUNK_BYTES), b"")
         with Upload(self._http, path, **options) as upload:
             for piece in [data] if isinstance(data, bytes | bytearray | memoryview) else data:
                 upload.write(piece)

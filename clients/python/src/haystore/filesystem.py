@@ -17,7 +17,7 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import isfilelike, stringify_path
 
 from . import errors
-from ._download import pinned, save
+from ._download import RangeReader, save
 from ._manifest import CHUNK_BYTES
 from ._upload import Upload
 from .client import Client
@@ -245,7 +245,8 @@ class HayFile(AbstractBufferedFile):
             if self.details["type"] != "file":
                 raise errors.IsDirectory(f"{path} is a directory")
             # The base class pickles `kwargs`, so an unpickled reader keeps the version.
-            kwargs.setdefault("if_match", self.details["etag"])
+            etag = kwargs.setdefault("if_match", self.details["etag"])
+            self._reader = RangeReader(fs.client._http, path, etag, kwargs.get("size") or self.size)
         elif mode == "ab" and not kwargs.get("autocommit", True):
             raise ValueError(f"cannot append to {path} in a transaction; append after it")
         else:
@@ -258,10 +259,7 @@ class HayFile(AbstractBufferedFile):
         self.close()
 
     def _fetch_range(self, start: int, end: int) -> bytes:
-        with pinned(self.path):
-            # An open end makes the client verify a read of the whole file.
-            stop = end if end < self.size else None
-            return self._client.read(self.path, start, stop, if_match=self.kwargs["if_match"])
+        return self._reader.read(start, end)
 
     def _upload_chunk(self, final: bool = False) -> None:
         try:
