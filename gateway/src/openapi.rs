@@ -91,7 +91,7 @@ fn document() -> Value {
     document
 }
 
-/// Rewrites schemas into equivalent forms from which generators make usable clients.
+/// Rewrites schemas into forms from which generators make usable clients.
 fn simplify_schemas(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -124,6 +124,10 @@ fn simplify_schemas(value: &mut Value) {
                 && format.starts_with("uint")
             {
                 "int64".clone_into(format);
+            }
+            // Parameters take IDs as strings, so a client could not pass a UUID object back.
+            if fields.get("format").is_some_and(|format| format == "uuid") {
+                fields.remove("format");
             }
             fields.values_mut().for_each(simplify_schemas);
         }
