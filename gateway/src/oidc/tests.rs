@@ -292,7 +292,7 @@ async fn cached_keys_survive_an_issuer_outage() {
         (ok("{}"), "cannot parse"),
     ] {
         issuer.set_behaviour(behaviour);
-        let error = fetch::keys(&issuer.name(), &CaBundle::default()).await.unwrap_err().to_string();
+        let error = fetch::keys(&issuer.name(), &CaBundle::default(), None).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
         clock.advance(OIDC_FETCH_INTERVAL_MIN);
         for _ in 0..2 {

@@ -44,6 +44,7 @@ mod offsite;
 mod rows;
 mod s3_buckets;
 mod saved;
+mod sign_in;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()

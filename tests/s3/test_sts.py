@@ -1,0 +1,314 @@
+"""AssumeRoleWithWebIdentity, session tokens, and the rules that map claims to a tenant and groups."""
+
+import os
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from urllib.parse import quote
+
+import pytest
+import requests
+from botocore.config import Config
+
+from harness import SESSION, Tenant, error_code, fails, native
+from issuer import Issuer
+from servers import hay_binary
+from test_signatures import LARGE, SIGNED_TRAILER, chunked
+
+RULE = """
+[[rule]]
+role = "pod"
+issuer = "ISSUER"
+claims = { "/kubernetes.io/serviceaccount/name" = ["train*", "web"] }
+tenant = "{/kubernetes.io/namespace}"
+groups = ["pods", "idp-{groups}"]
+"""
+ROLE = "arn:aws:iam::000000000000:role/pod"
+NO_RETRIES = {"total_max_attempts": 1}
+
+
+@pytest.fixture(scope="module")
+def issuer(tmp_path_factory):
+    with Issuer(tmp_path_factory.mktemp("issuer")) as issuer:
+        yield issuer
+        issuer.shutdown()
+
+
+@pytest.fixture(scope="module")
+def server(new_server, issuer):
+    rules = issuer.directory / "rules.toml"
+    without_groups = RULE.replace('"pod"', '"idle"').replace("groups =", "#")
+    rules.write_text((RULE + without_groups).replace("ISSUER", issuer.url))
+    with new_server(*issuer.flags, f"--oidc-rules-file={rules}", anonymous=False) as server:
+        yield server
+        assert not [text for text in ("panicked", "hayt_", "eyJ") if text in server.logs()]
+
+
+@pytest.fixture(scope="module")
+def assume(server):
+    """Gets credentials from the last gateway. The tests use them at the first."""
+    config = Config(retries=NO_RETRIES, parameter_validation=False)
+    sts = SESSION.client("sts", endpoint_url=server.s3_urls[-1], verify=server.verify, config=config)
+
+    def call(token, role=ROLE, **options):
+        options |= {"RoleArn": role, "RoleSessionName": "test", "WebIdentityToken": token}
+        return sts.assume_role_with_web_identity(**options)["Credentials"]
+
+    return call
+
+
+@pytest.fixture
+def bucket(tenant):
+    return bucket_of_group(tenant, "pods")
+
+
+@pytest.fixture
+def token(issuer, tenant, bucket):
+    return issuer.token(tenant.name)
+
+
+def bucket_of_group(tenant, group):
+    name = tenant.new_bucket()
+    tenant.admin("POST", "groups", json={"tenant": tenant.name, "name": group})
+    tenant.native(
+        "POST", "permissions", json={"path": f"/{name}", "to": f"group:{group}", "permission": "editor"}
+    )
+    return name
+
+
+def manage(tenant, method, path, **options):
+    return tenant.admin(method, path, params={"tenant": tenant.name}, **options)
+
+
+def connect(server, credentials, signature="s3v4"):
+    return SESSION.client(
+        "s3",
+        endpoint_url=server.s3_url,
+        verify=server.verify,
+        aws_access_key_id=credentials["AccessKeyId"],
+        aws_secret_access_key=credentials["SecretAccessKey"],
+        aws_session_token=credentials["SessionToken"],
+        config=Config(retries=NO_RETRIES, signature_version=signature),
+    )
+
+
+def user_of(server, token):
+    return native(server, token, "GET", "whoami").json()["user"]
+
+
+def test_boto3_needs_only_a_token_file_a_role_and_an_endpoint(server, tenant, bucket, token, tmp_path):
+    (tmp_path / "token").write_text(token + "\n")
+    environment = os.environ | ({"AWS_CA_BUNDLE": server.verify} if server.ca_file else {})
+    environment |= {"AWS_WEB_IDENTITY_TOKEN_FILE": str(tmp_path / "token"), "AWS_ROLE_ARN": ROLE}
+    environment |= {"AWS_ENDPOINT_URL": server.s3_url}
+    code = f"import boto3, io; boto3.client('s3').upload_fileobj(io.BytesIO(bytes(9 << 20)), '{bucket}', 'k')"
+    subprocess.run([sys.executable, "-c", code], env=environment, check=True)
+    assert native(server, token, "GET", f"files/{bucket}/k").content == bytes(9 << 20)
+
+
+@pytest.mark.parametrize("signature", ["s3v4", "s3"])
+def test_session_signs_headers_urls_and_forms(server, tenant, bucket, token, assume, signature):
+    s3 = connect(server, assume(token), signature)
+    form = s3.generate_presigned_post(bucket, "k")
+    requests.post(
+        form["url"], form["fields"], files={"file": b"form"}, verify=server.verify
+    ).raise_for_status()
+    url = s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"})
+    assert requests.get(url, verify=server.verify).content == b"form"
+    assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"form"
+    rule = {"AllowedOrigins": ["https://app.test"], "AllowedMethods": ["GET"]}
+    tenant.s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
+    headers = {"Origin": "https://app.test", "Access-Control-Request-Method": "GET"}
+    for target, status in (url, 200), (url.replace("hayt_01", "hayt_02"), 403):
+        assert requests.options(target, headers=headers, verify=server.verify).status_code == status
+
+
+def test_session_signs_chunks(server, tenant, bucket, token, assume):
+    issued = assume(token)
+    key = SimpleNamespace(server=server, access_key_id=issued["AccessKeyId"], token=issued["SecretAccessKey"])
+    put, pieces = chunked(key, bucket, SIGNED_TRAILER, LARGE, session_token=issued["SessionToken"])
+    assert error_code(put.send(b"".join([pieces[1], pieces[0], *pieces[2:]]))) == "SignatureDoesNotMatch"
+    assert put.send(b"".join(pieces)).status_code == 200
+    assert tenant.get(bucket, "k") == LARGE
+
+
+def test_parts_of_credentials_work_only_together(server, tenant, token, assume):
+    issued, other = assume(token), assume(token)
+    bearer = tenant.native("POST", "tokens", json={}).json()["token"]
+    for change, code in [
+        ({"SecretAccessKey": other["SecretAccessKey"]}, "SignatureDoesNotMatch"),
+        ({"SessionToken": other["SessionToken"]}, "InvalidToken"),
+        ({"SessionToken": bearer}, "InvalidToken"),
+        ({"SessionToken": None}, "InvalidAccessKeyId"),
+        ({"AccessKeyId": tenant.access_key_id, "SecretAccessKey": tenant.token}, "InvalidToken"),
+    ]:
+        with fails(code):
+            connect(server, issued | change).list_buckets()
+    for part in "SessionToken", "SecretAccessKey":
+        native(server, issued[part], "GET", "whoami", expect=401)
+
+
+def test_nothing_outlives_the_identity_token(server, issuer, tenant, token, assume):
+    end = int(time.time()) + 600
+    issued = assume(issuer.token(tenant.name, exp=end), DurationSeconds=43200)
+    assert issued["Expiration"].timestamp() == end
+    assert assume(token, DurationSeconds=900)["Expiration"].timestamp() <= time.time() + 900
+    with fails("InvalidIdentityToken"):
+        assume(issued["SessionToken"])
+    user = user_of(server, token)
+    manage(tenant, "PUT", f"users/{user}", json={"role": "manager"})
+    native(server, token, "GET", "users")
+    native(server, token, "POST", "tokens", json={}, expect=403)
+    key = {"tenant": tenant.name, "name": "k", "user": user, "access": "write"}
+    native(server, token, "POST", "keys", json=key, expect=403)
+
+
+def test_credentials_end_with_their_user_or_tenant(server, tenant, bucket, token, assume):
+    old = connect(server, assume(token))
+    old.put_object(Bucket=bucket, Key="k")
+    link = native(server, token, "POST", "presign", json={"path": f"/{bucket}/k"}).json()["url"]
+    manage(tenant, "DELETE", f"users/{user_of(server, token)}")
+    with fails("InvalidAccessKeyId"):
+        old.get_object(Bucket=bucket, Key="k")
+    new = connect(server, assume(token))
+    new.get_object(Bucket=bucket, Key="k")
+    with fails("InvalidAccessKeyId"):
+        old.get_object(Bucket=bucket, Key="k")
+    assert requests.get(server.native_url + link, verify=server.verify).status_code in (401, 403)
+    tenant.admin("POST", f"tenants/{tenant.name}/suspend")
+    for call in lambda: new.get_object(Bucket=bucket, Key="k"), lambda: assume(token):
+        with fails("AccessDenied"):
+            call()
+    native(server, token, "GET", "whoami", expect=403)
+    tenant.admin("POST", f"tenants/{tenant.name}/resume")
+    new.get_object(Bucket=bucket, Key="k")
+    tenant.admin("DELETE", f"tenants/{tenant.name}")
+    with fails("InvalidAccessKeyId"):
+        new.list_buckets()
+
+
+def test_mapped_identity_assumes_its_user_until_it_is_removed(server, issuer, tenant, assume):
+    user, token = tenant.new_user("manager").user, issuer.token(tenant.name, "ann", sub=tenant.name)
+    role, identity = f"arn:aws:iam::{tenant.name}:role/{user}", {"issuer": issuer.url, "subject": tenant.name}
+    manage(tenant, "POST", f"users/{user}/identities", json=identity)
+    assert user_of(server, token) == user
+    with fails("AccessDenied"):
+        assume(token, role + "x")
+    old = connect(server, assume(token, role))
+    old.create_bucket(Bucket="mine")
+    tenant.admin("DELETE", f"users/{user}/identities", params={"tenant": tenant.name, **identity})
+    with fails("AccessDenied"):
+        assume(token, role)
+    manage(tenant, "POST", f"users/{user}/identities", json=identity)
+    connect(server, assume(token, role)).list_buckets()
+    with fails("InvalidAccessKeyId"):
+        old.list_buckets()
+
+
+def test_groups_follow_the_claims_and_keep_what_a_manager_added(
+    server, issuer, tenant, bucket, token, assume
+):
+    buckets = [bucket, bucket_of_group(tenant, "idp-ml"), bucket_of_group(tenant, "extra")]
+
+    def visible(token, role=ROLE):
+        listed = [item["Name"] for item in connect(server, assume(token, role)).list_buckets()["Buckets"]]
+        return [name in listed for name in buckets]
+
+    assert visible(issuer.token(tenant.name, groups=["ml", "extra", "a\0/"])) == [True, True, False]
+    manage(tenant, "POST", "groups/extra/members", json={"member": f"user:{user_of(server, token)}"})
+    assert visible(token) == [True, False, True]
+    assert visible(token, "arn:aws:iam:::role/idle") == [False, False, False]
+    manage(tenant, "DELETE", "groups/pods")
+    assert "pods" in native(server, token, "GET", "whoami", expect=403).text
+
+
+def test_concurrent_sign_ins_create_and_audit_one_user(server, issuer, tenant, bucket, assume):
+    token = issuer.token(tenant.name, sub="repo:acme/app")
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda call: call(token), [assume, lambda token: user_of(server, token)] * 4))
+    (user,) = manage(tenant, "GET", "users").json()["users"]
+    assert user["name"] == "pod:repo:acme%2Fapp"
+    assert tenant.native("GET", "audit").text.count("by a rule") == 1
+    manage(tenant, "DELETE", f"users/{quote(user['name'])}")
+
+
+def test_rule_and_other_users_stay_apart(server, issuer, tenant, token):
+    user, other = user_of(server, token), Tenant(server)
+    subject = user.removeprefix("pod:")
+    native(server, issuer.token(tenant.name, "other", sub=subject), "GET", "whoami", expect=401)
+    identity = {"issuer": issuer.url, "subject": subject}
+    manage(other, "POST", f"users/{other.new_user().user}/identities", json=identity)
+    assert user_of(server, token) == user
+    manage(tenant, "DELETE", f"users/{user}")
+    tenant.admin("POST", "users", json={"tenant": tenant.name, "name": user})
+    assert "does not belong to the rule" in native(server, token, "GET", "whoami", expect=403).text
+
+
+def test_bad_tokens_are_refused_with_the_reason(issuer, tenant, token, assume):
+    name, invalid = tenant.name, "InvalidIdentityToken"
+    altered = issuer.token(name, "web").rpartition(".")[0] + "." + token.rpartition(".")[2]
+    for bad, code, reason in [
+        (issuer.token(name, exp=1), "ExpiredTokenException", "expired"),
+        (issuer.token(name, exp=time.time() - 1), "ExpiredTokenException", "expired"),
+        (issuer.token(name, aud="other"), invalid, "another audience"),
+        (issuer.token(name, iss=issuer.url + "/other"), invalid, "issuer is not configured"),
+        (issuer.token(name, key="ca.key"), invalid, "signature"),
+        (altered, invalid, "signature"),
+        (tenant.token, invalid, "not a JWT"),
+        ("x" * 30_000, "MaxMessageLengthExceeded", "limit"),
+        (issuer.token(name, "website"), "AccessDenied", "serviceaccount/name"),
+        (issuer.token("absent"), "AccessDenied", "does not exist"),
+        (issuer.token(tenant.id), "AccessDenied", "exactly one tenant"),
+        (issuer.token([name, "default"]), "AccessDenied", "exactly one tenant"),
+        (issuer.token(name, groups=list(range(300))), "AccessDenied", "groups"),
+    ]:
+        with fails(code) as caught:
+            assume(bad)
+        assert reason in str(caught.value)
+    assert manage(tenant, "GET", "users").json()["users"] == []
+
+
+def test_unsupported_parameters_are_refused(server, token, assume):
+    for options in [
+        {"Policy": "{}"},
+        {"PolicyArns": [{"arn": "arn:aws:iam::aws:policy/ReadOnlyAccess"}]},
+        {"ProviderId": "provider"},
+        {"DurationSeconds": 899},
+        {"DurationSeconds": 43201},
+        {"role": "pod"},
+    ]:
+        with fails("ValidationError", 400):
+            assume(token, **options)
+    for role in ROLE + "x", "arn:aws:iam::default:role/pod":
+        with fails("AccessDenied", 403):
+            assume(token, role)
+    valid = {"Action": "AssumeRoleWithWebIdentity", "RoleArn": ROLE, "WebIdentityToken": token}
+    for query, form, expected in [
+        (valid, {}, "<SessionToken>"),
+        ({"Policy": "{}"}, valid, "ValidationError"),
+        ({}, valid | {"Action": "GetSessionToken"}, "InvalidAction"),
+    ]:
+        assert expected in requests.post(server.s3_url, form, params=query, verify=server.verify).text
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        ("groups =", "group =", "unknown field"),
+        ("ISSUER", "ISSUER/other", "not one of --oidc-issuer"),
+        ("train*", "*train", "only at their end"),
+        ("claims =", "claims = {} #", "tests no claim"),
+        ("claims =", "claims.a.b = 'c' #", "nested claim"),
+        ("idp-", "{a}", "at most one"),
+        ('"pod"', '"a:b"', "a role has"),
+        ("[[rule]]", RULE + "[[rule]]", "same role"),
+    ],
+    ids=lambda text: text.strip()[:8],
+)
+def test_invalid_rule_stops_the_start(issuer, tmp_path, old, new, reason):
+    (tmp_path / "rules").write_text(RULE.replace(old, new).replace("ISSUER", issuer.url))
+    command = [hay_binary(), "server", "--http=127.0.0.1:0", *issuer.flags, "--oidc-rules-file=rules"]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode and reason in result.stderr
