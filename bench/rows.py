@@ -11,7 +11,7 @@ Metric = Literal["throughput", "cpu", "p99", "coding"]
 # The state of the store during a row. Only "warm" and "busy" lock the files in the page cache.
 Condition = Literal["warm", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
-SECTIONS = ("server", "cluster", "disk", "erasure", "other")
+SECTIONS = ("server", "cluster", "disk", "erasure", "python", "other")
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -66,6 +66,8 @@ class Side:
     store: str = ""
     # Servers of an erasure-coded store are killed first. No later row can use that store.
     is_degraded: bool = False
+    # The Python library that reads the files, instead of wrk.
+    library: Literal["haystore", "boto3"] | None = None
 
 
 @dataclass(frozen=True)
@@ -286,6 +288,19 @@ ROWS = (
     # These files fill one block of 1 MiB in each of SeaweedFS's data shards.
     *_coded_rows("4k", 4 * KIB, 2_450, required=2),
     *_coded_rows("4m", 4 * MIB, 64, required=None),
+    Row(
+        "python-get",
+        "4 KiB reads from Python",
+        "GET",
+        4 * KIB,
+        "python",
+        (
+            Side(replace(HAYSTORE_S3, label="haystore package"), library="haystore"),
+            Side(replace(HAYSTORE_S3, label="boto3, 16 threads"), 5, library="boto3"),
+        ),
+        files=20_000,
+        section="python",
+    ),
     *(replace(row, section="other") for row in _OTHER_ROWS),
 )
 

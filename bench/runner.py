@@ -15,6 +15,7 @@ from .erasure import CODERS
 from .errors import BenchError
 from .machine import progress
 from .processes import Group
+from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
 from .rows import MEMORY_LIMIT_BYTES, Row, Side
 from .servers import LAUNCHERS
@@ -71,6 +72,8 @@ class Runner:
                     pins.enter_context(page_cache.pinned(store.group.directory))
                 store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
+            if side.library:
+                store = PythonStore(store, side.library)
             version = machine.version(side.system.program, self.programs[side.system.program])
             sides.append((store, SideResult(label, version, side.required, [])))
         for pair in range(self.pairs):
@@ -80,7 +83,8 @@ class Runner:
                     measured = self._slice(store, row, seed=pair + 1)
                 result.slices.append(measured)
                 progress(
-                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU, p99 {measured.p99_us / 1000:,.1f} ms"
+                    f"  {pair + 1}/{self.pairs} {result.label}: {measured.rate:,.0f}/s, {measured.cpu_us:,.0f} µs CPU"
+                    + (f", p99 {measured.p99_us / 1000:,.1f} ms" if measured.p99_us else "")
                 )
         return RowResult(row.name, title, row.size_bytes, row.metric, [result for _, result in sides])
 

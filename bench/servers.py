@@ -83,6 +83,7 @@ def haystore_postgres(group: Group, hay: Path) -> Endpoint:
 def haystore_s3(group: Group, hay: Path) -> Endpoint:
     address = free_address()
     native = _standalone(group, hay, ["--s3", address], {})
+    group.addresses["hay"] = native.address
     headers = {"Authorization": native.authorization, "Content-Type": "application/json"}
     key = json.loads(
         send(native.address, "POST", "/api/nfs/keys", b'{"name": "bench", "access": "write"}', headers)

@@ -42,7 +42,7 @@ def render(results: Results) -> str:
                 "" if index else row.title,
                 side.label,
                 throughput(row, side),
-                f"{side.p99_us / 1000:,.1f} ms",
+                f"{side.p99_us / 1000:,.1f} ms" if side.p99_us else "",
                 # The CPU time of such a row is mostly that of the other clients' requests.
                 "" if row.metric == "p99" else cpu(side),
             ]
@@ -51,10 +51,12 @@ def render(results: Results) -> str:
             cells += _comparison(row, side) if index else ["", ""]
             lines.append(f"| {' | '.join(cells)} |")
     setup = results.setup
+    is_timed = any(side.p99_us for row in results.rows for side in row.sides)
+    slices = f"{setup.pairs} of {setup.slice_seconds} s" if is_timed else str(setup.pairs)
     versions = dict.fromkeys([side.version for row in results.rows for side in row.sides] + setup.tools)
     caption = (
         f"{setup.cpu_model}, {setup.cores} cores, {setup.memory_bytes / GIB:.0f} GiB of memory, Linux {setup.kernel}, "
-        f"{setup.file_system}. Slices per system: {setup.pairs} of {setup.slice_seconds} s. "
+        f"{setup.file_system}. Slices per system: {slices}. "
         f"Versions: {', '.join(versions)}."
     )
     return "\n".join([*lines, "", textwrap.fill(caption, 110, break_on_hyphens=False)]) + "\n"
