@@ -85,7 +85,7 @@ async fn cluster_webhook_gets_every_acknowledged_write_despite_kills() {
         receiver.await.unwrap_err();
         writes().await;
         eventually("the status shows the dead target", recovery_timeout(), || {
-            let status = admin(&cluster, &["status"]).text();
+            let status = admin(&cluster, &["cluster", "status"]).text();
             if status.contains("webhook target sink is failing") { Ok(()) } else { Err(status) }
         });
         // The next leader knows the backlog only from the stored cursor.
