@@ -154,3 +154,14 @@ pub(crate) async fn fetch(
     let secret = cipher.decrypt(&imported_owner(id), &encrypted);
     Ok(secret.map(|secret| StoredSecret { secret, token_hash: imported_hash(&encrypted) }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_forms_of_an_imported_key_never_change() {
+        assert_eq!(key_id("ann").to_string(), "49915e0d-7d4b-402e-b017-d010bc1c0e83");
+        assert!(hex::encode(imported_hash(&[1, 2])).starts_with("0f4fa0389b5dd0fd"));
+    }
+}
