@@ -135,7 +135,13 @@ const SAMPLES: &[(&str, &str)] = &[
 
 /// Operations that are expected to fail for authorized callers, with their status. Creating volumes would be
 /// expensive, and this server has no master key.
-const EXPECTED_FAILURES: &[(&str, u16)] = &[("createVolumes", 400), ("rotateMasterKey", 503)];
+const EXPECTED_FAILURES: &[(&str, u16)] = &[
+    ("createVolumes", 400),
+    ("rotateMasterKey", 503),
+    // The samples name no target that exists, so that the shared server calls no receiver.
+    ("setWebhookTarget", 400),
+    ("setWebhookRule", 400),
+];
 
 /// Whether `SAMPLES` has an operation-specific value for an optional parameter.
 fn has_sample(operation: &str, name: &str) -> bool {
