@@ -56,6 +56,8 @@ def test_only_objects_that_match_an_enabled_rule_expire(tenant, s3, bucket):
         {"Filter": {"Tag": {"Key": "keep", "Value": "no"}}, **soon},
     )
     wait_for(lambda: tenant.keys(bucket), kept)
+    changes = tenant.native("GET", "changes", params={"after": "oldest"}).json()["changes"]
+    assert {change["actor"]["type"] for change in changes if change["change"] == "removed"} == {"lifecycle"}
     assert 'rule-id="rule-1"' in s3.head_object(Bucket=bucket, Key="late/a")["Expiration"]
     assert "Expiration" not in s3.head_object(Bucket=bucket, Key="disabled/a")
 

@@ -36,7 +36,7 @@ const FILL_CALLS_MAX: usize = 100;
 
 pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Tenant)
+        Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Viewer)
             .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
             .json_response::<api::ChangePage<api::AttributedChange>>(200)
             .summary("Returns the changes to the files that the caller may read, in commit order.")

@@ -31,7 +31,7 @@ async fn users_have_only_granted_access() {
     }
     ann.list_page("", "").await.refused(404, "not_found");
     ann.put("plans/more", Pattern::new(seed(), 9 << 20).bytes()).await.refused(404, "not_found");
-    for path in ["usage", "audit", "changes", "shares", "users", "keys", "tenants"] {
+    for path in ["usage", "audit", "shares", "users", "keys", "tenants"] {
         let response = ann.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
         response.refused(403, "forbidden");
     }

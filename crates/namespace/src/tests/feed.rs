@@ -89,6 +89,31 @@ fn changes_appear_once_in_commit_order() {
 }
 
 #[test]
+fn each_file_of_a_removed_directory_has_an_event() {
+    use ObjectOperation::{Copy, Delete, Put};
+
+    let mut world = World::new();
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
+    world.put("d/a", NewContent::Empty).unwrap();
+    world.rename_replacing("d/a", "d/b", 10).unwrap();
+    world.rename_replacing("d/", "e/", 10).unwrap();
+    world.act(delete("e/", true)).unwrap();
+    let records = crate::feed::records(&world.rows, tenant(), 0, 100).unwrap();
+    assert!(records.iter().all(|(_, row)| matches!(row.actor, Some(Actor::Local(_)))));
+    let events: Vec<_> =
+        records.iter().filter_map(|(_, row)| Some((row.event?.operation, row.change.path()))).collect();
+    assert_eq!(events, [(Put, "d/a"), (Copy, "d/b"), (Delete, "e/b")]);
+    assert_eq!(world.changes_since(Since::Oldest, "e/").0, ["renamed d/ to e/", "removed e/"]);
+    // The directory's last rename expires with its record.
+    world.advance(600_000);
+    assert_eq!(
+        world.op(Op::ExpireChanges { kept_ms: 1, max: 100 }),
+        Reply::Progress { done: 6, more: false }
+    );
+    check_invariants(&world.rows);
+}
+
+#[test]
 fn partial_delete_records_each_removed_entry() {
     let mut world = World::new();
     let mut follower = Follower::begin(&world.rows, TOKEN);

@@ -68,7 +68,8 @@ impl Follower {
                 self.apply(&record.row.change);
             }
             let last_cursor = page.changes.last().map_or(self.cursor, |record| record.cursor);
-            assert_eq!(page.next, last_cursor, "an unfiltered read skips no changes");
+            // The last page may end with records that only carry S3 events.
+            assert!(page.next == last_cursor || !page.more, "a full page ends at its last change");
             self.cursor = page.next;
             if !page.more {
                 return Ok(());

@@ -26,7 +26,7 @@ pub use hay_metadata::feed::{ChangeCursor, ChangesQuery, Since};
 /// Length of the change number in a cursor. The remaining bytes bind the cursor to its feed.
 const NUMBER_BYTES: usize = 8;
 /// Records read at a time.
-const BATCH_RECORDS: usize = 500;
+const BATCH_RECORDS_MAX: usize = 500;
 /// An allowance for all but the paths of a record in the reply.
 const RECORD_BYTES: usize = 384;
 
@@ -168,10 +168,14 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
     let tree = TreeView::new(rows, tenant)?;
     let mut visibility = Visibility::new(&tree, &requester, subjects, log_time(rows)?.max(rows.clock_ms()));
     let mut names = ActorNames::for_reader(rows, tenant, &authenticate(rows, &caller.token)?)?;
-    let (mut changes, mut bytes) = (Vec::new(), 0);
+    let (mut changes, mut bytes, mut batch_len) = (Vec::new(), 0, limit);
     let end = feed.last.min(position.saturating_add(CHANGES_SCANNED_MAX as u64));
     'page: while position < end {
-        for (number, row) in records(rows, tenant, position, BATCH_RECORDS)? {
+        // Batches grow, so that a short page reads few records.
+        let batch = records(rows, tenant, position, batch_len.min(BATCH_RECORDS_MAX))?;
+        batch_len += batch.len();
+        visibility.prefetch(&batch, &query.prefix)?;
+        for (number, row) in batch {
             position = number;
             if let Some(change) = visibility.filter(number, &row, &query.prefix)? {
                 let from_bytes = if let TreeChange::Renamed { from, .. } = &change { from.len() } else { 0 };

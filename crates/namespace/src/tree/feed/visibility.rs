@@ -13,7 +13,7 @@ use crate::access::permissions::{Requester, SubjectSet, object_of};
 use crate::limits::DENIAL_STEPS_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk, entry_at, read};
 use crate::schema::grants::{grants_on, parse_grant};
-use crate::schema::keys::Family;
+use crate::schema::keys::{self, Family};
 use crate::schema::values::{
     ChangeRow, EntryRow, FileSummary, GrantRow, LastRenameRow, Row, TreeChange, last_rename,
 };
@@ -41,6 +41,13 @@ impl<'r> Visibility<'r> {
             lookups: 0,
         });
         Self { denials: Denials::new(rows, requester), grants }
+    }
+
+    /// Fetches the entries of a grantee's records together, which saves round trips to a database.
+    pub fn prefetch(&self, records: &[(u64, ChangeRow)], prefix: &str) -> Result<(), RowsError> {
+        let Some(Grants { rows, tenant, .. }) = &self.grants else { return Ok(()) };
+        let changes = records.iter().map(|(_, row)| &row.change).filter(|change| change.affects(prefix));
+        rows.prefetch(changes.map(|change| keys::entry(*tenant, change.path().as_bytes())).collect())
     }
 
     /// Whether the work for one page is used up.
