@@ -71,7 +71,7 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
-	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
+	HAY_SOAK=1 HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
 
 bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO and nginx [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
 	@python3 -B -m bench $(if $(HAY_BINARY),--hay '$(HAY_BINARY)') $(if $(BASELINE),--baseline '$(BASELINE)') \

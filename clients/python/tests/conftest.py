@@ -21,6 +21,13 @@ def pytest_addoption(parser):
     parser.addoption("--backend", choices=["embedded", "postgres"], default="embedded")
 
 
+def pytest_collection_modifyitems(items):
+    """fsspec tries each of 32 patterns with copy, get and put. A quick run uses one of the three."""
+    if os.environ.get("HAY_SOAK") != "1":
+        cases = [item for item in items if "glob_edge_cases" in item.name]
+        items[:] = [item for item in items if item not in cases] + cases[::3]
+
+
 @pytest.fixture(autouse=True)
 def isolated_environment(monkeypatch, tmp_path_factory):
     """No test may find the developer's credentials."""
