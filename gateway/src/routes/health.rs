@@ -25,7 +25,7 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/openapi.json", "getOpenapi", AccessLevel::Authenticated)
             .handler(handler!(call => document(call.app, &call.caller, &call.request.head.headers)))
-            .binary_response("application/json", [200])
+            .json_response::<serde_json::Map<String, serde_json::Value>>(200)
             .summary("Returns this document."),
         Operation::get("/healthz", "getHealth", AccessLevel::Public)
             .handler(Handler::Public(|_, _| Box::pin(async { Ok(health()) })))
