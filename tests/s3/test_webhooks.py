@@ -322,3 +322,15 @@ def test_restored_store_delivers_nothing_until_it_is_resumed(new_server, tmp_pat
         target.set(resume=True)
         wait_for(lambda: target.events()[-1], "ObjectCreated:Put /b")
         assert target.has_signed(*target.accepted[0])
+
+
+def test_form_upload_and_native_delete_name_their_operations(server, tenant, s3, bucket, target):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    configure(s3, bucket, {"QueueArn": target.arn, "Events": ALL})
+    form = s3.generate_presigned_post(bucket, "d/f")
+    assert requests.post(form["url"], form["fields"], files={"file": "x"}, verify=server.verify).ok
+    tenant.file("DELETE", f"{bucket}/d/", params={"recursive": "true"})
+    names = ["Post", "DeleteMarkerCreated"]
+    wait_for(lambda: [record["eventName"].split(":")[1] for record in target.records()], names)
+    [marker] = s3.list_object_versions(Bucket=bucket)["DeleteMarkers"]
+    assert target.records()[1]["s3"]["object"]["versionId"] == marker["VersionId"]
