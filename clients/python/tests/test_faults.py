@@ -1,8 +1,13 @@
 """Broken connections, damaged data and concurrent changes."""
 
+import os
+import subprocess
+import sys
+
 import pytest
 
 from haystore import Client, errors
+from haystore.filesystem import HayFile
 
 
 @pytest.mark.parametrize("is_large", [False, True])
@@ -125,3 +130,55 @@ def test_close_after_a_failed_write_stores_nothing(client, proxy, large):
         file.write(large)
     file.close()
     assert not client.exists("f")
+
+
+def test_same_upload_can_run_twice_at_once(client, tmp_path, large):
+    source = tmp_path / "f"
+    source.write_bytes(large)
+    entry = client.upload(source, "f", progress=lambda _: client.exists("f") or client.upload(source, "f"))
+    assert client.read("f", if_match=entry["etag"]) == large
+
+
+def test_large_files_are_transferred_while_python_exits(client):
+    program = """
+import atexit, haystore
+client = haystore.Client()
+atexit.register(lambda: print(client.write("f", bytes(9_000_000))["size"], len(client.read("f"))))
+"""
+    environment = {"HAY_SERVER": client.options["server"], "HAY_TOKEN": client.options["token"]}
+    environment["PYTHONPATH"] = os.pathsep.join(sys.path)
+    output = subprocess.check_output([sys.executable, "-Bc", program], env=os.environ | environment)
+    assert output == b"9000000 9000000\n"
+
+
+def test_wrong_address_is_not_an_empty_dataset(client):
+    client.write("f", b"x")
+    misdirected = Client(client.options["server"] + "/api/nfs", client.options["token"])
+    with pytest.raises(errors.NotFound, match="route"):
+        list(misdirected.read_many(["f"], on_error="omit"))
+
+
+def test_error_in_a_batch_names_its_path(client):
+    client.mkdir("photos")
+    with pytest.raises(errors.IsDirectory, match="photos"):
+        list(client.read_many(["photos"]))
+
+
+def test_empty_path_does_not_grant_the_whole_tree(client, new_tenant):
+    other = f"tenant:{new_tenant().name}"
+    with pytest.raises(errors.InvalidPath):
+        client.grant("", other)
+    with pytest.raises(errors.InvalidPath):
+        client.create_symlink("", f"{other}/link")
+
+
+def test_repeating_a_failed_commit_does_not_empty_the_file(client, proxy):
+    client.write("f", b"old")
+    with HayFile(proxy.fs, "f", "wb", autocommit=False) as file:
+        file.write(b"new")
+    proxy.inject("refuse", times=2)
+    with pytest.raises(errors.ApiError):
+        file.commit()
+    with pytest.raises(ValueError, match="write the file again"):
+        file.commit()
+    assert client.read("f") == b"old"

@@ -2,6 +2,7 @@
 
 import multiprocessing
 import pickle
+from pathlib import PurePosixPath
 
 import fsspec
 import pytest
@@ -54,6 +55,20 @@ def test_listed_names_with_pattern_characters_mean_themselves(fs):
     assert fs.cat(fs.find("d")) == files
     fs.rm("d/a[1]")
     assert fs.find("d") == ["d/a1"]
+
+
+@pytest.mark.parametrize("name", ["a?", "a*"])
+def test_moving_or_removing_a_listed_name_spares_its_matches(fs, name):
+    fs.pipe({f"d/{name}": b"literal", "d/a1": b"match", "e/a2": b"match"})
+    fs.mv([f"d/{name}"], "e")
+    fs.rm(f"e/{name}")
+    assert fs.glob(PurePosixPath("*/*")) == ["d/a1", "e/a2"]
+
+
+def test_move_with_a_list_of_targets_skips_none(fs):
+    fs.pipe("a/f", b"1")
+    fs.mv(["a/f", "a"], ["g", "b"])
+    assert fs.find("", withdirs=True) == ["b", "g"]
 
 
 def test_reader_never_mixes_versions(fs):
@@ -130,3 +145,19 @@ def test_forked_workers_do_not_share_connections(fs):
         worker.join()
         assert worker.exitcode == 0
     assert pickle.loads(pickle.dumps(fs.client)).read("f1") == files["f1"]
+
+
+def test_forked_child_leaves_its_parents_writers_alone(fs, large):
+    def child():
+        with pytest.raises(ValueError, match="fork"):
+            log.close()
+        file.discard()
+
+    with fs.open("log", "ab") as log, fs.open("f", "wb") as file:
+        log.write(b"once")
+        file.write(large)
+        worker = multiprocessing.get_context("fork").Process(target=child, daemon=True)
+        worker.start()
+        worker.join()
+        assert worker.exitcode == 0
+    assert fs.cat(["log", "f"]) == {"log": b"once", "f": large}

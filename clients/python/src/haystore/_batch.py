@@ -25,12 +25,16 @@ def read_many(http: Transport, paths: Iterable[str]) -> Iterator[tuple[str, Resu
             yield path, _read_one(http, path) if result is None else result
 
 
+def _is_outage(error: errors.HaystoreError) -> bool:
+    """An outage says nothing about a file, so the file must not be omitted silently."""
+    return is_transient(error) or isinstance(error, errors.Unauthenticated | errors.KeyUnavailable)
+
+
 def _read_one(http: Transport, path: str) -> Result:
     try:
         return b"".join(read_verified(http, path))
     except errors.HaystoreError as error:
-        # An outage says nothing about this file, so it must not be omitted silently.
-        if is_transient(error) or isinstance(error, errors.Unauthenticated):
+        if _is_outage(error):
             raise
         return error
 
@@ -52,6 +56,8 @@ def _read_batch(http: Transport, paths: list[str]) -> Iterator[Result | None]:
                 response.drain_conn()
         except (errors.NotFound, errors.TooLarge):
             # The gateway predates the route, or the paths are too long for one request.
+            # This call fails if instead the address is wrong, which would make every file look absent.
+            http.call("GET", "whoami")
             yield from [None] * (len(paths) - done)
             return
         except errors.HaystoreError as error:
@@ -77,8 +83,10 @@ def _read_record(reader: io.BufferedIOBase, path: str, request_id: str | None) -
         raise errors.InvalidResponse(
             f"{path}: its record in the batch is malformed; check any proxy"
         ) from cause
+    if f'"{path.removeprefix("/")}"' not in message:
+        message = f"{path}: {message}"
     error = errors.ApiError.from_code(code, message, record["status"], request_id)
-    if isinstance(error, errors.TooLarge | errors.Unauthenticated) or is_transient(error):
+    if isinstance(error, errors.TooLarge) or _is_outage(error):
         return None
     return error
 

@@ -19,6 +19,7 @@ from . import errors
 from ._config import LocalPath
 from ._http import Transport, encode_path, file_route, header, is_transient
 from ._manifest import CHUNK_BYTES, CHUNKS_IN_FLIGHT, Chunk, etag_of
+from ._threads import submit
 from .models import Stat
 
 METADATA_PREFIX = "x-haystore-meta-"
@@ -157,6 +158,9 @@ def save(pieces: Iterable[bytes], local_path: LocalPath) -> None:
             if target.exists():
                 shutil.copymode(target, partial)
             file.writelines(pieces)
+            # Otherwise a power failure could replace the old file with an incomplete one.
+            file.flush()
+            os.fsync(file.fileno())
         partial.replace(target)
     except OSError as error:
         if error.filename == str(partial):
@@ -192,7 +196,7 @@ def _read_chunks(http: Transport, path: str, etag: str) -> Iterator[bytes]:
         for span in _spans(_list_chunks(http, path, etag)):
             if len(pending) == CHUNKS_IN_FLIGHT:
                 yield pending.popleft().result()
-            pending.append(threads.submit(fetch, *span))
+            pending.append(submit(threads, fetch, *span))
         while pending:
             yield pending.popleft().result()
 

@@ -18,6 +18,7 @@ from ._config import LocalPath
 from ._download import METADATA_PREFIX
 from ._http import Transport, encode_path, file_route
 from ._manifest import CHUNK_BYTES, CHUNKS_IN_FLIGHT, Chunk, etag_of
+from ._threads import submit
 from .models import Entry
 
 HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
@@ -70,6 +71,13 @@ class Upload:
         self._sent: list[Chunk] = []
         self._pending: deque[Future[Chunk]] = deque()
         self._threads = ThreadPoolExecutor(CHUNKS_IN_FLIGHT)
+        self._pid = os.getpid()
+        self._is_closed = False
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this is a forked child's copy, which must neither complete nor abort its parent's upload."""
+        return self._pid != os.getpid()
 
     def __enter__(self) -> Self:
         return self
@@ -105,6 +113,8 @@ class Upload:
                     progress(len(data))
 
     def commit(self) -> Entry:
+        if self._is_closed or self.is_inherited:
+            raise ValueError(f"the upload of {self._path} has ended in this process; write the file again")
         if self._id is None:
             headers = {METADATA_PREFIX + name: value for name, value in self._metadata.items()}
             headers["X-Haystore-Sha256"] = sha256(self._buffer).hexdigest()
@@ -126,6 +136,9 @@ class Upload:
         return entry
 
     def close(self) -> None:
+        if self.is_inherited:
+            return
+        self._is_closed = True
         self._threads.shutdown()
         self._buffer.clear()
         if self._id and not self._record:
@@ -179,12 +192,14 @@ class Upload:
         if len(self._pending) == CHUNKS_IN_FLIGHT:
             self._sent.append(self._pending.popleft().result())
         number = len(self._sent) + len(self._pending)
-        self._pending.append(self._threads.submit(self._send, number, bytes(self._buffer)))
+        self._pending.append(submit(self._threads, self._send, number, bytes(self._buffer)))
         self._buffer.clear()
 
     def _send(self, number: int, data: bytes) -> Chunk:
         chunk = Chunk.of(data)
         if self._received.get(number) != chunk.digest.hex():
             headers = {"X-Haystore-Sha256": chunk.digest.hex()}
-            self._http.call("PUT", f"upload/{self._id}/chunk/{number}", data, headers=headers)
+            # The same call in another process may have completed the upload. `commit` compares the data.
+            with suppress(errors.UploadConflict):
+                self._http.call("PUT", f"upload/{self._id}/chunk/{number}", data, headers=headers)
         return chunk

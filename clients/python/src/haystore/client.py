@@ -211,6 +211,8 @@ class Client:
         self, path: str, to: str, permission: Permission = "viewer", *, expires_at: str | date | None = None
     ) -> None:
         """Gives access to `tenant:NAME`, `user:NAME`, `group:NAME` or `everybody`."""
+        if not path:
+            raise errors.InvalidPath('the path to grant is empty; pass "/" to grant the whole tree')
         body = {"path": path, "to": to, "permission": permission, "expires_at": _time(expires_at)}
         self.request("POST", "permissions", body)
 
@@ -229,6 +231,8 @@ class Client:
         self, source: str, target: str, permissions: Sequence[Permission] = ("viewer",)
     ) -> models.Link:
         """Creates a link at `target` to another tenant's `source`, granting `permissions` if necessary."""
+        if not source:
+            raise errors.InvalidPath('the source of the link is empty; pass "/" to share the whole tree')
         body = {"source": source, "target": target, "permissions": permissions}
         return cast(models.Link, self.request("POST", "symlinks", body))
 

@@ -91,11 +91,21 @@ class HayFileSystem(AbstractFileSystem):
         return dict(sorted(found.items())) if detail else sorted(found)
 
     def glob(self, path: str, maxdepth: int | None = None, **kwargs: Any) -> Any:
-        # Otherwise `cat` or `rm` of the listed name "a[1]" would act on "a1".
-        if "[" in path and "*" not in path and self.exists(path):
+        path = stringify_path(path)
+        # Otherwise `cat` of the listed name "a[1]" would act on "a1".
+        if has_magic(path) and "*" not in path and self.exists(path):
             info = self.info(path)
             return {info["name"]: info} if kwargs.get("detail") else [info["name"]]
         return super().glob(path, maxdepth, **kwargs)
+
+    def _names(self, path: str | list[str]) -> list[str]:
+        """Expands patterns, but takes an existing name literally, so that removing "a*" spares "a1"."""
+        names: set[str] = set()
+        for name in self._strip_protocol([path] if isinstance(path, str | os.PathLike) else list(path)):
+            names.update(self.glob(name) if has_magic(name) and not self.exists(name) else [name])
+        if path and not names:
+            raise errors.NotFound(f"nothing matches {path}")
+        return sorted(names)
 
     def _descendants(self, path: str, depth: int | None) -> Iterator[Info]:
         for entry in self.client.list(path, recursive=depth is None):
@@ -133,7 +143,7 @@ class HayFileSystem(AbstractFileSystem):
         if maxdepth is not None:
             super().rm(path, recursive, maxdepth)
             return
-        for name in reversed(self.expand_path(path)) if path != [] else []:
+        for name in reversed(self._names(path)):
             self.client.delete(name, recursive=recursive)
 
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
@@ -157,14 +167,14 @@ class HayFileSystem(AbstractFileSystem):
         if isinstance(target, list):
             moves = dict(zip(source if isinstance(source, list) else [source], target, strict=True))
         elif is_several or self.isdir(target) or (str(path2).endswith("/") and self.isfile(source)):
-            names = self.expand_path(source) if is_several else [source]
+            names = self._names(source) if is_several else [source]
             moves = {name: posixpath.join(target, posixpath.basename(name)) for name in names}
         else:
             moves = {source: target}
         if len(set(moves.values())) < len(moves):
             raise ValueError(f"several sources would get the same name in {path2}; move them separately")
         for old, new in moves.items():
-            if old != new and self._parent(old) not in moves:
+            if old != new and (isinstance(target, list) or self._parent(old) not in moves):
                 self.client.rename(old, new, overwrite=True)
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> bytes:
@@ -263,6 +273,8 @@ class HayFile(AbstractBufferedFile):
 
     def _upload_chunk(self, final: bool = False) -> None:
         try:
+            if self._upload.is_inherited:
+                raise ValueError(f"{self.path} was opened before a fork; open it in the process that writes")
             if self.mode == "ab":
                 self._client.append(self.path, self.buffer.getvalue())
                 return
