@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use hay_api::{AttributedChange, ChangeActor, ChangePage};
+use hay_api::{AttributedChange, ChangeActor, ChangeEvent, ChangePage};
 use hay_command::{CommandError, Context, Exit};
 use hay_common::text::escape_controls;
 use hay_http_client::ApiError;
@@ -32,7 +32,7 @@ pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, CommandErr
     }
     loop {
         let ChangePage { changes, next, .. } = page(&context, &prefix, after.as_deref(), WAIT_S).await?;
-        print(&changes, context.out.json())?;
+        print(&changes, context.out.json(), args.actors)?;
         if after.as_ref() != Some(&next) {
             after = Some(next);
             save_cursor(&context, args.resume.as_deref(), after.as_deref())?;
@@ -70,13 +70,16 @@ fn report_once(context: &Context, error: &ApiError, is_reported: &mut bool) {
 }
 
 /// Prints and flushes complete lines, so that the cursor can safely be saved afterwards.
-fn print(changes: &[AttributedChange], json: bool) -> io::Result<()> {
+fn print(changes: &[AttributedChange], json: bool, shows_actors: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for change in changes {
         if json {
             serde_json::to_writer(&mut lines, &serde_json::json!(change))?;
         } else {
-            lines.extend_from_slice(line(change).as_bytes());
+            lines.extend_from_slice(line(&change.event).as_bytes());
+            if let Some(actor) = change.actor.as_ref().filter(|_| shows_actors) {
+                write!(lines, "  (by {})", escape_controls(&describe(actor)))?;
+            }
         }
         lines.push(b'\n');
     }
@@ -85,17 +88,13 @@ fn print(changes: &[AttributedChange], json: bool) -> io::Result<()> {
     out.flush()
 }
 
-fn line(AttributedChange { event: change, actor }: &AttributedChange) -> String {
+fn line(change: &ChangeEvent) -> String {
     let path = format!("/{}", escape_controls(&change.path));
     let path = match change.from.as_deref().unwrap_or_default() {
         "" => path,
         from => format!("/{} → {path}", escape_controls(from)),
     };
-    let by = actor
-        .as_ref()
-        .map(|actor| format!("  (by {})", escape_controls(&describe(actor))))
-        .unwrap_or_default();
-    format!("{:<24}  {:<8}  {path}{by}", escape_controls(&change.time.0), escape_controls(&change.change))
+    format!("{:<24}  {:<8}  {path}", escape_controls(&change.time.0), escape_controls(&change.change))
 }
 
 fn describe(actor: &ChangeActor) -> String {
@@ -146,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    fn change(value: serde_json::Value) -> AttributedChange {
+    fn change(value: serde_json::Value) -> ChangeEvent {
         serde_json::from_value(value).unwrap()
     }
 
@@ -179,7 +178,8 @@ mod tests {
         let run = || {
             let context =
                 Context { client: client.clone(), out: Output::new(true), clock: SystemClock::shared() };
-            let args = WatchArgs { prefix: "/a b/".into(), after: None, resume: Some(file.clone()) };
+            let args =
+                WatchArgs { prefix: "/a b/".into(), after: None, resume: Some(file.clone()), actors: false };
             watch(args, context)
         };
         assert_eq!(run().await.unwrap_err().code, "changes_gone");

@@ -302,10 +302,11 @@ Examples:
   hay watch --resume photos.cursor /photos/
   hay watch --json --after oldest | jq -c '[.change, .path]'
   hay watch --json --after 0000000000000007a2f0b1c2d3e4f506
+  hay watch --actors --after oldest      who changed what
 
 Runs until it is stopped, even across server restarts. Changes are printed in commit order, without gaps.
 Removing or renaming a directory produces one line, with no lines for the files inside it.
-Each line ends with who made the change. You see only the changes to what you may read.
+You see only the changes to what you may read.
 
 To process each change exactly once, save its `cursor` (--json) atomically with your result, and restart
 with --after and that cursor. --resume FILE saves the cursor for you, but repeats changes if `hay watch`
@@ -324,6 +325,9 @@ pub struct WatchArgs {
     /// Start from the cursor in FILE, if it exists, and save progress there
     #[arg(long, value_name = "FILE", conflicts_with = "after")]
     pub resume: Option<PathBuf>,
+    /// End each line with who made the change. --json always includes it
+    #[arg(long)]
+    pub actors: bool,
 }
 
 /// `hay diff`.
