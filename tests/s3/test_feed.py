@@ -4,6 +4,7 @@ import os
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -90,6 +91,32 @@ def test_a_grant_does_not_open_the_past_of_its_path(tenant, ann):
         put(tenant, f"{path}new")
         tenant.file("DELETE", f"{path}new")
         assert seen(ann)[-2:] == [f"created {path}new", f"removed {path}new"]
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["group-joins-last", "user-joins-last"])
+def test_joining_a_group_does_not_open_its_past(server, tenant, order):
+    def group(verb, *arguments):
+        hay(SimpleNamespace(server=server, token=server.admin_token), "group", verb, tenant.name, *arguments)
+
+    user = tenant.new_user()
+    first, last = [("inner", f"user:{user.user}"), ("outer", "group:inner")][::order]
+    group("create", "inner")
+    group("create", "outer")
+    group("add", *first)
+    put(tenant, "hr/kept")
+    hay(tenant, "permission", "grant", "/hr", "--to", "group:outer")
+    put(tenant, "hr/secret")
+    move(tenant, "hr/secret", "secret")
+    group("add", *last)
+    assert seen(user) == ["created hr/", "created hr/kept"]
+    tenant.file("DELETE", "hr/kept")
+    # Neither a repeated addition nor a newer membership hides changes from a reader that is behind.
+    group("add", *last)
+    group("add", "outer", f"user:{user.user}")
+    assert seen(user)[-1] == "removed hr/kept"
+    group("remove", "outer", f"user:{user.user}")
+    group("remove", *last)
+    page(user, expect=404)
 
 
 def test_current_grants_decide(tenant, ann):
@@ -205,17 +232,17 @@ def test_long_deletes_restores_and_s3_writes_have_actors(tenant, s3, bucket, ano
     assert actors(s3.delete_object, Bucket=bucket, Key="a") == {"key:main"}
 
 
-def test_hay_watch_shows_a_user_who_made_each_change(server, tenant, ann, tmp_path):
+@pytest.mark.parametrize("flags", [[], ["--actors"]])
+def test_hay_watch_shows_actors_on_request(server, tenant, ann, tmp_path, flags):
     env = {"HAY_SERVER": server.native_urls[-1], "HAY_TOKEN": ann.token}
     env |= {"HAY_CA_FILE": str(server.ca_file)} if server.ca_file else {}
     cursor, output = tmp_path / "cursor", tmp_path / "output"
     cursor.write_text(page(ann)["next"])
-    command = [hay_binary(), "watch", "--resume", cursor]
+    command = [hay_binary(), "watch", "--resume", cursor, *flags]
+    by = f"  (by key:main of {tenant.name})" if flags else ""
     with output.open("w") as file, subprocess.Popen(command, env=env, stdout=file) as watch:
         try:
             move(tenant, "team/first", "private")
-            wait_for(
-                lambda: output.read_text()[26:], f"removed   /team/first  (by key:main of {tenant.name})\n"
-            )
+            wait_for(lambda: output.read_text()[26:], f"removed   /team/first{by}\n")
         finally:
             watch.kill()

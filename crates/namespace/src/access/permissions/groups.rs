@@ -1,11 +1,13 @@
 //! Group membership, stored as `group#member@…` tuples alongside the permission tuples.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 use uuid::Uuid;
 
-use super::remove;
 use super::subjects::ReadBudget;
+use super::{RENEWAL_SINCE, remove};
 use crate::command::Context;
 use crate::limits::{DELETE_BATCH_MAX, GROUPS_PER_TENANT_MAX};
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
@@ -64,17 +66,20 @@ pub(crate) fn join(
     granter: &TokenRow,
     group_id: PrincipalId,
     member: Subject,
-) {
+) -> Result<(), RowsError> {
     let tuple = membership(group_id, member);
+    let key = grants::grant(tenant, &tuple);
+    let old: Option<GrantRow> = if context.version >= RENEWAL_SINCE { context.read(&key)? } else { None };
     let row = GrantRow {
         expires_ms: None,
-        created_ms: context.timestamp_ms(),
+        created_ms: old.map_or(context.timestamp_ms(), |old| old.created_ms),
         granted_by: granter.principal,
         holder: tenant,
         path: String::new(),
     };
     context.batch.put(grants::subject_index(tenant, tenant, &tuple), &GrantIndexRow { expires_ms: None });
-    context.batch.put(grants::grant(tenant, &tuple), &row);
+    context.batch.put(key, &row);
+    Ok(())
 }
 
 /// Returns the groups that contain a user directly, each with the principal that added the user.
@@ -158,4 +163,36 @@ pub(super) fn groups_of(
         }
     }
     Ok(found)
+}
+
+/// Returns since when a user has been in each of its sorted `groups`, in ms. A chain of memberships is as old as its
+/// newest one, and the oldest chain counts. Groups beyond a [`ReadBudget`] are left out.
+pub(super) fn join_times(
+    rows: &dyn Rows,
+    home: TenantId,
+    user: Id,
+    groups: &[Id],
+) -> Result<BTreeMap<Subject, u64>, RowsError> {
+    let (mut times, budget) = (BTreeMap::new(), ReadBudget::default());
+    let mut pending = BTreeSet::from([(0_u64, Subject::Principal(user))]);
+    while let Some((ms, subject)) = pending.pop_first() {
+        if times.contains_key(&subject) {
+            continue;
+        }
+        times.insert(subject, ms);
+        let range = grants::memberships(home, &subject);
+        for key in collect_keys(rows, &range, Order::Forward, GROUPS_PER_TENANT_MAX)? {
+            if !budget.take(rows)? {
+                return Ok(times);
+            }
+            let (_, tuple) = grants::parse_subject_index(&key)
+                .ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
+            if groups.binary_search(&tuple.userset.object.id).is_ok()
+                && let Some(row) = read::<GrantRow>(rows, &grants::grant(home, &tuple))?
+            {
+                pending.insert((ms.max(row.created_ms), Subject::Set(tuple.userset)));
+            }
+        }
+    }
+    Ok(times)
 }

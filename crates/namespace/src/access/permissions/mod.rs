@@ -40,8 +40,8 @@ pub(crate) use subjects::SubjectSet;
 
 pub use hay_metadata::permissions::{Grantee, PermissionChange, SetPermission};
 
-/// First state-machine version in which a renewed grant keeps its creation time, from which on the change feed
-/// is open to the grantee.
+/// First state-machine version in which a renewed grant or membership keeps its creation time, from which on
+/// the change feed is open to the grantee.
 const RENEWAL_SINCE: u8 = 13;
 
 /// The relations that can be granted, strongest first.

@@ -1,11 +1,12 @@
 //! The tuple subjects that match a principal: `Everybody`, its tenant, its groups and the principal itself.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use hay_common::ids::TenantId;
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Userset};
 
-use super::groups::{groups_of, members_of_group, principal_in};
+use super::groups::{groups_of, join_times, members_of_group, principal_in};
 use crate::limits::PERMISSION_READS_MAX;
 use crate::rows::log_state::active_version;
 use crate::rows::{Rows, RowsError, read};
@@ -114,6 +115,11 @@ impl SubjectSet {
         let groups = self.groups.iter().map(|id| Subject::Set(members_of_group(*id)));
         let own = tenant.into_iter().chain(groups).chain([Subject::Principal(self.principal)]);
         [(NO_TENANT, Subject::Everybody)].into_iter().chain(own.map(|subject| (self.home, subject)))
+    }
+
+    /// Since when the principal has been in each of its groups, in ms.
+    pub fn join_times(&self, rows: &dyn Rows) -> Result<BTreeMap<Subject, u64>, RowsError> {
+        join_times(rows, self.home, self.principal, &self.groups)
     }
 
     /// If `userset` is a tenant or group set, returns whether `subject` is this principal and belongs to the

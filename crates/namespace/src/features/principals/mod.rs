@@ -81,7 +81,7 @@ pub(crate) fn change(
             if group == member {
                 return refuse(ErrorCode::InvalidArgument, "a group cannot be a member of itself");
             }
-            permissions::join(context, tenant, auth, group, subject_of(member, is_group));
+            permissions::join(context, tenant, auth, group, subject_of(member, is_group))?;
             Ok(Answer::Done)
         }
         PrincipalChange::RemoveMember { group, member } => {

@@ -84,7 +84,7 @@ pub(crate) fn apply(
     context.batch.put(keys::token(&row.sign_in_token()), &auth);
     let member = format!("user {}", display_name(context.batch, auth.tenant, row.user)?);
     for group in changes.join {
-        permissions::join(context, auth.tenant, &auth, group, subject_of(row.user, false));
+        permissions::join(context, auth.tenant, &auth, group, subject_of(row.user, false))?;
         record(context, &auth, Action::AddMember, group, member.clone())?;
     }
     for group in changes.leave {

@@ -1,12 +1,13 @@
 //! Decides how a change appears to a reader, from the reader's current grants and denials.
 //!
 //! A record has the path of its time, whereas a grant follows its entry. A grant therefore *covers* only the
-//! records since it was made and since its entry has had its path. An earlier record may be about a file that
-//! the grantee could never read, so it is shown only if it describes an entry as it is now.
+//! records since the reader has had it and since its entry has had its path. An earlier record may be about a
+//! file that the grantee could never read, so it is shown only if it describes an entry as it is now.
 
 use std::collections::BTreeMap;
 
 use hay_common::ids::{EntryId, TenantId};
+use hay_permissions::{Kind, Subject};
 
 use crate::access::buckets::Denials;
 use crate::access::permissions::{Requester, SubjectSet, object_of};
@@ -37,6 +38,7 @@ impl<'r> Visibility<'r> {
             tenant,
             subjects,
             now_ms,
+            join_times: None,
             entries: BTreeMap::new(),
             lookups: 0,
         });
@@ -127,6 +129,8 @@ struct Grants<'r> {
     tenant: TenantId,
     subjects: SubjectSet,
     now_ms: u64,
+    /// Read when the first grant to a group is found.
+    join_times: Option<BTreeMap<Subject, u64>>,
     entries: BTreeMap<String, Option<Current>>,
     lookups: usize,
 }
@@ -168,12 +172,23 @@ impl Grants<'_> {
         Ok(current)
     }
 
+    /// Since when the grants to one of the reader's subjects have applied to the reader.
+    fn joined_ms(&mut self, subject: Subject) -> Result<u64, RowsError> {
+        if !matches!(subject, Subject::Set(set) if set.object.kind == Kind::Group) {
+            return Ok(0);
+        }
+        if self.join_times.is_none() {
+            self.join_times = Some(self.subjects.join_times(self.rows)?);
+        }
+        Ok(self.join_times.as_ref().and_then(|times| times.get(&subject).copied()).unwrap_or(u64::MAX))
+    }
+
     /// Every relation includes reading. The directories above `path` must have been looked up.
     fn coverage(&mut self, path: &str, entry: &EntryRow) -> Result<Option<Coverage>, RowsError> {
         if !entry.has_grants() {
             return Ok(None);
         }
-        let mut times = Vec::new();
+        let mut matching = Vec::new();
         self.rows.walk(&grants_on(self.tenant, &object_of(entry)), Order::Forward, &mut |key, value| {
             self.lookups += 1;
             let (_, tuple) = parse_grant(key).ok_or_else(|| RowsError::truncated_key(Family::Grant))?;
@@ -181,10 +196,14 @@ impl Grants<'_> {
             if grant.expires_ms.is_none_or(|end| end > self.now_ms)
                 && self.subjects.subjects().any(|held| held == (grant.holder, tuple.subject))
             {
-                times.push(grant.created_ms);
+                matching.push((tuple.subject, grant.created_ms));
             }
             Ok(Walk::Continue)
         })?;
+        let mut times = Vec::new();
+        for (subject, granted_ms) in matching {
+            times.push(granted_ms.max(self.joined_ms(subject)?));
+        }
         let Some(ms) = times.into_iter().min() else { return Ok(None) };
         let mut number = 0;
         for id in
