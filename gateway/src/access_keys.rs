@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::limits::{IMPORTED_ID_CHARS, IMPORTED_SECRET_CHARS, IMPORTED_SECRET_DISTINCT_CHARS_MIN};
 
-/// Separates imported secrets from bearer tokens, which cannot contain a NUL.
+/// Separates the ciphertexts of imported secrets from those of tokens.
 const IMPORTED: &[u8] = b"imported\0";
 
 /// Parts of the secrets that manuals and sample configurations publish.
@@ -92,7 +92,7 @@ impl AccessKey {
         let encrypted = cipher(cluster).encrypt(&imported_owner(id), self.secret.as_bytes(), random);
         Ok(NewSecret {
             id,
-            token: TokenHash(imported_hash(&encrypted)),
+            token: TokenHash(imported_hash(cluster, id, self.secret.as_bytes())),
             encrypted: EncryptedSecret(encrypted),
         })
     }
@@ -124,9 +124,10 @@ fn imported_owner(id: KeyId) -> Vec<u8> {
     [IMPORTED, id.as_bytes()].concat()
 }
 
-/// Hashes the ciphertext, so that a copy of the metadata cannot confirm a guessed secret.
-fn imported_hash(encrypted: &[u8]) -> [u8; 32] {
-    Sha256::new().chain_update(IMPORTED).chain_update(encrypted).finalize().into()
+/// The hash is keyed, so that no bearer token has it and a copy of the metadata cannot confirm a guessed secret.
+/// An import that is repeated after a restore yields the hash that gateways have cached.
+fn imported_hash(cluster: &ClusterKey, id: KeyId, secret: &[u8]) -> [u8; 32] {
+    cluster.derive(&format!("imported key {id} {}", hex::encode(secret)))
 }
 
 /// A decrypted secret, and the hash by which the filer knows its caller.
@@ -139,7 +140,7 @@ pub(crate) struct StoredSecret {
 /// Reads a secret from the filer. Returns `None` if it was stored under another cluster key.
 pub(crate) async fn fetch(
     filer: &FilerClient,
-    cipher: &SecretCipher,
+    cluster: &ClusterKey,
     id: KeyId,
 ) -> Result<Option<StoredSecret>, Failure> {
     let query = BucketRequest {
@@ -148,20 +149,24 @@ pub(crate) async fn fetch(
         op: S3Read::AccessKey(id),
     };
     let EncryptedSecret(encrypted) = EncryptedSecret::try_from(filer.s3_query(ANONYMOUS, query).await?)?;
+    let cipher = cipher(cluster);
     if let Some(secret) = cipher.decrypt(id.as_bytes(), &encrypted) {
         return Ok(Some(StoredSecret { token_hash: Sha256::digest(&secret).into(), secret }));
     }
     let secret = cipher.decrypt(&imported_owner(id), &encrypted);
-    Ok(secret.map(|secret| StoredSecret { secret, token_hash: imported_hash(&encrypted) }))
+    Ok(secret.map(|secret| StoredSecret { token_hash: imported_hash(cluster, id, &secret), secret }))
 }
 
 #[cfg(test)]
 mod tests {
+    use hay_common::ids::ClusterId;
+
     use super::*;
 
     #[test]
     fn stored_forms_of_an_imported_key_never_change() {
         assert_eq!(key_id("ann").to_string(), "49915e0d-7d4b-402e-b017-d010bc1c0e83");
-        assert!(hex::encode(imported_hash(&[1, 2])).starts_with("0f4fa0389b5dd0fd"));
+        let cluster = ClusterKey::from_seed(ClusterId::from_random(3), &[1; 32]).unwrap();
+        assert!(hex::encode(imported_hash(&cluster, key_id("ann"), &[1, 2])).starts_with("eade6b895e29b77b"));
     }
 }

@@ -11,7 +11,7 @@ use hay_client::filer::{
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
 
-use crate::access_keys::{AccessKey, cipher, fetch, key_id};
+use crate::access_keys::{AccessKey, fetch, key_id};
 use crate::config::GatewayDeps;
 use crate::limits::INITIAL_SETUP_TIMEOUT;
 
@@ -51,7 +51,7 @@ impl InitialSetup {
                 access_key_id: key.id.clone(),
             };
             creator.ensure(&format!("key {}", key.id), InitialItem::Key(id), &change).await?;
-            match fetch(&deps.filer, &cipher(&deps.key), id).await {
+            match fetch(&deps.filer, &deps.key, id).await {
                 // Starting would let the operator believe that the old secret no longer works.
                 Ok(Some(stored)) if stored.secret != key.secret.as_bytes() => {
                     let text = format!(

@@ -8,9 +8,10 @@ import uuid
 import pytest
 import requests
 from bench.errors import BenchError
+from bench.processes import free_address
 
 from harness import Key, Tenant, fails, native, unique
-from servers import hay_binary
+from servers import Server, hay_binary
 
 SECRET = "q7/Zk+Rw2:pX9=mB4vTn8LcY"
 OTHER_SECRET = "Hs5dW1uJ0gKe6AoP3yNf"
@@ -110,6 +111,45 @@ def test_an_id_is_never_reused(server, tenant):
     for key in ended:
         with fails("InvalidAccessKeyId"):
             buckets(key)
+
+
+class RaftCluster(Server):
+    """Two gateways that outlive their filer, which has an embedded database."""
+
+    def _start_cluster(self, gateways, _):
+        self.group.run("new-key", [hay_binary(), "cluster", "new-key", "cluster.key"])
+        master, filer, key = free_address(), free_address(), "--cluster-key=cluster.key"
+        flags = [key, "--masters", master]
+        self._start("master", ["master", key, "--dir=master", "--listen", master, "--replicas=1"])
+        self._start("volumes", ["volume-server", *flags, "--dir=volumes", "--listen", free_address()])
+        self._start("filer", ["filer", *flags, "--dir=filer", "--listen", filer])
+        for n, own in enumerate(gateways):
+            self._start(f"gateway-{n}", ["gateway", *flags, *own, "--filers", filer])
+
+    def restore(self, backup):
+        self.group.kill(["filer"])
+        (self.directory / "filer").rename(self.directory / "lost")
+        self.group.run("restore", [hay_binary(), "filer", "restore", "--from", backup, "--dir=filer"])
+        self._start("filer", *self._commands["filer"])
+        self.group.wait_for(self._ready_token)
+
+
+def test_keys_that_a_restore_lost_can_be_imported_again(tmp_path):
+    with RaftCluster(tmp_path / "cluster", postgres=True) as server:
+        tenant, backup = Tenant(server), tmp_path / "backup"
+        import_key(tenant, "kept")
+        hay("filer", "backup", "--to", backup, HAY_SERVER=server.native_url, HAY_TOKEN=server.admin_token)
+        for key_id in ("same", "changed"):
+            import_key(tenant, key_id)
+            buckets(signer(server, key_id))
+        server.restore(backup)
+        import_key(tenant, "kept", expect=409)
+        import_key(tenant, "same")
+        import_key(tenant, "changed", OTHER_SECRET)
+        with fails("InvalidAccessKeyId"):
+            buckets(signer(server, "changed"))
+        for key_id, secret in [("kept", SECRET), ("same", SECRET), ("changed", OTHER_SECRET)]:
+            assert buckets(signer(server, key_id, secret)) == []
 
 
 def test_refusals_give_the_reason_and_leave_the_id_free(tenant):

@@ -198,9 +198,8 @@ async fn import(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     let secret = imported.encrypt(&app.deps.key, app.deps.random.as_ref())?;
     let request = api::CreateKeyRequest { tenant, name, access, user, expires_at };
     let key = new_key(app, caller, &identity, &request, secret).await?;
-    // The fingerprint is stored, so it covers the secret only through a keyed hash.
-    let digest = app.deps.key.derive(&format!("imported key {}:{}", imported.id, imported.secret));
-    let fingerprint = key_fingerprint(Fingerprint::new("import key"), &key).with(&digest).finish();
+    let fingerprint =
+        key_fingerprint(Fingerprint::new("import key"), &key).with(&key.secret.token.0).finish();
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     let (tenant, expires_at) = (key.tenant, key.ends_ms.map(api::Timestamp::from_unix_ms));
     let api::CreateKeyRequest { name, user, .. } = request;

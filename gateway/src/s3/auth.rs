@@ -1,8 +1,8 @@
 //! Verifies request signatures. The secret access key is the key's token or an imported secret. The filer
 //! stores it encrypted.
 //!
-//! An access key id never gets another secret, so secrets are cached without expiry. A verified signature only
-//! yields the token's hash, which the filer checks on every call. Revocation is therefore immediate.
+//! Secrets are cached without expiry. A verified signature only yields the token's hash, which the filer checks
+//! on every call. Revocation is therefore immediate.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -85,22 +85,22 @@ pub(super) async fn verify(app: &App, claim: Claim, is_presigned: bool) -> Resul
         return Ok(Identity { caller: caller.presigned(is_presigned), is_anonymous: false, signing });
     }
     let id = key_id(&claim.access_key_id);
-    let (token_hash, signing) = match app.s3_secrets.get(id) {
-        Some(cached) if claim.accepts(&cached.signing_key) => {
-            (cached.stored.token_hash, claim.verify(&cached.signing_key)?)
-        }
-        cached => {
-            let stored = match cached {
-                Some(cached) => cached.stored.clone(),
-                // Boxed, so that this rare call does not enlarge the future of every request.
-                None => Box::pin(fetch_secret(app, &claim.access_key_id)).await?,
-            };
-            let (token_hash, signing_key) = (stored.token_hash, claim.signing_key(&stored.secret));
-            // Only a valid signature changes the cache.
-            let signing = claim.verify(&signing_key)?;
-            app.s3_secrets.insert(id, Secret { stored, signing_key });
-            (token_hash, signing)
-        }
+    let verify_and_cache = |stored: StoredSecret| {
+        let (token_hash, signing_key) = (stored.token_hash, claim.signing_key(&stored.secret));
+        // Only a valid signature changes the cache.
+        let signing = claim.verify(&signing_key)?;
+        app.s3_secrets.insert(id, Secret { stored, signing_key });
+        Ok::<_, Failure>((token_hash, signing))
+    };
+    let verified = app.s3_secrets.get(id).and_then(|cached| match claim.accepts(&cached.signing_key) {
+        true => Some((cached.stored.token_hash, claim.verify(&cached.signing_key).ok()?)),
+        false => verify_and_cache(cached.stored.clone()).ok(),
+    });
+    let (token_hash, signing) = match verified {
+        Some(verified) => verified,
+        // A mismatch is not final: after a restore, the id may have been imported with another secret.
+        // Boxed, so that this rare call does not enlarge the future of every request.
+        None => verify_and_cache(Box::pin(fetch_secret(app, &claim.access_key_id)).await?)?,
     };
     let caller = Authenticated::from_signature(token_hash).presigned(is_presigned);
     Ok(Identity { caller, is_anonymous: false, signing })
@@ -113,7 +113,7 @@ pub(super) async fn unverified_caller(app: &App, id: &str) -> Result<Authenticat
 }
 
 async fn fetch_secret(app: &App, id: &str) -> Result<StoredSecret, Failure> {
-    let stored = match fetch(&app.deps.filer, &app.key_secret_cipher, key_id(id)).await {
+    let stored = match fetch(&app.deps.filer, &app.deps.key, key_id(id)).await {
         Ok(stored) => stored,
         Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {
             return Err(unknown_key(id));

@@ -124,7 +124,7 @@ impl Claim {
     ///
     /// # Errors
     /// Returns `SignatureDoesNotMatch`.
-    pub fn verify(self, key: &SigningKey) -> Result<Option<Box<ChunkSigner>>, Failure> {
+    pub fn verify(&self, key: &SigningKey) -> Result<Option<Box<ChunkSigner>>, Failure> {
         let matches = |text: &Vec<u8>| hmac::verify(&key.key, text, &self.signature).is_ok();
         if !matches(&self.string_to_sign) && !self.alternative.as_ref().is_some_and(matches) {
             let failure = S3Code::SignatureDoesNotMatch.failure(
@@ -133,9 +133,9 @@ impl Claim {
             );
             return Err(failure.with("AWSAccessKeyId", &self.access_key_id));
         }
-        let signed_chunks = self.timestamp.zip(self.scope);
+        let signed_chunks = self.timestamp.as_ref().zip(self.scope.as_ref());
         Ok(signed_chunks
-            .map(|(time, scope)| Box::new(ChunkSigner::new(&key.key, &time, &scope, self.signature))))
+            .map(|(time, scope)| Box::new(ChunkSigner::new(&key.key, time, scope, self.signature.clone()))))
     }
 }
 
