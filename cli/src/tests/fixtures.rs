@@ -9,6 +9,7 @@
 //! told.json    the requests made to the store, and its responses
 //! ```
 
+mod applications;
 mod s3;
 mod undo;
 
@@ -36,7 +37,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-9";
+const NEWEST: &str = "stores-10";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -116,7 +117,9 @@ impl Store {
         if !key.exists() {
             write_private(&key, MASTER_KEY.as_bytes());
         }
-        let flags = ["--path-index-mode", engine, "--master-key-file", key.to_str().unwrap()];
+        let configured = applications::configure(dir, &expected);
+        let mut flags = vec!["--path-index-mode", engine, "--master-key-file", key.to_str().unwrap()];
+        flags.extend(configured.iter().map(String::as_str));
         let server = InProcess::start(&dir.join("data"), &flags, OffsetClock::starting_at(now_ms)).await;
         Self { server, http: reqwest::Client::builder().no_proxy().build().unwrap(), expected }
     }
@@ -251,6 +254,9 @@ const REQUESTS: &[&str] = &[
     "ann nfs/whoami",
     "hooli nfs/trash",
     "hooli nfs/snapshots",
+    "admin nfs/keys?tenant=globex",
+    "admin nfs/users?tenant=globex",
+    "globex nfs/webhooks/rules",
 ];
 
 /// Whether `current` contains everything in `recorded`. Later versions may add fields.
@@ -374,6 +380,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     s3::fill(store, "records-2026").await;
     use_presigned_urls(store, "2026").await;
     undo::fill(store, "2026").await;
+    applications::fill(store, "2026").await;
 
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = dir.join("backup");
@@ -387,6 +394,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     s3::fill(store, "records-2027").await;
     use_presigned_urls(store, "2027").await;
     undo::fill(store, "2027").await;
+    applications::fill(store, "2027").await;
 
     // An open invitation, and a denial in both tenants' audit logs.
     store
@@ -557,7 +565,8 @@ async fn continue_using(store: &Store) {
     // Repeat a request as if its response had been lost.
     store.write("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
     let changes = "nfs/changes?after=oldest";
-    assert_eq!(store.get("acme", changes).await, store.expected.responses[&format!("acme {changes}")]);
+    let current = store.get("acme", changes).await;
+    assert!(is_subset(&store.expected.responses[&format!("acme {changes}")], &current), "{current}");
 
     let upload = format!("nfs/upload/{}", store.expected.ids["upload"]);
     for (number, bytes) in [(0, 262_144), (2, 600_000 - 2 * 262_144)] {
@@ -610,6 +619,7 @@ async fn open(packed: &Path, engine: &str) {
         unpack(packed, dir.path());
         let store = Store::start(dir.path(), engine, now_ms, load_expected(dir.path())).await;
         store.assert_unchanged().await;
+        applications::assert_usable(&store, false).await;
         if let Some(route) = store.expected.ids.get(PRESIGNED) {
             // A URL of an earlier release works until it expires.
             let response = store.send("acme", &format!("GET {route}"), &[], Vec::new()).await;
@@ -636,6 +646,7 @@ async fn open(packed: &Path, engine: &str) {
         .unwrap();
     let store = Store::start(dir.path(), engine, CREATED_MS + DAY_MS, load_expected(dir.path())).await;
     store.assert_contents_unchanged(|call| !call.contains("2027") && !call.contains("table")).await;
+    applications::assert_usable(&store, true).await;
     store.server.stop().await;
 }
 
