@@ -11,13 +11,16 @@ async fn status_reports_unreachable_roles_and_the_rest() {
     let services = FakeServices::default();
     services.0.lock().administrator = true;
     let app = app(&services);
-    assert!(cluster_status(&app, &caller()).await.is_err(), "both the masters and the filer are unreachable");
+    assert!(
+        Box::pin(cluster_status(&app, &caller())).await.is_err(),
+        "both the masters and the filer are unreachable"
+    );
     services.0.lock().filer_status = Some(hay_proto::v1::FilerStatusReply {
         cluster: Bytes::from_static(&[1; 16]),
         ready: true,
         ..Default::default()
     });
-    let reply = cluster_status(&app, &caller()).await.unwrap();
+    let reply = Box::pin(cluster_status(&app, &caller())).await.unwrap();
     let body = reply.into_body().collect().await.unwrap().to_bytes();
     let status: Value = serde_json::from_slice(&body).unwrap();
     assert!(
