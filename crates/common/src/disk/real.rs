@@ -76,9 +76,11 @@ impl Disk for RealDisk {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let stat = rustix::fs::statvfs(path)?;
+        // As in the percentage that `df` prints, blocks reserved for root count as neither used nor free.
+        let reserved = stat.f_bfree.saturating_sub(stat.f_bavail);
         Ok(Space {
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
-            total: stat.f_blocks.saturating_mul(stat.f_frsize),
+            total: stat.f_blocks.saturating_sub(reserved).saturating_mul(stat.f_frsize),
         })
     }
 
