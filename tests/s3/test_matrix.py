@@ -79,6 +79,7 @@ def operations(bucket):
     encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
     ownership = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
     yield from setting("BucketTagging", TAGS)
+    yield from setting("BucketNotificationConfiguration", {"NotificationConfiguration": {}}, False)
     yield from setting("BucketAcl", {"ACL": "private"}, False)
     yield from setting("BucketPolicy", {"Policy": json.dumps({"Version": "2012-10-17", "Statement": [deny]})})
     yield from setting("BucketCors", {"CORSConfiguration": cors})
@@ -177,10 +178,12 @@ def next_step(steps, response):
 
 def test_every_other_operation_of_s3_gets_501(tenant, bucket):
     model = tenant.s3.meta.service_model
-    # The first two are older names of supported requests. The others differ from one only by their host.
+    # The first four are older names of supported requests. The others differ from one only by their host.
     same_request = {
         "GetBucketLifecycle",
         "PutBucketLifecycle",
+        "GetBucketNotification",
+        "PutBucketNotification",
         "ListDirectoryBuckets",
         "WriteGetObjectResponse",
     }
