@@ -9,7 +9,7 @@ pub fn start_server(dirs: TierDirs, disks: usize, scheme: &str, args: &[&str]) -
     let warm: Vec<String> = (1..=disks).map(|n| dirs.path_text(&format!("disk-{n}"))).collect();
     let text = format!(
         "storage: {{tiers: {{warm: {{dirs: {warm:?}}}, cold: {{{}}}}}}}\n\
-         tiering: {{erasure: {scheme}, {MANUAL_TIERING}}}\n",
+         tiering: {{erasure: {scheme}, pressure_percent: 100, {MANUAL_TIERING}}}\n",
         dirs.archive()
     );
     std::fs::write(dirs.path("tiers.yaml"), text).unwrap();
@@ -27,6 +27,7 @@ pub async fn start_cluster(servers: usize, replicas: usize, master_args: &[&str]
     let mut cluster = Cluster::start_with(topology, |process| match process.name.as_str() {
         "master-1" => {
             process.add_args(&["--check-every=1s", "--promote-reads=0", "--promote-above=1000000000"]);
+            process.add_args(&["--pressure-percent=100"]);
             process.add_args(master_args);
         }
         "filer-1" => process.add_args(&["--gc-grace=0s", "--stage-max=0"]),

@@ -77,7 +77,7 @@ async fn offsite_copies_an_existing_store_with_cold_and_coded_volumes() {
     let (disks, cold) = (["a", "b", "c"].map(|disk| tiers.path_text(disk)), tiers.archive());
     let config = format!(
         "storage: {{tiers: {{warm: {{dirs: {disks:?}}}, cold: {{{cold}}}}}}}\n\
-         tiering: {{erasure: auto, {MANUAL_TIERING}}}\n"
+         tiering: {{erasure: auto, pressure_percent: 100, {MANUAL_TIERING}}}\n"
     );
     fs::write(tiers.path("tiers.yaml"), config).unwrap();
     let mut server = site.start("lost", &["--config", &tiers.path_text("tiers.yaml")]);
