@@ -10,7 +10,7 @@ DESTDIR ?=
 IMAGE ?= haystore
 PGO ?= 0
 CARGO = cargo --locked
-INTEROP = HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
+INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
 .PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes soak bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
@@ -67,7 +67,7 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	@sh scripts/setup.sh soak
 	@sh scripts/setup-interop.sh soak
 	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
-	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop -- --nocapture
+	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop,hay-filer/interop -- --nocapture
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
@@ -93,7 +93,7 @@ setup-bench:
 lint: lint-scripts ## Run rustfmt, clippy, shellcheck, ruff and mypy
 	@sh scripts/dependency-cache.sh restore ci
 	cargo fmt --all --check
-	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-e2e/interop --all-targets -- -D warnings
+	$(CARGO) clippy --profile ci --workspace --features hay-bucket/interop,hay-filer/interop,hay-e2e/interop --all-targets -- -D warnings
 
 lint-scripts: setup-tests
 	shellcheck .ci/run scripts/*.sh tests/kubernetes/cluster/*.sh deploy/debian/post* deploy/debian/prerm

@@ -75,6 +75,7 @@ if [ "${1:-}" = bench ]; then
     exit
 fi
 provide mc minio-client 2025.08.13.08.35.41
+provide cockroach go-cockroach 19.2.7
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0
 provide awscli awscli 2.36.47

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.." || exit
 export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc-ci.sh
 export RUST_TEST_THREADS=${TEST_THREADS:-$(($(nproc) > 6 ? $(nproc) : 6))}
 # All commands must enable the same features, or they would rebuild crates.
-options=(--locked --profile ci --features "hay-bucket/interop,hay-e2e/interop")
+options=(--locked --profile ci --features "hay-bucket/interop,hay-filer/interop,hay-e2e/interop")
 all=("${options[@]}" --workspace)
 # This selection has those features too. Its unit tests fill the cores while the last crates of `hay` compile.
 first=("${options[@]}" -p hay-cli -p hay-e2e -p hay-bucket -p hay-filer -p hay-volume-server)
@@ -93,7 +93,7 @@ crates() {
 }
 
 services() {
-    step "MinIO and Vault" rust_tests --lib --test e2e -- interop &&
+    step "MinIO, Vault and CockroachDB" rust_tests --lib --test e2e -- interop &&
         step "console lints" sh scripts/lint-console.sh &&
         step "Helm chart" sh scripts/check-chart.sh
 }

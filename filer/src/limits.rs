@@ -162,6 +162,16 @@ pub const IMPORT_STEP_ITEMS_MAX: u32 = 250;
 
 /// Size of a filer's connection pool. Exclusive commands, the lease and the change poll have one each.
 pub const POSTGRES_CONNECTIONS_MAX: usize = POSTGRES_READS_MAX + POSTGRES_WRITES_MAX + 3;
+/// Like `POSTGRES_WRITES_MAX`, on a distributed database, whose transactions wait longer.
+pub const DISTRIBUTED_WRITES_MAX: usize = 16;
+/// Commands per transaction on a distributed database.
+pub const DISTRIBUTED_COMMANDS_MAX: usize = 64;
+/// Commands that together read more rows than this are split over two transactions.
+pub const DISTRIBUTED_BATCH_ROWS_MAX: usize = 2_048;
+/// Trial runs after which a transaction reads its remaining rows one at a time.
+pub const DISTRIBUTED_TRIALS_MAX: u32 = 24;
+/// Times that a query moves to a later snapshot. Each node of the database can cause one.
+pub const DISTRIBUTED_QUERY_RESTARTS_MAX: u32 = 64;
 /// Concurrent read queries per filer. Further ones wait.
 pub const POSTGRES_READS_MAX: usize = 10;
 /// Lookups by key that are queued for a statement or being read. Further ones wait.

@@ -70,6 +70,8 @@ pub enum EngineFlag {
     Rocksdb,
     /// PostgreSQL: one database shared by several filers
     Postgres,
+    /// A distributed SQL database such as CockroachDB, for more metadata than one machine holds
+    Distributed,
 }
 
 /// `--path-index-layout`.
@@ -83,13 +85,17 @@ pub enum LayoutFlag {
 }
 
 impl EngineFlag {
-    /// Returns the embedded engine, or `None` for PostgreSQL.
+    pub fn is_distributed(self) -> bool {
+        self == Self::Distributed
+    }
+
+    /// Returns the embedded engine, or `None` for a shared database.
     pub fn embedded(self) -> Option<FileEngineFlag> {
         match self {
             Self::Memory => Some(FileEngineFlag::Memory),
             Self::Leveldb => Some(FileEngineFlag::Leveldb),
             Self::Rocksdb => Some(FileEngineFlag::Rocksdb),
-            Self::Postgres => None,
+            Self::Postgres | Self::Distributed => None,
         }
     }
 }

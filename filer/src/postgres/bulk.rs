@@ -60,8 +60,8 @@ impl Bulk {
         connection
             .batch_execute(&format!("SET synchronous_commit = on; {}", LockMode::Exclusive.lock()))
             .await?;
-        let is_distributed = migrations::is_distributed(&connection).await?;
-        let location = migrations::migrate_and_claim(&connection, cluster, is_distributed).await?;
+        let is_citus = migrations::is_citus(&connection).await?;
+        let location = migrations::migrate_and_claim(&connection, cluster, is_citus).await?;
         if let Some(filer) = connection.query_opt(FIND_RUNNING_FILER, &[]).await? {
             return Err(OpenError::InUse(filer.try_get(0)?));
         }

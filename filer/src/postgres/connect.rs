@@ -6,6 +6,7 @@
 mod error;
 mod hosts;
 mod options;
+mod setup;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -23,9 +24,11 @@ use hay_common::model::Durability;
 pub use self::error::AddressError;
 pub(super) use self::hosts::ConnectError;
 use self::hosts::Hosts;
+use self::setup::Setup;
+use super::distributed::sql;
 use crate::limits::{
-    POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
-    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_PREPARED_MAX, POSTGRES_STATEMENT_TIMEOUT,
+    DISTRIBUTED_WRITES_MAX, POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
+    POSTGRES_KEEPALIVE_RETRIES, POSTGRES_PREPARED_MAX, POSTGRES_STATEMENT_TIMEOUT, POSTGRES_WRITES_MAX,
 };
 
 pub(super) type Pool = managed::Pool<Manager>;
@@ -34,7 +37,10 @@ pub(super) type PoolError = managed::PoolError<ConnectError>;
 
 /// Connection settings for the database. They may contain a password, so `Debug` prints none of them.
 #[derive(Clone)]
-pub struct Address(Arc<Hosts>);
+pub struct Address {
+    hosts: Arc<Hosts>,
+    is_distributed: bool,
+}
 
 impl fmt::Debug for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,25 +52,48 @@ impl Address {
     /// Parses a libpq-style connection string. `ca` is the default for its option `sslrootcert`.
     pub fn parse(text: &str, ca: Option<&Path>) -> Result<Self, AddressError> {
         let settings = options::interpret(syntax::parse(text.trim())?, ca)?;
-        Ok(Self(Arc::new(Hosts::new(settings))))
+        Ok(Self { hosts: Arc::new(Hosts::new(settings)), is_distributed: false })
+    }
+
+    /// Selects between the key-value table of the distributed mode and the tables of the PostgreSQL mode.
+    pub fn distributed(self, is_distributed: bool) -> Self {
+        Self { is_distributed, ..self }
+    }
+
+    pub fn is_distributed(&self) -> bool {
+        self.is_distributed
+    }
+
+    /// Concurrent transactions of tenants' commands.
+    pub(super) fn writes_max(&self) -> usize {
+        if self.is_distributed { DISTRIBUTED_WRITES_MAX } else { POSTGRES_WRITES_MAX }
+    }
+
+    fn setup(&self, postgres_settings: String) -> Setup {
+        match self.is_distributed {
+            true => Setup { required: sql::settings(), optional: sql::optional_settings().into() },
+            false => Setup { required: postgres_settings, optional: Vec::new() },
+        }
     }
 
     /// Returns true if traffic would leave this machine without TLS.
     pub fn is_unencrypted_remote(&self) -> bool {
-        let settings = &self.0.settings;
+        let settings = &self.hosts.settings;
         settings.tls.is_none() && !settings.hosts.iter().all(options::Host::is_local)
     }
 
-    /// Opens a connection outside the pool, with no statement timeout. It closes on drop.
+    /// Opens a connection outside the pool, with no statement timeout in the PostgreSQL mode. It closes on drop.
     pub(super) async fn connect(&self) -> Result<ClientWrapper, ConnectError> {
-        self.0.connect(&format!("{PLANNER_SETTINGS}; {CITUS_SETTINGS}; {}", keepalive_settings())).await
+        self.hosts
+            .connect(&self.setup(format!("{PLANNER_SETTINGS}; {CITUS_SETTINGS}; {}", keepalive_settings())))
+            .await
     }
 
     /// Creates the connection pool.
     pub(super) fn pool(&self, durability: Durability) -> Result<Pool, BuildError> {
         // Creation has no overall timeout, which could end it before the last host is tried.
-        Pool::builder(Manager { hosts: self.0.clone(), settings: settings(durability) })
-            .max_size(POSTGRES_CONNECTIONS_MAX)
+        Pool::builder(Manager { hosts: self.hosts.clone(), settings: self.setup(settings(durability)) })
+            .max_size(POSTGRES_CONNECTIONS_MAX - POSTGRES_WRITES_MAX + self.writes_max())
             .runtime(Runtime::Tokio1)
             .wait_timeout(Some(POSTGRES_STATEMENT_TIMEOUT))
             .build()
@@ -74,7 +103,7 @@ impl Address {
 /// Opens the pool's connections.
 pub(super) struct Manager {
     hosts: Arc<Hosts>,
-    settings: String,
+    settings: Setup,
 }
 
 impl managed::Manager for Manager {

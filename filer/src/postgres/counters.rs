@@ -27,7 +27,7 @@ const NAMES: [&str; 9] = [
 /// The placeholder value. It is large enough that no transaction can decrement it to zero.
 const PLACEHOLDER: u64 = 1 << 40;
 
-fn numbers(counters: &Counters) -> [u64; 9] {
+pub(super) fn numbers(counters: &Counters) -> [u64; 9] {
     let Counters {
         contents_owned,
         references,
@@ -52,7 +52,7 @@ fn numbers(counters: &Counters) -> [u64; 9] {
     ]
 }
 
-fn counters(numbers: [u64; 9]) -> Counters {
+pub(super) fn counters(numbers: [u64; 9]) -> Counters {
     let [
         contents_owned,
         references,

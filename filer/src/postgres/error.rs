@@ -40,6 +40,9 @@ pub enum OpenError {
     /// The filer at this address is using the database.
     #[error("the database is in use by the filer at {0}; stop all filers first")]
     InUse(String),
+    /// The database needs this `--path-index-mode`.
+    #[error("the database needs --path-index-mode {0}; set that mode, or specify another database")]
+    OtherMode(&'static str),
     /// The database already holds metadata.
     #[error("the database already contains metadata; specify an empty database")]
     NotEmpty,

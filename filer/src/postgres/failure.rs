@@ -7,7 +7,7 @@ use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
 use super::connect::{ConnectError, PoolError};
-use super::error::describe;
+use super::error::{OpenError, describe};
 
 /// Why a transaction failed.
 #[derive(Debug)]
@@ -65,6 +65,12 @@ impl From<PoolError> for TransactionError {
     }
 }
 
+impl From<TransactionError> for OpenError {
+    fn from(error: TransactionError) -> Self {
+        Self::Database(error.into_failure().message)
+    }
+}
+
 impl TransactionError {
     pub fn classify(error: &Error) -> Self {
         let text = describe(error);
@@ -84,8 +90,12 @@ impl TransactionError {
             }
             // The server is a demoted primary, or has no free connection slot.
             SqlState::READ_ONLY_SQL_TRANSACTION | SqlState::TOO_MANY_CONNECTIONS => Self::Disconnected(text),
-            // Server shutdown or startup, a terminated session, or any connection error.
-            _ if ["57P", "08", "25P03"].iter().any(|class| code.code().starts_with(class)) => {
+            // Server shutdown or startup, a terminated session, or any connection error. The last four
+            // are CockroachDB's codes for an unknown outcome and for failures between its nodes.
+            _ if ["57P", "08", "25P03", "40003", "58C", "XXC", "XXUUU"]
+                .iter()
+                .any(|class| code.code().starts_with(class)) =>
+            {
                 Self::Disconnected(text)
             }
             _ => {

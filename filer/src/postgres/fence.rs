@@ -16,6 +16,10 @@ pub(super) fn inactive_error() -> Failure {
     Failure::new(ErrorCode::Unavailable, text)
 }
 
+pub(super) fn lease_lost_error() -> Failure {
+    Failure::new(ErrorCode::NotLeader, "another filer has taken over the background-job lease")
+}
+
 /// Checks the lease with the weakest row lock. A transaction keeps its lock while it waits for a standby, and
 /// must not block a renewal, which locks the row even when it changes nothing.
 const CHECK_LEASE: &str =

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_postgres::{Error, Row};
 
 use super::connect::PooledConnection;
+use super::distributed::Distributed;
 use super::error::describe;
 use super::failure::TransactionError;
 use super::fence::{Fence, IS_ACTIVE, inactive_error};
@@ -114,15 +115,18 @@ impl Postgres {
     }
 
     pub(super) async fn renew(&self) -> Result<(Option<u64>, LeaseStatus), TransactionError> {
+        if let Some(distributed) = &self.distributed {
+            self.record_activity(distributed.blocking(Distributed::is_active).await??)?;
+            let (address, version) = (self.address.clone(), self.supported_version());
+            return distributed.blocking(move |database| database.renew(&address, version)).await?;
+        }
         let mut pooled = PooledConnection::default();
         let connection = pooled.acquire(&self.pool).await?;
         let filer_id = Value::Number(self.filer_id);
         let statement = |sql: &str, values| Statement { sql: sql.to_owned(), values };
-        let is_inactive = run_statement(connection, &statement(IS_ACTIVE, Vec::new())).await?.is_empty();
-        self.is_inactive.store(is_inactive, Ordering::Relaxed);
-        if is_inactive {
-            return Err(TransactionError::Fatal(inactive_error()));
-        }
+        self.record_activity(
+            !run_statement(connection, &statement(IS_ACTIVE, Vec::new())).await?.is_empty(),
+        )?;
         let version = Value::Number(self.supported_version().into());
         run_local(
             connection,
@@ -158,7 +162,20 @@ impl Postgres {
         Ok((term, lease_status))
     }
 
-    async fn release_lease(&self) -> Result<(), String> {
+    fn record_activity(&self, is_active: bool) -> Result<(), TransactionError> {
+        self.is_inactive.store(!is_active, Ordering::Relaxed);
+        if is_active { Ok(()) } else { Err(TransactionError::Fatal(inactive_error())) }
+    }
+
+    pub(super) async fn release_lease(&self) -> Result<(), String> {
+        if let Some(distributed) = &self.distributed {
+            let (address, version) = (self.address.clone(), self.supported_version());
+            let stopped = distributed.blocking(move |database| database.beat(&address, version, true)).await;
+            return stopped
+                .and_then(|stopped| stopped)
+                .map(drop)
+                .map_err(|error| error.into_failure().message);
+        }
         let mut pooled = PooledConnection::default();
         let connection = pooled.acquire(&self.pool).await.map_err(|error| error.to_string())?;
         for sql in [RELEASE, UNREGISTER] {

@@ -102,14 +102,14 @@ pub(super) const UNLOCK: &str = "SELECT pg_advisory_unlock_all()";
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Isolation {
     /// True if the database distributes tables over nodes that have no common snapshot.
-    pub is_distributed: bool,
+    pub is_citus: bool,
 }
 
 impl Isolation {
     pub fn begin(self) -> &'static str {
-        match self.is_distributed {
+        match self.is_citus {
             false => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-            // On a distributed database all transactions are exclusive, and each statement sees all earlier
+            // On Citus, all transactions are exclusive, and each statement sees all earlier
             // commits.
             true => "BEGIN ISOLATION LEVEL READ COMMITTED",
         }

@@ -6,11 +6,12 @@
 //! therefore sees every write and revocation that was acknowledged before it arrived.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use deadpool_postgres::ClientWrapper;
 use hay_common::error::{ErrorCode, Failure};
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::{Order, Rows, RowsError, Visit};
@@ -154,8 +155,8 @@ impl Postgres {
             predict(&mut prediction);
             let Prediction { mut keys, new_tokens, expects_scan, .. } = prediction;
             keys.extend_from_slice(&missed);
-            // On a distributed database, not even one statement has a common snapshot.
-            if rounds_left == 0 || expects_scan || self.isolation.is_distributed {
+            // On Citus, not even one statement has a common snapshot.
+            if rounds_left == 0 || expects_scan || self.isolation.is_citus {
                 break keys;
             }
             rounds_left -= 1;
@@ -215,27 +216,39 @@ impl Postgres {
             if batch.is_empty() {
                 return;
             }
-            let fetch = Fetch::new(batch.iter_mut().flat_map(|lookup| lookup.keys.drain(..)).collect());
-            let rows = self.read_batch(fetch).await.map(Arc::new).map_err(TransactionError::into_failure);
+            let keys = batch.iter_mut().flat_map(|lookup| lookup.keys.drain(..)).collect();
+            let rows = self.read_batch(keys).await.map(Arc::new).map_err(TransactionError::into_failure);
             // Send errors are ignored: the caller has stopped waiting.
             batch.into_iter().for_each(|lookup| drop(lookup.reply.send(rows.clone())));
         }
     }
 
-    async fn read_batch(&self, fetch: Fetch) -> Result<ReadCache, TransactionError> {
+    async fn read_keys(
+        &self,
+        connection: &ClientWrapper,
+        keys: &BTreeSet<Key>,
+    ) -> Result<ReadCache, TransactionError> {
+        if let Some(distributed) = &self.distributed {
+            return distributed.fetch(connection, keys).await;
+        }
+        let fetch = Fetch::new(keys.clone());
         let Some(statement) = fetch.statement() else { return Ok(ReadCache::new()) };
+        Ok(fetch.decode(&run_statement(connection, &statement).await?)?)
+    }
+
+    pub(super) async fn read_batch(&self, keys: BTreeSet<Key>) -> Result<ReadCache, TransactionError> {
         let mut attempt = 0;
         loop {
             attempt += 1;
             let mut pooled = PooledConnection::default();
             let found = match pooled.acquire(&self.pool).await {
-                Ok(connection) => run_statement(connection, &statement).await.map_err(TransactionError::from),
+                Ok(connection) => self.read_keys(connection, &keys).await,
                 Err(error) => Err(error.into()),
             };
             match found {
                 Ok(found) => {
                     pooled.release();
-                    return Ok(fetch.decode(&found)?);
+                    return Ok(found);
                 }
                 Err(TransactionError::Disconnected(_) | TransactionError::Conflict(_))
                     if attempt < QUERY_ATTEMPTS_MAX => {}

@@ -5,6 +5,7 @@ use tokio_postgres::Client;
 use uuid::Uuid;
 
 use super::connect::Address;
+use super::distributed::{open, sql};
 use super::error::OpenError;
 
 /// Advisory lock held during migration, so that filers that start together take turns. See [`super::locks`]
@@ -54,7 +55,7 @@ const IDEMPOTENT_DDL: [(&str, &str); 3] = [
 const BY_TENANT: &str = " PARTITION BY HASH (tenant_id)";
 
 /// Returns true if the database has Citus, which distributes tables over nodes itself.
-pub(super) async fn is_distributed(client: &Client) -> Result<bool, tokio_postgres::Error> {
+pub(super) async fn is_citus(client: &Client) -> Result<bool, tokio_postgres::Error> {
     let citus = "SELECT EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
     client.query_one(citus, &[]).await?.try_get(0)
 }
@@ -66,11 +67,19 @@ impl Address {
     /// Fails if the database is unreachable.
     pub async fn holds_metadata(&self) -> Result<bool, OpenError> {
         let connection = self.connect().await?;
+        if self.is_distributed() {
+            return open::holds_metadata(&connection).await;
+        }
+        refuse_distributed(&connection).await?;
         if connection.query_opt("SELECT 1 WHERE to_regclass('tenants') IS NOT NULL", &[]).await?.is_none() {
             return Ok(false);
         }
         Ok(connection.query_opt("SELECT 1 FROM tenants LIMIT 1", &[]).await?.is_some())
     }
+}
+
+async fn refuse_distributed(client: &Client) -> Result<(), OpenError> {
+    if open::has_table(client, sql::TABLE).await? { Err(OpenError::OtherMode("distributed")) } else { Ok(()) }
 }
 
 /// Where the active metadata is.
@@ -87,12 +96,8 @@ pub(super) enum ActiveLocation {
 /// # Errors
 /// Fails if the schema is from a newer release, the database belongs to another cluster, or its metadata was
 /// moved out.
-pub(super) async fn migrate(
-    client: &Client,
-    cluster: ClusterId,
-    is_distributed: bool,
-) -> Result<(), OpenError> {
-    match migrate_and_claim(client, cluster, is_distributed).await? {
+pub(super) async fn migrate(client: &Client, cluster: ClusterId, is_citus: bool) -> Result<(), OpenError> {
+    match migrate_and_claim(client, cluster, is_citus).await? {
         ActiveLocation::Database => Ok(()),
         ActiveLocation::Directory(_) => Err(OpenError::Inactive),
     }
@@ -105,10 +110,11 @@ pub(super) async fn migrate(
 pub(super) async fn migrate_and_claim(
     client: &Client,
     cluster: ClusterId,
-    is_distributed: bool,
+    is_citus: bool,
 ) -> Result<ActiveLocation, OpenError> {
+    refuse_distributed(client).await?;
     client.execute("SELECT pg_advisory_lock($1)", &[&MIGRATION_LOCK]).await?;
-    let result = match apply_migrations(client, is_distributed).await {
+    let result = match apply_migrations(client, is_citus).await {
         Ok(()) => claim(client, cluster).await,
         Err(error) => Err(error),
     };
@@ -130,7 +136,7 @@ async fn claim(client: &Client, expected: ClusterId) -> Result<ActiveLocation, O
     }
 }
 
-async fn apply_migrations(client: &Client, is_distributed: bool) -> Result<(), OpenError> {
+async fn apply_migrations(client: &Client, is_citus: bool) -> Result<(), OpenError> {
     let versions = "CREATE TABLE IF NOT EXISTS haystore_versions (version integer PRIMARY KEY, made_at timestamptz NOT NULL)";
     let has_nonatomic_ddl = client.execute(RANGE_SHARDING, &[]).await? > 0;
     client.batch_execute(versions).await?;
@@ -141,7 +147,7 @@ async fn apply_migrations(client: &Client, is_distributed: bool) -> Result<(), O
         return Err(OpenError::Newer { found, known });
     }
     for (version, migration) in (1..).zip(MIGRATIONS).skip(found.unsigned_abs() as usize) {
-        let sql = migration.text(is_distributed, has_nonatomic_ddl);
+        let sql = migration.text(is_citus, has_nonatomic_ddl);
         let record_version = format!("INSERT INTO haystore_versions VALUES ({version}, now())");
         if let Err(error) = client.batch_execute(&format!("BEGIN; {sql}; {record_version}; COMMIT")).await {
             client.batch_execute("ROLLBACK").await?;
@@ -153,14 +159,14 @@ async fn apply_migrations(client: &Client, is_distributed: bool) -> Result<(), O
 }
 
 impl Migration {
-    /// Returns the migration's SQL. With `is_distributed`, shards take the place of partitions. With
+    /// Returns the migration's SQL. With `is_citus`, shards take the place of partitions. With
     /// `has_nonatomic_ddl`, the SQL tolerates a partly applied earlier attempt.
-    fn text(&self, is_distributed: bool, has_nonatomic_ddl: bool) -> String {
+    fn text(&self, is_citus: bool, has_nonatomic_ddl: bool) -> String {
         let mut sql = self.sql.to_owned();
-        if is_distributed {
+        if is_citus {
             sql = sql.replace(BY_TENANT, "");
         }
-        for table in self.partitioned.iter().filter(|_| !is_distributed) {
+        for table in self.partitioned.iter().filter(|_| !is_citus) {
             for n in 0..PARTITIONS {
                 sql.push_str(&format!(
                     "CREATE TABLE {table}_{n} PARTITION OF {table} FOR VALUES WITH (MODULUS {PARTITIONS}, REMAINDER {n});"
@@ -185,17 +191,17 @@ mod tests {
 
     #[tokio::test]
     async fn idempotent_ddl_tolerates_existing_tables() {
-        for is_distributed in [false, true] {
+        for is_citus in [false, true] {
             let database = Address::parse(&Server::shared().database(), None).unwrap();
             let client = database.connect().await.unwrap();
             for migration in MIGRATIONS.iter().chain(MIGRATIONS) {
-                client.batch_execute(&migration.text(is_distributed, true)).await.unwrap();
+                client.batch_execute(&migration.text(is_citus, true)).await.unwrap();
             }
             let count = client.query_one("SELECT count(*) FROM files, cluster", &[]).await.unwrap();
             assert_eq!(count.get::<_, i64>(0), 0);
             // With transactional DDL, an existing table belongs to another application, so the migration must
             // fail.
-            assert!(client.batch_execute(&MIGRATIONS[0].text(is_distributed, false)).await.is_err());
+            assert!(client.batch_execute(&MIGRATIONS[0].text(is_citus, false)).await.is_err());
         }
     }
 }

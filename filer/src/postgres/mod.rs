@@ -8,13 +8,15 @@
 //! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
 //! applies commands between the read and the write. `locks` and `queues` control concurrency, `lease` elects
 //! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients. `lookups`
-//! batches the queries whose keys `prediction` knows in advance.
+//! batches the queries whose keys `prediction` knows in advance. `distributed` replaces the tables and locks for
+//! databases that span several machines.
 
 mod buckets;
 mod bulk;
 mod changes;
 mod connect;
 mod counters;
+mod distributed;
 mod error;
 mod failure;
 mod fence;
@@ -54,14 +56,15 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::limits::{
-    POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_FULL_REPORT_PERIOD, POSTGRES_READS_MAX,
-    POSTGRES_WRITES_MAX,
+    DISTRIBUTED_COMMANDS_MAX, POSTGRES_COMMANDS_MAX, POSTGRES_CONFLICTS_MAX, POSTGRES_FULL_REPORT_PERIOD,
+    POSTGRES_READS_MAX,
 };
 
 use self::buckets::KnownBuckets;
 pub(crate) use self::bulk::{Bulk, DatabaseState};
 pub use self::connect::{Address, AddressError};
 use self::connect::{Object, Pool, with_connection};
+use self::distributed::{Commands, Distributed};
 pub use self::error::OpenError;
 use self::failure::TransactionError;
 use self::fence::Fence;
@@ -111,6 +114,8 @@ pub(crate) struct LeaseStatus {
 /// The metadata in a database that several filers may share.
 pub(crate) struct Postgres {
     pool: Pool,
+    /// Set in the distributed mode.
+    distributed: Option<Arc<Distributed>>,
     runtime: Handle,
     isolation: Isolation,
     clock: SharedClock,
@@ -149,10 +154,24 @@ impl Postgres {
         random: SharedRandom,
     ) -> Result<Arc<Self>, OpenError> {
         let client = database.connect().await?;
-        let is_distributed = migrations::is_distributed(&client).await?;
-        migrations::migrate(&client, cluster, is_distributed).await?;
+        let mut is_citus = false;
+        if database.is_distributed() {
+            distributed::open::prepare(&client).await?;
+        } else {
+            is_citus = migrations::is_citus(&client).await?;
+            migrations::migrate(&client, cluster, is_citus).await?;
+        }
         drop(client);
-        Self::with_pool(database, durability, address, Isolation { is_distributed }, clock, random)
+        let postgres = Self::with_pool(database, durability, address, Isolation { is_citus }, clock, random)?;
+        if let Some(distributed) = &postgres.distributed {
+            distributed.blocking(move |database| database.claim_active(cluster)).await??;
+        }
+        Ok(postgres)
+    }
+
+    /// Whether the metadata is in the distributed mode's table.
+    pub fn is_distributed(&self) -> bool {
+        self.distributed.is_some()
     }
 
     fn with_pool(
@@ -164,19 +183,24 @@ impl Postgres {
         random: SharedRandom,
     ) -> Result<Arc<Self>, OpenError> {
         let pool = database.pool(durability).map_err(|error| OpenError::Database(error.to_string()))?;
+        // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
+        let filer_id = i64::try_from(random.u64() >> 12).unwrap_or(1);
+        let is_distributed = database.is_distributed();
+        let commands_max = if is_distributed { DISTRIBUTED_COMMANDS_MAX } else { POSTGRES_COMMANDS_MAX };
         Ok(Arc::new(Self {
+            distributed: is_distributed
+                .then(|| Distributed::new(pool.clone(), filer_id, clock.clone(), random.clone())),
             pool,
             runtime: Handle::current(),
             isolation,
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
-            writes: Semaphore::new(POSTGRES_WRITES_MAX),
-            tenant_queues: Queues::new(POSTGRES_WRITES_MAX, POSTGRES_COMMANDS_MAX),
+            writes: Semaphore::new(database.writes_max()),
+            tenant_queues: Queues::new(database.writes_max(), commands_max),
             exclusive_queue: Queues::new(1, 1),
             lookups: Lookups::default(),
             known_tokens: KnownTokens::default(),
             known_buckets: KnownBuckets::default(),
-            // Limited to 52 bits, like a Raft member id, so that it is exact as a JSON number.
-            filer_id: i64::try_from(random.u64() >> 12).unwrap_or(1),
+            filer_id,
             address: address.to_owned(),
             term: watch::Sender::new(None),
             lease_status: Mutex::default(),
@@ -236,7 +260,7 @@ impl Postgres {
         let needs_exclusive = prefetch::client_command(&proposal)
             .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
         let lock_mode = match tenant {
-            _ if needs_exclusive || self.isolation.is_distributed => LockMode::Exclusive,
+            _ if needs_exclusive || self.isolation.is_citus => LockMode::Exclusive,
             Some(tenant) => LockMode::Tenant(tenant),
             // The token is unknown, so the command will be rejected.
             None if is_client => LockMode::Tenant(UNKNOWN_TENANT),
@@ -299,6 +323,12 @@ impl Postgres {
         (self.clock.monotonic().saturating_sub(at) < POSTGRES_FULL_REPORT_PERIOD).then_some(message)
     }
 
+    fn record_if_full(&self, failure: &Failure) {
+        if failure.code == ErrorCode::StorageFull {
+            *self.last_full.lock() = Some((self.clock.monotonic(), failure.message.clone()));
+        }
+    }
+
     /// Applies commands in one transaction, with retries. Retrying is safe: client commands are deduplicated
     /// by sequence number, and background commands continue from the stored state.
     async fn apply(
@@ -307,6 +337,14 @@ impl Postgres {
         mut lock_mode: LockMode,
         fence: Option<Fence>,
     ) -> Result<Replies, Failure> {
+        if let Some(distributed) = &self.distributed {
+            let supported_version = self.supported_version();
+            let apply = move |database: &Distributed| {
+                database.apply(Commands { items: &commands, fence, supported_version })
+            };
+            let result = distributed.blocking(apply).await.map_err(TransactionError::into_failure)?;
+            return result.inspect_err(|failure| self.record_if_full(failure));
+        }
         let (started, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
         loop {
             let failed = match self.clone().try_apply(commands.clone(), lock_mode, fence).await {
@@ -316,9 +354,7 @@ impl Postgres {
             attempt += 1;
             match &failed {
                 TransactionError::Fatal(failure) => {
-                    if failure.code == ErrorCode::StorageFull {
-                        *self.last_full.lock() = Some((self.clock.monotonic(), failure.message.clone()));
-                    }
+                    self.record_if_full(failure);
                     return Err(failed.into_failure());
                 }
                 TransactionError::Conflict(reason) => {
@@ -382,6 +418,10 @@ impl Postgres {
         // database keeps waiting for its standby.
         let task = tokio::spawn(async move {
             let _permit = postgres.writes.acquire().await.map_err(|_| shutting_down())?;
+            if postgres.is_distributed() {
+                // Even a transaction without commands writes a row.
+                return postgres.apply([].into(), LockMode::Exclusive, None).await.map(drop);
+            }
             let connection =
                 postgres.pool.get().await.map_err(|error| TransactionError::from(error).into_failure())?;
             connection
@@ -433,8 +473,11 @@ impl Postgres {
         &self,
         query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>,
     ) -> Result<Result<T, Refusal>, TransactionError> {
+        if let Some(distributed) = &self.distributed {
+            return distributed.query(query);
+        }
         let connection = self.runtime.block_on(self.pool.get())?;
-        let (begin_sql, end) = match self.isolation.is_distributed {
+        let (begin_sql, end) = match self.isolation.is_citus {
             false => ("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY".to_owned(), "COMMIT"),
             true => (reader_lock(), UNLOCK),
         };

@@ -232,54 +232,52 @@ impl<'m> TransactionRows<'m> {
         let page = self.wait(run_statement(self.connection, &table.page(range, order, rows_max)))?;
         page.iter().map(|row| table.read(row)).collect()
     }
+}
 
-    /// Visits the rows of one table's part of the range `remaining`, shrinking `remaining` as it goes.
-    /// Returns false if the visitor stopped the scan.
-    fn walk_table(
-        &self,
-        table: &Table,
-        table_range: &Range<Key>,
-        remaining: &mut Range<Key>,
-        order: Order,
-        visit: &mut Visit<'_>,
-    ) -> Result<bool, RowsError> {
-        let mut rows_max = FIRST_PAGE_ROWS;
-        loop {
-            let range = table_range.start.clone().max(remaining.start.clone())
-                ..table_range.end.clone().min(remaining.end.clone());
-            if range.start >= range.end {
-                return Ok(true);
-            }
-            let page = self.page(table, &range, order, rows_max)?;
-            let is_last = page.len() < rows_max;
-            let mut ended_with_seek = false;
-            for (key, value) in page {
-                if !remaining.contains(&key) {
-                    // Skipped by a seek.
-                    continue;
-                }
-                let step = visit(&key, &value)?;
-                ended_with_seek = matches!(step, Walk::Seek(_));
-                match (step, order) {
-                    (Walk::Stop, _) => return Ok(false),
-                    (Walk::Continue, Order::Forward) => remaining.start = successor(key),
-                    (Walk::Continue, Order::Reverse) => remaining.end = key,
-                    (Walk::Seek(to), Order::Forward) => remaining.start = to.max(successor(key)),
-                    (Walk::Seek(to), Order::Reverse) => remaining.end = successor(to).min(key),
-                }
-            }
-            if is_last {
-                return Ok(true);
-            }
-            // A scan that seeks would discard most of a large page.
-            rows_max =
-                if ended_with_seek { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
+/// Visits the rows of one table's part of the range `remaining`, shrinking `remaining` as it goes.
+/// Returns false if the visitor stopped the scan.
+pub(super) fn walk_pages(
+    table_range: &Range<Key>,
+    remaining: &mut Range<Key>,
+    order: Order,
+    visit: &mut Visit<'_>,
+    read_page: impl Fn(Range<Key>, usize) -> Result<Vec<(Key, Vec<u8>)>, RowsError>,
+) -> Result<bool, RowsError> {
+    let mut rows_max = FIRST_PAGE_ROWS;
+    loop {
+        let range = table_range.start.clone().max(remaining.start.clone())
+            ..table_range.end.clone().min(remaining.end.clone());
+        if range.start >= range.end {
+            return Ok(true);
         }
+        let page = read_page(range, rows_max)?;
+        let is_last = page.len() < rows_max;
+        let mut ended_with_seek = false;
+        for (key, value) in page {
+            if !remaining.contains(&key) {
+                // Skipped by a seek.
+                continue;
+            }
+            let step = visit(&key, &value)?;
+            ended_with_seek = matches!(step, Walk::Seek(_));
+            match (step, order) {
+                (Walk::Stop, _) => return Ok(false),
+                (Walk::Continue, Order::Forward) => remaining.start = successor(key),
+                (Walk::Continue, Order::Reverse) => remaining.end = key,
+                (Walk::Seek(to), Order::Forward) => remaining.start = to.max(successor(key)),
+                (Walk::Seek(to), Order::Reverse) => remaining.end = successor(to).min(key),
+            }
+        }
+        if is_last {
+            return Ok(true);
+        }
+        // A scan that seeks would discard most of a large page.
+        rows_max = if ended_with_seek { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
     }
 }
 
 /// Returns the smallest key greater than `key`.
-fn successor(mut key: Key) -> Key {
+pub(super) fn successor(mut key: Key) -> Key {
     key.push(0);
     key
 }
@@ -327,7 +325,8 @@ impl Rows for TransactionRows<'_> {
         }
         let mut remaining = range.clone();
         for (table, table_range) in &parts {
-            if !self.walk_table(table, table_range, &mut remaining, order, visit)? {
+            let page = |range, rows_max| self.page(table, &range, order, rows_max);
+            if !walk_pages(table_range, &mut remaining, order, visit, page)? {
                 break;
             }
         }

@@ -142,9 +142,9 @@ impl SharedContent {
     /// Connects to a cluster's database. Requires a Tokio runtime.
     pub async fn at(database: &Address, cluster: ClusterId) -> Result<Self, OpenError> {
         let connection = database.connect().await?;
-        let is_distributed = migrations::is_distributed(&connection).await?;
-        migrations::migrate(&connection, cluster, is_distributed).await?;
-        Ok(Self { connection: Arc::new(connection), isolation: Isolation { is_distributed } })
+        let is_citus = migrations::is_citus(&connection).await?;
+        migrations::migrate(&connection, cluster, is_citus).await?;
+        Ok(Self { connection: Arc::new(connection), isolation: Isolation { is_citus } })
     }
 
     /// Returns the completed steps.

@@ -168,12 +168,6 @@ impl Table {
         )
     }
 
-    /// Selects the rows for an array of keys. The table's key must be a single column.
-    pub fn select_many(&self) -> String {
-        let (names, value, Column { name, kind }) = (self.key_names(""), self.value_from(), self.first_key);
-        format!("SELECT {names}, {value} WHERE {name} = ANY($1::{}[])", kind.sql())
-    }
-
     /// Returns the value columns and the `FROM` clause.
     fn value_from(&self) -> String {
         match self.family {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use deadpool_postgres::ClientWrapper;
 use futures::future::try_join_all;
 use futures::join;
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use hay_namespace::apply::apply;
 use hay_namespace::command::{ClientCommand, Proposal, Reply};
@@ -23,7 +23,7 @@ use super::changes::{Changes, log_ms, take_expired_replies, writes};
 use super::connect::{Object, with_connection};
 use super::error::describe;
 use super::failure::TransactionError;
-use super::fence::{Fence, IS_ACTIVE, inactive_error};
+use super::fence::{Fence, IS_ACTIVE, inactive_error, lease_lost_error};
 use super::fetch::Fetch;
 use super::locks::{Isolation, LockMode, UNKNOWN_TENANT, UNLOCK};
 use super::prefetch::{client_command, new_copies, predicted_keys};
@@ -149,8 +149,8 @@ impl Transaction {
                 sessions.extend([keys::session(*session), keys::answer(*session, *sequence)]);
             }
         }
-        // A distributed database, on which all transactions are exclusive, cannot run a `Fetch`.
-        if !self.isolation.is_distributed {
+        // Citus, on which all transactions are exclusive, cannot run a `Fetch`.
+        if !self.isolation.is_citus {
             rows = self.predicted_keys();
         }
         let (sessions, rows) = (Fetch::new(sessions), Fetch::new(rows));
@@ -180,8 +180,7 @@ impl Transaction {
             _ => return Err(TransactionError::Fatal(inactive_error())),
         };
         if fenced?.is_empty() && fence.is_some() {
-            let text = "another filer has taken over the background-job lease";
-            return Err(TransactionError::Fatal(Failure::new(ErrorCode::NotLeader, text)));
+            return Err(TransactionError::Fatal(lease_lost_error()));
         }
         let mut cache = rows.decode(&found_rows?)?;
         cache.extend(sessions.decode(&found_sessions?)?);
@@ -224,7 +223,7 @@ impl Transaction {
 
     fn apply_blocking(&self, connection: &ClientWrapper, begun: &Begun) -> Result<Applied, TransactionError> {
         let view = self.view(connection, begun)?;
-        if self.isolation.is_distributed {
+        if self.isolation.is_citus {
             view.prefetch(self.predicted_keys().into_iter().collect())?;
         }
         let (replies, changes) = self.apply_commands(&view)?;

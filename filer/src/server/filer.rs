@@ -155,7 +155,9 @@ impl Filer {
             let backend = Backend::Postgres(postgres.clone());
             let filer =
                 Self::with_backend(config, deps, backend, Storage::Postgres(postgres.clone())).await?;
-            filer.start_job(SharedContentJob::new(postgres.clone()));
+            if !postgres.is_distributed() {
+                filer.start_job(SharedContentJob::new(postgres.clone()));
+            }
             filer.tasks.lock().push(tokio::spawn(postgres.maintain_lease(filer.stop.subscribe())));
             Ok(filer)
         })

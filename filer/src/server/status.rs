@@ -49,6 +49,7 @@ impl Filer {
     pub(crate) fn path_index(&self) -> &'static str {
         match &self.core.backend {
             Backend::Raft(_) => self.config.path_index_mode.as_str(),
+            Backend::Postgres(postgres) if postgres.is_distributed() => "distributed",
             Backend::Postgres(_) => "postgres",
         }
     }

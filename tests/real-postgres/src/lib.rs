@@ -6,6 +6,11 @@
 
 #![expect(clippy::panic, reason = "a test that has no database must fail, and only tests use this crate")]
 
+#[expect(clippy::indexing_slicing, reason = "a wrong node number is a bug in the test")]
+mod cockroach;
+
+pub use cockroach::Cockroach;
+
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -209,7 +209,10 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
             args.peers.is_empty(),
             "filers on PostgreSQL do not form a Raft group; remove --peers"
         );
-        let database = args.postgres.address(args.process.insecure_no_tls)?;
+        let database = args
+            .postgres
+            .address(args.process.insecure_no_tls)?
+            .distributed(args.path_index_mode.is_distributed());
         empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
         Filer::on_postgres(config, deps, database).await.map_err(anyhow::Error::from)
     } else {

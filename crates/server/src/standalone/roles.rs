@@ -127,7 +127,8 @@ impl Roles {
         let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
         let filer = match engine {
             None => {
-                let database = args.postgres.address(false)?;
+                let database =
+                    args.postgres.address(false)?.distributed(args.path_index_mode.is_distributed());
                 empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
                 Filer::on_postgres(filer_config, deps, database)
             }

@@ -23,6 +23,7 @@ use tokio_postgres::{Error, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::options::{Host, Settings};
+use super::setup::{Setup, is_unknown_setting};
 use super::tls;
 use crate::limits::POSTGRES_HEALTH_CHECK_INTERVAL;
 use crate::postgres::error::{OpenError, describe};
@@ -49,7 +50,11 @@ impl ConnectError {
     fn add_error(&mut self, host: &Host, error: Error) {
         let certificate_hint =
             tls::certificate_hint(&error).map(|text| format!("; {text}")).unwrap_or_default();
-        self.add(host, &format!("{}{certificate_hint}", describe(&error)));
+        let mode_hint = match error.code().is_some_and(is_unknown_setting) {
+            true => "; CockroachDB needs --path-index-mode distributed",
+            false => "",
+        };
+        self.add(host, &format!("{}{certificate_hint}{mode_hint}", describe(&error)));
         if error.code().is_some() {
             self.server_error = Some(error);
         }
@@ -87,7 +92,7 @@ impl Hosts {
     }
 
     /// Connects to the first host that allows writes, and runs `setup` there.
-    pub async fn connect(self: &Arc<Self>, setup: &str) -> Result<ClientWrapper, ConnectError> {
+    pub async fn connect(self: &Arc<Self>, setup: &Setup) -> Result<ClientWrapper, ConnectError> {
         let Settings { hosts, timeout: connect_timeout, load_balances, .. } = &self.settings;
         let mut errors = ConnectError::default();
         let first = self.preferred_host.load(Ordering::Relaxed);
@@ -99,7 +104,7 @@ impl Hosts {
             for address in addresses {
                 let attempt = async {
                     let connection = self.open((index, address), host, true).await?;
-                    connection.batch_execute(setup).await.map(|()| connection)
+                    setup.run(&connection).await.map(|()| connection)
                 };
                 match timeout(*connect_timeout, Box::pin(attempt)).await {
                     Ok(Ok(connection)) => {

@@ -28,7 +28,7 @@ fn parse(text: &str) -> Address {
 #[test]
 fn keepalives_detect_a_dead_host_within_30_seconds() {
     let address = parse("host=db user=haystore");
-    let config = &address.0.settings.config;
+    let config = &address.hosts.settings.config;
     let (interval, retries) = (config.get_keepalives_interval(), config.get_keepalives_retries());
     let detection_time = config.get_keepalives_idle() + interval.unwrap() * retries.unwrap();
     assert!(config.get_keepalives() && detection_time <= Duration::from_secs(30), "{detection_time:?}");
@@ -46,7 +46,7 @@ fn url_and_keyword_forms_parse_like_libpq() {
         ),
     ] {
         let address = parse(&text);
-        let options::Settings { hosts, config, timeout, .. } = &address.0.settings;
+        let options::Settings { hosts, config, timeout, .. } = &address.hosts.settings;
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         assert_eq!(hosts, ["a port 5432", "::1 port 6000"], "{text}");
         assert_eq!((config.get_user(), config.get_dbname()), (Some("me@corp"), Some("files")), "{text}");

@@ -146,8 +146,7 @@ impl Worker<'_> {
     /// Processes one page of the next job. Returns the number of entries read, or `None` if no job is due.
     pub fn step(&self) -> Result<Option<usize>, TransactionError> {
         let Some(job) = self.next()? else { return Ok(None) };
-        let is_one_tree =
-            matches!(job.kind.as_str(), "directory" | "expired") && !self.isolation.is_distributed;
+        let is_one_tree = matches!(job.kind.as_str(), "directory" | "expired") && !self.isolation.is_citus;
         let lock_mode =
             if is_one_tree { LockMode::Tenant(TenantId(job.subject)) } else { LockMode::Exclusive };
         match self.transaction(&job, lock_mode) {

@@ -24,7 +24,7 @@ fn client(sequence: u64, action: Action) -> Proposal {
 
 #[test]
 fn sql_injection_has_no_effect() {
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: false };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: false };
     let (mut engine, mut memory) = (TestEngine::new(mode), MemoryRows::new());
     let mut apply_to_both = |proposal: Proposal| {
         let expected = Engine::apply(&mut memory, std::slice::from_ref(&proposal)).remove(0);
@@ -180,7 +180,7 @@ fn database_crash_loses_and_repeats_no_command() {
         }
         next += 300;
     }
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
     let counters = audit(&TestEngine { url, mode, postgres, applied: 0 });
     assert_eq!((counters.references, counters.copies), (900, 900));
 }

@@ -1,5 +1,6 @@
 //! Runs the test histories of the other engines on PostgreSQL, plus tests specific to a shared database.
 
+mod distributed;
 mod faults;
 mod multi_filer;
 mod plans;
@@ -21,6 +22,7 @@ use hay_real_postgres::Postgres as Server;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
+use crate::limits::POSTGRES_WRITES_MAX;
 
 const CLUSTER: ClusterId = ClusterId(uuid::Uuid::from_u128(5));
 
@@ -33,21 +35,20 @@ fn deps() -> (SharedClock, SharedRandom) {
     (SystemClock::shared(), SystemRandom::shared().unwrap())
 }
 
-/// Opens the database at `url` as a filer. `is_distributed` imitates Citus: tables are not partitioned and
+/// Opens the database at `url` as a filer. `is_citus` imitates Citus: tables are not partitioned and
 /// all writes are exclusive.
-async fn open_filer(url: &str, is_distributed: bool) -> Arc<Postgres> {
+async fn open_filer(url: &str, is_citus: bool) -> Arc<Postgres> {
     let address = Address::parse(url, None).unwrap();
     let client = address.connect().await.unwrap();
-    migrations::migrate(&client, CLUSTER, is_distributed).await.unwrap();
+    migrations::migrate(&client, CLUSTER, is_citus).await.unwrap();
     let (clock, random) = deps();
-    Postgres::with_pool(&address, Durability::Sync, "here:1", Isolation { is_distributed }, clock, random)
-        .unwrap()
+    Postgres::with_pool(&address, Durability::Sync, "here:1", Isolation { is_citus }, clock, random).unwrap()
 }
 
 /// How the commands of a history are applied.
 #[derive(Debug, Clone, Copy)]
 struct RunMode {
-    is_distributed: bool,
+    is_citus: bool,
     /// Run client commands under their tenant's lock, as if concurrently with others.
     concurrent: bool,
     /// Apply each batch in one transaction.
@@ -64,13 +65,13 @@ struct TestEngine {
 impl TestEngine {
     fn new(mode: RunMode) -> Self {
         let url = Server::shared().database();
-        let postgres = runtime().block_on(open_filer(&url, mode.is_distributed));
+        let postgres = runtime().block_on(open_filer(&url, mode.is_citus));
         Self { url, mode, postgres, applied: 0 }
     }
 
     fn transaction(&self, proposals: &[Proposal]) -> Vec<Reply> {
         let is_client = proposals.iter().all(|proposal| matches!(proposal.op, Op::Client(_)));
-        let concurrent = self.mode.concurrent && is_client && !self.mode.is_distributed;
+        let concurrent = self.mode.concurrent && is_client && !self.mode.is_citus;
         let lock_mode = if concurrent { LockMode::Tenant(tenant()) } else { LockMode::Exclusive };
         let request = proposals
             .iter()
@@ -89,24 +90,27 @@ impl Engine for TestEngine {
     }
 
     fn read(&self, query: &mut dyn FnMut(&dyn Rows)) {
-        let query = RefCell::new(query);
-        let result = self.postgres.query_blocking(&|rows| {
-            (query.borrow_mut())(rows);
-            Ok(())
-        });
-        result.unwrap();
+        read_on(&self.postgres, query);
     }
 
     fn restart(&mut self, _crash: bool) {
-        self.postgres = runtime().block_on(open_filer(&self.url, self.mode.is_distributed));
+        self.postgres = runtime().block_on(open_filer(&self.url, self.mode.is_citus));
     }
+}
+
+fn read_on(postgres: &Postgres, query: &mut dyn FnMut(&dyn Rows)) {
+    let query = RefCell::new(query);
+    let result = postgres.query_blocking(&|rows| {
+        (query.borrow_mut())(rows);
+        Ok(())
+    });
+    result.unwrap();
 }
 
 fn run_random_histories(seeds: std::ops::Range<u64>) -> usize {
     let mut operations = 0;
     for seed in seeds {
-        let mode =
-            RunMode { is_distributed: seed % 8 == 0, concurrent: seed % 8 != 1, batched: seed % 2 == 0 };
+        let mode = RunMode { is_citus: seed % 8 == 0, concurrent: seed % 8 != 1, batched: seed % 2 == 0 };
         let run = std::panic::catch_unwind(|| {
             let mut engine = TestEngine::new(mode);
             let mut history = History::new(&mut engine, seed);
@@ -147,10 +151,10 @@ fn commands(count: u64) -> Vec<Proposal> {
 fn rows_match_the_memory_engine() {
     let mut memory = MemoryRows::new();
     let replies: Vec<_> = commands(200).chunks(17).map(|batch| Engine::apply(&mut memory, batch)).collect();
-    for (is_distributed, concurrent, batched) in
+    for (is_citus, concurrent, batched) in
         [(false, true, true), (false, true, false), (false, false, true), (true, false, true)]
     {
-        let mode = RunMode { is_distributed, concurrent, batched };
+        let mode = RunMode { is_citus, concurrent, batched };
         let mut engine = TestEngine::new(mode);
         assert!(
             commands(200).chunks(17).map(|batch| engine.apply(batch)).eq(replies.iter().cloned()),
@@ -164,9 +168,9 @@ fn rows_match_the_memory_engine() {
 
 #[test]
 fn sharing_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         multi_tenant::check_shares(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -175,9 +179,9 @@ fn sharing_on_postgres() {
 
 #[test]
 fn charging_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         charging_suite::check_charging(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -186,21 +190,21 @@ fn charging_on_postgres() {
 
 #[test]
 fn random_sharing_on_postgres() {
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
     sharing_history::run_sharing_history(&mut TestEngine::new(mode), 200, 80);
 }
 
 #[test]
 fn trash_and_snapshots_on_postgres() {
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
     hay_namespace::model::undo_suite::run_undo_history(&mut TestEngine::new(mode), 2, 60);
 }
 
 #[test]
 fn chunking_policies_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         chunking_suite::check_chunking(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -209,9 +213,9 @@ fn chunking_policies_on_postgres() {
 
 #[test]
 fn encryption_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         encryption_suite::check_encryption(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -220,20 +224,16 @@ fn encryption_on_postgres() {
 
 #[test]
 fn links_on_postgres() {
-    for is_distributed in [false, true] {
-        link_suite::check_links(&mut TestEngine::new(RunMode {
-            is_distributed,
-            concurrent: true,
-            batched: true,
-        }));
+    for is_citus in [false, true] {
+        link_suite::check_links(&mut TestEngine::new(RunMode { is_citus, concurrent: true, batched: true }));
     }
 }
 
 #[test]
 fn shared_namespaces_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         namespace_suite::check_shared_namespaces(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -242,16 +242,16 @@ fn shared_namespaces_on_postgres() {
 
 #[test]
 fn resumable_uploads_on_postgres() {
-    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(false, 200), (true, 201)]) {
-        let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+    for (is_citus, seed) in hay_simulated_disk::soak_cases([(false, 200), (true, 201)]) {
+        let mut engine = TestEngine::new(RunMode { is_citus, concurrent: true, batched: true });
         upload_history::UploadHistory::new(&mut engine, seed).run(100);
     }
 }
 
 #[test]
 fn s3_versions_and_parts_on_postgres() {
-    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(true, 14), (false, 13)]) {
-        let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+    for (is_citus, seed) in hay_simulated_disk::soak_cases([(true, 14), (false, 13)]) {
+        let mut engine = TestEngine::new(RunMode { is_citus, concurrent: true, batched: true });
         let mut history = s3_suite::S3History::new(&mut engine, seed);
         history.run(50);
         history.delete_tenant();
@@ -260,8 +260,8 @@ fn s3_versions_and_parts_on_postgres() {
 
 #[test]
 fn manifest_dedup_on_postgres() {
-    for (is_distributed, seed) in hay_simulated_disk::soak_cases([(false, 400), (true, 401)]) {
-        let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+    for (is_citus, seed) in hay_simulated_disk::soak_cases([(false, 400), (true, 401)]) {
+        let mut engine = TestEngine::new(RunMode { is_citus, concurrent: true, batched: true });
         leaf_suite::run_leaf_history(&mut engine, seed, 12);
         leaf_suite::check_revoked_leaves(&mut TestEngine::new(engine.mode));
     }
@@ -269,17 +269,17 @@ fn manifest_dedup_on_postgres() {
 
 #[test]
 fn compose_on_postgres() {
-    for is_distributed in [false, true] {
-        let mode = RunMode { is_distributed, concurrent: true, batched: true };
+    for is_citus in [false, true] {
+        let mode = RunMode { is_citus, concurrent: true, batched: true };
         compose_suite::check_compose(&mut TestEngine::new(mode));
     }
 }
 
 #[test]
 fn users_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         principal_suite::check_principals(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));
@@ -288,9 +288,9 @@ fn users_on_postgres() {
 
 #[test]
 fn audit_log_on_postgres() {
-    for is_distributed in [false, true] {
+    for is_citus in [false, true] {
         audit_suite::check_audit_log(&mut TestEngine::new(RunMode {
-            is_distributed,
+            is_citus,
             concurrent: true,
             batched: true,
         }));

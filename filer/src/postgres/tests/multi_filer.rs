@@ -11,13 +11,13 @@ use hay_common::limits::SESSION_WINDOW;
 use super::*;
 use crate::postgres::rows::run_statement;
 
-const TENANTS: u8 = 6;
+pub(super) const TENANTS: u8 = 6;
 
 fn token(tenant: u8) -> TokenHash {
     TokenHash([100 + tenant; 32])
 }
 
-fn bootstrap_of(tenant: u8) -> Proposal {
+pub(super) fn bootstrap_of(tenant: u8) -> Proposal {
     let id = u128::from(tenant) + 1000;
     let op = Op::Bootstrap(Bootstrap {
         tenant_name: format!("tenant {tenant}"),
@@ -29,14 +29,14 @@ fn bootstrap_of(tenant: u8) -> Proposal {
     Proposal { wall_ms: START_MS, op }
 }
 
-fn client(tenant: u8, session: u128, sequence: u64, action: Action) -> Proposal {
+pub(super) fn client(tenant: u8, session: u128, sequence: u64, action: Action) -> Proposal {
     let command =
         ClientCommand { token: token(tenant), session: SessionId::from_random(session), sequence, action };
     Proposal { wall_ms: START_MS + sequence, op: Op::Client(command) }
 }
 
 fn verify_counters(postgres: &Arc<Postgres>, url: &str) -> Counters {
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
     audit(&TestEngine { url: url.to_owned(), mode, postgres: postgres.clone(), applied: 0 })
 }
 

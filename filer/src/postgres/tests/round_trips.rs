@@ -76,7 +76,7 @@ impl Fixture {
         migrations::migrate(&address.connect().await.unwrap(), CLUSTER, false).await.unwrap();
         // The clock stands still, so that no remembered bucket expires during a count.
         let (clock, random) = (hay_common::clock::ManualClock::at(START_MS) as SharedClock, deps().1);
-        let isolation = Isolation { is_distributed: false };
+        let isolation = Isolation { is_citus: false };
         let filer =
             Postgres::with_pool(&address, Durability::Sync, "here:1", isolation, clock, random).unwrap();
         let activate = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };

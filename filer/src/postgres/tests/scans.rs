@@ -59,17 +59,21 @@ fn range_scans_match_the_memory_engine() {
     };
     let more = [Proposal { wall_ms: START_MS, op: Op::Bootstrap(other) }];
     Engine::apply(&mut memory, &more);
-    let mut engine = TestEngine::new(RunMode { is_distributed: false, concurrent: true, batched: true });
+    let mut engine = TestEngine::new(RunMode { is_citus: false, concurrent: true, batched: true });
     commands(120).chunks(16).for_each(|batch| drop(engine.apply(batch)));
     engine.apply(&more);
+    compare_scans(&engine, &memory, hay_simulated_disk::seed_count(1_500));
+}
+
+pub(super) fn compare_scans(engine: &impl Engine, memory: &MemoryRows, count: u64) {
     let all_keys: Vec<Key> = memory.keys().cloned().collect();
     let mut random = StdRng::seed_from_u64(7);
-    for seed in 0..hay_simulated_disk::seed_count(1_500) {
+    for seed in 0..count {
         let (a, b) = (bound(&mut random, &all_keys), bound(&mut random, &all_keys));
         let range = a.clone().min(b.clone())..a.max(b);
         let order = if seed % 2 == 0 { Order::Forward } else { Order::Reverse };
-        let expected = visited_keys(&memory, &range, order, seed, &all_keys);
-        let found = view(&engine, |rows| visited_keys(rows, &range, order, seed, &all_keys));
+        let expected = visited_keys(memory, &range, order, seed, &all_keys);
+        let found = view(engine, |rows| visited_keys(rows, &range, order, seed, &all_keys));
         assert!(found == expected, "{range:x?} {order:?} {seed}: found {found:x?}, expected {expected:x?}");
     }
 }

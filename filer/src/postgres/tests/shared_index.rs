@@ -50,8 +50,8 @@ struct Index {
     url: String,
 }
 
-fn database(is_distributed: bool) -> (Mirrored, Index) {
-    let engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+fn database(is_citus: bool) -> (Mirrored, Index) {
+    let engine = TestEngine::new(RunMode { is_citus, concurrent: true, batched: true });
     let address = Address::parse(&engine.url, None).unwrap();
     let index = Index {
         steps: runtime().block_on(SharedContent::at(&address, CLUSTER)).unwrap(),

@@ -90,7 +90,7 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
     });
     assert!(!deleted.is_empty());
     verify_counters(&filers[1], &url);
-    let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
+    let mode = RunMode { is_citus: false, concurrent: true, batched: true };
     let engine = TestEngine { url: url.clone(), mode, postgres: filers[1].clone(), applied: 0 };
     for (_, reference) in rows_of::<ContentRefRow>(&dump(&engine), Family::ContentRef) {
         assert!(!deleted.contains(&reference.copy), "copy {} was deleted while referenced", reference.copy);

@@ -1,0 +1,129 @@
+//! Metadata in one key-value table of a distributed SQL database (docs/design/distributed.md).
+//!
+//! The database splits and replicates the rows, and serializable transactions order the commands. There are no
+//! advisory locks, and no row that all writers update. Connections, queues, lookups and their predictions are
+//! those of the PostgreSQL mode.
+
+mod commands;
+mod control;
+mod layout;
+mod leases;
+pub(super) mod open;
+mod snapshot;
+pub(super) mod sql;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use deadpool_postgres::ClientWrapper;
+use hay_common::clock::SharedClock;
+use hay_common::random::SharedRandom;
+use hay_namespace::rows::{MemoryRows, Rows};
+use hay_namespace::schema::keys::Key;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+pub(super) use self::commands::Commands;
+use self::layout::{Layout, stored_key};
+use self::snapshot::Snapshot;
+use super::connect::{Object, Pool, with_connection};
+use super::failure::TransactionError;
+use super::rows::ReadCache;
+use crate::limits::DISTRIBUTED_QUERY_RESTARTS_MAX;
+
+/// One filer's access to the table.
+pub(super) struct Distributed {
+    pool: Pool,
+    runtime: Handle,
+    clock: SharedClock,
+    random: SharedRandom,
+    filer_id: i64,
+    /// The numbers of the writer rows that transactions are using.
+    busy_writers: Mutex<BTreeSet<u16>>,
+}
+
+impl Distributed {
+    pub fn new(pool: Pool, filer_id: i64, clock: SharedClock, random: SharedRandom) -> Arc<Self> {
+        Arc::new(Self {
+            pool,
+            runtime: Handle::current(),
+            clock,
+            random,
+            filer_id,
+            busy_writers: Mutex::default(),
+        })
+    }
+
+    /// Runs `work` on a thread that may block. It continues if the caller is cancelled.
+    pub async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, TransactionError> {
+        let this = self.clone();
+        Ok(tokio::task::spawn_blocking(move || work(&this)).await?)
+    }
+
+    fn replica(&self) -> u8 {
+        self.filer_id.rem_euclid(control::REPLICAS.into()) as u8
+    }
+
+    /// Runs `work` in a transaction, which is rolled back unless `work` commits it.
+    fn transact<T>(
+        &self,
+        begin: String,
+        work: impl FnOnce(&Snapshot<'_>) -> Result<T, TransactionError>,
+    ) -> Result<T, TransactionError> {
+        let connection = self.runtime.block_on(self.pool.get())?;
+        let (connection, (result, is_open)) = with_connection(connection, |connection| {
+            let snapshot = Snapshot::new(connection, &self.runtime, begin);
+            let result = work(&snapshot);
+            (snapshot.check().and(result), snapshot.is_open())
+        });
+        if matches!(result, Err(TransactionError::Disconnected(_))) {
+            drop(Object::take(connection));
+        } else if is_open {
+            self.runtime.spawn(async move {
+                if connection.batch_execute(sql::ROLLBACK).await.is_err() {
+                    drop(Object::take(connection));
+                }
+            });
+        }
+        result
+    }
+
+    /// Runs `query` on one snapshot of the stored rows. It may run several times.
+    fn read<T>(&self, query: &dyn Fn(&dyn Rows) -> T) -> Result<T, TransactionError> {
+        self.transact(sql::BEGIN_QUERY.to_owned(), |snapshot| {
+            let mut restarts = 0..DISTRIBUTED_QUERY_RESTARTS_MAX;
+            loop {
+                let outcome = query(snapshot);
+                match snapshot.check() {
+                    Err(TransactionError::Conflict(_)) if restarts.next().is_some() => {
+                        snapshot.restart_query()
+                    }
+                    checked => return checked.map(|()| outcome),
+                }
+            }
+        })
+    }
+
+    /// Runs `query` on one snapshot of the state machine's rows. Blocks the thread.
+    pub fn query<T>(&self, query: &dyn Fn(&dyn Rows) -> T) -> Result<T, TransactionError> {
+        self.read(&|stored| query(&Layout::for_query(stored, self.replica())))
+    }
+
+    /// Reads rows in one statement. `keys` must not include the counters, and must include a reply's key with
+    /// that of its session.
+    pub async fn fetch(
+        &self,
+        connection: &ClientWrapper,
+        keys: &BTreeSet<Key>,
+    ) -> Result<ReadCache, TransactionError> {
+        let stored: Vec<Key> = keys.iter().map(|key| stored_key(key, self.replica())).collect();
+        snapshot::count_round_trip();
+        let found = connection.query(&connection.prepare_cached(sql::GET).await?, &[&stored]).await?;
+        let found = MemoryRows::from_iter(snapshot::decode(&found)?);
+        let rows = Layout::for_query(&found, self.replica());
+        keys.iter().map(|key| Ok((key.clone(), rows.get(key)?))).collect()
+    }
+}

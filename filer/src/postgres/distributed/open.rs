@@ -1,0 +1,117 @@
+//! Checks that a database is suitable, creates its table and claims it for a cluster.
+
+use hay_common::ids::ClusterId;
+use hay_namespace::rows::read;
+use hay_namespace::schema::keys::{self, Family};
+use tokio_postgres::Client;
+
+use super::control::{self, Owner};
+use super::{Distributed, sql};
+use crate::postgres::OpenError;
+use crate::postgres::failure::TransactionError;
+
+/// The oldest release of each product that runs all statements.
+const VERSIONS_MIN: [(&str, [u32; 2]); 2] = [("CockroachDB", [19, 2]), ("PostgreSQL", [11, 0])];
+/// Filers that start together conflict when they claim the database.
+const CLAIM_ATTEMPTS_MAX: u32 = 8;
+
+/// Returns why a database that describes itself so cannot be used.
+fn unsuitable(version: &str, isolation: &str, has_citus: bool) -> Option<String> {
+    let mut numbers = version.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok());
+    let found @ [major, minor] = [(); 2].map(|()| numbers.next().unwrap_or(0));
+    if let Some((product, [major_min, minor_min])) =
+        VERSIONS_MIN.iter().find(|min| version.starts_with(min.0) && found < min.1)
+    {
+        return Some(format!(
+            "{product} {major}.{minor} is too old; upgrade to {major_min}.{minor_min} or later"
+        ));
+    }
+    if has_citus {
+        return Some("Citus is not serializable across nodes; use --path-index-mode postgres".to_owned());
+    }
+    (!isolation.eq_ignore_ascii_case("serializable")).then(|| {
+        format!(
+            "it runs a serializable transaction as {isolation:?}; use a database with serializable isolation"
+        )
+    })
+}
+
+pub(in crate::postgres) async fn has_table(client: &Client, name: &str) -> Result<bool, OpenError> {
+    Ok(client.query_opt(sql::FIND_TABLE, &[&name]).await?.is_some())
+}
+
+/// Whether the database has a tenant.
+pub(in crate::postgres) async fn holds_metadata(client: &Client) -> Result<bool, OpenError> {
+    check(client).await?;
+    let tenants = keys::all(Family::Tenant);
+    Ok(has_table(client, sql::TABLE).await?
+        && client.query_opt(sql::SCAN_FORWARD, &[&tenants.start, &tenants.end, &1_i64]).await?.is_some())
+}
+
+async fn check(client: &Client) -> Result<(), OpenError> {
+    client.batch_execute(sql::BEGIN).await?;
+    let described = client.query_one(sql::DESCRIBE, &[]).await?;
+    client.batch_execute(sql::ROLLBACK).await?;
+    if let Some(reason) = unsuitable(described.try_get(0)?, described.try_get(1)?, described.try_get(2)?) {
+        return Err(OpenError::Database(reason));
+    }
+    if has_table(client, "haystore_versions").await? {
+        return Err(OpenError::OtherMode("postgres"));
+    }
+    Ok(())
+}
+
+/// Creates the table, unless it exists.
+pub(in crate::postgres) async fn prepare(client: &Client) -> Result<(), OpenError> {
+    check(client).await?;
+    match client.batch_execute(sql::CREATE).await {
+        // The statement fails if another filer creates the table at the same time.
+        Err(error) if !has_table(client, sql::TABLE).await? => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+impl Distributed {
+    /// Claims the database for `cluster`, and requires it to be active. Blocks the thread.
+    pub fn claim_active(&self, cluster: ClusterId) -> Result<(), OpenError> {
+        let owner = self.claim(Owner { cluster, inactive: None })?;
+        owner.inactive.map_or(Ok(()), |_| Err(OpenError::Inactive))
+    }
+
+    /// Returns the database's owner, which is `new` if it had none.
+    pub(super) fn claim(&self, new: Owner) -> Result<Owner, OpenError> {
+        let mut attempts = 1..CLAIM_ATTEMPTS_MAX;
+        loop {
+            let result =
+                self.transact(sql::BEGIN.to_owned(), |snapshot| match read(snapshot, &control::owner(0))? {
+                    None => snapshot.commit(&new.changes()).map(|()| new),
+                    Some(owner) => Ok(owner),
+                });
+            match result {
+                Ok(owner) if owner.cluster == new.cluster => return Ok(owner),
+                Ok(owner) => return Err(OpenError::Foreign { found: owner.cluster, expected: new.cluster }),
+                Err(TransactionError::Conflict(_)) if attempts.next().is_some() => {}
+                Err(failed) => return Err(failed.into()),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::unsuitable;
+
+    #[test]
+    fn old_and_unserializable_databases_are_unsuitable() {
+        for version in
+            ["CockroachDB OSS 19.2.7 (x86_64", "CockroachDB CCL v25.1.0", "PostgreSQL 11.2-YB-2.20"]
+        {
+            assert_eq!(unsuitable(version, "serializable", false), None);
+        }
+        let reason = |version, isolation, citus| unsuitable(version, isolation, citus).unwrap();
+        assert!(reason("CockroachDB CCL v19.1.11", "serializable", false).contains("19.1 is too old"));
+        assert!(reason("PostgreSQL 9.6.24 on x86_64", "serializable", false).contains("9.6 is too old"));
+        assert!(reason("PostgreSQL 15.1", "repeatable read", false).contains("\"repeatable read\""));
+        assert!(reason("PostgreSQL 15.1", "serializable", true).contains("Citus"));
+    }
+}

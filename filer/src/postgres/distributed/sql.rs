@@ -1,0 +1,84 @@
+//! Every SQL statement of the distributed mode. PostgreSQL accepts all of them.
+
+use hay_namespace::schema::keys::Key;
+
+use crate::limits::POSTGRES_STATEMENT_TIMEOUT;
+use crate::postgres::changes::Changes;
+
+pub(in crate::postgres) const TABLE: &str = "haystore_rows";
+pub(super) const CREATE: &str =
+    "CREATE TABLE IF NOT EXISTS haystore_rows (key bytea PRIMARY KEY, value bytea NOT NULL)";
+pub(in crate::postgres) const FIND_TABLE: &str = "SELECT 1 FROM information_schema.tables \
+     WHERE table_schema::text = current_schema()::text AND table_name::text = $1";
+/// Returns the product and its version, the transaction's isolation level, and whether Citus is installed.
+pub(super) const DESCRIBE: &str = "SELECT version(), current_setting('transaction_isolation'), \
+     EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
+pub(super) const NOW: &str = "SELECT now()";
+
+pub(super) const GET: &str = "SELECT key, value FROM haystore_rows WHERE key = ANY($1::bytea[])";
+pub(super) const SCAN_FORWARD: &str =
+    "SELECT key, value FROM haystore_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
+pub(super) const SCAN_REVERSE: &str =
+    "SELECT key, value FROM haystore_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
+
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
+/// CockroachDB aborts a reader that meets a row written within the clock offset of its start. A restart from a
+/// savepoint of this name happens at most once per node, whereas a new transaction could fail every time.
+pub(super) const BEGIN_QUERY: &str =
+    "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SAVEPOINT cockroach_restart";
+pub(super) const RESTART_QUERY: &str = "ROLLBACK TO SAVEPOINT cockroach_restart";
+pub(super) const ROLLBACK: &str = "ROLLBACK";
+
+/// The session settings that every database must accept.
+pub(in crate::postgres) fn settings() -> String {
+    let ms = POSTGRES_STATEMENT_TIMEOUT.as_millis();
+    format!("SET standard_conforming_strings = on; SET statement_timeout = {ms}")
+}
+
+/// The session settings that only some databases have.
+pub(in crate::postgres) fn optional_settings() -> [String; 5] {
+    let ms = POSTGRES_STATEMENT_TIMEOUT.as_millis();
+    [
+        format!("SET idle_in_transaction_session_timeout = {ms}"),
+        "SET synchronous_commit = on".to_owned(),
+        // A scan of the whole table would conflict with every writer.
+        "SET enable_seqscan = off".to_owned(),
+        "SET jit = off".to_owned(),
+        // YugabyteDB would otherwise not keep the keys in order.
+        "SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'yb_use_hash_splitting_by_default'"
+            .to_owned(),
+    ]
+}
+
+/// Begins a transaction and locks the existing rows of each group of keys. `FOR UPDATE` locks nothing in
+/// older versions of CockroachDB.
+pub(super) fn begin_locking<'k>(groups: impl Iterator<Item = &'k [Key]>) -> String {
+    let lock = |keys: &[Key]| {
+        format!("; UPDATE haystore_rows SET value = value WHERE key IN ({})", literals(keys.iter()))
+    };
+    std::iter::once(BEGIN.to_owned()).chain(groups.filter(|keys| !keys.is_empty()).map(lock)).collect()
+}
+
+/// Writes `changes` and commits. The text is sent as one message, so a filer that stalls cannot leave rows
+/// written but uncommitted, where they would block others. Such a message cannot have parameters.
+pub(super) fn commit(changes: &Changes) -> String {
+    let keys =
+        |is_set| literals(changes.iter().filter(move |row| row.1.is_some() == is_set).map(|row| row.0));
+    let (removed, set, mut sql) = (keys(false), keys(true), String::new());
+    if !set.is_empty() {
+        sql = format!(
+            "INSERT INTO haystore_rows (key, value) SELECT unnest(ARRAY[{set}]), unnest(ARRAY[{}]) \
+             ON CONFLICT (key) DO UPDATE SET value = excluded.value; ",
+            literals(changes.values().flatten())
+        );
+    }
+    if !removed.is_empty() {
+        sql += &format!("DELETE FROM haystore_rows WHERE key IN ({removed}); ");
+    }
+    sql + "COMMIT"
+}
+
+/// Data appears in a statement only as hexadecimal digits.
+fn literals<'b>(items: impl Iterator<Item = &'b Vec<u8>>) -> String {
+    items.map(|bytes| format!("'\\x{}'::bytea", hex::encode(bytes))).collect::<Vec<_>>().join(",")
+}
