@@ -21,9 +21,9 @@ from servers import Server, hay_binary
 def pytest_addoption(parser):
     parser.addoption(
         "--backend",
-        choices=["embedded", "postgres"],
+        choices=["embedded", "postgres", "distributed"],
         default="embedded",
-        help="embedded: hay server over HTTP; postgres: two gateways and two filers over HTTPS",
+        help="embedded: hay server over HTTP; others: two gateways and two filers on PostgreSQL, over HTTPS",
     )
 
 
@@ -39,11 +39,12 @@ def new_server(pytestconfig):
     # PostgreSQL runs as another user, who cannot enter pytest's own directories.
     parent, numbers = Path(tempfile.mkdtemp(prefix="hay-s3-")), itertools.count()
     parent.chmod(0o755)
-    is_postgres = pytestconfig.option.backend == "postgres"
+    backend = pytestconfig.option.backend
+    is_postgres = backend != "embedded"
 
     def start(*flags, **options):
-        options = {"postgres": is_postgres, "https": is_postgres} | options
-        return Server(parent / str(next(numbers)), *flags, **options)
+        defaults = {"postgres": is_postgres, "distributed": backend == "distributed", "https": is_postgres}
+        return Server(parent / str(next(numbers)), *flags, **(defaults | options))
 
     yield start
     shutil.rmtree(parent, ignore_errors=True)

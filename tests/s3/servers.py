@@ -23,15 +23,25 @@ class Server:
     """`hay server`, or with `postgres` a cluster of two gateways, each with its own filer on one database.
 
     `flags` go to `hay server` or to the gateways, and `filer_flags` to `hay server` or to the filers.
+    `distributed` runs the cluster's filers in the distributed mode.
     """
 
     def __init__(
-        self, directory, *flags, postgres=False, https=False, anonymous=True, master_key=True, filer_flags=()
+        self,
+        directory,
+        *flags,
+        postgres=False,
+        distributed=False,
+        https=False,
+        anonymous=True,
+        master_key=True,
+        filer_flags=(),
     ):
         self.group = Group(directory)
         self.directory = directory
         self.ca_file = None
         self._commands = {}
+        self._mode = "distributed" if distributed else "postgres"
         try:
             flags = [*flags, "--s3-domains", DOMAIN, *(["--s3-anonymous"] if anonymous else [])]
             flags += self._secrets(https, master_key)
@@ -114,7 +124,7 @@ class Server:
         )
         for n, flags in enumerate(gateways):
             filer = free_address()
-            own = ["--dir", f"filer-{n}", "--listen", filer, "--path-index-mode", "postgres", *filer_flags]
+            own = ["--dir", f"filer-{n}", "--listen", filer, "--path-index-mode", self._mode, *filer_flags]
             start("filer", f"filer-{n}", [*own, "--masters", master], database)
             start("gateway", f"gateway-{n}", [*flags, "--masters", master, "--filers", filer])
 

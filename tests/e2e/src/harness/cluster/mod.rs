@@ -90,17 +90,27 @@ impl Cluster {
     /// Like `start`. `first_disk` puts the first volume server on its own disk, given as a path and a
     /// free-space reserve.
     pub async fn start_on(topology: Topology, first_disk: Option<(&Path, u64)>) -> Self {
-        Self::launch(topology, first_disk, |_| ()).await
+        Self::launch(topology, first_disk, None, |_| ()).await
     }
 
     /// Like `start`. `configure` can change each process before its first start.
     pub async fn start_with(topology: Topology, configure: impl FnMut(&mut Process)) -> Self {
-        Self::launch(topology, None, configure).await
+        Self::launch(topology, None, None, configure).await
+    }
+
+    /// Like `start_with`, with the filers in the distributed mode on the database at `url`.
+    pub async fn start_distributed(
+        topology: Topology,
+        url: &str,
+        configure: impl FnMut(&mut Process),
+    ) -> Self {
+        Self::launch(topology, None, Some(url), configure).await
     }
 
     async fn launch(
         topology: Topology,
         first_disk: Option<(&Path, u64)>,
+        distributed_url: Option<&str>,
         configure: impl FnMut(&mut Process),
     ) -> Self {
         failure::record_panics();
@@ -109,10 +119,11 @@ impl Cluster {
         let key = dir.join("cluster.key");
         hay(&["cluster", "new-key", key.to_str().unwrap()], &[]).ok();
         let database = topology.on_postgres.then(|| Postgres::start(&[]));
-        if let Some(database) = &database {
+        let url = distributed_url.map(str::to_owned).or_else(|| Some(database.as_ref()?.url("postgres")));
+        if let Some(url) = &url {
             // The database trusts its socket and needs no password. This one exists so that tests can search
             // the logs for it.
-            let url = format!("{} password={DATABASE_PASSWORD}\n", database.url("postgres"));
+            let url = format!("{url} password={DATABASE_PASSWORD}\n");
             let file =
                 File::options().create_new(true).write(true).mode(0o600).open(dir.join(DATABASE_URL_FILE));
             file.unwrap().write_all(url.as_bytes()).unwrap();
@@ -161,14 +172,10 @@ impl Cluster {
             let mut args = service_args("filer", &dir, name, addresses);
             args.extend(["--gateway".into(), format!("http://{}", gateways[0])]);
             args.extend(["--masters".into(), master_list.clone()]);
-            if database.is_some() {
+            if url.is_some() {
+                let mode = if distributed_url.is_some() { "distributed" } else { "postgres" };
                 let url = dir.join(DATABASE_URL_FILE).display().to_string();
-                args.extend([
-                    "--path-index-mode".into(),
-                    "postgres".into(),
-                    "--postgres-url-file".into(),
-                    url,
-                ]);
+                args.extend(["--path-index-mode".into(), mode.into(), "--postgres-url-file".into(), url]);
             } else if topology.filers > 1 {
                 args.extend(["--peers".into(), filer_list.clone()]);
             }
