@@ -30,6 +30,15 @@ pub const SESSIONS_PER_CLIENT: usize = 4;
 /// When all members are asked for their local state, how long to wait for a newer reply after the first.
 pub const GROUP_NEWER_WAIT: Duration = Duration::from_millis(50);
 
+// ---- filers that share a database ----
+
+/// Maximum number of remembered routes. Each is for one token and one tree or bucket.
+pub const ROUTES_CACHED_MAX: usize = 65_536;
+/// How long a route is remembered. A bucket's name may pass to another tenant.
+pub const ROUTE_TTL: Duration = Duration::from_secs(60);
+/// Pause between the probes of a filer that has failed.
+pub const FILER_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
 // ---- replication ----
 
 /// Timeout for appending a large needle.
