@@ -195,6 +195,12 @@ pub const POSTGRES_COMMANDS_MAX: usize = 16;
 pub const POSTGRES_TENANT_QUEUED_MAX: usize = hay_common::limits::PROPOSALS_QUEUED_MAX / 16;
 /// How long the status reports a full database after it has refused a transaction.
 pub const POSTGRES_FULL_REPORT_PERIOD: Duration = Duration::from_secs(30);
+/// Copies per transaction of garbage collection. By default, PostgreSQL treats a transaction that reads 32 pages
+/// of a table as having read all of it, and so as conflicting with every writer.
+pub const POSTGRES_GC_COPIES_MAX: u8 = 20;
+/// Tenants whose locks a background command takes after a conflict. PostgreSQL's lock table has 64 entries per
+/// connection by default, and connections share them.
+pub const POSTGRES_CONTENDED_TENANTS_MAX: usize = 128;
 /// Conflicts after which a transaction is no longer retried.
 pub const POSTGRES_CONFLICTS_MAX: u32 = 12;
 /// Files that one transaction of a shared-content index job updates.

@@ -107,6 +107,11 @@ pub(super) fn writes(
     Ok(deletes.chain(upserts).chain(counter_update(changes, cache, stripe)?).collect())
 }
 
+/// Whether the changes of a command that opens sessions also evict one.
+pub(super) fn evicts_session(changes: &Changes, cache: &ReadCache) -> bool {
+    changes.range(keys::all(Family::Session)).any(|row| cache.get(row.0).is_some_and(Option::is_some))
+}
+
 /// Returns true if the session row has a change that cannot be derived from the session's stored replies.
 fn needs_write(key: &Key, value: &[u8], cache: &ReadCache) -> Result<bool, RowsError> {
     let before = cache.get(key).and_then(Option::as_ref).map(|row| SessionRow::decode(row)).transpose()?;

@@ -2,23 +2,29 @@
 //!
 //! Before it reads any rows, every transaction takes these locks in order:
 //!
-//! 1. The global lock, shared for tenant commands and exclusive for all others. Adding a reference to a copy
-//!    thus never overlaps with marking copies for deletion.
+//! 1. The global lock, which is shared unless the transaction is exclusive.
 //!
 //! 2. For tenant commands, the lock of the tenant's *lane*, in shared mode. Older filers have no tenant locks,
 //!    and take this one of 16 locks in exclusive mode instead.
 //!
 //! 3. For tenant commands, the tenant's lock, so that they queue instead of aborting each other. Tenants of one
-//!    lane can share a transaction, which takes their locks in ascending order.
+//!    lane can share a transaction, which takes their locks in ascending order. A background command takes
+//!    those of its [`ContendedTenants`].
 //!
-//! 4. For tenant commands, the lock of a counter stripe that no other transaction uses.
+//! 4. Unless it is exclusive, the lock of a counter stripe that no other transaction uses.
 //!
 //! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
-//! wasted work. Only the handling of sessions depends on them.
+//! wasted work. Only sessions and exclusive commands depend on them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use hay_common::ids::TenantId;
+use hay_namespace::schema::keys::{Family, ID_BYTES, Key};
+use parking_lot::Mutex;
+
+use super::tables::{TENANT, table_of};
+use crate::limits::POSTGRES_CONTENDED_TENANTS_MAX;
 
 /// Number of lanes. It must match that of older filers.
 const LANES: u8 = 16;
@@ -40,11 +46,24 @@ pub(super) const UNKNOWN_TENANT: TenantId = TenantId(uuid::Uuid::nil());
 pub(super) enum LockMode {
     /// Concurrent with transactions of other tenants.
     Tenant(TenantId),
-    /// Exclusive.
+    /// Concurrent with all tenants.
+    Background,
+    /// Like `Background`, for opening sessions, which depends on their number.
+    Sessions,
+    /// No other write is in progress.
     Exclusive,
 }
 
 impl LockMode {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Tenant(_) => "tenant",
+            Self::Background => "background",
+            Self::Sessions => "sessions",
+            Self::Exclusive => "exclusive",
+        }
+    }
+
     /// Returns the tenant's lane.
     pub fn lane(self) -> Option<u8> {
         let Self::Tenant(tenant) = self else { return None };
@@ -56,20 +75,22 @@ impl LockMode {
         self.lock_with([])
     }
 
-    /// Like [`LockMode::lock`], and also locks `others`. They must be in the same lane, except for S3
-    /// commands, which run only when there are no older filers.
+    /// Like [`LockMode::lock`], and also locks `others`. For tenant commands they must be in the same lane, except
+    /// for S3 commands, which run only when there are no older filers.
     pub fn lock_with(self, others: impl IntoIterator<Item = TenantId>) -> String {
-        let (Self::Tenant(tenant), Some(lane)) = (self, self.lane()) else {
-            return format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})");
+        let tenant = match self {
+            Self::Tenant(tenant) => Some(tenant),
+            Self::Background | Self::Sessions => None,
+            Self::Exclusive => return format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})"),
         };
         let id = |tenant: TenantId| {
             let [.., a, b, c, d] = *tenant.as_bytes();
             u32::from_be_bytes([a & 0x7f, b, c, d])
         };
-        let ids: BTreeSet<u32> = others.into_iter().chain([tenant]).map(id).collect();
-        let mut sql = format!(
-            "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); \
-             SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane})"
+        let ids: BTreeSet<u32> = others.into_iter().chain(tenant).map(id).collect();
+        let mut sql = format!("SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY})");
+        sql.extend(
+            self.lane().map(|lane| format!("; SELECT pg_advisory_lock_shared({LANE_LOCK_KEY}, {lane})")),
         );
         sql.extend(ids.iter().map(|id| format!("; SELECT pg_advisory_lock({TENANT_LOCK_KEY}, {id})")));
         sql
@@ -81,12 +102,34 @@ impl LockMode {
         match self {
             // Older filers write the stripes up to `LANES`. The series is produced lazily, so this locks only
             // the first free number, and there are never more stripes than concurrent transactions.
-            Self::Tenant(_) => format!(
+            Self::Tenant(_) | Self::Background | Self::Sessions => format!(
                 "SELECT n FROM (SELECT generate_series({LANES} + 1, 1000000) AS n) AS stripes \
                  WHERE pg_try_advisory_lock({STRIPE_LOCK_KEY}, n) LIMIT 1"
             ),
             Self::Exclusive => "SELECT 0".to_owned(),
         }
+    }
+}
+
+/// The tenants whose rows the earlier attempts of a background command have used. The next attempt takes their
+/// locks, because it would otherwise always lose to the short transactions of a busy tenant.
+#[derive(Clone, Default)]
+pub(super) struct ContendedTenants(Arc<Mutex<BTreeSet<TenantId>>>);
+
+impl ContendedTenants {
+    pub fn add_owners<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        let has_owner =
+            |family: &u8| table_of(*family).first_key == TENANT || *family == Family::AuditChain as u8;
+        let mut tenants = self.0.lock();
+        for key in keys.filter(|key| key.first().is_some_and(has_owner)) {
+            if tenants.len() < POSTGRES_CONTENDED_TENANTS_MAX {
+                tenants.extend(key.get(1..=ID_BYTES).and_then(TenantId::from_slice));
+            }
+        }
+    }
+
+    pub fn get(&self) -> BTreeSet<TenantId> {
+        self.0.lock().clone()
     }
 }
 

@@ -6,8 +6,8 @@
 //! share the database. A filer caches nothing that another filer could change.
 //!
 //! `tables` and `statements` map rows to tables, `rows` reads them and `changes` writes them. `transaction`
-//! applies commands between the read and the write. `locks` and `queues` control concurrency, `lease` elects
-//! the filer that runs background jobs, and `poll` polls for changes on behalf of waiting clients. `lookups`
+//! applies commands between the read and the write. `scheduling`, `locks` and `queues` control concurrency.
+//! `lease` elects the filer that runs background jobs, and `poll` polls for changes for waiting clients. `lookups`
 //! batches the queries whose keys `prediction` knows in advance. `distributed` replaces the tables and locks for
 //! databases that span several machines.
 
@@ -30,6 +30,7 @@ mod prediction;
 mod prefetch;
 mod queues;
 mod rows;
+mod scheduling;
 pub(crate) mod shared_content;
 mod statements;
 mod tables;
@@ -82,13 +83,13 @@ use hay_namespace::rows::{Rows, RowsError, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{STATE_VERSION, TokenRow};
 
-use self::locks::{Isolation, LockMode, UNKNOWN_TENANT, UNLOCK, reader_lock};
+use self::locks::{ContendedTenants, Isolation, LockMode, UNLOCK, reader_lock};
 use self::transaction::{FORCE_DURABLE_COMMIT, Replies, TenantProposal, Transaction};
 use crate::row_watch::RowWatches;
 use crate::store::to_failure;
 
 /// Conflicts after which a transaction runs exclusively, where it cannot conflict again.
-const EXCLUSIVE_AFTER_CONFLICTS: u32 = 2;
+const EXCLUSIVE_AFTER_CONFLICTS: u32 = 4;
 /// Attempts per query, each on a different connection.
 const QUERY_ATTEMPTS_MAX: u32 = 3;
 /// Backoff between transaction attempts. The retry loop limits their number itself.
@@ -123,7 +124,8 @@ pub(crate) struct Postgres {
     reads: Arc<Semaphore>,
     writes: Semaphore,
     tenant_queues: Queues,
-    /// Has a connection of its own, so that a revocation does not queue behind tenants' writes.
+    background_queue: Queues,
+    /// Has a connection of its own, so that revocations and new sessions do not queue behind other writes.
     exclusive_queue: Queues,
     lookups: Lookups,
     known_tokens: KnownTokens,
@@ -196,6 +198,7 @@ impl Postgres {
             reads: Arc::new(Semaphore::new(POSTGRES_READS_MAX)),
             writes: Semaphore::new(database.writes_max()),
             tenant_queues: Queues::new(database.writes_max(), commands_max),
+            background_queue: Queues::new(1, 1),
             exclusive_queue: Queues::new(1, 1),
             lookups: Lookups::default(),
             known_tokens: KnownTokens::default(),
@@ -255,26 +258,27 @@ impl Postgres {
             Op::Lifecycle(expiry) => Some(expiry.tenant),
             _ => None,
         };
-        // Administration and sharing commands may affect several tenants, and they write the audit log, which
-        // allows one writer at a time.
-        let needs_exclusive = prefetch::client_command(&proposal)
-            .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
-        let lock_mode = match tenant {
-            _ if needs_exclusive || self.isolation.is_citus => LockMode::Exclusive,
-            Some(tenant) => LockMode::Tenant(tenant),
-            // The token is unknown, so the command will be rejected.
-            None if is_client => LockMode::Tenant(UNKNOWN_TENANT),
-            None => LockMode::Exclusive,
-        };
+        let lock_mode = self.lock_mode(&proposal, tenant);
+        if lock_mode == LockMode::Background && !self.is_distributed() {
+            return Box::pin(self.apply_in_steps(proposal, fence)).await;
+        }
         let bucket = match prefetch::client_command(&proposal) {
             Some(ClientCommand { token, action: Action::S3(command), .. }) if command.op.key().is_some() => {
                 self.known_bucket(*token, &command.bucket).await
             }
             _ => None,
         };
+        self.enqueue(TenantProposal { proposal, tenant, bucket }, lock_mode, fence).await
+    }
+
+    async fn enqueue(
+        self: &Arc<Self>,
+        command: TenantProposal,
+        lock_mode: LockMode,
+        fence: Option<Fence>,
+    ) -> Result<Reply, Failure> {
         let (reply, receiver) = oneshot::channel();
-        let command = QueuedCommand { command: TenantProposal { proposal, tenant, bucket }, fence, reply };
-        self.queues(lock_mode).push(lock_mode, command)?;
+        self.queues(lock_mode).push(lock_mode, QueuedCommand { command, fence, reply })?;
         self.start_workers(lock_mode);
         receiver.await.map_err(|_| Failure::new(ErrorCode::Unavailable, "the filer is shutting down"))?
     }
@@ -282,11 +286,12 @@ impl Postgres {
     fn queues(&self, lock_mode: LockMode) -> &Queues {
         match lock_mode {
             LockMode::Tenant(_) => &self.tenant_queues,
-            LockMode::Exclusive => &self.exclusive_queue,
+            LockMode::Background => &self.background_queue,
+            LockMode::Sessions | LockMode::Exclusive => &self.exclusive_queue,
         }
     }
 
-    /// Starts the workers that are due for the exclusive queue or for the tenants' queues, as `kind` selects.
+    /// Starts the workers that are due for the queues that `kind` selects.
     fn start_workers(self: &Arc<Self>, kind: LockMode) {
         for _ in 0..self.queues(kind).claim_workers() {
             tokio::spawn(self.clone().run_worker(kind));
@@ -296,7 +301,10 @@ impl Postgres {
     /// Runs one transaction of queued commands.
     async fn run_worker(self: Arc<Self>, kind: LockMode) {
         // Commands that arrive during this wait join the transaction. The semaphore is never closed.
-        let permit = if kind == LockMode::Exclusive { None } else { self.writes.acquire().await.ok() };
+        let permit = match kind {
+            LockMode::Tenant(_) | LockMode::Background => self.writes.acquire().await.ok(),
+            LockMode::Sessions | LockMode::Exclusive => None,
+        };
         // Tenants share a transaction only if they would otherwise wait for a connection.
         let (taken, waiting) = self.queues(kind).next(self.writes.available_permits() == 0);
         if let (Some(&lock_mode), Some(first)) = (taken.first(), waiting.first()) {
@@ -346,8 +354,10 @@ impl Postgres {
             return result.inspect_err(|failure| self.record_if_full(failure));
         }
         let (started, mut conflicts, mut attempt) = (self.clock.monotonic(), 0, 0);
+        let contended = ContendedTenants::default();
         loop {
-            let failed = match self.clone().try_apply(commands.clone(), lock_mode, fence).await {
+            let result = self.clone().try_apply(commands.clone(), lock_mode, fence, contended.clone()).await;
+            let failed = match result {
                 Ok(replies) => return Ok(replies),
                 Err(failed) => failed,
             };
@@ -358,7 +368,12 @@ impl Postgres {
                     return Err(failed.into_failure());
                 }
                 TransactionError::Conflict(reason) => {
-                    tracing::debug!(reason, conflicts, "transaction conflicted; retrying");
+                    tracing::debug!(
+                        reason,
+                        conflicts,
+                        mode = lock_mode.name(),
+                        "transaction conflicted; retrying"
+                    );
                     metrics::counter!("hay_filer_postgres_conflicts_total").increment(1);
                     conflicts += 1;
                     if conflicts >= POSTGRES_CONFLICTS_MAX {
@@ -395,12 +410,14 @@ impl Postgres {
         commands: Arc<[TenantProposal]>,
         lock_mode: LockMode,
         fence: Option<Fence>,
+        contended: ContendedTenants,
     ) -> Result<Replies, TransactionError> {
         let transaction = Transaction {
             items: commands,
             runtime: self.runtime.clone(),
             isolation: self.isolation,
             lock_mode,
+            contended,
             fence,
             supported_version: self.supported_version(),
         };

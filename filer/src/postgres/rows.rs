@@ -23,6 +23,10 @@ use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 
 /// Size of a scan's first page. It is small because many scans need only one row.
 const FIRST_PAGE_ROWS: usize = 8;
+/// The factor by which each page of a scan exceeds the one before.
+const PAGE_GROWTH: usize = 4;
+/// A concurrent command reads less far ahead, because each row that it reads can cause a conflict.
+const CONCURRENT_PAGE_GROWTH: usize = 2;
 
 /// Rows that were read. `None` means that the key is absent.
 pub(super) type ReadCache = HashMap<Key, Option<Vec<u8>>>;
@@ -35,7 +39,7 @@ pub(super) enum Purpose {
     /// A command that runs concurrently with others. It sees placeholders for rows that all commands would
     /// contend on.
     Concurrent,
-    /// A command that runs exclusively.
+    /// A command that sees no placeholders, as one that runs exclusively does.
     Exclusive,
 }
 
@@ -243,6 +247,17 @@ pub(super) fn walk_pages(
     visit: &mut Visit<'_>,
     read_page: impl Fn(Range<Key>, usize) -> Result<Vec<(Key, Vec<u8>)>, RowsError>,
 ) -> Result<bool, RowsError> {
+    walk_growing_pages(table_range, remaining, order, visit, PAGE_GROWTH, read_page)
+}
+
+fn walk_growing_pages(
+    table_range: &Range<Key>,
+    remaining: &mut Range<Key>,
+    order: Order,
+    visit: &mut Visit<'_>,
+    growth: usize,
+    read_page: impl Fn(Range<Key>, usize) -> Result<Vec<(Key, Vec<u8>)>, RowsError>,
+) -> Result<bool, RowsError> {
     let mut rows_max = FIRST_PAGE_ROWS;
     loop {
         let range = table_range.start.clone().max(remaining.start.clone())
@@ -272,7 +287,8 @@ pub(super) fn walk_pages(
             return Ok(true);
         }
         // A scan that seeks would discard most of a large page.
-        rows_max = if ended_with_seek { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
+        rows_max =
+            if ended_with_seek { FIRST_PAGE_ROWS } else { (rows_max * growth).min(POSTGRES_PAGE_ROWS_MAX) };
     }
 }
 
@@ -324,9 +340,10 @@ impl Rows for TransactionRows<'_> {
             parts.reverse();
         }
         let mut remaining = range.clone();
+        let growth = if self.purpose == Purpose::Concurrent { CONCURRENT_PAGE_GROWTH } else { PAGE_GROWTH };
         for (table, table_range) in &parts {
             let page = |range, rows_max| self.page(table, &range, order, rows_max);
-            if !walk_pages(table_range, &mut remaining, order, visit, page)? {
+            if !walk_growing_pages(table_range, &mut remaining, order, visit, growth, page)? {
                 break;
             }
         }

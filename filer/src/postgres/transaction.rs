@@ -19,13 +19,13 @@ use hay_namespace::schema::keys::{self, Key};
 use hay_namespace::schema::values::{ContentRefRow, Row};
 use tokio::runtime::Handle;
 
-use super::changes::{Changes, log_ms, take_expired_replies, writes};
+use super::changes::{Changes, evicts_session, log_ms, take_expired_replies, writes};
 use super::connect::{Object, with_connection};
 use super::error::describe;
 use super::failure::TransactionError;
 use super::fence::{Fence, IS_ACTIVE, inactive_error, lease_lost_error};
 use super::fetch::Fetch;
-use super::locks::{Isolation, LockMode, UNKNOWN_TENANT, UNLOCK};
+use super::locks::{ContendedTenants, Isolation, LockMode, UNKNOWN_TENANT, UNLOCK};
 use super::prefetch::{client_command, new_copies, predicted_keys};
 use super::rows::{Purpose, ReadCache, TransactionRows, prepare, run_statement};
 use super::shared_content::files::Updater;
@@ -73,6 +73,7 @@ pub(super) struct Transaction {
     pub runtime: Handle,
     pub isolation: Isolation,
     pub lock_mode: LockMode,
+    pub contended: ContendedTenants,
     /// If set, the transaction fails unless this filer still holds the lease.
     pub fence: Option<Fence>,
     /// The highest state-machine version that this filer supports.
@@ -127,6 +128,10 @@ impl Transaction {
         self.lock_mode == LockMode::Exclusive
     }
 
+    fn is_tenant(&self) -> bool {
+        matches!(self.lock_mode, LockMode::Tenant(_))
+    }
+
     fn predicted_keys(&self) -> BTreeSet<Key> {
         predicted_keys(&self.items)
     }
@@ -139,9 +144,10 @@ impl Transaction {
     ///
     /// Sessions and stored replies are read before the transaction begins. Every command of a gateway inserts
     /// a reply next to the previous one, so reading them inside the transaction would make all commands
-    /// conflict. The locks give the same guarantee. Sessions are opened and closed exclusively. A duplicate
-    /// command waits for the same lock as the original and finds its reply. If two different commands have the
-    /// same sequence number, the second fails to insert its reply.
+    /// conflict. That is safe, because a session is evicted exclusively, and is removed only after its expiry in
+    /// log time, which is read inside the transaction. A duplicate command waits for the same lock as the original
+    /// and finds its reply. If two different commands have the same sequence number, the second fails to insert
+    /// its reply.
     async fn begin(&self, connection: &ClientWrapper) -> Result<Begun, TransactionError> {
         let (mut sessions, mut rows) = (BTreeSet::new(), BTreeSet::new());
         if !self.is_exclusive() {
@@ -155,7 +161,10 @@ impl Transaction {
         }
         let (sessions, rows) = (Fetch::new(sessions), Fetch::new(rows));
         let tenants = self.items.iter().flat_map(|item| [item.tenant, item.tree()]);
-        let tenants = tenants.map(|tenant| tenant.unwrap_or(UNKNOWN_TENANT));
+        let tenants = match self.is_tenant() {
+            true => tenants.map(|tenant| tenant.unwrap_or(UNKNOWN_TENANT)).collect(),
+            false => self.contended.get(),
+        };
         let (lock, stripe) = (self.lock_mode.lock_with(tenants), self.lock_mode.lock_stripe());
         let status = Statement::plain(format!(
             "SELECT EXISTS ({IS_ACTIVE}), EXISTS ({IS_DEPLOYED}), ({stripe})::bigint"
@@ -193,7 +202,7 @@ impl Transaction {
         mut connection: Object,
         begun: Begun,
     ) -> Result<(Object, Result<Applied, TransactionError>), TransactionError> {
-        if !self.is_exclusive() && !begun.has_index {
+        if self.is_tenant() && !begun.has_index {
             let applied;
             (connection, applied) = with_connection(connection, |c| self.apply_prefetched(c, &begun));
             if let Some(applied) = applied {
@@ -226,8 +235,15 @@ impl Transaction {
         if self.isolation.is_citus {
             view.prefetch(self.predicted_keys().into_iter().collect())?;
         }
-        let (replies, changes) = self.apply_commands(&view)?;
-        self.write_changes(connection, begun, replies, changes, view.into_cache())
+        let (outcome, cache) = (self.apply_commands(&view), view.into_cache());
+        if self.lock_mode == LockMode::Background {
+            self.contended.add_owners(cache.keys());
+        }
+        let (replies, changes) = outcome?;
+        if self.lock_mode == LockMode::Sessions && evicts_session(&changes, &cache) {
+            return Err(TransactionError::DuplicateKey("a session must be evicted".to_owned()));
+        }
+        self.write_changes(connection, begun, replies, changes, cache)
     }
 
     fn view<'v>(
@@ -235,7 +251,10 @@ impl Transaction {
         connection: &'v ClientWrapper,
         begun: &Begun,
     ) -> Result<TransactionRows<'v>, RowsError> {
-        let purpose = if self.is_exclusive() { Purpose::Exclusive } else { Purpose::Concurrent };
+        let purpose = match self.lock_mode {
+            LockMode::Tenant(_) | LockMode::Background => Purpose::Concurrent,
+            LockMode::Sessions | LockMode::Exclusive => Purpose::Exclusive,
+        };
         let mut view =
             TransactionRows::in_transaction(connection, &self.runtime, purpose, begun.cache.clone());
         view.assume_absent(self.new_copies(&begun.cache)?);
@@ -294,7 +313,7 @@ impl Transaction {
         Ok(new)
     }
 
-    /// Leaves the changes of tenant commands for the commit, as one statement. Those of an exclusive command,
+    /// Leaves the changes of concurrent commands for the commit, as one statement. Those of an exclusive command,
     /// and those that the shared-content index must see, are written now, which blocks the thread.
     fn write_changes(
         &self,
@@ -304,7 +323,7 @@ impl Transaction {
         mut changes: Changes,
         mut cache: ReadCache,
     ) -> Result<Applied, TransactionError> {
-        let expired_replies = if self.is_exclusive() { None } else { take_expired_replies(&mut changes) };
+        let expired_replies = if self.is_tenant() { take_expired_replies(&mut changes) } else { None };
         let log_ms = log_ms(&changes, &cache)?;
         let writes = writes(&changes, &cache, self.lock_mode, begun.stripe, log_ms)?;
         if writes.is_empty() || !(self.is_exclusive() || begun.has_index) {
@@ -336,9 +355,8 @@ impl Transaction {
 ///
 /// The expired replies are too old for their commands to be retried. Overlapping transactions see the same
 /// newest reply and thus the same old ones, so deleting them inside the transaction would abort all but the
-/// first. They are needed until the new reply is committed, and closing a session takes the exclusive lock, so
-/// they are deleted between the commit and the unlock. Any that a crash leaves behind are deleted with the
-/// session.
+/// first. They are needed until the new reply is committed, so they are deleted after the commit. Any that a crash
+/// leaves behind are deleted with the session.
 async fn commit(connection: &ClientWrapper, applied: Applied) -> Result<Replies, TransactionError> {
     let Applied { replies, last_write, expired_replies } = applied;
     let write = prepare(connection, last_write.as_ref()).await?;

@@ -72,7 +72,11 @@ impl TestEngine {
     fn transaction(&self, proposals: &[Proposal]) -> Vec<Reply> {
         let is_client = proposals.iter().all(|proposal| matches!(proposal.op, Op::Client(_)));
         let concurrent = self.mode.concurrent && is_client && !self.mode.is_citus;
-        let lock_mode = if concurrent { LockMode::Tenant(tenant()) } else { LockMode::Exclusive };
+        let lock_mode = match proposals {
+            _ if concurrent => LockMode::Tenant(tenant()),
+            [proposal] if self.mode.concurrent => self.postgres.lock_mode(proposal, None),
+            _ => LockMode::Exclusive,
+        };
         let request = proposals
             .iter()
             .map(|p| TenantProposal { proposal: p.clone(), tenant: Some(tenant()), bucket: None })

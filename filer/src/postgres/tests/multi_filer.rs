@@ -106,7 +106,8 @@ fn concurrent_deletion_of_an_old_reply_is_no_conflict() {
         other.batch_execute(remove).await.unwrap();
         let id = TenantId::from_random(1001);
         let request = [TenantProposal { proposal: file(SESSION_WINDOW + 1), tenant: Some(id), bucket: None }].into();
-        let pending = tokio::spawn(filers[0].clone().try_apply(request, LockMode::Tenant(id), None));
+        let attempt = filers[0].clone().try_apply(request, LockMode::Tenant(id), None, ContendedTenants::default());
+        let pending = tokio::spawn(attempt);
         let waiting = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'";
         while !pending.is_finished() && server.psql(database, waiting).is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
