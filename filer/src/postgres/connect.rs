@@ -71,8 +71,12 @@ impl Address {
 
     fn setup(&self, postgres_settings: String) -> Setup {
         match self.is_distributed {
-            true => Setup { required: sql::settings(), optional: sql::optional_settings().into() },
-            false => Setup { required: postgres_settings, optional: Vec::new() },
+            true => Setup {
+                required: sql::settings(),
+                optional: sql::optional_settings().into(),
+                health_check: sql::HEALTH_CHECK,
+            },
+            false => Setup { required: postgres_settings, optional: Vec::new(), health_check: "SELECT 1" },
         }
     }
 

@@ -4,9 +4,11 @@
 //! hung host. Statements cannot have a deadline on this side either, because a commit may wait for a standby
 //! for any time. So each address in use gets a health check on a connection of its own. If that goes
 //! unanswered, all connections to the address are closed, and their users retry as after any lost connection.
+//! New connections try the address last until it answers again.
 
 use std::collections::HashMap;
 use std::future::pending;
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,6 +29,9 @@ use super::setup::{Setup, is_unknown_setting};
 use super::tls;
 use crate::limits::POSTGRES_HEALTH_CHECK_INTERVAL;
 use crate::postgres::error::{OpenError, describe};
+
+/// Health checks of a hung address without connections, after which it is forgotten. It may no longer exist.
+const UNUSED_CHECKS_MAX: u32 = 100;
 
 /// No host completed a connection.
 #[derive(Debug, Default, thiserror::Error)]
@@ -73,69 +78,90 @@ type Endpoint = (usize, Option<IpAddr>);
 /// The database's hosts and what is known about them.
 pub(super) struct Hosts {
     pub settings: Settings,
-    /// The index of the host to try first, so that only one connection waits for a hung host.
-    preferred_host: AtomicUsize,
-    /// The address that last hung. It is tried after its host's other addresses.
-    hung_address: Mutex<Option<IpAddr>>,
-    /// The endpoints that have a health check. Dropping the sender closes an endpoint's connections.
-    monitored: Mutex<HashMap<Endpoint, watch::Sender<()>>>,
+    /// The index of the host to try first, modulo their number.
+    turn: AtomicUsize,
+    /// The endpoints that have a health check, and whether they are hung. A notification closes their connections.
+    monitored: Mutex<HashMap<Endpoint, watch::Sender<bool>>>,
 }
 
 impl Hosts {
     pub fn new(settings: Settings) -> Self {
-        Self {
-            settings,
-            preferred_host: AtomicUsize::new(0),
-            hung_address: Mutex::default(),
-            monitored: Mutex::default(),
-        }
+        // There may be more hosts than one filer has connections.
+        let turn = if settings.load_balances { RandomState::new().hash_one(()) as usize } else { 0 };
+        Self { settings, turn: AtomicUsize::new(turn), monitored: Mutex::default() }
     }
 
     /// Connects to the first host that allows writes, and runs `setup` there.
     pub async fn connect(self: &Arc<Self>, setup: &Setup) -> Result<ClientWrapper, ConnectError> {
-        let Settings { hosts, timeout: connect_timeout, load_balances, .. } = &self.settings;
-        let mut errors = ConnectError::default();
-        let first = self.preferred_host.load(Ordering::Relaxed);
-        for (index, host) in hosts.iter().enumerate().cycle().skip(first).take(hosts.len()) {
+        let Settings { hosts, load_balances, .. } = &self.settings;
+        let (mut errors, mut hung) = (ConnectError::default(), Vec::new());
+        let turn = self.turn.fetch_add(usize::from(*load_balances), Ordering::Relaxed);
+        for (index, host) in hosts.iter().enumerate().cycle().skip(turn % hosts.len()).take(hosts.len()) {
             let addresses = self.resolve(host).await.unwrap_or_else(|reason| {
                 errors.add(host, &reason);
                 Vec::new()
             });
-            for address in addresses {
-                let attempt = async {
-                    let connection = self.open((index, address), host, true).await?;
-                    setup.run(&connection).await.map(|()| connection)
-                };
-                match timeout(*connect_timeout, Box::pin(attempt)).await {
-                    Ok(Ok(connection)) => {
-                        if !errors.attempts.is_empty() && index != first {
-                            tracing::warn!(%host, skipped = %errors, "using another database host");
-                        }
-                        self.prefer(index + usize::from(*load_balances));
-                        return Ok(connection);
-                    }
-                    Ok(Err(error)) => errors.add_error(host, error),
-                    Err(_) => {
-                        // Record the hang now, because the caller may give up before the next host answers.
-                        self.avoid(index, address);
-                        errors.add(
-                            host,
-                            &format!("no answer within {} s (connect_timeout)", connect_timeout.as_secs()),
-                        );
-                    }
+            let first = (turn / hosts.len()).checked_rem(addresses.len()).unwrap_or(0);
+            for address in addresses.iter().cycle().skip(first).take(addresses.len()) {
+                let endpoint = (index, *address);
+                if self.is_hung(endpoint) {
+                    hung.push((endpoint, host));
+                } else if let Some(connection) = self.attempt(endpoint, host, setup, &mut errors).await {
+                    return Ok(connection);
                 }
+            }
+        }
+        for (endpoint, host) in hung {
+            if let Some(connection) = self.attempt(endpoint, host, setup, &mut errors).await {
+                return Ok(connection);
             }
         }
         Err(errors)
     }
 
-    fn prefer(&self, index: usize) {
-        self.preferred_host.store(index % self.settings.hosts.len(), Ordering::Relaxed);
+    async fn attempt(
+        self: &Arc<Self>,
+        endpoint: Endpoint,
+        host: &Host,
+        setup: &Setup,
+        errors: &mut ConnectError,
+    ) -> Option<ClientWrapper> {
+        let health = self.subscribe(endpoint, setup.health_check);
+        let attempt = async {
+            let connection = self.open(endpoint, host, Some(&health)).await?;
+            setup.run(&connection).await.map(|()| connection)
+        };
+        match timeout(self.settings.timeout, Box::pin(attempt)).await {
+            Ok(Ok(connection)) => {
+                if !self.settings.load_balances && self.turn.swap(endpoint.0, Ordering::Relaxed) != endpoint.0
+                {
+                    tracing::warn!(%host, skipped = %errors, "using another database host");
+                }
+                return Some(connection);
+            }
+            Ok(Err(error)) => errors.add_error(host, error),
+            Err(_) => {
+                // Record the hang now, because the caller may give up before the next host answers.
+                self.set_hung(endpoint, true);
+                let seconds = self.settings.timeout.as_secs();
+                errors.add(host, &format!("no answer within {seconds} s (connect_timeout)"));
+            }
+        }
+        None
     }
 
-    fn avoid(&self, index: usize, address: Option<IpAddr>) {
-        self.prefer(index + 1);
-        *self.hung_address.lock() = address;
+    fn is_hung(&self, endpoint: Endpoint) -> bool {
+        self.monitored.lock().get(&endpoint).is_some_and(|health| *health.borrow())
+    }
+
+    /// Leaves the endpoint's connections open.
+    fn set_hung(&self, endpoint: Endpoint, is_hung: bool) {
+        if let Some(health) = self.monitored.lock().get(&endpoint) {
+            health.send_if_modified(|value| {
+                *value = is_hung;
+                false
+            });
+        }
     }
 
     async fn resolve(&self, host: &Host) -> Result<Vec<Option<IpAddr>>, String> {
@@ -144,19 +170,15 @@ impl Hosts {
         }
         let found = timeout(self.settings.timeout, lookup_host((host.name.as_str(), host.port))).await;
         let found = found.map_err(|_| "the name lookup timed out".to_owned())?;
-        let mut addresses: Vec<_> =
-            found.map_err(|error| error.to_string())?.map(|endpoint| Some(endpoint.ip())).collect();
-        let hung_address = *self.hung_address.lock();
-        addresses.sort_by_key(|address| *address == hung_address);
-        Ok(addresses)
+        Ok(found.map_err(|error| error.to_string())?.map(|endpoint| Some(endpoint.ip())).collect())
     }
 
     /// Connects to one endpoint, without a timeout.
     async fn open(
-        self: &Arc<Self>,
+        &self,
         endpoint: Endpoint,
         host: &Host,
-        is_monitored: bool,
+        health: Option<&watch::Receiver<bool>>,
     ) -> Result<ClientWrapper, Error> {
         let mut config = self.settings.config.clone();
         config.host(&host.name).port(host.port);
@@ -175,7 +197,7 @@ impl Hosts {
                 (client, connection.boxed())
             }
         };
-        let health = is_monitored.then(|| self.subscribe(endpoint));
+        let health = health.cloned();
         let host_hung = async {
             match health {
                 Some(mut health) => _ = health.changed().await,
@@ -191,38 +213,49 @@ impl Hosts {
         Ok(ClientWrapper::new(client, task))
     }
 
-    /// Returns a channel that closes if the endpoint hangs. Starts its health check if there is none.
-    fn subscribe(self: &Arc<Self>, endpoint: Endpoint) -> watch::Receiver<()> {
+    /// Returns a channel that changes if the endpoint hangs. Starts its health check if there is none.
+    fn subscribe(self: &Arc<Self>, endpoint: Endpoint, statement: &'static str) -> watch::Receiver<bool> {
         let start = || {
-            tokio::spawn(self.clone().monitor(endpoint));
-            watch::Sender::new(())
+            tokio::spawn(self.clone().monitor(endpoint, statement));
+            watch::Sender::new(false)
         };
         self.monitored.lock().entry(endpoint).or_insert_with(start).subscribe()
     }
 
-    /// Checks an endpoint until it hangs or has no connections left.
-    async fn monitor(self: Arc<Self>, endpoint: Endpoint) {
+    /// Checks an endpoint while it has connections or is hung.
+    async fn monitor(self: Arc<Self>, endpoint: Endpoint, statement: &'static str) {
         let Some(host) = self.settings.hosts.get(endpoint.0) else { return };
-        let mut connection: Option<ClientWrapper> = None;
+        let (mut connection, mut failures) = (None::<ClientWrapper>, 0);
         loop {
             sleep(POSTGRES_HEALTH_CHECK_INTERVAL).await;
-            if self.forget_if_unused(endpoint) {
+            if (!self.is_hung(endpoint) || failures >= UNUSED_CHECKS_MAX) && self.forget_if_unused(endpoint) {
                 return;
             }
             // An error also shows that the host is not hung, so only a timeout fails the check.
+            let previous = connection.take().filter(|connection| !connection.is_closed());
             let mut check = pin!(async {
-                match connection.as_ref().filter(|connection| !connection.is_closed()) {
-                    Some(connection) => _ = connection.batch_execute("SELECT 1").await,
-                    None => connection = Box::pin(self.open(endpoint, host, false)).await.ok(),
-                }
+                let connection = match previous {
+                    Some(connection) => connection,
+                    None => Box::pin(self.open(endpoint, host, None)).await.ok()?,
+                };
+                _ = connection.batch_execute(statement).await;
+                Some(connection)
             });
             // Wait in two halves, so that one stall of this process is not blamed on the host.
             let half = self.settings.timeout / 2;
-            if timeout(half, &mut check).await.is_err() && timeout(half, &mut check).await.is_err() {
-                tracing::warn!(%host, "database host does not answer; closing its connections");
-                self.avoid(endpoint.0, endpoint.1);
-                self.monitored.lock().remove(&endpoint);
-                return;
+            let mut answer = timeout(half, &mut check).await;
+            if answer.is_err() {
+                answer = timeout(half, &mut check).await;
+            }
+            if let Ok(checked) = answer {
+                (connection, failures) = (checked, 0);
+                self.set_hung(endpoint, false);
+            } else if let Some(health) = self.monitored.lock().get(&endpoint) {
+                if failures == 0 {
+                    tracing::warn!(%host, "database host does not answer; closing its connections");
+                }
+                failures += 1;
+                health.send_replace(true);
             }
         }
     }

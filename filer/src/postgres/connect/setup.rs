@@ -8,6 +8,8 @@ pub(super) struct Setup {
     pub required: String,
     /// Settings that the database may lack.
     pub optional: Vec<String>,
+    /// A statement that a usable host answers at once.
+    pub health_check: &'static str,
 }
 
 pub(super) fn is_unknown_setting(code: &SqlState) -> bool {

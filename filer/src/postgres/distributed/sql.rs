@@ -14,6 +14,8 @@ pub(in crate::postgres) const FIND_TABLE: &str = "SELECT 1 FROM information_sche
 pub(super) const DESCRIBE: &str = "SELECT version(), current_setting('transaction_isolation'), \
      EXISTS (SELECT 1 FROM pg_extension WHERE extname = 'citus')";
 pub(super) const NOW: &str = "SELECT now()";
+/// A node that is cut off from the others still answers `SELECT 1`. No row has this key, so no lock delays the read.
+pub(in crate::postgres) const HEALTH_CHECK: &str = "SELECT 1 FROM haystore_rows WHERE key = ''";
 
 pub(super) const GET: &str = "SELECT key, value FROM haystore_rows WHERE key = ANY($1::bytea[])";
 pub(super) const SCAN_FORWARD: &str =
