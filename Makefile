@@ -51,7 +51,7 @@ test: lint-scripts ## Run the lints and tests that need only Debian, crates.io a
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
 	@bash scripts/test.sh
 
-test-interop: setup-tests setup-interop ## Test against MinIO, Vault, S3 clients and Helm, and lint the console, as CI does after make test
+test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, S3 clients and Helm, and lint the console, as CI does after make test
 	@$(INTEROP) bash scripts/test.sh interop
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
@@ -71,6 +71,7 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
+	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend distributed -m 'not interop and not soak'
 	HAY_SOAK=1 HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
 
 bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO and nginx [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]

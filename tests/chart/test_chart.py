@@ -46,12 +46,14 @@ OIDC = (
     "oidc.issuer=https://127.0.0.1:6443,oidc.inCluster=true,oidc.rules[0].role=pod,oidc.rules[0].tenant=acme,"
     r"oidc.rules[0].claims./kubernetes\.io/namespace=ml"
 )
+DISTRIBUTED = "postgresql.existingSecret=database,postgresql.distributed=true,filer.replicas=4"
 CONFIGURATIONS = [
     (),
     (HA,),
     (SINGLE,),
     (HA, DISKS),
     (SINGLE, DISKS),
+    (HA, DISTRIBUTED),
     (HA, OFFSITE, RESTORE),
     (SINGLE, OFFSITE, RESTORE),
     (SINGLE, COMMON_FEATURES),
@@ -191,10 +193,16 @@ class Rendering(unittest.TestCase):
 
     def test_values_of_a_release_without_newer_settings_render_the_same(self) -> None:
         fields = ["tiers.hot", "tiers.erasure", "tiers.warm.disks", "server.volumeReplicas"]
-        fields += ["volumeServer.failureDomain", "offsite"]
+        fields += ["volumeServer.failureDomain", "offsite", "postgresql.distributed"]
         absent = ",".join(f"{field}=null" for field in fields)
         for preset in HA, SINGLE:
             self.assertEqual(template(preset, COMMON_FEATURES, absent), template(preset, COMMON_FEATURES))
+
+    def test_distributed_mode_differs_from_postgresql_only_in_its_flag(self) -> None:
+        for preset in HA, SINGLE:
+            before, after = template(preset, DISTRIBUTED).split("--path-index-mode=distributed")
+            postgresql = template(preset, DISTRIBUTED, "postgresql.distributed=false")
+            self.assertEqual(f"{before}--path-index-mode=postgres{after}", postgresql)
 
     def test_s3_is_reachable_only_when_enabled(self) -> None:
         self.assertNotIn("s3", template(HA).replace("s3.yaml", ""))
@@ -302,6 +310,7 @@ class Rendering(unittest.TestCase):
             (f"{RESTORE},postgresql.existingSecret=database", "offsite.restore.from"),
             ("gateway.autoscaling.enabled=true,gateway.autoscaling.minReplicas=9", "autoscaling.minReplicas"),
             ("mode=single,filer.restore.enabled=true", "filer.restore.enabled"),
+            ("postgresql.distributed=true", "postgresql.distributed: needs"),
         ]:
             # The pattern's dots also match the slashes in the schema's messages.
             with self.subTest(values), self.assertRaisesRegex(Refused, field):

@@ -198,6 +198,8 @@ postgresql:
   # A Secret with the database's URL. If set, the metadata is in PostgreSQL and filers have no disks.
   existingSecret: ""
   urlKey: url
+  # Keep the metadata in the distributed mode, for a database such as CockroachDB; see docs/distributed.md.
+  distributed: false
   # The Secret's entry with the CA certificate of the database, if it is not publicly trusted.
   caKey: ""
 

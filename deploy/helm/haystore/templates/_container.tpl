@@ -132,7 +132,7 @@ CONTAINER is a dict with the role and the lists command, env, envFrom, mounts an
 {{- $database := (first .).Values.postgresql }}
 {{- $c := last . }}
 {{- with $database.existingSecret }}
-{{- include "haystore.add" (list $c "command" "--path-index-mode=postgres") }}
+{{- include "haystore.add" (list $c "command" (print "--path-index-mode=" (empty $database.distributed | ternary "postgres" "distributed"))) }}
 {{- include "haystore.add" (list $c "env" (dict "name" "HAY_POSTGRES_URL" "valueFrom" (dict "secretKeyRef" (dict "name" . "key" $database.urlKey)))) }}
 {{- if $database.caKey }}
 {{- include "haystore.mountSecret" (list $c "postgresql" . $database.caKey) }}

@@ -87,6 +87,10 @@
   {{- end }}
 {{- end }}
 
+{{- if and $v.postgresql.distributed (not $v.postgresql.existingSecret) }}
+  {{- fail "postgresql.distributed: needs postgresql.existingSecret, a Secret with the database's URL" }}
+{{- end }}
+
 {{- $fields := dict "server" "server" }}
 {{- if $isCluster }}{{ $fields = dict "master" "master" "volume-server" "volumeServer" "filer" "filer" }}{{ end }}
 
