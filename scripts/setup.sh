@@ -35,6 +35,7 @@ fi
 if [ "$mode" = tests ]; then
     need curl command -v curl
     need shellcheck command -v shellcheck
+    need pgbouncer test -x /usr/sbin/pgbouncer
     # Tests of a full disk create a small file system.
     need e2fsprogs test -x /sbin/mkfs.ext4
     need mount command -v mount

@@ -6,6 +6,7 @@
 mod error;
 mod hosts;
 mod options;
+mod pooler;
 mod setup;
 mod syntax;
 #[cfg(test)]
@@ -72,11 +73,17 @@ impl Address {
     fn setup(&self, postgres_settings: String) -> Setup {
         match self.is_distributed {
             true => Setup {
+                checks_pooler: false,
                 required: sql::settings(),
                 optional: sql::optional_settings().into(),
                 health_check: sql::HEALTH_CHECK,
             },
-            false => Setup { required: postgres_settings, optional: Vec::new(), health_check: "SELECT 1" },
+            false => Setup {
+                checks_pooler: false,
+                required: postgres_settings,
+                optional: Vec::new(),
+                health_check: "SELECT 1",
+            },
         }
     }
 
@@ -88,9 +95,8 @@ impl Address {
 
     /// Opens a connection outside the pool, with no statement timeout in the PostgreSQL mode. It closes on drop.
     pub(super) async fn connect(&self) -> Result<ClientWrapper, ConnectError> {
-        self.hosts
-            .connect(&self.setup(format!("{PLANNER_SETTINGS}; {CITUS_SETTINGS}; {}", keepalive_settings())))
-            .await
+        let setup = self.setup(format!("{PLANNER_SETTINGS}; {CITUS_SETTINGS}; {}", keepalive_settings()));
+        self.hosts.connect(&Setup { checks_pooler: true, ..setup }).await
     }
 
     /// Creates the connection pool.

@@ -26,7 +26,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::options::{Host, Settings};
 use super::setup::{Setup, is_unknown_setting};
-use super::tls;
+use super::{pooler, tls};
 use crate::limits::POSTGRES_HEALTH_CHECK_INTERVAL;
 use crate::postgres::error::{OpenError, describe};
 
@@ -55,9 +55,10 @@ impl ConnectError {
     fn add_error(&mut self, host: &Host, error: Error) {
         let certificate_hint =
             tls::certificate_hint(&error).map(|text| format!("; {text}")).unwrap_or_default();
-        let mode_hint = match error.code().is_some_and(is_unknown_setting) {
-            true => "; CockroachDB needs --path-index-mode distributed",
-            false => "",
+        let mode_hint = match error.code() {
+            Some(code) if is_unknown_setting(code) => "; CockroachDB needs --path-index-mode distributed",
+            Some(code) if pooler::is_shared_session(code) => pooler::HINT,
+            _ => "",
         };
         self.add(host, &format!("{}{certificate_hint}{mode_hint}", describe(&error)));
         if error.code().is_some() {
@@ -129,6 +130,9 @@ impl Hosts {
         let health = self.subscribe(endpoint, setup.health_check);
         let attempt = async {
             let connection = self.open(endpoint, host, Some(&health)).await?;
+            if setup.checks_pooler {
+                pooler::check(&connection, &*self.open(endpoint, host, None).await?).await?;
+            }
             setup.run(&connection).await.map(|()| connection)
         };
         match timeout(self.settings.timeout, Box::pin(attempt)).await {

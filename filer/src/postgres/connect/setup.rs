@@ -5,6 +5,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
 pub(super) struct Setup {
+    /// Whether to make sure first that no pooler shares the session.
+    pub checks_pooler: bool,
     pub required: String,
     /// Settings that the database may lack.
     pub optional: Vec<String>,
