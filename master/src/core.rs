@@ -1,10 +1,11 @@
 //! The running master: the state shared by request handlers and the background job.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use hay_common::clock::SharedClock;
-use hay_common::ids::VolumeId;
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, VolumeState};
 use hay_common::tiers::{CODED_LABEL, CODED_TARGET, Tier, holds_stubs};
@@ -83,6 +84,10 @@ pub struct MasterCore {
     /// Incremented on every event that may change a plan or a lease, to wake waiting tasks.
     pub(crate) events: watch::Sender<u64>,
     pub(crate) closing: watch::Sender<bool>,
+    /// The servers that the leader presumes dead, for the watchers of the map.
+    pub(crate) dead_servers: watch::Sender<BTreeSet<NodeId>>,
+    /// Held while a large report is processed.
+    pub(crate) large_report: tokio::sync::Mutex<()>,
     pub(crate) clock: SharedClock,
     pub(crate) key: Arc<ClusterKey>,
     pub(crate) policy: Policy,
@@ -116,6 +121,8 @@ impl MasterCore {
             live_term: Mutex::new(None),
             events: watch::Sender::new(0),
             closing: watch::Sender::new(false),
+            dead_servers: watch::Sender::default(),
+            large_report: tokio::sync::Mutex::default(),
             job_board: JobBoard::new(deps.clock.clone()),
             clock: deps.clock,
             key: deps.key,
@@ -202,6 +209,14 @@ impl MasterCore {
             Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
         }
+    }
+
+    pub(crate) fn publish_dead_servers(&self) {
+        let dead = self.with_view(|view| {
+            view.state.nodes.keys().copied().filter(|node| !view.live.alive(*node, view.now)).collect()
+        });
+        let dead = dead.unwrap_or_default();
+        self.dead_servers.send_if_modified(|known| std::mem::replace(known, dead) != *known);
     }
 
     pub(crate) fn notify(&self) {

@@ -1,14 +1,16 @@
 //! One volume server's heartbeat stream.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
-use hay_common::limits::{HEARTBEAT_COMMANDS_QUEUED_MAX, HEARTBEAT_VOLUMES_MAX};
+use hay_common::limits::{HEARTBEAT_COMMANDS_QUEUED_MAX, HEARTBEAT_INTERVAL, HEARTBEAT_VOLUMES_MAX};
 use hay_proto::rpc::Peer;
-use tokio::sync::mpsc;
+use tokio::sync::{MutexGuard, mpsc};
 
 use crate::core::MasterCore;
 use crate::error::HeartbeatError;
+use crate::limits::LARGE_REPORT_VOLUMES;
 use crate::live::{Report, ReportOutcome, ServerCommand};
 use crate::plan::confirm;
 use crate::state::{Command, Node};
@@ -64,6 +66,11 @@ impl Session {
         };
         self.register(node, &report.info).await?;
         let sequence = report.sequence;
+        let _turn = match report.volumes.len() > LARGE_REPORT_VOLUMES {
+            true => Some(self.wait_for_turn(node, session, sequence).await?),
+            false => None,
+        };
+        let now = core.clock.monotonic();
         let reported: Vec<VolumeId> = report.volumes.iter().map(|volume| volume.id).collect();
         let outcome = {
             let state = core.shared.state.read();
@@ -89,6 +96,35 @@ impl Session {
         tracing::trace!(%node, sequence, accepted = outcome == ReportOutcome::Accepted, "heartbeat");
         core.notify();
         Ok(())
+    }
+
+    /// Waits until no other large report is being processed. After an election all servers send one at once.
+    /// Each is answered while it waits, or it would reconnect and send the report again.
+    async fn wait_for_turn(
+        &self,
+        node: NodeId,
+        session: u64,
+        sequence: u64,
+    ) -> Result<MutexGuard<'_, ()>, HeartbeatError> {
+        let core = &self.core;
+        let mut turn = pin!(core.large_report.lock());
+        loop {
+            if let Ok(turn) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut turn).await {
+                // Lets the heartbeats that have arrived meanwhile go first.
+                tokio::task::yield_now().await;
+                return core.is_leader().then_some(turn).ok_or(HeartbeatError::NotLeader);
+            }
+            if !core.is_leader() {
+                return Err(HeartbeatError::NotLeader);
+            }
+            let (state, mut live) = (core.shared.state.read(), core.live.lock());
+            let now = core.clock.monotonic();
+            if !live.keep_alive(node, session, now) {
+                return Err(HeartbeatError::Replaced);
+            }
+            let heat_settings = core.view(&state, &live).tiering().map(|policy| policy.heat_settings());
+            live.send(node, ServerCommand::Acknowledge { sequence, heat_settings }, now);
+        }
     }
 
     fn check(&self, cluster: ClusterId, report: &Report) -> Result<(), HeartbeatError> {

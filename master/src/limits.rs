@@ -31,6 +31,15 @@ pub const LEASE_GRANT_WAIT: Duration = Duration::from_secs(2);
 pub const NODES_MAX: usize = 4_096;
 /// Maximum volumes in the map.
 pub const VOLUMES_MAX: usize = 1 << 20;
+/// Reports of more volumes than this are processed one at a time, between the other servers' heartbeats.
+pub const LARGE_REPORT_VOLUMES: usize = 256;
+/// Pause between plans, for each volume that is not sealed. A plan examines all of those and blocks heartbeats,
+/// each of which asks for another plan.
+pub const PLAN_PAUSE_PER_OPEN_VOLUME: Duration = Duration::from_micros(50);
+/// A shorter pause is skipped.
+pub const PLAN_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Servers that one plan ranks for the new volumes of a tier and size class. The next plan creates the rest.
+pub const GROWTH_STEP_WORK: usize = 16 * 1024;
 /// Volume ids skipped beyond the highest one seen when masters find volumes from earlier masters. Absent
 /// servers may hold higher ids.
 pub const VOLUME_IDS_SKIPPED: u32 = 10_000;
@@ -126,6 +135,8 @@ pub const MOVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Minimum volume size used when computing reads per GiB. Otherwise a single read would make a tiny volume
 /// look popular.
 pub const HEAT_VOLUME_BYTES_MIN: u64 = 32 << 20;
+/// Volumes that one plan examines for moves by heat. A larger map takes several plans.
+pub const TIER_STEP_VOLUMES: usize = 8 * 1024;
 /// Interval between plans while a directory is nearly full or retired, or planned moves are waiting.
 pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);
 /// Time limit for asking the other masters whether they support moves.

@@ -73,8 +73,10 @@ impl From<MoveError> for Failure {
 #[derive(Default)]
 pub(crate) struct Schedule {
     last_plan: Option<Duration>,
-    /// The last plan that examined all volumes, not only the urgent ones.
+    /// The start of the last plan that examined all volumes, not only the urgent ones.
     last_full_plan: Option<Duration>,
+    /// The volume with which that plan continues, if it is unfinished.
+    next_volume: Option<VolumeId>,
     /// If the last full plan left volumes waiting, the number of jobs after it.
     backlog: Option<usize>,
     /// When the masters last turned out not to support drain and balance moves.
@@ -236,13 +238,19 @@ impl MasterCore {
         let running = state.moves.jobs.len();
         let is_full_plan = has_passed(schedule.last_full_plan, policy.check_every, now)
             || schedule.backlog.is_some_and(|before| running < before);
-        let scope = if is_full_plan { Scope::All } else { Scope::Urgent };
+        if is_full_plan && schedule.next_volume.is_none() {
+            (schedule.last_full_plan, schedule.next_volume, schedule.backlog) =
+                (Some(now), Some(VolumeId(0)), None);
+            live.moves.coding_blocker = None;
+        }
+        let scope = schedule.next_volume.map_or(Scope::Urgent, Scope::From);
         let mut plan = plan_tiers(&self.view(&state, &live), self.clock.wall_ms(), scope, MOVES_PER_SERVER);
         plan.moves.truncate(MOVES_MAX.saturating_sub(running));
-        if is_full_plan {
-            live.moves.coding_blocker = plan.coding_blocker;
-            (schedule.last_full_plan, schedule.backlog) =
-                (Some(now), plan.more.then_some(running + plan.moves.len()));
+        if scope != Scope::Urgent {
+            live.moves.coding_blocker = live.moves.coding_blocker.take().or(plan.coding_blocker);
+            schedule.next_volume = plan.next;
+            schedule.backlog =
+                (plan.more || schedule.backlog.is_some()).then_some(running + plan.moves.len());
         }
         plan.moves
     }

@@ -15,7 +15,7 @@ use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::format::comma_list;
 use crate::heal::HealSchedule;
-use crate::limits::{SURVEY_EVERY, VERSION_CHECK_RETRY};
+use crate::limits::{PLAN_PAUSE_MIN, PLAN_PAUSE_PER_OPEN_VOLUME, SURVEY_EVERY, VERSION_CHECK_RETRY};
 use crate::mixed::ReconcileState;
 use crate::moves::{STATE_VERSION, Schedule};
 use crate::plan::{Plan, catch_up, decide, host_changes};
@@ -91,6 +91,7 @@ impl Job for Planner {
         self.update_term();
         // Resets the soft state if this is the first call in a new term.
         self.core.is_leader();
+        self.core.publish_dead_servers();
         // A failed step does not block the later ones, and is reported at the end.
         let configured = self.configure().await;
         // An event that arrives from here on causes another run.
@@ -111,10 +112,14 @@ impl Job for Planner {
         let next = self.survey_if_due(now, progress).await;
         configured.map_err(PlannerError::Configure)?;
         executed?;
-        Ok(if has_more_shards? || is_healing { Next::Continue } else { next })
+        let has_more = has_more_shards? || is_healing || matches!(next, Next::Continue);
+        Ok(if has_more { plan_pause(&self.core).map_or(Next::Continue, Next::Throttle) } else { next })
     }
 
     async fn wakeup(&mut self) {
+        if let Some(pause) = plan_pause(&self.core) {
+            tokio::time::sleep(pause).await;
+        }
         // The leadership channel closes when the Raft group stops. The job then stays on standby.
         tokio::select! {
             _ = self.events.changed() => {}
@@ -218,7 +223,13 @@ impl Planner {
     }
 }
 
-/// Plans and executes until there is nothing left to propose, or a command fails.
+/// How long the leader must serve heartbeats and leases between two plans.
+fn plan_pause(core: &MasterCore) -> Option<Duration> {
+    let open = u32::try_from(core.shared.state.read().open_volumes().count()).unwrap_or(u32::MAX);
+    Some((PLAN_PAUSE_PER_OPEN_VOLUME * open).min(HEARTBEAT_INTERVAL)).filter(|pause| *pause >= PLAN_PAUSE_MIN)
+}
+
+/// Plans and executes until there is nothing left to propose, a pause is due, or a command fails.
 async fn execute_plans(core: &MasterCore, next_host_check: &mut Duration) -> Result<(), PlannerError> {
     // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
     // are invalid.
@@ -240,7 +251,8 @@ async fn execute_plans(core: &MasterCore, next_host_check: &mut Duration) -> Res
         let is_last = plan.commands.is_empty();
         core.live.lock().mark_confirmed(version);
         execute(core, plan).await?;
-        if is_last {
+        // A large cluster always has something to propose, which must not starve the planner's other work.
+        if is_last || plan_pause(core).is_some() {
             break;
         }
     }

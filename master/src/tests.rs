@@ -319,6 +319,8 @@ async fn watchers_receive_latest_changes() {
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 0 });
     let mut watch_stream = gateway.watch_volume_map(request).await.unwrap().into_inner();
 
+    assert_eq!(watch_stream.next().await.unwrap().unwrap().dead_servers, Some(v1::DeadServers::default()));
+
     // When a server seals a volume by itself, the master fences it and notifies watchers.
     server.volumes[0].state = v1::VolumeState::Sealed.into();
     let sealed = server.volumes[0].id;

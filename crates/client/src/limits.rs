@@ -16,8 +16,8 @@ pub const VOLUME_JOB_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub const PEERS_MAX: usize = 4_096;
 /// Maximum content bytes in one append message. These bytes are in memory twice until the server has them.
 pub const APPEND_PART_BYTES_MAX: usize = 256 * KIB;
-/// Capacity of the location cache, in volumes. A full cache is cleared.
-pub const LOCATIONS_CACHED_MAX: usize = 65_536;
+/// Capacity of the location cache, in volumes. It holds the largest map, and as many dropped volumes.
+pub const LOCATIONS_CACHED_MAX: usize = 1 << 21;
 /// Number of volume locations fetched by one call.
 pub const LOCATIONS_PER_FETCH: u32 = 256;
 /// How long a writer waits for a lease when it has no usable volume.
@@ -75,8 +75,6 @@ pub const HEDGE_BURST_MAX: u32 = (HEDGES_PER_APPEND_MAX * (CHUNK_BUDGET_BYTES / 
 
 // ---- volume locations and leaders ----
 
-/// Cached locations older than this are refreshed in the background, because servers fail and return.
-pub const LOCATION_REFRESH_AGE: Duration = Duration::from_secs(30);
 /// How long a reader waits for a location confirmed by a quorum before it accepts any master's local map.
 pub const LOCATE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a confirmation fails, readers do not request another for this long.

@@ -234,6 +234,7 @@ pub(super) fn encode_page(page: MapPage) -> v1::VolumeMapReply {
         version: page.version,
         more: page.more,
         last_assigned: page.last_assigned.0,
+        dead_servers: None,
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
+use hay_proto::convert::WireId;
 use hay_proto::v1;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -87,28 +87,36 @@ pub(super) fn command_stream(
     })
 }
 
-/// Streams map changes after version `from` while this master is the leader.
+/// Streams map changes after version `from`, and the dead servers, while this master is the leader.
 pub(super) fn changes(
     core: Arc<MasterCore>,
     from: u64,
 ) -> impl futures::Stream<Item = Result<v1::VolumeMapReply, Status>> + Send {
     let (version, closing) = (core.shared.version.clone(), core.closing.subscribe());
-    let parts = (core, version, closing, from);
-    let pages = futures::stream::unfold(parts, |(core, mut version, mut closing, mut from)| async move {
+    let mut dead = core.dead_servers.subscribe();
+    // The first message also tells the watcher a version from which it can resume.
+    dead.mark_changed();
+    let parts = (core, version, closing, dead, from);
+    futures::stream::unfold(parts, |(core, mut version, mut closing, mut dead, mut from)| async move {
         let mut leading = core.group.leading();
         loop {
-            tokio::select! {
+            let has_new_dead = tokio::select! {
+                biased;
                 _ = closing.wait_for(|closing| *closing) => return None,
                 _ = leading.wait_for(Option::is_none) => return None,
-                reached = version.wait_for(|version| *version > from) => if reached.is_err() { return None },
-            }
+                Ok(()) = dead.changed() => true,
+                reached = version.wait_for(|version| *version > from) => reached.map(|_| false).ok()?,
+            };
+            let dead_servers = has_new_dead.then(|| v1::DeadServers {
+                nodes: dead.borrow_and_update().iter().map(|node| node.to_wire()).collect(),
+            });
             let page = core.changes(from);
             // Advance even if the page is empty, or the loop would see the same change forever.
             from = page.version;
-            if !page.volumes.is_empty() {
-                return Some((page, (core, version, closing, from)));
+            if has_new_dead || !page.volumes.is_empty() {
+                let reply = v1::VolumeMapReply { dead_servers, ..encode_page(page) };
+                return Some((Ok(reply), (core, version, closing, dead, from)));
             }
         }
-    });
-    pages.map(|page| Ok(encode_page(page)))
+    })
 }

@@ -231,6 +231,12 @@ impl LiveState {
         })
     }
 
+    /// Counts a report that waits to be processed as a heartbeat. Returns false if its stream has been replaced.
+    pub fn keep_alive(&mut self, node: NodeId, session: u64, now: Duration) -> bool {
+        let live_node = self.nodes.get_mut(&node).filter(|live_node| live_node.session == session);
+        live_node.map(|live_node| live_node.last_heartbeat = now).is_some()
+    }
+
     /// Processes a report.
     pub fn process_report(&mut self, session: u64, report: Report, now: Duration) -> ReportOutcome {
         // A server whose own process reports its disk as failed is dead without waiting for the timeout.

@@ -26,6 +26,8 @@ pub(super) struct Census {
     counts: BTreeMap<(NodeId, SizeClass), Count>,
     /// The servers of each ready volume, primary first.
     pub ready: Vec<(SizeClass, Vec<NodeId>)>,
+    /// For each server, the primaries of its ready volumes.
+    primaries: BTreeMap<(NodeId, SizeClass), Vec<NodeId>>,
 }
 
 impl Census {
@@ -53,7 +55,7 @@ impl Census {
             count.active +=
                 usize::from(fullness != FillLevel::Full && view.state.sealing(id).is_none() && all_alive);
             if is_ready {
-                census.ready.push((volume.class.size, nodes));
+                census.add_ready(volume.class.size, nodes);
             }
         }
         census
@@ -65,7 +67,14 @@ impl Census {
             count.ready += 1;
             count.active += 1;
         }
-        self.ready.push((size, nodes.to_vec()));
+        self.add_ready(size, nodes.to_vec());
+    }
+
+    fn add_ready(&mut self, size: SizeClass, nodes: Vec<NodeId>) {
+        for node in &nodes {
+            self.primaries.entry((*node, size)).or_default().extend(nodes.first());
+        }
+        self.ready.push((size, nodes));
     }
 
     pub fn count(&self, node: NodeId, size: SizeClass) -> Count {
@@ -74,15 +83,12 @@ impl Census {
 
     /// Number of ready volumes of a class that have `primary` as their primary and `other` as a member.
     pub fn shared_volume_count(&self, primary: NodeId, other: NodeId, size: SizeClass) -> usize {
-        let shared = |(_, nodes): &&(SizeClass, Vec<NodeId>)| {
-            nodes.first() == Some(&primary) && nodes.contains(&other)
-        };
-        self.ready.iter().filter(|(class, _)| *class == size).filter(shared).count()
+        self.primaries.get(&(other, size)).into_iter().flatten().filter(|node| **node == primary).count()
     }
 
     /// Number of ready volumes of a class on a server.
     pub fn load(&self, node: NodeId, size: SizeClass) -> usize {
-        self.ready.iter().filter(|(class, nodes)| *class == size && nodes.contains(&node)).count()
+        self.primaries.get(&(node, size)).map_or(0, Vec::len)
     }
 
     /// Whether some ready volume of the class does not involve `node`.

@@ -9,7 +9,7 @@ use hay_common::tiers::{Erasure, Tier};
 use super::census::Census;
 use super::placement::{domains, is_poorly_spread, placement};
 use super::view::{SIZE_CLASSES, View};
-use crate::limits::NODE_FAILED_VOLUMES_MAX;
+use crate::limits::{GROWTH_STEP_WORK, NODE_FAILED_VOLUMES_MAX};
 use crate::state::{Class, NewVolume, Volume};
 
 /// Plans new volumes ahead of demand, in each tier. Every server with free space gets ready volumes of each
@@ -83,9 +83,14 @@ fn grow_tier(view: &View<'_>, tier: &str, servers: &[NodeId]) -> Vec<NewVolume> 
         true => view.live.is_healthy(node, view.now),
         false => view.live.is_responsive(node, view.now),
     });
+    // A volume does not count as ready while a member's report is in the queue, but needs no successor.
+    let has_queued_reports = view
+        .live
+        .nodes()
+        .any(|(node, live)| !live.has_full_report && view.live.is_report_due(node, view.now));
     let mut new_volumes = Vec::new();
     for size in SIZE_CLASSES {
-        if has_enough_healthy {
+        if has_enough_healthy && !(has_queued_reports && census.has_ready_volume(size, servers)) {
             grow(view, &mut census, size, &healthy, servers, &mut new_volumes);
         }
         grow_fallback(view, &mut census, tier, size, servers, &mut new_volumes);
@@ -120,7 +125,11 @@ fn grow(
 ) {
     let domains = domains(view, servers);
     let can_replicate_to_each_other = |nodes: &Vec<NodeId>| !view.live.has_failing_link(nodes, view.now);
+    let count_max = new_volumes.len() + GROWTH_STEP_WORK / healthy.len().max(1);
     for node in healthy {
+        if new_volumes.len() >= count_max {
+            break;
+        }
         let count = census.count(*node, size);
         let missing = view.policy.active_per_class.saturating_sub(count.ready);
         let allowed = view.policy.active_per_class_max.saturating_sub(count.active);

@@ -20,7 +20,7 @@ use super::moves::{
 use super::replicas::reports;
 use super::shards::health::{shard_bytes, tolerated_failures};
 use super::view::View;
-use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER};
+use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER, TIER_STEP_VOLUMES};
 use crate::live::VolumeReport;
 use crate::state::{Goal, State, Volume};
 
@@ -60,6 +60,8 @@ impl Level {
 pub enum Scope {
     /// Only the volumes of directories that are nearly full or retired.
     Urgent,
+    /// Those, and a limited number of volumes from this id on.
+    From(VolumeId),
     All,
 }
 
@@ -71,6 +73,8 @@ pub struct TierPlan {
     pub more: bool,
     /// Why the first volume that is due to be coded cannot be.
     pub coding_blocker: Option<String>,
+    /// The first volume that `Scope::From` has left for the next plan.
+    pub next: Option<VolumeId>,
 }
 
 /// A directory's used bytes, and the most bytes that volumes may occupy in it.
@@ -181,9 +185,9 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
     let mut planner = Planner::new(view, policy, per_server);
     let pressured = pressured(view, &policy);
     let is_urgent = |node: &NodeId| pressured.contains(node) || view.live.is_draining(*node);
-    let ids: BTreeSet<VolumeId> = match scope {
+    let mut ids: BTreeSet<VolumeId> = match scope {
         Scope::All => view.state.volumes.keys().copied().collect(),
-        Scope::Urgent => view
+        Scope::Urgent | Scope::From(_) => view
             .state
             .nodes
             .keys()
@@ -194,6 +198,11 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
             })
             .collect(),
     };
+    if let Scope::From(first) = scope {
+        let mut rest = view.state.volumes.range(first..).map(|(id, _)| *id);
+        ids.extend(rest.by_ref().take(TIER_STEP_VOLUMES));
+        planner.plan.next = rest.next();
+    }
     let mut candidates: Vec<Candidate<'_>> =
         ids.into_iter().filter_map(|id| Candidate::of(view, id, wall_ms)).collect();
     candidates.sort_by(|one, other| {
@@ -226,7 +235,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
             );
         }
     }
-    if scope == Scope::All {
+    if scope != Scope::Urgent {
         planner.plan_by_heat(&candidates, wall_ms);
     }
     planner.plan

@@ -83,9 +83,7 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
             continue;
         }
         usage.promoted_bytes += tiering.promoted_bytes;
-        usage.used_bytes += tiering.promoted_bytes
-            + live_node.shards.bytes
-            + live_node.volumes.all().map(|report| report.size_bytes).sum::<u64>();
+        usage.used_bytes += tiering.promoted_bytes + live_node.shards.bytes + live_node.volumes.bytes();
         if is_disk {
             *usage.capacity_bytes.get_or_insert(0) += live_node.total_bytes + tiering.promoted_capacity_bytes;
         }

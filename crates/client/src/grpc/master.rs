@@ -13,7 +13,8 @@ use tonic::Request;
 
 use super::members;
 use crate::master::types::{
-    AdoptedVolumes, RepairCancelled, RepairPlan, RepairStep, VolumeInfo, VolumeMember, VolumePage, WriteLease,
+    AdoptedVolumes, MapChange, RepairCancelled, RepairPlan, RepairStep, VolumeInfo, VolumeMember, VolumePage,
+    WriteLease,
 };
 
 pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Result<WriteLease, Failure> {
@@ -69,11 +70,11 @@ async fn fetch_map(master: &DynMaster, request: v1::VolumeMapRequest) -> Result<
 pub(crate) async fn watch(
     master: &DynMaster,
     after_version: u64,
-) -> Result<BoxStream<'static, Result<VolumePage, Failure>>, Failure> {
+) -> Result<BoxStream<'static, Result<MapChange, Failure>>, Failure> {
     let request = v1::WatchVolumeMapRequest { after_version };
     let reply = master.watch_volume_map(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let changes = reply.into_inner().map(|change| match change {
-        Ok(change) => page(change).map_err(Failure::from),
+        Ok(change) => map_change(change).map_err(Failure::from),
         Err(status) => Err(to_failure(&status)),
     });
     Ok(changes.boxed())
@@ -196,6 +197,13 @@ pub(crate) async fn adopt_volumes(
         servers: reply.servers,
         unresponsive_servers: reply.unresponsive_servers,
     })
+}
+
+fn map_change(mut reply: v1::VolumeMapReply) -> Result<MapChange, ConvertError> {
+    let decode = |dead: v1::DeadServers| {
+        dead.nodes.iter().map(|node| NodeId::from_wire("dead_servers.nodes", node)).collect()
+    };
+    Ok(MapChange { dead_servers: reply.dead_servers.take().map(decode).transpose()?, page: page(reply)? })
 }
 
 fn page(reply: v1::VolumeMapReply) -> Result<VolumePage, ConvertError> {

@@ -1,19 +1,18 @@
 //! Cache of volume locations. Entries are fetched on first use and updated from the masters' change stream.
-//! They are kept until something newer is known.
+//! The stream also reports which servers are dead, so entries never expire.
 //!
 //! A stale location is harmless. Needles are immutable, so any server that has one has the right data, and a
 //! server that no longer has it reports that. A location is *confirmed* if it was read through a quorum of
 //! the masters. Without a quorum, readers use the cache or any master's local map.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::VolumeId;
+use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::LeasedVolume;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
@@ -21,12 +20,11 @@ use hay_proto::rpc::DynMaster;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
-use super::types::{VolumeInfo, VolumePage};
+use super::types::{MapChange, VolumeInfo};
 use crate::addresses::ReplicaAddresses;
 use crate::grpc::master as grpc;
 use crate::limits::{
-    LOCATE_CONFIRM_BACKOFF, LOCATE_CONFIRM_TIMEOUT, LOCATION_REFRESH_AGE, LOCATIONS_CACHED_MAX,
-    LOCATIONS_PER_FETCH,
+    LOCATE_CONFIRM_BACKOFF, LOCATE_CONFIRM_TIMEOUT, LOCATIONS_CACHED_MAX, LOCATIONS_PER_FETCH, PEERS_MAX,
 };
 use crate::tasks::run_in_task;
 
@@ -37,20 +35,33 @@ const RETRY: RetryPolicy = RetryPolicy {
     max_delay: Duration::from_secs(5),
 };
 
+/// A volume server, shared by the entries of all its volumes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Server {
+    /// A lease does not name it.
+    node: Option<NodeId>,
+    address: String,
+    /// Its state when the entry was received, for masters that do not stream it.
+    was_alive: bool,
+}
+
 /// The cached location of one volume.
 struct Entry {
-    addresses: ReplicaAddresses,
+    servers: Box<[Arc<Server>]>,
     /// Version of the map that the entry came from.
     version: u64,
-    /// Monotonic time at which the entry was received.
-    received_at: Duration,
     /// The entry may be stale.
     maybe_stale: bool,
 }
 
 #[derive(Default)]
 struct Cache {
-    entries: HashMap<VolumeId, Entry>,
+    /// Not a hash table, whose growth would stop all readers.
+    entries: BTreeMap<VolumeId, Entry>,
+    servers: BTreeSet<Arc<Server>>,
+    dead_servers: Option<BTreeSet<NodeId>>,
+    /// The id of the last evicted volume. Eviction cycles through the ids, so it reaches every dropped volume.
+    last_evicted: u32,
     /// Incremented when a change arrives or all entries are marked stale. A fetch that started earlier may be
     /// out of date.
     changes: u64,
@@ -59,8 +70,6 @@ struct Cache {
 /// The result of a cache lookup.
 enum Lookup {
     Fresh(ReplicaAddresses),
-    /// Usable, but due for a background refresh.
-    DueForRefresh(ReplicaAddresses),
     /// Possibly stale. Fetch it first if the masters can confirm it.
     MaybeStale(ReplicaAddresses),
     Missing,
@@ -76,7 +85,6 @@ pub(crate) struct Locations {
     /// Held during a fetch, so that concurrent misses share one call. Stores the last failure and its time,
     /// so that callers who were already waiting share that too.
     fetching: Mutex<Option<(Duration, Failure)>>,
-    is_refreshing: AtomicBool,
 }
 
 impl Locations {
@@ -86,7 +94,6 @@ impl Locations {
             cache: RwLock::default(),
             confirm_not_before: parking_lot::Mutex::new(Duration::MAX),
             fetching: Mutex::new(None),
-            is_refreshing: AtomicBool::new(false),
         }
     }
 
@@ -98,10 +105,6 @@ impl Locations {
     ) -> Result<ReplicaAddresses, Failure> {
         match self.lookup(volume) {
             Lookup::Fresh(addresses) => return Ok(addresses),
-            Lookup::DueForRefresh(addresses) => {
-                self.refresh(master, volume);
-                return Ok(addresses);
-            }
             Lookup::MaybeStale(addresses) if !self.may_confirm() => return Ok(addresses),
             Lookup::MaybeStale(_) | Lookup::Missing => {}
         }
@@ -126,7 +129,7 @@ impl Locations {
         requested_at: Duration,
     ) -> Result<Option<ReplicaAddresses>, Failure> {
         let mut fetching = self.fetching.lock().await;
-        if let Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) = self.lookup(volume) {
+        if let Lookup::Fresh(addresses) = self.lookup(volume) {
             return Ok(Some(addresses));
         }
         let fetched = match &*fetching {
@@ -136,9 +139,7 @@ impl Locations {
         *fetching = fetched.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
         drop(fetching);
         match self.lookup(volume) {
-            Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) | Lookup::MaybeStale(addresses) => {
-                Ok(Some(addresses))
-            }
+            Lookup::Fresh(addresses) | Lookup::MaybeStale(addresses) => Ok(Some(addresses)),
             Lookup::Missing => fetched,
         }
     }
@@ -146,23 +147,15 @@ impl Locations {
     fn lookup(&self, volume: VolumeId) -> Lookup {
         let cache = self.cache.read();
         let Some(entry) = cache.entries.get(&volume) else { return Lookup::Missing };
-        let addresses = entry.addresses.clone();
-        if entry.maybe_stale {
-            Lookup::MaybeStale(addresses)
-        } else if self.clock.monotonic().saturating_sub(entry.received_at) > LOCATION_REFRESH_AGE
-            && self.may_confirm()
-        {
-            Lookup::DueForRefresh(addresses)
-        } else {
-            Lookup::Fresh(addresses)
-        }
+        let addresses = cache.addresses(entry);
+        if entry.maybe_stale { Lookup::MaybeStale(addresses) } else { Lookup::Fresh(addresses) }
     }
 
     pub(super) fn may_confirm(&self) -> bool {
         self.clock.monotonic() >= *self.confirm_not_before.lock()
     }
 
-    /// Fetches the locations of `volume` and the volumes after it. Uses a confirmed map if one arrives in
+    /// Fetches the locations of `volume` and its neighbours. Uses a confirmed map if one arrives in
     /// time, and otherwise any master's local map. Returns `None` for an unknown volume.
     async fn fetch(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<ReplicaAddresses>, Failure> {
         if self.may_confirm() {
@@ -201,11 +194,10 @@ impl Locations {
         allow_stale: bool,
     ) -> Result<Option<ReplicaAddresses>, Failure> {
         let changes = self.cache.read().changes;
-        // Prefetch the following volumes, since volumes that were written together are read together.
-        let after = VolumeId(volume.0.saturating_sub(1));
+        // Pages are aligned, so that reads in any order fetch each volume once.
+        let after = VolumeId(volume.0.saturating_sub(1) / LOCATIONS_PER_FETCH * LOCATIONS_PER_FETCH);
         let page = grpc::volume_map_page(master, after, LOCATIONS_PER_FETCH, allow_stale).await?;
         let found = page.volumes.iter().find(|info| info.id == volume).map(VolumeInfo::addresses);
-        let received_at = self.clock.monotonic();
         let mut cache = self.cache.write();
         // A possibly stale reply does not replace newer entries, and is marked to be fetched again.
         let is_newest = !allow_stale && cache.changes == changes;
@@ -215,36 +207,26 @@ impl Locations {
         for info in page.volumes {
             let cached = cache.entries.get(&info.id);
             if is_newest || cached.is_none_or(|cached| cached.version <= page.version) {
-                let (addresses, maybe_stale) = (info.addresses(), !is_newest);
-                cache.insert(info.id, Entry { addresses, version: page.version, received_at, maybe_stale });
+                cache.insert(info.id, readable_servers(info), page.version, !is_newest);
             }
         }
         Ok(found)
     }
 
-    /// Refreshes an old entry in the background. Only one refresh runs at a time.
-    fn refresh(self: &Arc<Self>, master: &DynMaster, volume: VolumeId) {
-        if self.is_refreshing.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let (this, master) = (self.clone(), master.clone());
-        tokio::spawn(async move {
-            if let Err(failure) = this.fetch_confirmed(&master, volume).await {
-                tracing::debug!(reason = failure.message, "volume location refresh failed");
-            }
-            this.is_refreshing.store(false, Ordering::Release);
-        });
-    }
-
     /// Caches the replica addresses from a lease.
     pub(crate) fn learn_leased(&self, leased: &LeasedVolume) {
-        let received_at = self.clock.monotonic();
         let mut cache = self.cache.write();
+        let cached = cache.entries.get(&leased.volume);
+        let is_same =
+            |cached: &Entry| cached.servers.iter().map(|server| &server.address).eq(&leased.replicas);
+        if cached.is_some_and(|cached| !cached.maybe_stale && is_same(cached)) {
+            return;
+        }
         // A lease has no map version. Its addresses are current, because members change only when the volume
         // is no longer leased.
-        let version = cache.entries.get(&leased.volume).map_or(0, |cached| cached.version);
-        let addresses = ReplicaAddresses::from(&leased.replicas);
-        cache.insert(leased.volume, Entry { addresses, version, received_at, maybe_stale: false });
+        let version = cached.map_or(0, |cached| cached.version);
+        let server = |address: &String| Server { node: None, address: address.clone(), was_alive: true };
+        cache.insert(leased.volume, leased.replicas.iter().map(server), version, false);
     }
 
     /// Marks `volume` to be fetched again on next use. The entry stays until something newer is known.
@@ -261,23 +243,22 @@ impl Locations {
     }
 
     /// Applies changes to cached entries. Other volumes are fetched on demand.
-    fn apply_changes(&self, page: VolumePage) {
-        let received_at = self.clock.monotonic();
+    fn apply_changes(&self, change: MapChange) {
+        let MapChange { page, dead_servers } = change;
         let mut cache = self.cache.write();
-        cache.changes += 1;
+        cache.changes += u64::from(!page.volumes.is_empty());
+        if dead_servers.is_some() {
+            cache.dead_servers = dead_servers;
+        }
         for info in page.volumes {
             if cache.entries.contains_key(&info.id) {
-                let addresses = info.addresses();
-                cache.insert(
-                    info.id,
-                    Entry { addresses, version: page.version, received_at, maybe_stale: false },
-                );
+                cache.insert(info.id, readable_servers(info), page.version, false);
             }
         }
     }
 
-    /// Follows the masters' change stream forever. Each reconnect marks all entries as possibly stale, since
-    /// changes may have been missed.
+    /// Follows the masters' change stream forever. A new stream resumes after the last version received. If it
+    /// cannot, changes may have been missed, and all entries are marked as possibly stale.
     pub(crate) async fn follow(&self, master: DynMaster, random: SharedRandom) {
         let mut version = 0;
         let mut attempt = 0;
@@ -285,13 +266,19 @@ impl Locations {
             match grpc::watch(&master, version).await {
                 Ok(mut changes) => {
                     attempt = 0;
-                    self.mark_all_stale();
+                    self.cache.write().dead_servers = None;
+                    if version == 0 {
+                        self.mark_all_stale();
+                    }
                     *self.confirm_not_before.lock() = Duration::ZERO;
                     while let Some(change) = changes.next().await {
                         match change {
-                            Ok(page) => {
-                                version = page.version;
-                                self.apply_changes(page);
+                            Ok(change) => {
+                                if change.page.version < version {
+                                    self.mark_all_stale();
+                                }
+                                version = change.page.version;
+                                self.apply_changes(change);
                             }
                             Err(failure) => {
                                 tracing::debug!(reason = failure.message, "volume map watch interrupted");
@@ -312,20 +299,85 @@ impl Locations {
     #[cfg(test)]
     pub(crate) fn has_first_address(&self, volume: VolumeId, address: &str) -> bool {
         let cache = self.cache.read();
-        let first = cache.entries.get(&volume).and_then(|cached| cached.addresses.all().first());
-        first.is_some_and(|first| first == address)
+        cache.entries.get(&volume).is_some_and(|cached| cache.addresses(cached).all()[0] == address)
     }
 }
 
+fn readable_servers(info: VolumeInfo) -> impl Iterator<Item = Server> {
+    let readable = info.members.into_iter().filter(|member| !member.filling);
+    readable.map(|member| Server {
+        node: Some(member.node),
+        address: member.address,
+        was_alive: member.alive,
+    })
+}
+
 impl Cache {
-    fn insert(&mut self, volume: VolumeId, entry: Entry) {
-        if self.entries.len() >= LOCATIONS_CACHED_MAX && !self.entries.contains_key(&volume) {
-            self.entries.clear();
-        }
-        if entry.addresses.is_empty() {
+    fn addresses(&self, entry: &Entry) -> ReplicaAddresses {
+        let is_alive = |server: &Server| match (&self.dead_servers, server.node) {
+            (Some(dead), Some(node)) => !dead.contains(&node),
+            _ => server.was_alive,
+        };
+        let select = |alive: bool| {
+            let servers = entry.servers.iter().filter(|server| is_alive(server) == alive);
+            servers.map(|server| server.address.clone()).collect()
+        };
+        ReplicaAddresses::new(select(true), select(false))
+    }
+
+    fn insert(
+        &mut self,
+        volume: VolumeId,
+        servers: impl Iterator<Item = Server>,
+        version: u64,
+        maybe_stale: bool,
+    ) {
+        let servers: Box<[_]> = servers.map(|server| self.intern(server)).collect();
+        if servers.is_empty() {
             self.entries.remove(&volume);
-        } else {
-            self.entries.insert(volume, entry);
+            return;
         }
+        self.entries.insert(volume, Entry { servers, version, maybe_stale });
+        self.evict_above(LOCATIONS_CACHED_MAX);
+    }
+
+    fn evict_above(&mut self, capacity: usize) {
+        if self.entries.len() > capacity
+            && let Some((&id, _)) =
+                self.entries.range(VolumeId(self.last_evicted.wrapping_add(1))..).chain(&self.entries).next()
+        {
+            self.entries.remove(&id);
+            self.last_evicted = id.0;
+        }
+    }
+
+    fn intern(&mut self, server: Server) -> Arc<Server> {
+        if let Some(known) = self.servers.get(&server) {
+            return known.clone();
+        }
+        // A server appears as alive, dead and leased. The rest are old addresses, and entries keep what they use.
+        if self.servers.len() > 3 * PEERS_MAX {
+            self.servers.clear();
+        }
+        let server = Arc::new(server);
+        self.servers.insert(server.clone());
+        server
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_cache_evicts_one_volume_at_a_time() {
+        let mut cache = Cache::default();
+        for id in (1..=70_000).chain([1, 2]) {
+            let server = Server { node: None, address: format!("server-{}", id % 10), was_alive: true };
+            cache.insert(VolumeId(id), [server].into_iter(), 1, false);
+            cache.evict_above(69_998);
+        }
+        assert_eq!((cache.entries.len(), cache.servers.len()), (69_998, 10));
+        assert!(cache.entries.keys().map(|id| id.0).take(3).eq([1, 2, 5]));
     }
 }

@@ -6,7 +6,7 @@ use hay_common::limits::VOLUME_AVOID_PERIOD;
 use hay_common::random::SeededRandom;
 
 use super::*;
-use crate::limits::{LOCATE_CONFIRM_BACKOFF, LOCATION_REFRESH_AGE};
+use crate::limits::LOCATE_CONFIRM_BACKOFF;
 use crate::testing::{FakeMaster, until};
 
 fn start(master: &Arc<FakeMaster>) -> (MasterClient, Arc<ManualClock>) {
@@ -150,7 +150,7 @@ async fn stalled_lookup_does_not_block_others() {
 }
 
 #[tokio::test]
-async fn watch_updates_cache_and_reconnect_invalidates_it() {
+async fn watch_updates_cache_and_only_an_older_map_invalidates_it() {
     let master = FakeMaster::new([2, 3]);
     let (client, _) = start(&master);
     wait_for_watch(&master, 1).await;
@@ -162,10 +162,15 @@ async fn watch_updates_cache_and_reconnect_invalidates_it() {
     assert_eq!(first_address(&client, 3).await, "moved-3:1");
     assert_eq!(master.fetches.load(Ordering::SeqCst), fetches);
 
-    // The volume moves while the watch is down.
     master.close_watches();
-    master.volumes.lock().insert(3, "elsewhere:1".to_owned());
     wait_for_watch(&master, 2).await;
+    assert_eq!(first_address(&client, 3).await, "moved-3:1");
+    assert_eq!(master.fetches.load(Ordering::SeqCst), fetches, "the watch has resumed");
+
+    // The version of a fake change is its volume's id, so it goes back, as with new masters.
+    master.volumes.lock().insert(3, "elsewhere:1".to_owned());
+    master.move_away(2);
+    until("the change", || locations.has_first_address(VolumeId(2), "moved-2:1")).await;
     assert_eq!(first_address(&client, 3).await, "elsewhere:1");
 
     master.volumes.lock().insert(3, "again:1".to_owned());
@@ -284,7 +289,7 @@ async fn cached_location_survives_failed_fetch() {
     wait_for_watch(&master, 1).await;
     client.mark_location_stale(VolumeId(3));
     assert_eq!(first_address(&client, 3).await, "here:1");
-    // A leader change marks all entries as possibly stale.
+    // A watch that cannot resume marks all entries as possibly stale.
     master.close_watches();
     wait_for_watch(&master, 2).await;
     master.has_no_quorum.store(true, Ordering::SeqCst);
@@ -334,18 +339,4 @@ async fn stale_map_does_not_replace_newer_entry() {
         *client.0.locations.confirm_not_before.lock() = Duration::ZERO;
         assert_eq!(first_address(&client, 3).await, expected, "version {version}");
     }
-}
-
-#[tokio::test]
-async fn old_location_is_refreshed_in_background() {
-    let master = FakeMaster::new([3]);
-    let (client, clock) = start(&master);
-    wait_for_watch(&master, 1).await;
-    assert_eq!(first_address(&client, 3).await, "here:1");
-    // No change is sent, as when a server fails or returns, which does not change the map.
-    master.volumes.lock().insert(3, "elsewhere:1".to_owned());
-    clock.advance(LOCATION_REFRESH_AGE + Duration::from_millis(1));
-    assert_eq!(first_address(&client, 3).await, "here:1", "the refresh does not block readers");
-    let locations = client.0.locations.clone();
-    until("the new location", || locations.has_first_address(VolumeId(3), "elsewhere:1")).await;
 }

@@ -1,5 +1,6 @@
 //! The masters' replies, as domain types.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -189,4 +190,11 @@ pub struct VolumePage {
     pub version: u64,
     /// The highest volume id ever assigned. 0 if the request named an id that the masters know nothing about.
     pub last_assigned: VolumeId,
+}
+
+/// A message of the masters' change stream.
+pub(crate) struct MapChange {
+    pub page: VolumePage,
+    /// All servers that are presumed dead, if they have changed.
+    pub dead_servers: Option<BTreeSet<NodeId>>,
 }

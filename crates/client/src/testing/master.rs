@@ -106,7 +106,12 @@ impl FakeMaster {
         let volumes = self.volumes.lock();
         let records = ids.filter_map(|id| volumes.get(&id).map(|address| self.record(id, address)));
         let version = self.version.load(Ordering::SeqCst);
-        VolumeMapReply { volumes: records.collect(), version, more: false, last_assigned: LAST_ASSIGNED }
+        VolumeMapReply {
+            volumes: records.collect(),
+            version,
+            last_assigned: LAST_ASSIGNED,
+            ..Default::default()
+        }
     }
 
     fn record(&self, id: u32, addresses: &str) -> VolumeRecord {
