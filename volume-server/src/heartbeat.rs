@@ -2,6 +2,7 @@
 //! always opens the connection.
 //!
 //! Each stream starts with a full report. Changes follow every second, or as soon as a command completes.
+//! Volumes that have only been read take turns, so that reads do not multiply the masters' work.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -35,6 +36,11 @@ const RECONNECT: RetryPolicy = RetryPolicy {
     initial_delay: Duration::from_millis(50),
     max_delay: Duration::from_millis(500),
 };
+
+/// The masters learn of a volume's reads within this time, or within `check_every` if that is shorter.
+const READS_DELAY_MAX: Duration = Duration::from_mins(1);
+/// A report may always carry this many volumes that have only been read.
+const READ_VOLUMES_PER_REPORT_MIN: usize = 16;
 
 /// Why a stream to a master ended.
 #[derive(Debug, thiserror::Error)]
@@ -92,8 +98,7 @@ pub(crate) struct Heartbeat {
     /// A random id for this run of the server.
     instance: u128,
     sequence: u64,
-    /// The volumes as last reported on this stream.
-    reported: HashMap<VolumeId, VolumeInfo>,
+    reported: ReportedVolumes,
     reported_shards: BTreeMap<ShardId, ShardReport>,
 }
 
@@ -107,7 +112,7 @@ impl Heartbeat {
     ) -> Self {
         let (store, replication, queue, maintenance) = components;
         let instance = random.u128();
-        let reported = HashMap::new();
+        let reported = ReportedVolumes::default();
         Self {
             config,
             store,
@@ -213,6 +218,7 @@ impl Heartbeat {
         self.status.last_contact.send_replace(Some(self.clock.monotonic()));
         let queued = match command {
             Command::Acknowledge(settings) => {
+                self.reported.check_every = settings.map(|settings| settings.check_every);
                 self.replication.tiers.configure(settings);
                 return Ok(false);
             }
@@ -259,16 +265,9 @@ impl Heartbeat {
     fn reports(&mut self, full: bool, commanded_volumes: &HashSet<VolumeId>) -> Vec<Report> {
         let infos = self.replication.infos();
         let digest = hay_common::model::volumes_digest(infos.iter().map(|i| (i.id, i.epoch, i.state)));
-        let removed = if full { Vec::new() } else { self.removed_volumes(&infos) };
-        let volumes = infos.iter().filter_map(|info| {
-            let before = self.reported.get(&info.id);
-            let is_due = full || commanded_volumes.contains(&info.id) || before != Some(info);
-            // The store counts reads since startup, but a report carries the reads since the last report.
-            let reads = info.reads.saturating_sub(before.map_or(0, |b| b.reads));
-            is_due.then(|| VolumeInfo { reads, ..info.clone() })
-        });
-        let volumes = volumes.collect();
-        self.reported = infos.into_iter().map(|info| (info.id, info)).collect();
+        let removed = self.reported.remove_missing(&infos);
+        let removed = if full { Vec::new() } else { removed };
+        let volumes = self.reported.take_due(infos, |id| full || commanded_volumes.contains(&id));
         let parts = parts(volumes, HEARTBEAT_VOLUMES_MAX).into_iter().enumerate();
         let mut reports: Vec<Report> =
             parts.map(|(n, part)| self.message(full && n == 0, part, digest)).collect();
@@ -312,12 +311,58 @@ impl Heartbeat {
             cleaned: Vec::new(),
         }
     }
+}
 
-    /// The volumes that have disappeared since the last report.
-    fn removed_volumes(&self, infos: &[VolumeInfo]) -> Vec<VolumeId> {
+/// The volumes as last reported on this stream.
+#[derive(Default)]
+struct ReportedVolumes {
+    volumes: HashMap<VolumeId, VolumeInfo>,
+    /// The id of the last volume that was reported only because of its reads.
+    reads_cursor: u32,
+    /// How often the masters plan moves by heat, if they do.
+    check_every: Option<Duration>,
+}
+
+impl ReportedVolumes {
+    /// Forgets and returns the volumes that have disappeared since the last report.
+    fn remove_missing(&mut self, infos: &[VolumeInfo]) -> Vec<VolumeId> {
         let present: HashSet<VolumeId> = infos.iter().map(|i| i.id).collect();
-        self.reported.keys().copied().filter(|id| !present.contains(id)).collect()
+        self.volumes.extract_if(|id, _| !present.contains(id)).map(|(id, _)| id).collect()
     }
+
+    /// Selects the volumes for the next report, and records them as reported.
+    fn take_due(
+        &mut self,
+        infos: Vec<VolumeInfo>,
+        is_required: impl Fn(VolumeId) -> bool,
+    ) -> Vec<VolumeInfo> {
+        let delay = self.check_every.unwrap_or(READS_DELAY_MAX).clamp(HEARTBEAT_INTERVAL, READS_DELAY_MAX);
+        let read_count_max = infos.len().div_ceil(delay.div_duration_f64(HEARTBEAT_INTERVAL) as usize);
+        let (mut due, mut read) = (Vec::new(), Vec::new());
+        for info in infos {
+            match self.volumes.get(&info.id).filter(|_| !is_required(info.id)) {
+                Some(before) if *before == info => {}
+                Some(before) if without_reads(before) == without_reads(&info) => read.push(info),
+                _ => due.push(info),
+            }
+        }
+        read.sort_by_key(|info| (info.id.0 <= self.reads_cursor, info.id));
+        read.truncate(read_count_max.max(READ_VOLUMES_PER_REPORT_MIN));
+        self.reads_cursor = read.last().map_or(self.reads_cursor, |info| info.id.0);
+        due.append(&mut read);
+        for info in &mut due {
+            // The store counts reads since startup, but a report carries the reads since the last report.
+            let before = self.volumes.insert(info.id, info.clone());
+            info.reads = info.reads.saturating_sub(before.map_or(0, |before| before.reads));
+        }
+        due
+    }
+}
+
+fn without_reads(info: &VolumeInfo) -> VolumeInfo {
+    let mut info = info.clone();
+    (info.reads, info.tiering.heat.score, info.tiering.heat.read_ms) = (0, 0, 0);
+    info
 }
 
 /// Splits `all` into parts of at most `max` items. The last part is always shorter, which is how the master
@@ -349,7 +394,33 @@ async fn send(reports: &mpsc::Sender<Report>, due: Vec<Report>) -> Result<(), St
 
 #[cfg(test)]
 mod tests {
-    use super::parts;
+    use super::*;
+    use crate::maintenance::tests::info;
+
+    #[test]
+    fn reads_are_reported_in_turns_and_other_changes_at_once() {
+        for (check_every_s, turns) in
+            [(None, 60), (Some(3600), 60), (Some(10), 10), (Some(1), 1), (Some(0), 1)]
+        {
+            let check_every = check_every_s.map(Duration::from_secs);
+            let mut reported = ReportedVolumes { check_every, ..Default::default() };
+            let mut infos: Vec<_> = (1..=1200).map(|id| info(id, 0)).collect();
+            assert_eq!(reported.take_due(infos.clone(), |_| false), infos);
+            let mut seen = HashSet::new();
+            for second in 1..=turns {
+                for info in &mut infos {
+                    info.reads += 1;
+                    info.tiering.heat.add(1, second * 1000);
+                }
+                let due = reported.take_due(infos.clone(), |_| false);
+                assert_eq!(due.len() as u64, 1200 / turns);
+                assert!(due.iter().all(|info| info.reads == second && seen.insert(info.id)));
+            }
+            infos[999].damaged = true;
+            let due = reported.take_due(infos, |id| id.0 == 1100);
+            assert_eq!((due[0].id.0, due[1].id.0), (1000, 1100));
+        }
+    }
 
     #[test]
     fn last_report_part_is_never_full() {

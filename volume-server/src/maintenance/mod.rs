@@ -17,7 +17,7 @@ mod select;
 mod table;
 mod task;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(crate) use context::pause_after_step;
 pub(crate) use job::MaintenanceJob;

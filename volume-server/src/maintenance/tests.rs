@@ -16,7 +16,7 @@ const THRESHOLDS: Thresholds =
     Thresholds { garbage_percent: 30, is_garbage_urgent: false, scrub_every: Duration::ZERO };
 const NOW: Duration = Duration::from_secs(1000);
 
-fn info(id: u32, garbage_bytes: u64) -> VolumeInfo {
+pub(crate) fn info(id: u32, garbage_bytes: u64) -> VolumeInfo {
     VolumeInfo {
         id: VolumeId(id),
         epoch: Epoch(1),
