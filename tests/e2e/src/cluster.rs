@@ -5,6 +5,8 @@ pub(crate) mod abandon;
 mod corruption;
 mod database;
 mod disaster_recovery;
+#[cfg(feature = "interop")]
+mod distributed;
 mod downloads;
 mod empty_start;
 mod faults;

@@ -3,5 +3,6 @@
 pub mod checker;
 pub mod clients;
 pub mod directory;
+pub mod s3;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,10 @@
 //! A temporary CockroachDB cluster on loopback.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{READY_CHECK_INTERVAL, READY_CHECKS_MAX, bin_dir, or_panic};
 
@@ -18,6 +16,8 @@ const CLEANUP_SCRIPT: &str =
 pub struct Cockroach {
     dir: PathBuf,
     ports: Vec<u16>,
+    /// The ports that filers and other nodes call.
+    advertised: Vec<u16>,
     nodes: Vec<Option<Child>>,
     _cleanup: Child,
 }
@@ -25,14 +25,7 @@ pub struct Cockroach {
 impl Cockroach {
     /// Starts a cluster of `count` nodes.
     pub fn start(count: usize) -> Self {
-        let dir = or_panic(tempfile::Builder::new().prefix("hay-cockroach-").tempdir(), "create a directory")
-            .keep();
-        let mut cleanup = Command::new("sh");
-        cleanup.args(["-c", CLEANUP_SCRIPT, "cleanup"]).arg(&dir).stdin(Stdio::piped());
-        let cleanup =
-            or_panic(cleanup.stdout(Stdio::null()).stderr(Stdio::null()).spawn(), "start the cleanup");
-        let ports = (0..count).map(|_| free_port()).collect();
-        let mut cluster = Self { dir, ports, nodes: (0..count).map(|_| None).collect(), _cleanup: cleanup };
+        let mut cluster = Self::stopped(count, |_, listen| listen);
         for node in 0..count {
             cluster.start_again(node);
             cluster.wait_for(node, "SELECT true");
@@ -40,8 +33,22 @@ impl Cockroach {
         cluster
     }
 
-    /// Starts a node on its data, without waiting for it.
-    pub fn start_again(&mut self, node: usize) {
+    /// Creates a cluster without starting its nodes. `proxy` maps a node and its address to the one that it advertises.
+    pub fn stopped(count: usize, proxy: impl Fn(usize, SocketAddr) -> SocketAddr) -> Self {
+        let dir = or_panic(tempfile::Builder::new().prefix("hay-cockroach-").tempdir(), "create a directory")
+            .keep();
+        let mut cleanup = Command::new("sh");
+        cleanup.args(["-c", CLEANUP_SCRIPT, "cleanup"]).arg(&dir).stdin(Stdio::piped());
+        let cleanup =
+            or_panic(cleanup.stdout(Stdio::null()).stderr(Stdio::null()).spawn(), "start the cleanup");
+        let ports: Vec<_> = (0..count).map(|_| free_port()).collect();
+        let advertised =
+            (0..count).map(|node| proxy(node, ([127, 0, 0, 1], ports[node]).into()).port()).collect();
+        Self { dir, ports, advertised, nodes: (0..count).map(|_| None).collect(), _cleanup: cleanup }
+    }
+
+    /// Starts a node on its data, without waiting for it. Returns its process id.
+    pub fn start_again(&mut self, node: usize) -> u32 {
         let program = or_panic(std::env::var("HAY_COCKROACH"), "read HAY_COCKROACH; run `make test-interop`");
         let path = self.dir.join(format!("{node}.log"));
         let log = || or_panic(File::options().create(true).append(true).open(&path), "open the node's log");
@@ -51,17 +58,20 @@ impl Cockroach {
         command.env("COCKROACH_SKIP_UPDATE_CHECK", "true").env("COCKROACH_CRASH_REPORTS", "");
         // The default takes minutes to replicate a new cluster's ranges.
         command.env("COCKROACH_SCAN_MAX_IDLE_TIME", "100ms");
+        // A node would otherwise exit when a busy disk delays a sync.
+        command.env("COCKROACH_ENGINE_MAX_SYNC_DURATION", "1h").env("COCKROACH_LOG_MAX_SYNC_DURATION", "1h");
         command.args(["start", "--insecure", "--http-addr=127.0.0.1:0", "--max-sql-memory=512MiB"]);
         command
             .arg(format!("--store=node{node}"))
+            .arg(format!("--advertise-addr=127.0.0.1:{}", self.advertised[node]))
             .arg(format!("--listen-addr=127.0.0.1:{}", self.ports[node]));
         if node > 0 {
-            command.arg(format!("--join=127.0.0.1:{}", self.ports[0]));
+            command.arg(format!("--join=127.0.0.1:{}", self.advertised[0]));
         }
         command.current_dir(&self.dir).stdin(Stdio::null()).stdout(log()).stderr(log());
         let child = or_panic(command.spawn(), "start a node");
         or_panic(fs::write(path.with_extension("pid"), format!("{}\n", child.id())), "record the process id");
-        self.nodes[node] = Some(child);
+        self.nodes[node].insert(child).id()
     }
 
     /// Kills a node with SIGKILL.
@@ -72,11 +82,12 @@ impl Cockroach {
         }
     }
 
-    /// Stops or continues a node. A stopped node keeps its connections and answers nothing, as if it were cut off.
-    pub fn set_paused(&self, node: usize, is_paused: bool) {
-        if let Some(child) = &self.nodes[node] {
-            let signal = if is_paused { Signal::STOP } else { Signal::CONT };
-            or_panic(kill_process(Pid::from_child(child), signal), "signal the node");
+    /// Ends a node's idle transactions, as `idle_in_transaction_session_timeout` does from version 20.2.
+    pub fn end_idle_transactions(&self, node: usize) {
+        let cancel = "CANCEL SESSIONS IF EXISTS SELECT session_id FROM crdb_internal.node_sessions \
+                      WHERE application_name = 'haystore filer' AND kv_txn IS NOT NULL AND active_queries = ''";
+        if let Err(error) = self.sql(node, "defaultdb", cancel) {
+            assert!(error.contains("timeout"), "{error}");
         }
     }
 
@@ -106,7 +117,7 @@ impl Cockroach {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let name = format!("test_{}", NEXT.fetch_add(1, Ordering::Relaxed));
         or_panic(self.sql(0, "defaultdb", &format!("CREATE DATABASE {name}")), "create a database");
-        let ports: Vec<_> = self.ports.iter().map(u16::to_string).collect();
+        let ports: Vec<_> = self.advertised.iter().map(u16::to_string).collect();
         let hosts = vec!["127.0.0.1"; ports.len()].join(",");
         format!("host={hosts} port={} user=root load_balance_hosts=random dbname={name}", ports.join(","))
     }

@@ -24,6 +24,8 @@ use std::time::Duration;
 
 pub use api::{Api, Response, encode_path};
 pub use browser::Browser;
+#[cfg(feature = "interop")]
+pub use cluster::Network;
 pub use cluster::{
     Cluster, Condition, DATABASE_PASSWORD, Link, Process, START_TIMEOUT, Topology, skewed_clock_env,
 };
@@ -39,7 +41,7 @@ pub use permits::{cluster_permit, disk_permit, load_permit};
 pub use ports::free_address;
 pub use raw::{RawConnection, RawResponse};
 pub use runbook::Runbook;
-pub use s3::{s3_send, s3_send_with};
+pub use s3::{s3_send, s3_send_with, s3_try_send};
 pub use server::{Environment, Server, StartOptions, shared_server};
 pub use trees::{compare_trees, files_containing, regular_files, same_bytes};
 pub use wait::{Stopwatch, eventually, eventually_async, wait_for_progress};

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::checker::{Observed, check};
 use super::directory::{Directory, Step, Tag};
+use super::s3::S3Client;
 use crate::harness::{Api, Response, encode_path, etag_of};
 
 /// More clients than directories, so that they contend.
@@ -24,6 +25,8 @@ struct Shared {
     clock: AtomicU64,
     stop: AtomicBool,
     changes: AtomicU64,
+    /// Changes since the last unanswered request.
+    streak: AtomicU64,
     /// Content tags by ETag.
     tags: Mutex<BTreeMap<String, Tag>>,
 }
@@ -40,15 +43,22 @@ pub struct Clients {
 impl Clients {
     /// `root` must be empty or absent.
     pub fn start(servers: &[Api], root: &str, seed: u64) -> Self {
+        Self::start_with_s3(servers, &[], root, seed)
+    }
+
+    /// Like `start`. Each of `s3` takes the place of a native client, on the same files.
+    pub fn start_with_s3(servers: &[Api], s3: &[S3Client], root: &str, seed: u64) -> Self {
         let shared = Arc::new(Shared {
             clock: AtomicU64::new(1),
             stop: AtomicBool::new(false),
             changes: AtomicU64::new(0),
+            streak: AtomicU64::new(0),
             tags: Mutex::default(),
         });
         let running = (0..CLIENTS).map(|number| {
             let client = Client {
                 api: servers[number as usize % servers.len()].clone(),
+                s3: s3.get(number as usize).cloned(),
                 shared: shared.clone(),
                 root: root.to_owned(),
                 random: StdRng::seed_from_u64(seed.wrapping_add(number)),
@@ -62,6 +72,12 @@ impl Clients {
     /// The number of changes acknowledged so far.
     pub fn changes(&self) -> u64 {
         self.shared.changes.load(Ordering::SeqCst)
+    }
+
+    /// The number of changes acknowledged since a request last failed.
+    #[cfg(feature = "interop")]
+    pub fn streak(&self) -> u64 {
+        self.shared.streak.load(Ordering::SeqCst)
     }
 
     /// Stops the clients and asserts that each directory's history is linearizable. Returns the number of
@@ -86,6 +102,7 @@ impl Clients {
 
 struct Client {
     api: Api,
+    s3: Option<S3Client>,
     shared: Arc<Shared>,
     root: String,
     random: StdRng,
@@ -100,21 +117,23 @@ impl Client {
         while !self.shared.stop.load(Ordering::SeqCst) {
             let file_key = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
             let invoked_at = self.tick();
-            let Some(step) =
-                self.perform(file_key.0, file_key.1, last_seen.get(&file_key).copied().flatten()).await
-            else {
-                continue;
-            };
-            let returned_at = step.is_answered().then(|| self.tick());
+            let step =
+                self.perform(file_key.0, file_key.1, last_seen.get(&file_key).copied().flatten()).await;
+            let returned_at = step.as_ref().is_some_and(Step::is_answered).then(|| self.tick());
+            if returned_at.is_none() {
+                self.shared.streak.store(0, Ordering::SeqCst);
+            }
+            let Some(step) = step else { continue };
             match &step {
                 Step::Put { tag, .. } | Step::PutIf { tag, succeeded: Some(true), .. } => {
                     last_seen.insert(file_key, Some(*tag))
                 }
-                Step::Stat { found, .. } => last_seen.insert(file_key, *found),
+                Step::Stat { found, .. } | Step::Set { tag: found, .. } => last_seen.insert(file_key, *found),
                 _ => None,
             };
             if returned_at.is_some() && step.is_change() {
                 self.shared.changes.fetch_add(1, Ordering::SeqCst);
+                self.shared.streak.fetch_add(1, Ordering::SeqCst);
             }
             history.push((file_key.0, Observed { invoked_at, returned_at, step }));
         }
@@ -127,6 +146,14 @@ impl Client {
 
     /// Performs one random operation. Returns `None` for an unanswered read, which carries no information.
     async fn perform(&mut self, directory: u32, name: u8, last_seen: Option<Tag>) -> Option<Step> {
+        if let Some(mut s3) = self.s3.take() {
+            let (tag, directory) = (self.content().0, format!("{}/d{directory}", self.root));
+            let step = tokio::task::block_in_place(|| {
+                s3.perform(&mut self.random, &directory, name, tag, last_seen)
+            });
+            self.s3 = Some(s3);
+            return step;
+        }
         let path = format!("{}/d{directory}/f{name}", self.root);
         match self.random.random_range(0..11) {
             0..3 => {
@@ -242,6 +269,6 @@ impl Client {
     }
 }
 
-fn content_for(tag: Tag) -> Vec<u8> {
+pub(super) fn content_for(tag: Tag) -> Vec<u8> {
     tag.to_string().into_bytes()
 }

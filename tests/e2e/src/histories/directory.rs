@@ -22,10 +22,14 @@ pub enum Step {
     Delete { name: u8, found: Option<bool> },
     /// A rename that replaces any file at `to`. `found` is whether `from` existed.
     Rename { from: u8, to: u8, found: Option<bool> },
+    /// A write, or without `tag` a delete, whose reply does not tell whether the file existed.
+    Set { name: u8, tag: Option<Tag>, is_answered: bool },
     /// A read of one file's tag.
     Stat { name: u8, found: Option<Tag> },
     /// A listing of the directory.
     List(BTreeMap<u8, Tag>),
+    /// A listing without tags.
+    Names(Vec<u8>),
 }
 
 impl Step {
@@ -36,12 +40,13 @@ impl Step {
             | Self::PutIf { succeeded: reply, .. }
             | Self::Delete { found: reply, .. }
             | Self::Rename { found: reply, .. } => reply.is_some(),
-            Self::Stat { .. } | Self::List(_) => true,
+            Self::Set { is_answered, .. } => *is_answered,
+            Self::Stat { .. } | Self::List(_) | Self::Names(_) => true,
         }
     }
 
     pub fn is_change(&self) -> bool {
-        !matches!(self, Self::Stat { .. } | Self::List(_))
+        !matches!(self, Self::Stat { .. } | Self::List(_) | Self::Names(_))
     }
 }
 
@@ -81,6 +86,8 @@ impl Model for Directory {
                 agrees(*found, tag.is_some()).then(|| tag.map_or_else(|| state.clone(), renamed))
             }
             Step::Stat { name, found } => (state.get(name) == found.as_ref()).then(|| state.clone()),
+            Step::Set { name, tag, .. } => Some(with(*name, *tag)),
+            Step::Names(found) => state.keys().eq(found).then(|| state.clone()),
             Step::List(found) => (state == found).then(|| state.clone()),
         }
     }

@@ -45,6 +45,12 @@ impl Process {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
     }
 
+    /// The value of a flag. A change takes effect at the next start.
+    #[cfg(feature = "interop")]
+    pub fn value_of(&mut self, flag: &str) -> &mut String {
+        self.args.iter_mut().skip_while(|arg| *arg != flag).nth(1).expect("the process has the flag")
+    }
+
     /// Starts the process and returns its id.
     pub fn start(&mut self) -> u32 {
         assert!(self.child.is_none(), "{} is already running", self.name);
