@@ -18,16 +18,20 @@ pub enum SourceEngine {
     Files(PathIndexMode),
     /// A PostgreSQL database.
     Postgres,
+    /// A database in the distributed mode.
+    Distributed,
 }
 
 fn parse_engine(text: &str) -> Result<SourceEngine, String> {
-    if text == "postgres" {
-        return Ok(SourceEngine::Postgres);
+    match text {
+        "postgres" => return Ok(SourceEngine::Postgres),
+        "distributed" => return Ok(SourceEngine::Distributed),
+        _ => {}
     }
     let all = PathIndexMode::ALL.map(PathIndexMode::as_str).join(", ");
     PathIndexMode::parse(text)
         .map(SourceEngine::Files)
-        .ok_or_else(|| format!("unknown engine {text:?}; expected {all} or postgres"))
+        .ok_or_else(|| format!("unknown engine {text:?}; expected {all}, postgres or distributed"))
 }
 
 /// `hay filer convert`.
@@ -40,6 +44,10 @@ Examples:
       --postgres-url-file ./postgres.url
   hay filer convert --dir ./filer --from postgres --to rocksdb \\
       --cluster-key ./cluster.key --postgres-url-file ./postgres.url
+  hay filer convert --dir ./data --to distributed --preload ./backup \\
+      --postgres-url-file ./cockroach.url
+  hay filer convert --dir ./data --from postgres --to distributed \\
+      --postgres-url-file ./postgres.url --to-url-file ./cockroach.url
 
 DIR is the --dir of `hay server` or `hay filer`. Stop the filer first, and restart it with the new
 --path-index-mode afterwards. The new database is read back and compared before it replaces the old one,
@@ -48,13 +56,16 @@ so the disk needs space for both. If the command is interrupted, run it again to
 Converting to PostgreSQL requires a filer that is the only member of its group, and an empty database.
 The old files are kept but not used. Before converting back, stop all filers that use the database. The
 files and the database are never active together: after an interruption, filers may refuse to start on
-either until you run the command again.")]
+either until you run the command again.
+
+The same holds for the distributed mode. To shorten the downtime, first run the command with --preload
+while the filers serve. Then stop them and run it without --preload, which writes only the differences.")]
 pub struct ConvertArgs {
     /// Directory of a stopped filer
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Current engine: memory, leveldb, rocksdb, rocksdb-per-tenant or postgres. Detected automatically,
-    /// except for postgres
+    /// Current engine: memory, leveldb, rocksdb, rocksdb-per-tenant, postgres or distributed. Detected
+    /// automatically, except for the last two
     #[arg(long, value_name = "ENGINE", value_parser = parse_engine)]
     pub from: Option<SourceEngine>,
     /// Engine to convert to
@@ -63,13 +74,19 @@ pub struct ConvertArgs {
     /// Whether tenants share database files or each have their own
     #[arg(long, value_enum, default_value = "shared")]
     pub layout: LayoutFlag,
-    /// With postgres: the cluster key file; defaults to DIR/cluster.key
+    /// With distributed: only copy this backup to the target, while the filers keep running
+    #[arg(long, value_name = "BACKUP_DIR")]
+    pub preload: Option<PathBuf>,
+    /// Between postgres and distributed: file with the URL of the target database
+    #[arg(long, value_name = "FILE")]
+    pub to_url_file: Option<PathBuf>,
+    /// With a database: the cluster key file; defaults to DIR/cluster.key
     #[arg(long, value_name = "FILE", env = "HAY_CLUSTER_KEY")]
     pub cluster_key: Option<PathBuf>,
     /// PostgreSQL connection settings.
     #[command(flatten)]
     pub postgres: PostgresFlags,
-    /// With postgres: allow connecting to a remote database without TLS
+    /// With a database: allow connecting to a remote database without TLS
     #[arg(long, env = "HAY_INSECURE_NO_TLS")]
     pub insecure_no_tls: bool,
 }
@@ -95,7 +112,7 @@ Examples:
   hay filer restored --cluster-key ./cluster.key \\
       --postgres-url-file ./postgres.url
 
-For filers with --path-index-mode postgres. For every restore: stop all filers, restore the dump, run
+For --path-index-mode postgres and distributed. For every restore: stop all filers, restore the dump, run
 this command, and start the filers. Otherwise the cluster cannot tell that the metadata is older than the
 volumes: `hay fsck --cluster --repair` would delete contents stored after the dump, and change feed
 clients would miss changes.

@@ -17,7 +17,8 @@ use super::backup_directory::{FORMAT, MANIFEST, Manifest, ROWS, sha256_file};
 use super::errors::local_error;
 use crate::flags::RestoreArgs;
 
-fn read(from: &Path) -> Result<(Manifest, BackupId, ClusterId), CommandError> {
+/// Reads the manifest of a backup, and verifies its rows file.
+pub(super) fn read_backup(from: &Path) -> Result<(Manifest, BackupId, ClusterId), CommandError> {
     let path = from.join(MANIFEST);
     let manifest_error = |cause: String| CommandError::local(format!("{}: {cause}", path.display()));
     let text = std::fs::read(&path).map_err(|error| manifest_error(error.to_string()))?;
@@ -59,7 +60,7 @@ pub fn restore_backup(
     random: &SharedRandom,
     clock: &SharedClock,
 ) -> Result<(Manifest, PathIndexMode, u64), CommandError> {
-    let (manifest, backup, cluster) = read(&args.from)?;
+    let (manifest, backup, cluster) = read_backup(&args.from)?;
     if let Some(warning) = expiry_warning(&manifest, clock.wall_ms()) {
         let text = format!(
             "{warning}. Files deleted after {} may have lost their contents, and would be listed but unreadable. \

@@ -9,15 +9,15 @@ use super::database::database;
 use super::errors::local_error;
 use crate::flags::RestoredArgs;
 
-/// Records in the filers' PostgreSQL database that it was restored from a dump.
+/// Records in the filers' shared database that it was restored from a dump.
 pub fn restored(
     args: &RestoredArgs,
     out: Output,
     random: SharedRandom,
     clock: SharedClock,
 ) -> Result<Exit, CommandError> {
-    let (database, cluster) = database(&args.database)?;
     let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
+    let (database, cluster) = runtime.block_on(database(&args.database))?;
     let marked = runtime.block_on(hay_filer::mark_restored(&database, cluster, random, clock));
     let backup = marked.map_err(local_error)?;
     if out.json() {

@@ -1,8 +1,9 @@
 //! `hay filer shared-content`.
 
 use hay_command::{CommandError, Exit, Output};
+use hay_common::ids::ClusterId;
 use hay_common::units::pluralize;
-use hay_filer::{SharedContent, SharedContentSteps};
+use hay_filer::{PostgresAddress, SharedContent, SharedContentSteps};
 use indicatif::ProgressBar;
 use serde_json::json;
 
@@ -12,13 +13,18 @@ use crate::flags::{SharedContentArgs, SharedContentStep as Step};
 
 /// Runs one step of building the shared-content index, or queries it.
 pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, CommandError> {
-    let (database, cluster) = database(&args.database)?;
     let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
+    let (database, cluster) = runtime.block_on(database(&args.database))?;
     runtime.block_on(async {
-        let index = SharedContent::at(&database, cluster).await.map_err(local_error)?;
         if args.step == Step::List {
-            return list(args, &index, out).await;
+            return list(args, &database, cluster, out).await;
         }
+        if database.is_distributed() {
+            return Err(CommandError::usage(
+                "the distributed mode has no shared-content index; `list` works without it",
+            ));
+        }
+        let index = SharedContent::at(&database, cluster).await.map_err(local_error)?;
         let bar = ProgressBar::new_spinner().with_message("entries scanned");
         let mut progress = |entries| bar.inc(entries);
         let result = match args.step {
@@ -53,11 +59,22 @@ fn show(steps: SharedContentSteps, out: Output) -> Result<Exit, CommandError> {
     Ok(Exit::Ok)
 }
 
-async fn list(args: &SharedContentArgs, index: &SharedContent, out: Output) -> Result<Exit, CommandError> {
+async fn list(
+    args: &SharedContentArgs,
+    database: &PostgresAddress,
+    cluster: ClusterId,
+    out: Output,
+) -> Result<Exit, CommandError> {
     let Some(tenant) = args.tenant else {
         return Err(CommandError::usage("`list` requires --tenant ID".to_owned()));
     };
-    let contents = index.of(tenant, &args.after, args.limit).await.map_err(local_error)?;
+    let contents = if database.is_distributed() {
+        let scan = SharedContent::of_distributed(database, cluster, tenant, args.after.clone(), args.limit);
+        scan.await.map_err(local_error)?
+    } else {
+        let index = SharedContent::at(database, cluster).await.map_err(local_error)?;
+        index.of(tenant, &args.after, args.limit).await.map_err(local_error)?
+    };
     if out.json() {
         let all: Vec<_> =
             contents.iter().map(|(hash, others)| json!({ "hash": hash, "others": others })).collect();

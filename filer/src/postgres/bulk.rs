@@ -1,12 +1,12 @@
 //! Bulk import into an unused database, and bulk export from one whose filers have stopped. Each is a single
-//! transaction, so it is atomic.
+//! transaction, unless its caller commits in batches.
 
 use std::collections::BTreeMap;
 
 use deadpool_postgres::ClientWrapper;
 use hay_common::ids::ClusterId;
 use hay_namespace::rows::{Rows, RowsError};
-use hay_namespace::schema::keys::Key;
+use hay_namespace::schema::keys::{self, Key};
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
@@ -17,6 +17,7 @@ use super::failure::TransactionError;
 use super::locks::LockMode;
 use super::migrations::ActiveLocation;
 use super::rows::{Purpose, ReadCache, TransactionRows};
+use super::statements::engine_error;
 use super::tables;
 use super::transaction::write;
 use super::{migrations, shared_content};
@@ -29,6 +30,7 @@ const IS_EMPTY: &str = "SELECT NOT EXISTS (SELECT 1 FROM metadata) AND NOT EXIST
 /// Marks the database inactive; `left_at` is when the metadata was moved out. A retry keeps the move id.
 const DEACTIVATE: &str = "UPDATE cluster SET left_at = now(), \
          move_id = CASE WHEN left_at IS NULL THEN gen_random_uuid() ELSE move_id END RETURNING move_id";
+const DEACTIVATE_AS: &str = "UPDATE cluster SET left_at = now(), move_id = $1";
 const ACTIVATE: &str = "UPDATE cluster SET left_at = NULL, move_id = NULL";
 
 /// The state of the metadata in a database. A *move* transfers the metadata between a filer's directory and a
@@ -40,7 +42,7 @@ pub(crate) enum DatabaseState {
     /// The database holds the active metadata.
     Active,
     /// The database holds an inactive copy, left by an export or an unfinished import. The active metadata is
-    /// in a filer's directory. Contains the move id.
+    /// elsewhere. Contains the move id.
     Inactive(Option<Uuid>),
 }
 
@@ -75,6 +77,14 @@ impl Bulk {
         Ok(Self { connection, runtime: Handle::current(), state })
     }
 
+    /// Returns the state of a database that has metadata, without stopping its filers.
+    pub async fn peek(database: &Address, cluster: ClusterId) -> Result<DatabaseState, OpenError> {
+        Ok(match migrations::claim(&*database.connect().await?, cluster).await? {
+            ActiveLocation::Directory(move_id) => DatabaseState::Inactive(move_id),
+            ActiveLocation::Database => DatabaseState::Active,
+        })
+    }
+
     /// Returns the state of the database when the transaction began.
     pub fn state(&self) -> DatabaseState {
         self.state
@@ -89,6 +99,12 @@ impl Bulk {
 
     /// Writes rows, blocking the thread. An error aborts the transaction.
     pub fn write(&self, rows: BTreeMap<Key, Option<Vec<u8>>>) -> Result<(), RowsError> {
+        // Counters are written as a difference.
+        if rows.contains_key(&keys::counters()) {
+            self.runtime
+                .block_on(self.connection.batch_execute("DELETE FROM counters"))
+                .map_err(engine_error)?;
+        }
         // Replies that are stored for deduplicating retries get the log time 0, because theirs is unknown.
         let writes = writes(&rows, &ReadCache::new(), LockMode::Exclusive, 0, 0)?;
         let written = self.runtime.block_on(write(&self.connection, &writes));
@@ -103,6 +119,16 @@ impl Bulk {
     /// Marks the database inactive as of the commit, and returns the move id.
     pub async fn deactivate(&self) -> Result<Uuid, OpenError> {
         Ok(self.connection.query_one(DEACTIVATE, &[]).await?.try_get(0)?)
+    }
+
+    /// Like [`Bulk::deactivate`], with a given move id.
+    pub async fn deactivate_as(&self, move_id: Uuid) -> Result<(), OpenError> {
+        Ok(self.connection.execute(DEACTIVATE_AS, &[&move_id]).await.map(drop)?)
+    }
+
+    /// Commits one batch of a move into an inactive database.
+    pub async fn commit_and_begin(&self) -> Result<(), OpenError> {
+        Ok(self.connection.batch_execute("COMMIT; BEGIN").await?)
     }
 
     /// Commits the transaction. The exclusive lock is held until this value is dropped.

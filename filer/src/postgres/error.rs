@@ -29,14 +29,16 @@ pub enum OpenError {
         /// The expected cluster.
         expected: ClusterId,
     },
-    /// The metadata was moved to a filer's directory.
+    /// The metadata was moved elsewhere, or has not been moved here completely.
     #[error(
-        "the database is inactive: its metadata was moved to a filer's directory; start the filer from that \
-         directory. If the directory is inactive too, the move was interrupted; repeat the `hay filer convert` \
-         command. If the directory is lost, `UPDATE cluster SET left_at = NULL` reactivates the database with its \
-         old contents"
+        "the database is inactive: its metadata was moved elsewhere, or a move into it is unfinished; start the \
+         filer on the move's other side, or finish the move with `hay filer convert`. If the other side is lost, \
+         see docs/operations/postgresql.md"
     )]
     Inactive,
+    /// Another process wrote to the database during an offline command.
+    #[error("a filer or another command has used the database meanwhile; stop it and repeat this command")]
+    Changed,
     /// The filer at this address is using the database.
     #[error("the database is in use by the filer at {0}; stop all filers first")]
     InUse(String),

@@ -122,7 +122,7 @@ pub(super) async fn migrate_and_claim(
     result
 }
 
-async fn claim(client: &Client, expected: ClusterId) -> Result<ActiveLocation, OpenError> {
+pub(super) async fn claim(client: &Client, expected: ClusterId) -> Result<ActiveLocation, OpenError> {
     let select_owner = "SELECT cluster_id, left_at IS NOT NULL, move_id FROM cluster";
     let Some(row) = client.query_opt(select_owner, &[]).await? else {
         client.execute("INSERT INTO cluster (cluster_id) VALUES ($1)", &[&expected.0]).await?;

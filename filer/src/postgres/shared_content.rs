@@ -14,7 +14,9 @@ pub(super) mod write_path;
 use std::sync::Arc;
 
 use deadpool_postgres::ClientWrapper;
+use hay_common::clock::SystemClock;
 use hay_common::ids::{ClusterId, TenantId};
+use hay_common::random::SeededRandom;
 use hay_namespace::rows::RowsError;
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::{LogTimeRow, Row};
@@ -22,7 +24,9 @@ use tokio::runtime::Handle;
 
 use self::jobs::{Worker, queue_backfill};
 use self::write_path::IS_DEPLOYED;
+use super::bulk::DatabaseState;
 use super::connect::Address;
+use super::distributed::open::offline::OfflineTable;
 use super::error::OpenError;
 use super::failure::TransactionError;
 use super::locks::Isolation;
@@ -145,6 +149,24 @@ impl SharedContent {
         let is_citus = migrations::is_citus(&connection).await?;
         migrations::migrate(&connection, cluster, is_citus).await?;
         Ok(Self { connection: Arc::new(connection), isolation: Isolation { is_citus } })
+    }
+
+    /// Like [`Self::of`], for a database in the distributed mode. It has no index, so all trees are scanned.
+    pub async fn of_distributed(
+        database: &Address,
+        cluster: ClusterId,
+        tenant: TenantId,
+        after: String,
+        limit: u32,
+    ) -> Result<Vec<(String, u64)>, OpenError> {
+        // A query uses randomness only to space its retries.
+        let table =
+            OfflineTable::open(database, cluster, SystemClock::shared(), SeededRandom::shared(0)).await?;
+        let task = tokio::task::spawn_blocking(move || match table.inspect()? {
+            DatabaseState::Inactive(_) => Err(OpenError::Inactive),
+            _ => table.query(&|rows| scan::contents_of(rows, tenant, &after, limit as usize)),
+        });
+        task.await.map_err(TransactionError::from)?
     }
 
     /// Returns the completed steps.

@@ -3,8 +3,13 @@
 //! The directory is opened as the filer would open it, so the log is replayed into the engine. On export the
 //! rows pass through a new log, from which filers that join later receive them. The copy is read back and
 //! compared before it is activated, and the two sides are never both active. See [`plan`].
+//!
+//! Moves to and from the distributed mode are in [`batched`].
 
+mod batched;
+mod mirror;
 mod plan;
+mod sides;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,12 +25,13 @@ use hay_namespace::rows::{Order, Rows, RowsError, Walk};
 use hay_namespace::schema::keys::{self, Key};
 use tokio::runtime::Handle;
 
+pub use self::batched::{Move, Moved};
 use self::plan::{Blocker, DirState, NextStep};
 use super::config::FilerConfig;
 use crate::postgres::{Address, Bulk, OpenError};
 use crate::store::{
-    Effort, Layout, LayoutError, OpenStoreError, Reader, RowsSummary, Step, SummaryBuilder, all_keys,
-    open_local, to_failure,
+    Effort, EngineError, Layout, LayoutError, OpenStoreError, Reader, RowsSummary, Step, SummaryBuilder,
+    all_keys, open_local, to_failure,
 };
 
 /// Bytes of rows per write batch. A batch must fit in one log command.
@@ -58,8 +64,17 @@ pub enum ConversionError {
     #[error("cannot copy the metadata: {0}")]
     Copy(Failure),
     /// The copy differs from the source.
-    #[error("the copy differs from the source metadata and was not activated")]
+    #[error("the copy differs from the source metadata and was not activated; repeat the command")]
     Different,
+    /// A batched move failed.
+    #[error("the move has stopped; repeat the command to resume it")]
+    Interrupted(#[from] EngineError),
+    /// The source of a batched move is not the active side.
+    #[error(
+        "the source does not hold the active metadata; name the store's current mode with --from, or finish the \
+         interrupted move without --preload"
+    )]
+    InactiveSource,
 }
 
 impl From<LayoutError> for ConversionError {

@@ -38,7 +38,7 @@ mod volume_clients;
 mod webhooks;
 
 pub use self::config::{FilerConfig, FilerDeps, FilerNetwork, PathIndexMode, default_cache_size_mb};
-pub use self::conversion::{ConversionError, Progress, from_postgres, into_postgres};
+pub use self::conversion::{ConversionError, Move, Moved, Progress, from_postgres, into_postgres};
 pub use self::filer::{Filer, StartError};
 pub use self::forced_recovery::{force_single_node, forced_recovery};
 pub(crate) use self::gc_status::GcStatus;

@@ -8,7 +8,7 @@ use hay_namespace::rows::RowsError;
 use hay_namespace::schema::keys::{self, Key};
 use hay_namespace::schema::values::{BackupRow, RestoredRow, Row};
 
-use crate::postgres::{Address, Bulk, DatabaseState, OpenError};
+use crate::postgres::{Address, Bulk, DatabaseState, OfflineTable, OpenError};
 
 /// Returns the rows that mark the metadata as [restored](crate::store::restore) from a backup taken now,
 /// which is retained until an operator releases it. `since_ms` is the log time.
@@ -31,6 +31,14 @@ fn database_error(error: RowsError) -> OpenError {
     OpenError::Database(format!("{error}{}", source.unwrap_or_default()))
 }
 
+fn check_active(state: DatabaseState) -> Result<(), OpenError> {
+    match state {
+        DatabaseState::Active => Ok(()),
+        DatabaseState::Empty => Err(OpenError::Empty),
+        DatabaseState::Inactive(_) => Err(OpenError::Inactive),
+    }
+}
+
 /// Marks a database as restored from a dump, and returns the id of the backup that is retained from then on.
 /// Call this after every restore and before any filer starts, because a dump cannot record its own restore.
 pub async fn mark_restored(
@@ -39,12 +47,19 @@ pub async fn mark_restored(
     random: SharedRandom,
     clock: SharedClock,
 ) -> Result<BackupId, OpenError> {
-    let bulk = Bulk::begin(database, cluster).await?;
-    match bulk.state() {
-        DatabaseState::Active => {}
-        DatabaseState::Empty => return Err(OpenError::Empty),
-        DatabaseState::Inactive(_) => return Err(OpenError::Inactive),
+    if database.is_distributed() {
+        let table = OfflineTable::open(database, cluster, clock.clone(), random.clone()).await?;
+        let task = tokio::task::spawn_blocking(move || {
+            check_active(table.inspect()?)?;
+            table.check_unused()?;
+            let since_ms = table.query(&|rows| log_time(rows))?;
+            let (backup, rows) = restore_marker_rows(since_ms, random.as_ref(), clock.as_ref());
+            table.write(rows.into_iter().map(|row| (row.0, Some(row.1))).collect()).map(|()| backup)
+        });
+        return task.await.map_err(|error| OpenError::Database(error.to_string()))?;
     }
+    let bulk = Bulk::begin(database, cluster).await?;
+    check_active(bulk.state())?;
     let task = tokio::task::spawn_blocking(move || -> Result<_, RowsError> {
         let since_ms = log_time(&bulk.rows())?;
         let (backup, rows) = restore_marker_rows(since_ms, random.as_ref(), clock.as_ref());

@@ -25,7 +25,7 @@ use super::open::open;
 use super::verify::snapshot_database;
 
 /// Size of the block cache during a restore.
-const CACHE_BYTES: usize = 32 << 20;
+pub(super) const CACHE_BYTES: usize = 32 << 20;
 /// Bytes of rows per write batch.
 const BATCH_BYTES: usize = 1 << 20;
 

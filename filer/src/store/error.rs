@@ -27,7 +27,7 @@ pub enum OpenStoreError {
     InUse(PathBuf),
     /// PostgreSQL is configured, but the directory holds active metadata.
     #[error(
-        "{} contains metadata that has not been moved to PostgreSQL; run `hay filer convert --to postgres`, or specify a new directory",
+        "{} contains metadata that has not been moved to a database; run `hay filer convert --to postgres` or `--to distributed`, or specify a new directory",
         .0.display()
     )]
     NotInPostgres(PathBuf),
@@ -46,9 +46,9 @@ pub enum OpenStoreError {
     },
     /// The metadata was moved to PostgreSQL.
     #[error(
-        "the metadata of {dir} is in PostgreSQL; start with --path-index-mode postgres, or move it back with \
-         `hay filer convert --from postgres`. If the database is inactive too, a move was interrupted; repeat its \
-         `hay filer convert` command", dir = .0.display()
+        "the metadata of {dir} is in a database; start with --path-index-mode postgres or distributed, or move it \
+         back with `hay filer convert --from postgres` or `--from distributed`. If the database is inactive too, a \
+         move was interrupted; repeat its `hay filer convert` command", dir = .0.display()
     )]
     InPostgres(PathBuf),
     /// The database has a different format version.

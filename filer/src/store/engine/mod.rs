@@ -29,7 +29,7 @@ pub(super) use self::manifest::Tail;
 pub(super) use self::memory::NAME as ROWS_FILE;
 use self::memory::{Memory, MemoryView};
 use self::rocks::{Rocks, RocksView, read_only_options, verification_options};
-pub(crate) use self::rows_file::{RowSink, RowsWriter, read_rows};
+pub(crate) use self::rows_file::{RowSink, RowsReader, RowsWriter, read_rows};
 pub use self::types::EngineError;
 pub(crate) use self::types::all_keys;
 pub(super) use self::types::{Changes, ReadMode};

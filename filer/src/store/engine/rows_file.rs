@@ -10,7 +10,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::damage::{corrupt_file, read_error};
 use super::types::EngineError;
@@ -67,45 +67,83 @@ impl<W: Write> RowsWriter<W> {
 /// A callback that receives each row.
 pub type RowSink<'t> = dyn FnMut(&[u8], &[u8]) -> Result<(), EngineError> + 't;
 
-/// Passes the rows of the file at `path` to `sink`, reading one block at a time.
+/// Passes the rows of the file at `path` to `sink`.
 pub fn read_rows(path: &Path, sink: &mut RowSink<'_>) -> Result<(), EngineError> {
-    let mut file = BufReader::new(File::open(path).map_err(|error| read_error(path, error))?);
-    let corrupt = |reason| corrupt_file(path, reason);
-    let read = |file: &mut BufReader<File>, bytes: &mut [u8]| {
-        file.read_exact(bytes).map_err(|error| read_error(path, error))
-    };
-    let mut magic = [0; 8];
-    read(&mut file, &mut magic)?;
-    if magic != *MAGIC {
-        return Err(corrupt("wrong magic number"));
+    let mut reader = RowsReader::open(path)?;
+    while let Some((key, value)) = reader.peek()? {
+        sink(key, value)?;
+        reader.advance();
     }
-    loop {
-        let (mut len, mut checksum) = ([0; 4], [0; 4]);
-        read(&mut file, &mut len)?;
-        read(&mut file, &mut checksum)?;
-        let len = u32::from_le_bytes(len);
+    Ok(())
+}
+
+type KeyValue<'r> = (&'r [u8], &'r [u8]);
+
+/// Reads a rows file, one block at a time.
+pub struct RowsReader {
+    file: BufReader<File>,
+    path: PathBuf,
+    /// Empty at the end of the file.
+    block: Vec<u8>,
+    /// The offsets of the current row and, after `peek`, of the next one.
+    offset: usize,
+    next_offset: usize,
+}
+
+impl RowsReader {
+    pub fn open(path: &Path) -> Result<Self, EngineError> {
+        let file = BufReader::new(File::open(path).map_err(|error| read_error(path, error))?);
+        let mut reader = Self { file, path: path.to_owned(), block: Vec::new(), offset: 0, next_offset: 0 };
+        if reader.read_array::<8>()? != *MAGIC {
+            return Err(corrupt_file(path, "wrong magic number"));
+        }
+        reader.read_block()?;
+        Ok(reader)
+    }
+
+    /// Returns the current row, or `None` at the end.
+    pub fn peek(&mut self) -> Result<Option<KeyValue<'_>>, EngineError> {
+        if self.offset == self.block.len() && !self.block.is_empty() {
+            self.read_block()?;
+        }
+        if self.block.is_empty() {
+            return Ok(None);
+        }
+        let row = self.block.get(self.offset..).and_then(split_row);
+        let (key, value, rest) =
+            row.ok_or_else(|| corrupt_file(&self.path, "a row extends past the end of its block"))?;
+        self.next_offset = self.block.len() - rest.len();
+        Ok(Some((key, value)))
+    }
+
+    /// Moves past the row that `peek` returned.
+    pub fn advance(&mut self) {
+        self.offset = self.next_offset;
+    }
+
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], EngineError> {
+        let mut bytes = [0; N];
+        self.file.read_exact(&mut bytes).map_err(|error| read_error(&self.path, error))?;
+        Ok(bytes)
+    }
+
+    fn read_block(&mut self) -> Result<(), EngineError> {
+        let (len, checksum) =
+            (u32::from_le_bytes(self.read_array()?), u32::from_le_bytes(self.read_array()?));
+        let path = &self.path;
         if len > BLOCK_BYTES_MAX {
-            return Err(corrupt("invalid block length"));
+            return Err(corrupt_file(path, "invalid block length"));
         }
-        let mut block = vec![0; len as usize];
-        read(&mut file, &mut block)?;
-        if crc32c::crc32c(&block) != u32::from_le_bytes(checksum) {
-            return Err(corrupt("checksum mismatch"));
+        (self.block, self.offset, self.next_offset) = (vec![0; len as usize], 0, 0);
+        self.file.read_exact(&mut self.block).map_err(|error| read_error(path, error))?;
+        if crc32c::crc32c(&self.block) != checksum {
+            return Err(corrupt_file(path, "checksum mismatch"));
         }
-        if block.is_empty() {
-            // A zeroed header looks like the final block.
-            return match file.read(&mut [0]).map_err(|error| read_error(path, error))? {
-                0 => Ok(()),
-                _ => Err(corrupt("data follows the final block")),
-            };
+        // A zeroed header looks like the final block.
+        if len == 0 && self.file.read(&mut [0]).map_err(|error| read_error(path, error))? > 0 {
+            return Err(corrupt_file(path, "data follows the final block"));
         }
-        let mut rest = &block[..];
-        while !rest.is_empty() {
-            let (key, value, remainder) =
-                split_row(rest).ok_or_else(|| corrupt("a row extends past the end of its block"))?;
-            sink(key, value)?;
-            rest = remainder;
-        }
+        Ok(())
     }
 }
 
