@@ -8,6 +8,7 @@
 
 mod grpc;
 mod limits;
+mod partitions;
 pub mod postgres;
 mod row_watch;
 pub mod server;

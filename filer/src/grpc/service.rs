@@ -377,6 +377,7 @@ impl Filer {
         let group = self.group_status();
         let ready = self.ready();
         let counters = totals.counters;
+        let report = self.job_report();
         v1::FilerStatusReply {
             cluster: self.config.cluster.to_wire(),
             raft_term: group.term,
@@ -404,12 +405,12 @@ impl Filer {
             path_index_mode: self.path_index().to_owned(),
             ready: ready.is_ok(),
             not_ready_reason: ready.err().unwrap_or_default(),
-            garbage: Some(replies::garbage(totals.garbage, &self.core.gc_status.lock()).into()),
+            garbage: Some(replies::garbage(totals.garbage, &report.gc).into()),
             staging: Some(replies::staging(totals.staging, &self.core.staging).into()),
-            merger: Some(self.core.merge_status.lock().clone().into()),
+            merger: Some(report.merger.into()),
             reconciler: Some((*self.core.check_totals.lock()).into()),
             dedup_across_tenants: self.core.dedup_across_tenants,
-            background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
+            background_jobs: report.jobs.into_iter().map(Into::into).collect(),
             storage_full: self.storage_full().unwrap_or_default(),
             filers_problem: self.core.backend.problem().unwrap_or_default(),
             filers: group.members.into_iter().map(Into::into).collect(),

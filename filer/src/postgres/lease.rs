@@ -23,6 +23,7 @@ use super::statements::Statement;
 use super::value::Value;
 use super::{LeaseStatus, Postgres};
 use crate::limits::{POSTGRES_LEASE, POSTGRES_LEASE_RENEW_INTERVAL};
+use crate::partitions::Partitions;
 
 /// Takes over another filer's expired lease. `FOR UPDATE` waits for transactions that have checked the lease;
 /// a plain update would not, because the key is unchanged. The update then inherits that lock strength, so an
@@ -61,10 +62,31 @@ async fn run_local(connection: &ClientWrapper, statement: &Statement) -> Result<
 }
 
 impl Postgres {
-    /// Returns the fencing token if this filer holds the lease.
+    /// Returns the fencing token if this filer holds a lease. A filer with only partitions has term 0.
     pub(super) fn fence(&self) -> Option<Fence> {
-        let term = *self.term.borrow();
+        let has_partitions = self.partitions().is_some_and(|held| !held.borrow().is_empty());
+        let term = self.term.borrow().or(has_partitions.then_some(0));
         term.map(|term| Fence { holder: self.filer_id, term })
+    }
+
+    /// In the distributed mode, watches the partitions that this filer holds.
+    pub(crate) fn partitions(&self) -> Option<watch::Receiver<Partitions>> {
+        self.distributed.as_ref().map(|distributed| distributed.jobs.held.subscribe())
+    }
+
+    /// In the distributed mode, sends the result of `report` to the other filers with each heartbeat.
+    pub(crate) fn publish_job_report(&self, report: impl Fn() -> Vec<u8> + Send + Sync + 'static) {
+        if let Some(distributed) = &self.distributed {
+            distributed.jobs.own_report.get_or_init(|| Box::new(report));
+        }
+    }
+
+    /// Returns what the other live filers have published, with their addresses.
+    pub(crate) fn job_reports(&self) -> Vec<(String, Vec<u8>)> {
+        self.distributed
+            .iter()
+            .flat_map(|distributed| distributed.jobs.other_reports.lock().clone())
+            .collect()
     }
 
     /// Sends heartbeats and acquires or renews the lease until `stop` is set.

@@ -34,6 +34,7 @@ impl Postgres {
         }
         match proposal.op.inner() {
             Op::OpenSessions { .. } => LockMode::Sessions,
+            Op::ExpireFeed { tenant, .. } => LockMode::Tenant(*tenant),
             Op::Bootstrap(_) | Op::SignIn { .. } | Op::KeyMaintenance(_) => LockMode::Exclusive,
             Op::Tick
             | Op::Expire
@@ -45,6 +46,8 @@ impl Postgres {
             | Op::RemoveCopies { .. }
             | Op::Unpin { .. }
             | Op::Merge(_)
+            | Op::UpdateMergeQueue { .. }
+            | Op::SaveCursor { .. }
             | Op::Meter(_)
             | Op::RecordDenials { .. }
             | Op::RecordLegacyDenials { .. } => LockMode::Background,

@@ -22,6 +22,7 @@ use hay_namespace::rows::Rows;
 use hay_namespace::rows::meter::charging_state;
 use hay_namespace::schema::charging::{ChargingRow, RoundCursor};
 
+use super::backend::Backend;
 use super::core::Core;
 use super::state_version::query_version;
 use crate::limits::{
@@ -34,6 +35,9 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The day and the charging run for which this filer has updated the usage meters of all tenants.
 pub(super) type MeteredUpTo = Option<(u64, u64)>;
+
+/// Tenants per command on a distributed database, where the command conflicts with the writes of each.
+const DISTRIBUTED_METER_BATCH_MAX: usize = 8;
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -63,6 +67,13 @@ impl Core {
         Ok(())
     }
 
+    fn meter_batch_max(&self) -> usize {
+        match &self.backend {
+            Backend::Postgres(postgres) if postgres.is_distributed() => DISTRIBUTED_METER_BATCH_MAX,
+            _ => METER_BATCH_MAX,
+        }
+    }
+
     async fn charging_state(&self) -> Result<(ChargingRow, u64), Failure> {
         let query = |rows: &dyn Rows| Ok((charging_state(rows)?, log_time(rows)?));
         self.reader.query(Effort::Small, query).await
@@ -75,7 +86,7 @@ impl Core {
             let query =
                 move |rows: &dyn Rows| stale_meters(rows, after, METER_BATCH_MAX).map_err(Refusal::from);
             let (tenants, next) = self.reader.query(Effort::Large, query).await?;
-            if !tenants.is_empty() {
+            for tenants in tenants.chunks(self.meter_batch_max()).map(<[_]>::to_vec) {
                 self.propose_step(Op::Meter(Metering::Run { tenants })).await?;
             }
             if next.is_none() {
@@ -145,7 +156,7 @@ impl Core {
         end: Next,
     ) -> Result<Option<RoundCursor>, Failure> {
         let charges: Vec<(TenantId, u64)> = charges.into_iter().collect();
-        let mut parts = charges.chunks(METER_BATCH_MAX).peekable();
+        let mut parts = charges.chunks(self.meter_batch_max()).peekable();
         loop {
             let charges = parts.next().unwrap_or_default().to_vec();
             let is_last = parts.peek().is_none();

@@ -1,19 +1,16 @@
-//! Serves the change feed and expires old change records.
+//! Serves the change feed.
 
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_POLL_INTERVAL;
+use hay_namespace::command::Caller;
 use hay_namespace::command::denials::Attempt;
-use hay_namespace::command::{Caller, Op};
-use hay_namespace::feed::is_due;
 use hay_namespace::feed::query::{ChangesPage, ChangesQuery, Since, changes, dependencies};
-use hay_namespace::limits::RETENTION_BATCH_MAX;
-use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
 use super::core::Core;
-use crate::limits::{CHANGES_BATCH_DELAY, CHANGES_DATABASE_POLL_INTERVAL, EXPIRE_COMMANDS_MAX};
+use crate::limits::{CHANGES_BATCH_DELAY, CHANGES_DATABASE_POLL_INTERVAL};
 use crate::row_watch::{ObservedRows, RowNotifier};
 use crate::store::Effort;
 
@@ -111,22 +108,6 @@ impl Core {
 
     pub fn changes_retention_ms(&self) -> u64 {
         u64::try_from(self.changes_retention.as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Expires change records older than the retention period. A large backlog, as after lowering
-    /// `--changes-retention`, is left for the next call.
-    pub async fn expire_changes(&self) -> Result<(), Failure> {
-        let kept_ms = self.changes_retention_ms();
-        let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
-        for _ in 0..EXPIRE_COMMANDS_MAX {
-            if !self.reader.query(Effort::Small, is_due).await? {
-                break;
-            }
-            let op = Op::ExpireChanges { kept_ms, max: RETENTION_BATCH_MAX as u32 };
-            let done = self.propose_step(op).await?.done;
-            metrics::counter!("hay_filer_changes_expired_total").increment(done);
-        }
-        Ok(())
     }
 }
 

@@ -9,6 +9,7 @@ use hay_common::error::Failure;
 use hay_common::limits::MIB;
 use hay_consensus::{Group, GroupConfig, GroupDeps, StateMachine};
 use hay_jobs::{Job, JobBoard};
+use hay_namespace::schema::values::Row;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -26,6 +27,7 @@ use super::jobs::charging::ChargingJob;
 use super::jobs::collector::{Collector, CollectorConfig};
 use super::jobs::denial_writer::DenialWriter;
 use super::jobs::drainer::Drainer;
+use super::jobs::feed_expiry::FeedExpiry;
 use super::jobs::feed_poller::FeedPoller;
 use super::jobs::free_space::FreeSpaceCheck;
 use super::jobs::hint_refresher::{HintQueue, HintRefresher};
@@ -158,6 +160,10 @@ impl Filer {
             if !postgres.is_distributed() {
                 filer.start_job(SharedContentJob::new(postgres.clone()));
             }
+            let weak = Arc::downgrade(&filer);
+            postgres.publish_job_report(move || {
+                weak.upgrade().map(|filer| filer.own_job_report().encode()).unwrap_or_default()
+            });
             filer.tasks.lock().push(tokio::spawn(postgres.maintain_lease(filer.stop.subscribe())));
             Ok(filer)
         })
@@ -231,6 +237,7 @@ impl Filer {
             self.start_job(Lifecycle::new(core(), self.config.s3_lifecycle_day));
         }
         self.start_job(FeedPoller::new(core()));
+        self.start_job(FeedExpiry::new(core()));
         self.start_job(DenialWriter::new(core()));
         self.start_job(ChargingJob::new(core()));
         self.start_job(BackupExporter::new(core(), self.config.dir.clone()));

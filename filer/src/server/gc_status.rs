@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use hay_namespace::limits::LOG_TIME_JUMP_MAX;
+use serde::{Deserialize, Serialize};
 
 use crate::limits::LOG_TIME_TICK_INTERVAL;
 
 /// The status of the garbage collector.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct GcStatus {
     /// `None` if the collector has not been started.
     pub gc_grace: Option<Duration>,
@@ -16,6 +17,7 @@ pub(crate) struct GcStatus {
     /// A human-readable reason why copies are blocked.
     pub problem: String,
     /// When log time was last catching up with the wall clock, on the monotonic clock.
+    #[serde(skip)]
     pub catching_up_at: Option<Duration>,
 }
 

@@ -33,6 +33,7 @@ mod feed;
 mod hints;
 mod merging;
 mod packing;
+mod partitions;
 mod reconciling;
 mod s3;
 mod state_version;

@@ -18,7 +18,7 @@ use super::verify::{cause_of, snapshot_database, verify};
 use crate::limits::{INSPECT_PREFIX_BYTES_MAX, INSPECT_RANGES_MAX};
 
 /// The kinds of rows, each with the first family that belongs to it.
-const KINDS: [(Family, &str); 20] = [
+const KINDS: [(Family, &str); 21] = [
     (Family::Format, "counters and global state"),
     (Family::Tenant, "tenants, keys and users"),
     (Family::Entry, "paths"),
@@ -28,6 +28,7 @@ const KINDS: [(Family, &str); 20] = [
     (Family::ManifestExpiry, "garbage collection queues"),
     (Family::Change, "change feed"),
     (Family::Staged, "staged contents of small files"),
+    (Family::MergeQueue, "deduplication queue"),
     (Family::Session, "sessions and stored replies"),
     (Family::AuditChain, "audit log"),
     (Family::Grant, "permissions"),

@@ -22,10 +22,10 @@ use crate::features::{
 use crate::rows::log_state::{next_log_time, supported_log_row};
 use crate::rows::{Batch, OpResult, Refusal, RenameOverlay, RowsError, refuse};
 use crate::s3::{self, lifecycle};
-use crate::schema::keys;
 use crate::schema::values::{
     Access, Actor, Answer, LogTimeRow, ObjectOperation, SessionRow, TenantNameRow, TokenRow,
 };
+use crate::schema::{jobs, keys};
 use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename, saved};
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
@@ -100,6 +100,12 @@ fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> 
         Op::MoveEntries { tenant, entries } => pending_renames::move_entries(context, *tenant, *entries),
         Op::SweepSaved { tenant, tasks, entries } => saved::sweep::apply(context, *tenant, tasks, *entries),
         Op::ExpireChanges { kept_ms, max } => feed::expire(context, *kept_ms, *max),
+        Op::ExpireFeed { tenant, kept_ms, max } => feed::expire_tenant(context, *tenant, *kept_ms, *max),
+        Op::UpdateMergeQueue { copies, is_queued } => Ok(merge::update_queue(context, copies, *is_queued)),
+        Op::SaveCursor { family, partition, cursor } => {
+            context.batch.put(jobs::cursor(*family, *partition), cursor);
+            Ok(Reply::Progress { done: 1, more: false })
+        }
         Op::BeginBackup { id, keep_ms } => backup::begin(context, *id, *keep_ms),
         Op::ReleaseBackup { id } => backup::release(context, *id),
         Op::Unpin { max } => backup::unpin(context, *max),

@@ -4,7 +4,7 @@
 use hay_common::ids::{ManifestId, SessionId, TenantId};
 
 use crate::access::{audit, permissions};
-use crate::command::{Context, Reply};
+use crate::command::{Context, Reply, queue};
 use crate::contents::{backup, manifest, references, stored_backup};
 use crate::features::{charging, principals, shared_namespaces, shares, uploads};
 use crate::limits::{DELETE_BATCH_MAX, DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};
@@ -18,8 +18,8 @@ use crate::tree::{delete, event_rules, feed, saved};
 
 /// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(crate) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
-    let queue = keys::all(Family::DrainQueue);
-    let queued = collect_keys(context.batch, &queue, Order::Forward, DRAIN_BATCH_MAX + 1)?;
+    let queued =
+        queue::oldest(context, Family::DrainQueue, keys::all(Family::DrainQueue), DRAIN_BATCH_MAX + 1)?;
     let mut done = 0;
     let mut more = queued.len() > DRAIN_BATCH_MAX;
     for key in queued {
@@ -109,8 +109,13 @@ pub(crate) fn expire(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> 
     Ok(Reply::Progress { done: (EXPIRE_BATCH_MAX - remaining) as u64, more: remaining == 0 })
 }
 
-fn expired_keys(context: &Context<'_, '_>, family: Family, max: usize) -> Result<Vec<Key>, RowsError> {
-    collect_keys(context.batch, &keys::until(family, context.log_ms), Order::Forward, max)
+fn expired_keys(context: &mut Context<'_, '_>, family: Family, max: usize) -> Result<Vec<Key>, RowsError> {
+    let due = keys::until(family, context.log_ms);
+    match family {
+        // These get a row for each request.
+        Family::IdempotencyExpiry | Family::ManifestExpiry => queue::oldest(context, family, due, max),
+        _ => collect_keys(context.batch, &due, Order::Forward, max),
+    }
 }
 
 fn expire_idempotency(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {

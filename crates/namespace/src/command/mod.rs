@@ -8,12 +8,13 @@ pub mod denials;
 pub mod metering;
 pub mod offsite;
 mod payloads;
+pub mod queue;
 pub(crate) mod retention;
 
 use bytes::Bytes;
 use hay_common::audit::Denied;
 use hay_common::error::Failure;
-use hay_common::ids::{BackupId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
+use hay_common::ids::{BackupId, ContentHash, CopyId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
 use hay_common::model::{Copy, Md5};
 use hay_metadata::policies::KeyMaintenance;
 use hay_metadata::principals::SignIn;
@@ -24,6 +25,7 @@ use self::denials::Denial;
 use self::metering::Metering;
 use crate::schema::events::Checkpoint;
 use crate::schema::hints::FilePath;
+use crate::schema::jobs::{CursorRow, Partition};
 use crate::schema::saved::Task;
 use crate::schema::values::{Answer, DecodeRowError, Row};
 
@@ -202,6 +204,12 @@ pub enum Op {
     },
     /// Records how far a tree's events have been delivered. See [`crate::features::events::SINCE`].
     AdvanceWebhook { tenant: TenantId, target: String, checkpoint: Box<Checkpoint> },
+    /// Like [`Op::ExpireChanges`], for one tenant. See [`crate::schema::jobs::SINCE`].
+    ExpireFeed { tenant: TenantId, kept_ms: u64, max: u32 },
+    /// Adds copies of one partition to the merge queue, or removes them. See [`crate::schema::jobs::SINCE`].
+    UpdateMergeQueue { copies: Vec<(ContentHash, CopyId)>, is_queued: bool },
+    /// Stores where the scan of a row family continues. See [`crate::schema::jobs::SINCE`].
+    SaveCursor { family: u8, partition: Partition, cursor: CursorRow },
 }
 
 /// What the gateway knows about a native command besides its action.

@@ -16,6 +16,7 @@ use crate::contents::staged::{remove_copy, remove_if_staged};
 use crate::contents::{backup, references, shipping};
 use crate::rows::log_state::log_time;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
+use crate::schema::jobs::merge_queue;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{CopyRow, GcCountersRow, MarkedRow, QueueStartRow, Row};
 
@@ -116,6 +117,7 @@ pub(crate) fn remove_copies(
             continue;
         }
         context.batch.remove(keys::marked(*volume, hash, *copy));
+        context.batch.remove(merge_queue(hash, *copy));
         remove_copy(context, hash, &row.copy)?;
         count_collected(context, &row)?;
         done += 1;

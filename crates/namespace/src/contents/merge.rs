@@ -6,6 +6,8 @@
 //!
 //! The copy that remains is the *winner*, and the one that it replaces is the *loser*.
 
+use std::ops::Range;
+
 use hay_common::ids::{ContentHash, CopyId, TenantId};
 use hay_common::model::{Chunk, Copy, CopyState, Location};
 
@@ -14,6 +16,7 @@ use crate::contents::gc::is_held;
 use crate::contents::references::release_copy;
 use crate::limits::MERGE_COPIES_MAX;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
+use crate::schema::jobs::merge_queue;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::values::{ContentRefRow, CopyRow, EmptyValue, Row};
 
@@ -34,14 +37,6 @@ pub struct DuplicateScan {
     pub next: Option<Key>,
     /// Number of copies scanned.
     pub scanned: usize,
-}
-
-impl Duplicates {
-    /// The key at which to rescan after merging, if the content may have more copies than were returned.
-    pub fn rescan_from(&self) -> Option<Key> {
-        // The scan counted the first copy towards the limit, even if it is unreferenced and not in `copies`.
-        (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
-    }
 }
 
 /// Scans about `max` copies, starting at `from` or at the first, for a content with several referenced
@@ -78,6 +73,63 @@ pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Dupl
         scan.found = group.map(|(hash, copies)| referenced_copies(rows, hash, copies)).transpose()?.flatten();
     }
     Ok(scan)
+}
+
+/// Whether duplicates can exist. A single tenant references only one copy of each content.
+pub fn has_several_tenants(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(collect_keys(rows, &keys::all(Family::Tenant), Order::Forward, 2)?.len() > 1)
+}
+
+/// Some rows of the merge queue.
+#[derive(Debug, Default)]
+pub struct QueuePage {
+    pub copies: Vec<(ContentHash, CopyId)>,
+    /// Those of their contents that have several copies, referenced or not.
+    pub repeated: Vec<ContentHash>,
+}
+
+/// Returns the first `max` rows in a range of the merge queue.
+pub fn queued(rows: &dyn Rows, range: &Range<Key>, max: usize) -> Result<QueuePage, RowsError> {
+    let parse = |key: &[u8]| keys::copy_in(key).ok_or_else(|| RowsError::truncated_key(Family::Copy));
+    let queued = collect_keys(rows, range, Order::Forward, max)?;
+    let copies: Vec<_> = queued.iter().map(|key| parse(key)).collect::<Result<_, _>>()?;
+    let mut repeated = Vec::new();
+    if let (Some(first), Some(last)) = (copies.first(), copies.last())
+        && has_several_tenants(rows)?
+    {
+        // One scan with seeks, so that neighbouring contents share a read.
+        let (mut wanted, mut previous) = (copies.iter().map(|copy| copy.0).peekable(), None);
+        let range = keys::copies(&first.0).start..keys::copies(&last.0).end;
+        rows.walk(&range, Order::Forward, &mut |key, _| {
+            let hash = parse(key)?.0;
+            let is_repeated = previous == Some(hash);
+            repeated.extend(is_repeated.then_some(hash));
+            while wanted.next_if(|next| next.0 < hash.0 || (is_repeated && *next == hash)).is_some() {}
+            Ok(match wanted.peek() {
+                Some(next) if *next == hash => {
+                    previous = Some(hash);
+                    Walk::Continue
+                }
+                Some(next) => Walk::Seek(keys::copies(next).start),
+                None => Walk::Stop,
+            })
+        })?;
+    }
+    Ok(QueuePage { copies, repeated })
+}
+
+pub(crate) fn update_queue(
+    context: &mut Context<'_, '_>,
+    copies: &[(ContentHash, CopyId)],
+    is_queued: bool,
+) -> Reply {
+    for (hash, copy) in copies {
+        match is_queued {
+            true => context.batch.put(merge_queue(hash, *copy), &EmptyValue),
+            false => context.batch.remove(merge_queue(hash, *copy)),
+        }
+    }
+    Reply::Progress { done: copies.len() as u64, more: false }
 }
 
 /// Whether a copy may replace another or be replaced. A copy encrypted with a tenant's own secret is

@@ -13,6 +13,7 @@ use crate::contents::{cross_tenant, encryption, imports, losses, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, first, meter, read, refuse};
 use crate::schema::charging::Source;
 use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
+use crate::schema::jobs::{self, merge_queue};
 use crate::schema::keys;
 use crate::schema::values::{Answer, ContentRefRow, CopyRow, EmptyValue, TokenRow};
 
@@ -95,6 +96,7 @@ pub(crate) fn add_reference_with_mode(
                     check_encryption_mode(context, tenant, new, required)?;
                     add_copy(context, &hash, new)?;
                     context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
+                    queue_for_merge(context, &hash, new);
                     let old_copy_id = std::mem::replace(&mut reference_row.copy, new.id);
                     release_copy(context, tenant, &hash, old_copy_id)?;
                     Some(*new)
@@ -125,6 +127,9 @@ pub(crate) fn add_reference_with_mode(
             check_encryption_mode(context, tenant, new, min_mode)?;
             add_copy(context, &hash, new)?;
             context.batch.put(keys::copy_tenant(new.id, tenant), &EmptyValue);
+            if chunk_ref.new_copy.is_some() {
+                queue_for_merge(context, &hash, new);
+            }
             context.batch.put(key, &ContentRefRow::new(size, new.id, acquired_ms(context)));
             context.update_counters(|c| {
                 c.contents_owned += 1;
@@ -243,6 +248,15 @@ fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new_copy: &Cop
         c.copies += 1;
         c.copy_bytes += u64::from(new_copy.stored_bytes);
     })
+}
+
+/// Queues a referenced copy that is new in a volume. Looking for a duplicate here would cost a scan, whose
+/// duration would reveal what other tenants store.
+pub(crate) fn queue_for_merge(context: &mut Context<'_, '_>, hash: &ContentHash, copy: &Copy) {
+    let is_private = copy.codec.encryption() == Encryption::Tenant;
+    if context.version >= jobs::SINCE && matches!(copy.location, Location::Volume { .. }) && !is_private {
+        context.batch.put(merge_queue(hash, copy.id), &EmptyValue);
+    }
 }
 
 /// Records an unneeded copy and queues it for garbage collection, unless it is already known.

@@ -14,7 +14,7 @@ use hay_permissions::Relation;
 use crate::access::authentication::require_write;
 use crate::access::permissions::{RequiredAccess, authorize_for};
 use crate::command::{Caller, ChunkRef, Context, NewContent, Packed, Reply};
-use crate::contents::references::record_unused_copy;
+use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::staged::{count_unstaged, staging_totals};
 use crate::contents::{encryption, quota, shipping};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
@@ -110,6 +110,7 @@ pub(crate) fn pack<'p>(
         match context.read::<CopyRow>(&key)? {
             Some(mut row) if row.copy.location == location(*number) => {
                 row.copy.location = copy.location;
+                queue_for_merge(context, hash, &row.copy);
                 shipping::enqueue(context, hash, &mut row);
                 context.batch.put(key, &row);
                 context.batch.remove(keys::staged(*number));

@@ -12,10 +12,7 @@ use hay_metadata::caller::TokenHash;
 
 pub use super::audit::{audit_chain, audit_chains, audit_expiry, audit_number, audit_record, chain_in};
 pub use super::key_classes::*;
-pub use super::sessions::{
-    answer, answers, expiring_idempotency, expiring_session, idempotency, idempotency_expiry, session,
-    session_expiry, session_in,
-};
+pub use super::sessions::*;
 
 /// The kind of a row, stored as the first byte of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +39,8 @@ pub enum Family {
     QueueStart = 0x09,
     /// → the cursor of the scan that adds location hints: see [`super::hints`].
     HintScan = 0x0a,
+    /// {family}{partition, if any} → where a job continues: see [`super::jobs`].
+    JobCursor = 0x0b,
 
     // ---- tenants and principals ----
     /// {tenant} → its name.
@@ -106,6 +105,8 @@ pub enum Family {
     Pinned = 0x2c,
     /// {number} → a staged copy with its data.
     Staged = 0x2d,
+    /// {hash}{copy} → empty: copies that may duplicate another.
+    MergeQueue = 0x2e,
 
     // ---- at-most-once commands ----
     /// {session} → expiry, highest sequence.

@@ -10,6 +10,7 @@ mod feed;
 pub mod grants;
 pub mod hints;
 pub mod hot_rows;
+pub mod jobs;
 mod key_classes;
 pub mod keys;
 pub mod leaves;

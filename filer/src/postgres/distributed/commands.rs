@@ -156,8 +156,9 @@ impl Distributed {
         if read::<Owner>(snapshot, &owner)?.is_none_or(|owner| owner.inactive.is_some()) {
             return Err(TransactionError::Fatal(inactive_error()));
         }
-        if let Some(Fence { holder, term }) = commands.fence
-            && read(snapshot, &control::lease())? != Some(Lease { holder, term })
+        if let Some(fence) = commands.fence
+            && !read::<Lease>(snapshot, &control::lease())?
+                .is_some_and(|lease| lease.allows(fence, commands.items))
         {
             return Err(TransactionError::Fatal(lease_lost_error()));
         }

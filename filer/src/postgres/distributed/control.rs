@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use hay_common::ids::ClusterId;
 use hay_namespace::rows::{Order, Rows, RowsError, Walk};
+use hay_namespace::schema::jobs::Partition;
 use hay_namespace::schema::keys::{self, Family, Key};
 use hay_namespace::schema::values::Row;
 use serde::{Deserialize, Serialize};
@@ -48,18 +49,21 @@ pub(super) struct Heartbeat {
     /// By the database's clock.
     pub seen_ms: u64,
     pub has_stopped: bool,
+    /// The encoded status of the filer's jobs.
+    pub job_report: Vec<u8>,
 }
 
 impl Row for Heartbeat {
     const NAME: &'static str = "heartbeat";
 }
 
-/// A lease lasts while its holder sends heartbeats. Only a takeover writes the row, so the transactions that
-/// check it do not conflict with renewals.
+/// The leader's lease, and those of the partitions. A lease lasts while its holder sends heartbeats. Only a change
+/// of holders writes the row, so the transactions that check it do not conflict with renewals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lease {
     pub holder: i64,
     pub term: u64,
+    pub partition_holders: [i64; Partition::COUNT],
 }
 
 impl Row for Lease {

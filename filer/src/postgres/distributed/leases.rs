@@ -1,25 +1,58 @@
-//! Heartbeats and the lease for background jobs. All methods block the thread.
+//! Heartbeats and the leases for background jobs. All methods block the thread.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
 use hay_namespace::rows::read;
+use hay_namespace::schema::jobs::Partition;
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::Row;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::control::{self, Heartbeat, Lease, Owner};
 use super::layout::sum_counters;
 use super::{Distributed, sql};
 use crate::limits::POSTGRES_LEASE;
+use crate::partitions::{Partitions, partition_of, rebalance};
 use crate::postgres::LeaseStatus;
 use crate::postgres::changes::Changes;
 use crate::postgres::failure::TransactionError;
+use crate::postgres::fence::Fence;
+use crate::postgres::transaction::TenantProposal;
 
 /// A silent filer is listed, and holds back a new state-machine version, for this long.
 const LISTED_FOR: Duration = Duration::from_secs(300);
 /// A silent filer's rows are removed after this time, which is far longer than it retries a commit.
 const REMOVED_AFTER: Duration = Duration::from_secs(3600);
+
+/// What the heartbeats exchange with this filer's jobs.
+#[derive(Default)]
+pub(in crate::postgres) struct SharedJobs {
+    pub held: watch::Sender<Partitions>,
+    pub own_report: OnceLock<Box<dyn Fn() -> Vec<u8> + Send + Sync>>,
+    /// The addresses and job reports of the other live filers.
+    pub other_reports: Mutex<Vec<(String, Vec<u8>)>>,
+}
+
+impl Lease {
+    fn partitions_of(&self, filer: i64) -> Partitions {
+        Partition::all()
+            .filter(|partition| self.partition_holders.get(usize::from(partition.0)) == Some(&filer))
+            .collect()
+    }
+
+    /// Whether the filer of `fence` may apply these background commands.
+    pub fn allows(&self, fence: Fence, items: &[TenantProposal]) -> bool {
+        let held = self.partitions_of(fence.holder);
+        (self.holder, self.term) == (fence.holder, fence.term)
+            || items
+                .iter()
+                .all(|item| partition_of(&item.proposal.op).is_some_and(|needed| held.contains(needed)))
+    }
+}
 
 impl Heartbeat {
     fn age(&self, now_ms: u64) -> Duration {
@@ -36,7 +69,15 @@ impl Distributed {
     pub fn beat(&self, address: &str, state_version: u8, has_stopped: bool) -> Result<u64, TransactionError> {
         self.transact(sql::BEGIN.to_owned(), |snapshot| {
             let (filer, seen_ms) = (self.filer_id, snapshot.now_ms()?);
-            let row = Heartbeat { filer, address: address.to_owned(), state_version, seen_ms, has_stopped };
+            let job_report = self.jobs.own_report.get().map(|report| report()).unwrap_or_default();
+            let row = Heartbeat {
+                filer,
+                address: address.to_owned(),
+                state_version,
+                seen_ms,
+                has_stopped,
+                job_report,
+            };
             snapshot.commit(&[(control::heartbeat(filer), Some(row.encode()))].into())?;
             Ok(seen_ms)
         })
@@ -47,7 +88,8 @@ impl Distributed {
         Ok(owner.is_some_and(|owner| owner.inactive.is_none()))
     }
 
-    /// Sends a heartbeat, and takes the lease if its holder is silent. Returns this filer's term, if any.
+    /// Sends a heartbeat, and replaces a silent leader. The leader then divides the partitions among the live
+    /// filers. Returns this filer's term if it is the leader.
     pub fn renew(
         &self,
         address: &str,
@@ -59,9 +101,23 @@ impl Distributed {
         })?;
         let mut lease: Lease = lease?.unwrap_or_default();
         let mut filers: Vec<_> = filers?.into_iter().map(|row| row.1).collect();
-        if !filers.iter().any(|row| row.filer == lease.holder && row.is_live(now_ms)) {
-            lease = unless_conflict(self.take_over(now_ms))?.unwrap_or(lease);
+        let live = || filers.iter().filter(|row| row.is_live(now_ms));
+        let (live_ids, mut wanted) = (Vec::from_iter(live().map(|row| row.filer)), lease);
+        if !live_ids.contains(&lease.holder) {
+            (wanted.holder, wanted.term) = (self.filer_id, lease.term + 1);
         }
+        rebalance(&mut wanted.partition_holders, &live_ids);
+        if wanted.holder == self.filer_id && wanted != lease {
+            lease = unless_conflict(self.replace_lease(&lease, wanted, now_ms))?.unwrap_or(lease);
+        }
+        let held = lease.partitions_of(self.filer_id);
+        if self.jobs.held.send_if_modified(|current| std::mem::replace(current, held) != held) {
+            let partitions = Partition::all().filter(|partition| held.contains(*partition)).count();
+            tracing::info!(partitions, "background-job partitions changed");
+        }
+        let others = live().filter(|row| row.filer != self.filer_id);
+        *self.jobs.other_reports.lock() =
+            others.map(|row| (row.address.clone(), row.job_report.clone())).collect();
         let term = (lease.holder == self.filer_id).then_some(lease.term);
         if let Some(gone) = filers.iter().find(|row| term.is_some() && row.age(now_ms) > REMOVED_AFTER) {
             unless_conflict(self.remove_filer(gone))?;
@@ -83,17 +139,17 @@ impl Distributed {
         Ok((term, LeaseStatus { filers, leader, state_version, problem: None }))
     }
 
-    /// Takes the lease unless its holder is live, and returns it.
-    fn take_over(&self, now_ms: u64) -> Result<Lease, TransactionError> {
+    /// Writes `wanted`, unless the row has changed or another leader is live after all. Returns the stored row.
+    fn replace_lease(&self, seen: &Lease, wanted: Lease, now_ms: u64) -> Result<Lease, TransactionError> {
         self.transact(sql::BEGIN.to_owned(), |snapshot| {
             let held: Lease = read(snapshot, &control::lease())?.unwrap_or_default();
             let holder = read::<Heartbeat>(snapshot, &control::heartbeat(held.holder))?;
-            if holder.is_some_and(|holder| holder.is_live(now_ms)) {
+            if held != *seen || holder.is_some_and(|row| row.filer != self.filer_id && row.is_live(now_ms)) {
                 return Ok(held);
             }
-            let taken = Lease { holder: self.filer_id, term: held.term + 1 };
-            snapshot.commit(&[(control::lease(), Some(taken.encode()))].into())?;
-            Ok(taken)
+
+            snapshot.commit(&[(control::lease(), Some(wanted.encode()))].into())?;
+            Ok(wanted)
         })
     }
 

@@ -40,6 +40,7 @@ pub(super) struct Distributed {
     filer_id: i64,
     /// The numbers of the writer rows that transactions are using.
     busy_writers: Mutex<BTreeSet<u16>>,
+    pub jobs: leases::SharedJobs,
 }
 
 impl Distributed {
@@ -51,6 +52,7 @@ impl Distributed {
             random,
             filer_id,
             busy_writers: Mutex::default(),
+            jobs: leases::SharedJobs::default(),
         })
     }
 

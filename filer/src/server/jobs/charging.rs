@@ -1,4 +1,4 @@
-//! Runs metering and charging on the leader. See [`crate::server::charging`].
+//! Runs metering and charging on one filer. See [`crate::server::charging`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,20 +6,21 @@ use std::time::Duration;
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
 
-use super::leadership::{Leadership, STANDBY, standby_if_deposed};
+use super::leadership::{Assignment, STANDBY, standby_if_deposed};
 use crate::limits::USAGE_POLL_INTERVAL;
+use crate::partitions::CHARGING;
 use crate::server::charging::MeteredUpTo;
 use crate::server::core::Core;
 
 pub(in crate::server) struct ChargingJob {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
     metered: MeteredUpTo,
 }
 
 impl ChargingJob {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { leadership: Leadership::watch(&core), core, metered: None }
+        Self { assignment: Assignment::watch(&core), core, metered: None }
     }
 }
 
@@ -28,7 +29,7 @@ impl Job for ChargingJob {
     type Error = Failure;
 
     async fn run(&mut self, progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        if !self.assignment.held().contains(CHARGING) {
             self.metered = None;
             return Ok(STANDBY);
         }
@@ -37,7 +38,7 @@ impl Job for ChargingJob {
     }
 
     async fn wakeup(&mut self) {
-        self.leadership.changed().await;
+        self.assignment.changed().await;
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {

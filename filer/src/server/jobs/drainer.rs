@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
-use hay_namespace::command::Op;
+use hay_namespace::command::{Op, queue};
 use hay_namespace::refusal::Refusal;
-use hay_namespace::rows::{Rows, read};
-use hay_namespace::schema::keys;
-use hay_namespace::schema::values::Counters;
+use hay_namespace::rows::Rows;
+use hay_namespace::schema::keys::Family;
 use hay_namespace::tenants::query::is_any_deleted;
 
-use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
-use crate::server::core::{Core, StepResult};
+use super::leadership::{Assignment, RETRY_DELAY, STANDBY, standby_if_deposed};
+use crate::partitions::REFERENCE_RELEASE;
+use crate::server::core::Core;
 use crate::store::Effort;
 
 /// After a wakeup, the drainer waits this long to batch further commands.
@@ -24,12 +24,12 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 pub(in crate::server) struct Drainer {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
 }
 
 impl Drainer {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { leadership: Leadership::watch(&core), core }
+        Self { assignment: Assignment::watch(&core), core }
     }
 }
 
@@ -38,7 +38,7 @@ impl Job for Drainer {
     type Error = Failure;
 
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        if !self.assignment.held().contains(REFERENCE_RELEASE) {
             return Ok(STANDBY);
         }
         standby_if_deposed(step(&self.core).await, RETRY_DELAY)
@@ -48,8 +48,8 @@ impl Job for Drainer {
         tokio::select! {
             () = self.core.drain_wakeup.notified() => tokio::time::sleep(BATCH_DELAY).await,
             () = self.core.backend.poll_other_filers() => {}
-            // A new leader continues its predecessor's work.
-            () = self.leadership.changed() => {}
+            // A new holder continues its predecessor's work.
+            () = self.assignment.changed() => {}
         }
     }
 
@@ -77,19 +77,11 @@ async fn step(core: &Core) -> Result<Next, Failure> {
 }
 
 pub(in crate::server) async fn drain_all(core: &Core) -> Result<(), Failure> {
-    loop {
-        // Check with a read first, because a command costs a sync.
-        let query = |rows: &dyn Rows| read::<Counters>(rows, &keys::counters()).map_err(Refusal::from);
-        let draining = core.reader.query(Effort::Small, query).await?.unwrap_or_default().manifests_draining;
-        if draining == 0 {
-            return Ok(());
-        }
-        let StepResult { done, more } = core.propose_step(Op::Drain).await?;
-        if done == 0 && !more {
-            // Continuing would propose useless commands forever.
-            tracing::error!(draining, "draining-manifest counter is not zero, but the drain queue is empty");
-            return Ok(());
-        }
+    // Check with a read first, because a command costs a sync.
+    let is_empty = |rows: &dyn Rows| queue::is_empty(rows, Family::DrainQueue).map_err(Refusal::from);
+    while !core.reader.query(Effort::Small, is_empty).await? {
+        let done = core.propose_step(Op::Drain).await?.done;
         metrics::counter!("hay_filer_references_drained_total").increment(done);
     }
+    Ok(())
 }

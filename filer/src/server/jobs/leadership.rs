@@ -1,11 +1,14 @@
-//! Support for jobs that run only on the leader.
+//! Support for jobs that run only on the leader, or on the holders of partitions.
 
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_jobs::Next;
+use hay_namespace::schema::jobs::Partition;
 use tokio::sync::watch;
 
+use crate::partitions::Partitions;
+use crate::server::backend::Backend;
 use crate::server::core::Core;
 
 /// Suspends a job until its wakeup, which must include [`Leadership::changed`].
@@ -30,6 +33,48 @@ impl Leadership {
         if self.0.changed().await.is_err() {
             // The backend has stopped, so nothing changes any more.
             std::future::pending().await
+        }
+    }
+}
+
+/// Tracks the partitions of background work that this filer holds.
+pub(in crate::server) enum Assignment {
+    /// The leader holds all of them.
+    Leader(Leadership),
+    Leased(watch::Receiver<Partitions>),
+}
+
+impl Assignment {
+    pub fn watch(core: &Core) -> Self {
+        let leased = match &core.backend {
+            Backend::Raft(_) => None,
+            Backend::Postgres(postgres) => postgres.partitions(),
+        };
+        leased.map_or_else(|| Self::Leader(Leadership::watch(core)), Self::Leased)
+    }
+
+    pub fn held(&mut self) -> Partitions {
+        match self {
+            Self::Leader(leadership) => {
+                if leadership.is_leader() {
+                    Partition::all().collect()
+                } else {
+                    Partitions::default()
+                }
+            }
+            Self::Leased(held) => *held.borrow_and_update(),
+        }
+    }
+
+    /// Waits until the partitions have changed since the last call of [`Assignment::held`].
+    pub async fn changed(&mut self) {
+        match self {
+            Self::Leader(leadership) => leadership.changed().await,
+            Self::Leased(held) => {
+                if held.changed().await.is_err() {
+                    std::future::pending().await
+                }
+            }
         }
     }
 }

@@ -7,35 +7,68 @@ use hay_common::error::Failure;
 use hay_jobs::{Job, Next, Progress};
 use hay_namespace::command::{Expiry, Op};
 use hay_namespace::refusal::Refusal;
-use hay_namespace::rows::Rows;
+use hay_namespace::rows::{Rows, read};
 use hay_namespace::s3::lifecycle::{Cursor, Step, scan};
+use hay_namespace::schema::jobs::{self, Partition};
+use hay_namespace::schema::keys::Family;
 
-use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
+use super::leadership::{Assignment, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::{LIFECYCLE_PASSES_PER_DAY, LIFECYCLE_PAUSE_MIN, LIFECYCLE_RETRY_DELAY};
+use crate::partitions::Partitions;
 use crate::server::core::{Core, StepResult};
 use crate::store::Effort;
 
-/// The cursor is not stored, so that a pass that finds nothing writes nothing. A new leader starts a new
-/// pass.
+/// How often a long pass stores its cursor. A short pass that finds nothing writes nothing.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
+const FAMILY: u8 = Family::BucketLifecycle as u8;
+
+/// A pass scans one partition after another, each from its stored cursor.
 pub(in crate::server) struct Lifecycle {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
     day: Duration,
+    /// The partitions that this pass has finished.
+    finished: Vec<Partition>,
+    position: Option<Position>,
+}
+
+struct Position {
+    partition: Partition,
     cursor: Cursor,
+    stored: Cursor,
+    stored_at: Duration,
 }
 
 impl Lifecycle {
     pub fn new(core: Arc<Core>, day: Duration) -> Self {
-        Self { leadership: Leadership::watch(&core), core, day, cursor: Cursor::default() }
+        Self { assignment: Assignment::watch(&core), core, day, finished: Vec::new(), position: None }
     }
 
     /// Rules exist only once their state-machine version is active, so the version needs no check.
-    async fn step(&mut self) -> Result<Next, Failure> {
+    async fn step(&mut self, held: Partitions) -> Result<Next, Failure> {
         let core = &self.core;
         let started = core.clock.monotonic();
         let day_ms = u64::try_from(self.day.as_millis()).unwrap_or(u64::MAX);
-        let (cursor, seed) = (self.cursor.clone(), core.random.u128());
-        let query = move |rows: &dyn Rows| scan(rows, &cursor, day_ms, seed).map_err(Refusal::from);
+        let position = match &mut self.position {
+            Some(position) if held.contains(position.partition) => position,
+            other => {
+                *other = None;
+                let is_due =
+                    |partition: &Partition| held.contains(*partition) && !self.finished.contains(partition);
+                let Some(partition) = Partition::all().find(is_due) else {
+                    self.finished.clear();
+                    return Ok(Next::Idle((self.day / LIFECYCLE_PASSES_PER_DAY).max(LIFECYCLE_PAUSE_MIN)));
+                };
+                let query =
+                    move |rows: &dyn Rows| Ok(read::<Cursor>(rows, &jobs::cursor(FAMILY, partition))?);
+                let stored = core.reader.query(Effort::Small, query).await?.unwrap_or_default();
+                other.insert(Position { partition, cursor: stored.clone(), stored, stored_at: started })
+            }
+        };
+        let (partition, cursor, seed) = (position.partition, position.cursor.clone(), core.random.u128());
+        let only = Partitions::from_iter([partition]);
+        let query =
+            move |rows: &dyn Rows| scan(&only.filter(rows), &cursor, day_ms, seed).map_err(Refusal::from);
         let Step { expiry, next } = core.reader.query(Effort::Large, query).await?;
         if let Some(expiry) = expiry
             && !propose(core, expiry.clone()).await?
@@ -47,12 +80,22 @@ impl Lifecycle {
             }
         }
         let is_finished = next.is_none();
-        self.cursor = next.unwrap_or_default();
-        Ok(match is_finished {
-            true => Next::Idle((self.day / LIFECYCLE_PASSES_PER_DAY).max(LIFECYCLE_PAUSE_MIN)),
-            // Pause for as long as the step took, so that clients get at least half of the filer's capacity.
-            false => Next::Throttle(core.clock.monotonic().saturating_sub(started)),
-        })
+        position.cursor = next.unwrap_or_default();
+        if (is_finished || started >= position.stored_at + CHECKPOINT_INTERVAL)
+            && position.cursor != position.stored
+            && core.is_version_active(jobs::SINCE).await?
+        {
+            core.propose_step(Op::SaveCursor { family: FAMILY, partition, cursor: position.cursor.clone() })
+                .await?;
+            (position.stored, position.stored_at) = (position.cursor.clone(), started);
+        }
+        if is_finished {
+            self.finished.push(partition);
+            self.position = None;
+            return Ok(Next::Continue);
+        }
+        // Pause for as long as the step took, so that clients get at least half of the filer's capacity.
+        Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))
     }
 }
 
@@ -69,14 +112,15 @@ impl Job for Lifecycle {
     type Error = Failure;
 
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        let held = self.assignment.held();
+        if held.is_empty() {
             return Ok(STANDBY);
         }
-        standby_if_deposed(self.step().await, RETRY_DELAY)
+        standby_if_deposed(self.step(held).await, RETRY_DELAY)
     }
 
     async fn wakeup(&mut self) {
-        self.leadership.changed().await;
+        self.assignment.changed().await;
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {

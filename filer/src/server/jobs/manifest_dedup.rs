@@ -12,7 +12,8 @@ use hay_namespace::leaves::next_to_dedup;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
-use super::leadership::{Leadership, STANDBY, standby_if_deposed};
+use super::leadership::{Assignment, STANDBY, standby_if_deposed};
+use crate::partitions::Partitions;
 use crate::server::core::{Core, StepResult};
 use crate::store::Effort;
 
@@ -21,14 +22,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(in crate::server) struct ManifestDedup {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
     /// The manifest that the previous step processed.
     last_file: Option<(TenantId, ManifestId)>,
 }
 
 impl ManifestDedup {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { leadership: Leadership::watch(&core), core, last_file: None }
+        Self { assignment: Assignment::watch(&core), core, last_file: None }
     }
 }
 
@@ -37,14 +38,15 @@ impl Job for ManifestDedup {
     type Error = Failure;
 
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        let held = self.assignment.held();
+        if held.is_empty() {
             return Ok(STANDBY);
         }
-        standby_if_deposed(step(&self.core, &mut self.last_file).await, POLL_INTERVAL)
+        standby_if_deposed(step(&self.core, held, &mut self.last_file).await, POLL_INTERVAL)
     }
 
     async fn wakeup(&mut self) {
-        self.leadership.changed().await;
+        self.assignment.changed().await;
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {
@@ -54,9 +56,13 @@ impl Job for ManifestDedup {
 
 /// Processes one part of a manifest. Files are served round-robin, so that a large file does not delay the
 /// others.
-async fn step(core: &Core, last_file: &mut Option<(TenantId, ManifestId)>) -> Result<Next, Failure> {
+async fn step(
+    core: &Core,
+    held: Partitions,
+    last_file: &mut Option<(TenantId, ManifestId)>,
+) -> Result<Next, Failure> {
     let last = last_file.take();
-    let query = move |rows: &dyn Rows| next_to_dedup(rows, last).map_err(Refusal::from);
+    let query = move |rows: &dyn Rows| next_to_dedup(&held.filter(rows), last).map_err(Refusal::from);
     let Some((tenant, manifest)) = core.reader.query(Effort::Small, query).await? else {
         return Ok(Next::Idle(POLL_INTERVAL));
     };

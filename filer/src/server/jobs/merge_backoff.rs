@@ -1,7 +1,7 @@
 //! Backoff for copies that could not be merged, for example because a server is down, a copy is corrupt, or
 //! their replica counts differ. Each attempt reads every replica, so retries become exponentially rarer.
 //!
-//! The state is only in the leader's memory. A new leader tries all copies once.
+//! The state is only in memory. A filer that takes over tries all queued copies once.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,5 @@
 //! Deduplicates the copies that several tenants have uploaded of one content. It compares their bytes on
-//! every replica and keeps one copy. Only the leader runs it, at a throttled rate.
+//! every replica and keeps one copy. It examines only the copies in the merge queue, at a throttled rate.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -10,26 +10,31 @@ use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::ContentHash;
+use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
 use hay_jobs::{Job, Next, Progress};
 use hay_metadata::status::MergerStatus;
 use hay_namespace::command::{Merge, Op};
-use hay_namespace::merge::{Duplicates, duplicates};
-use hay_namespace::refusal::Refusal;
-use hay_namespace::rows::Rows;
-use hay_namespace::schema::keys;
+use hay_namespace::merge::{Duplicates, QueuePage, duplicates, has_several_tenants, queued};
+use hay_namespace::rows::{self, Rows};
+use hay_namespace::schema::jobs::{self, CursorRow, Partition};
+use hay_namespace::schema::keys::{self, Family};
 use sha2::{Digest, Sha256};
 
-use super::leadership::standby_if_deposed;
+use super::leadership::{Assignment, standby_if_deposed};
 use super::merge_backoff::MergeBackoff;
 use crate::limits::{
-    MERGE_HOLDERS_MAX, MERGE_INTERVAL_WHEN_FULL, MERGE_SCAN_COPIES_MAX, MERGE_THROTTLE_FACTOR,
+    MERGE_HOLDERS_MAX, MERGE_INTERVAL, MERGE_INTERVAL_WHEN_FULL, MERGE_SCAN_COPIES_MAX, MERGE_THROTTLE_FACTOR,
 };
 use crate::server::core::{Core, StepResult};
 use crate::server::volume_clients::ReadReplicas;
 use crate::store::Effort;
+
+/// Rows of the merge queue that one step examines.
+const QUEUE_PAGE_MAX: usize = 512;
+/// How often the scan of older copies stores its cursor.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(in crate::server) struct Merger {
     core: Arc<Core>,
@@ -60,7 +65,7 @@ impl Job for Merger {
             return Ok(Next::Idle(self.delay()));
         }
         let core = &self.core;
-        if !core.backend.status().leading {
+        if Assignment::watch(core).held().is_empty() {
             return Ok(Next::Standby(self.delay()));
         }
         update_status(core, |status| (status.running, status.scanned) = (true, 0));
@@ -91,8 +96,8 @@ fn update_status(core: &Core, change: impl FnOnce(&mut MergerStatus)) {
     metrics::counter!("hay_filer_merged_bytes_total").absolute(status.merged_bytes);
 }
 
-/// Scans all copies once and returns how many were replaced. Contents whose `backoff` has not ended are
-/// skipped.
+/// Works through the merge queue of this filer's partitions, and returns how many copies were replaced. Contents
+/// that still have duplicates stay queued, and are skipped until their `backoff` ends.
 pub(in crate::server) async fn merge_all(
     core: &Core,
     replicas: &dyn ReadReplicas,
@@ -100,36 +105,110 @@ pub(in crate::server) async fn merge_all(
     progress: &Progress,
 ) -> Result<u64, Failure> {
     backoff.prune(core.clock.monotonic());
-    // A single tenant has only one copy of each content.
-    if core.totals().await?.tenants.len() < 2 {
+    if !core.is_version_active(jobs::SINCE).await? {
         return Ok(0);
     }
-    let (mut from, mut merged) = (None, 0);
-    loop {
-        let started = core.clock.monotonic();
-        let cursor = from.take();
+    let (mut assignment, mut merged) = (Assignment::watch(core), 0);
+    for partition in Partition::all() {
+        if !assignment.held().contains(partition) {
+            continue;
+        }
+        queue_older_duplicates(core, partition, progress).await?;
+        // If a pass would outlast the default interval, it stops pausing, so that the queue does not keep growing.
+        let throttled_until = core.clock.monotonic() + MERGE_INTERVAL / Partition::COUNT as u32;
+        let mut remaining = partition.contents(Family::MergeQueue);
+        while assignment.held().contains(partition) {
+            let (started, range) = (core.clock.monotonic(), remaining.clone());
+            let query = move |rows: &dyn Rows| Ok(queued(rows, &range, QUEUE_PAGE_MAX)?);
+            let QueuePage { mut copies, repeated } = core.reader.query(Effort::Large, query).await?;
+            let Some((hash, copy)) = copies.last() else { break };
+            remaining.start = keys::under(jobs::merge_queue(hash, *copy)).end;
+            update_status(core, |status| status.scanned += copies.len() as u64);
+            let (busy, mut unmerged) = (core.clock.monotonic().saturating_sub(started), Vec::new());
+            for hash in repeated {
+                while let Some(candidates) = duplicates_of(core, hash).await? {
+                    let (started, mut replaced) = (core.clock.monotonic(), 0);
+                    if backoff.is_due(&candidates, started) {
+                        replaced = merge_duplicates(core, replicas, &candidates).await?;
+                        if replaced == 0 {
+                            backoff.record_failure(&candidates, started);
+                        }
+                        throttle(core, started, progress).await;
+                    }
+                    if replaced == 0 {
+                        unmerged.extend(candidates.copies.iter().map(|copy| (hash, copy.id)));
+                        break;
+                    }
+                    merged += replaced;
+                }
+            }
+            // Queue all copies of such a content, because a copy's row leaves the queue when the copy is collected.
+            let added = unmerged.iter().filter(|copy| !copies.contains(copy)).copied().collect();
+            update_queue(core, added, true).await?;
+            copies.retain(|copy| !unmerged.contains(copy));
+            update_queue(core, copies, false).await?;
+            if started < throttled_until {
+                progress.throttle(busy * MERGE_THROTTLE_FACTOR).await;
+            }
+        }
+    }
+    Ok(merged)
+}
+
+/// Finds the duplicates from before the queue existed. The cursor then stays at the partition's end.
+async fn queue_older_duplicates(
+    core: &Core,
+    partition: Partition,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let (all, family) = (partition.contents(Family::Copy), Family::Copy as u8);
+    let query = move |rows: &dyn Rows| Ok(rows::read::<CursorRow>(rows, &jobs::cursor(family, partition))?);
+    let mut next = core.reader.query(Effort::Small, query).await?.map_or(all.start, |cursor| cursor.next);
+    let (mut found, mut stored_at) = (Vec::new(), core.clock.monotonic());
+    while next < all.end {
+        let (started, from) = (core.clock.monotonic(), Some(next));
         let query = move |rows: &dyn Rows| {
-            duplicates(rows, cursor.clone(), MERGE_SCAN_COPIES_MAX).map_err(Refusal::from)
+            let scan = || duplicates(rows, from.clone(), MERGE_SCAN_COPIES_MAX);
+            Ok(has_several_tenants(rows)?.then(scan).transpose()?)
         };
         let page = core.reader.query(Effort::Large, query).await?;
-        let mut rescan_from = None;
-        if let Some(candidates) = page.found.filter(|candidates| backoff.is_due(candidates, started)) {
-            let replaced = merge_duplicates(core, replicas, &candidates).await?;
-            match replaced {
-                0 => backoff.record_failure(&candidates, started),
-                _ => rescan_from = candidates.rescan_from(),
-            }
-            merged += replaced;
+        if let Some(Duplicates { chunk, copies }) = page.as_ref().and_then(|page| page.found.as_ref())
+            && Partition::of_content(&chunk.hash) == partition
+        {
+            found.extend(copies.iter().map(|copy| (chunk.hash, copy.id)));
         }
-        if rescan_from.is_none() {
-            update_status(core, |status| status.scanned += page.scanned as u64);
+        next = page.and_then(|page| page.next).filter(|next| *next < all.end).unwrap_or(all.end.clone());
+        if next == all.end || found.len() >= QUEUE_PAGE_MAX || started >= stored_at + CHECKPOINT_INTERVAL {
+            update_queue(core, std::mem::take(&mut found), true).await?;
+            let cursor = CursorRow { next: next.clone(), within: Vec::new() };
+            core.propose_step(Op::SaveCursor { family, partition, cursor }).await?;
+            stored_at = started;
         }
-        from = rescan_from.or(page.next);
-        if from.is_none() {
-            return Ok(merged);
+        if next < all.end {
+            throttle(core, started, progress).await;
         }
-        progress.throttle(core.clock.monotonic().saturating_sub(started) * MERGE_THROTTLE_FACTOR).await;
     }
+    Ok(())
+}
+
+async fn update_queue(
+    core: &Core,
+    copies: Vec<(ContentHash, CopyId)>,
+    is_queued: bool,
+) -> Result<(), Failure> {
+    if !copies.is_empty() {
+        core.propose_step(Op::UpdateMergeQueue { copies, is_queued }).await?;
+    }
+    Ok(())
+}
+
+async fn throttle(core: &Core, started: Duration, progress: &Progress) {
+    progress.throttle(core.clock.monotonic().saturating_sub(started) * MERGE_THROTTLE_FACTOR).await;
+}
+
+async fn duplicates_of(core: &Core, hash: ContentHash) -> Result<Option<Duplicates>, Failure> {
+    let query = move |rows: &dyn Rows| Ok(duplicates(rows, Some(keys::copies(&hash).start), 1)?);
+    Ok(core.reader.query(Effort::Large, query).await?.found.filter(|found| found.chunk.hash == hash))
 }
 
 /// Merges the copies of one content now, because one of them cannot be read.
@@ -138,13 +217,8 @@ pub(in crate::server) async fn merge_content(
     replicas: &dyn ReadReplicas,
     hash: ContentHash,
 ) -> Result<u64, Failure> {
-    let query = move |rows: &dyn Rows| Ok(duplicates(rows, Some(keys::copies(&hash).start), 1)?);
-    match core.reader.query(Effort::Large, query).await?.found {
-        Some(candidates) if candidates.chunk.hash == hash => {
-            merge_duplicates(core, replicas, &candidates).await
-        }
-        _ => Ok(0),
-    }
+    let Some(candidates) = duplicates_of(core, hash).await? else { return Ok(0) };
+    merge_duplicates(core, replicas, &candidates).await
 }
 
 /// A copy and its volume.

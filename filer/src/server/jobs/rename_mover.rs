@@ -11,8 +11,9 @@ use hay_namespace::pending_renames::next_pending_tenant;
 use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 
-use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
+use super::leadership::{Assignment, RETRY_DELAY, STANDBY, standby_if_deposed};
 use crate::limits::RENAME_STEP_ENTRIES_MAX;
+use crate::partitions::Partitions;
 use crate::server::core::Core;
 use crate::store::Effort;
 
@@ -21,14 +22,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(in crate::server) struct RenameMover {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
     /// The tenant that the previous step served.
     last_tenant: Option<TenantId>,
 }
 
 impl RenameMover {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { leadership: Leadership::watch(&core), core, last_tenant: None }
+        Self { assignment: Assignment::watch(&core), core, last_tenant: None }
     }
 }
 
@@ -37,16 +38,17 @@ impl Job for RenameMover {
     type Error = Failure;
 
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        let held = self.assignment.held();
+        if held.is_empty() {
             return Ok(STANDBY);
         }
-        standby_if_deposed(step(&self.core, &mut self.last_tenant).await, RETRY_DELAY)
+        standby_if_deposed(step(&self.core, held, &mut self.last_tenant).await, RETRY_DELAY)
     }
 
     async fn wakeup(&mut self) {
         tokio::select! {
             () = self.core.rename_wakeup.notified() => {}
-            () = self.leadership.changed() => {}
+            () = self.assignment.changed() => {}
         }
     }
 
@@ -57,9 +59,9 @@ impl Job for RenameMover {
 
 /// Moves one batch of rows. Tenants are served round-robin, so that one tenant's large rename does not delay
 /// the others.
-async fn step(core: &Core, last_tenant: &mut Option<TenantId>) -> Result<Next, Failure> {
+async fn step(core: &Core, held: Partitions, last_tenant: &mut Option<TenantId>) -> Result<Next, Failure> {
     let last = last_tenant.take();
-    let query = move |rows: &dyn Rows| next_pending_tenant(rows, last).map_err(Refusal::from);
+    let query = move |rows: &dyn Rows| next_pending_tenant(&held.filter(rows), last).map_err(Refusal::from);
     let Some(tenant) = core.reader.query(Effort::Small, query).await? else {
         // Poll as well: a rename accepted by a previous leader causes no notification on this filer.
         return Ok(Next::Idle(POLL_INTERVAL));

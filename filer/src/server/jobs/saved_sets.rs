@@ -11,7 +11,8 @@ use hay_namespace::refusal::Refusal;
 use hay_namespace::rows::Rows;
 use hay_namespace::undo::due_tasks;
 
-use super::leadership::{Leadership, RETRY_DELAY, STANDBY, standby_if_deposed};
+use super::leadership::{Assignment, RETRY_DELAY, STANDBY, standby_if_deposed};
+use crate::partitions::Partitions;
 use crate::server::core::Core;
 use crate::store::Effort;
 
@@ -20,14 +21,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(in crate::server) struct SavedSets {
     core: Arc<Core>,
-    leadership: Leadership,
+    assignment: Assignment,
     /// False on a filer that serves a past state, whose trash must stay as it was.
     expires_trash: bool,
 }
 
 impl SavedSets {
     pub fn new(core: Arc<Core>, expires_trash: bool) -> Self {
-        Self { leadership: Leadership::watch(&core), core, expires_trash }
+        Self { assignment: Assignment::watch(&core), core, expires_trash }
     }
 }
 
@@ -36,14 +37,15 @@ impl Job for SavedSets {
     type Error = Failure;
 
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Failure> {
-        if !self.leadership.is_leader() {
+        let held = self.assignment.held();
+        if held.is_empty() {
             return Ok(STANDBY);
         }
-        standby_if_deposed(step(&self.core, self.expires_trash).await, RETRY_DELAY)
+        standby_if_deposed(step(&self.core, held, self.expires_trash).await, RETRY_DELAY)
     }
 
     async fn wakeup(&mut self) {
-        self.leadership.changed().await;
+        self.assignment.changed().await;
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {
@@ -52,8 +54,8 @@ impl Job for SavedSets {
 }
 
 /// Proposes one command for each tree that has work.
-async fn step(core: &Core, expires_trash: bool) -> Result<Next, Failure> {
-    let query = move |rows: &dyn Rows| due_tasks(rows, expires_trash).map_err(Refusal::from);
+async fn step(core: &Core, held: Partitions, expires_trash: bool) -> Result<Next, Failure> {
+    let query = move |rows: &dyn Rows| due_tasks(&held.filter(rows), expires_trash).map_err(Refusal::from);
     let due = core.reader.query(Effort::Large, query).await?;
     if due.is_empty() {
         return Ok(Next::Idle(POLL_INTERVAL));

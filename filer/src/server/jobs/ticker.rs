@@ -86,7 +86,6 @@ async fn tick(core: &Core, was_behind: &mut bool) -> Result<(), Failure> {
     while let Reply::Progress { more: true, .. } = core.propose(Op::Expire).await? {
         tokio::task::yield_now().await;
     }
-    core.expire_changes().await?;
     core.expire_audit().await?;
     // Uploads may have expired, and without writes nothing else wakes the job that releases their references.
     core.drain_wakeup.notify_one();

@@ -81,7 +81,8 @@ async fn changes_expire_after_the_retention_period() {
     put_empty(&filer, 1, "a").await;
     // Advance the log time past the put.
     filer.core.propose(Op::Tick).await.unwrap();
-    filer.core.expire_changes().await.unwrap();
+    let mut job = jobs::feed_expiry::FeedExpiry::new(filer.core.clone());
+    hay_jobs::Job::run(&mut job, &hay_jobs::Progress::new("test")).await.unwrap();
     assert_eq!(poll(&filer, Some(Since::Cursor(now.next)), 0).await, Err(ErrorCode::ChangesGone));
     filer.shutdown().await.unwrap();
 }

@@ -11,6 +11,7 @@ use hay_common::codec::Encoder;
 use hay_common::ids::{ContentHash, Cookie, CopyId, Epoch, NodeId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location, SizeClass, VolumeState};
 use hay_common::tiers::{ShardStatus, VolumeCoding};
+use hay_namespace::command::Op;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -280,6 +281,8 @@ async fn unmergeable_copies_back_off() {
         reads.push(fixture.servers.reads.load(Ordering::Relaxed));
     }
     assert!(reads[0] > 0 && reads[2] == reads[0], "{reads:?}");
+    fixture.servers.needles.lock().insert(("a3".into(), 0), content());
+    assert_eq!(fixture.merge().await, (1, 1), "the copies have stayed in the queue");
     fixture.filer.shutdown().await.unwrap();
 }
 
@@ -308,5 +311,24 @@ async fn faster_tier_wins_among_equal_replica_counts() {
     }
     let fixture = Fixture::new(9, 6).await;
     assert_eq!(fixture.merge().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
+    fixture.filer.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn older_copies_are_scanned_once_and_then_only_queued_ones() {
+    let fixture = Fixture::new(3, 4).await;
+    let hash = ContentHash(Sha256::digest(content()).into());
+    let dequeue = async |tenant: u128| {
+        let copies = vec![(hash, CopyId::from_random(50 + tenant))];
+        fixture.filer.core.propose(Op::UpdateMergeQueue { copies, is_queued: false }).await.unwrap();
+    };
+    dequeue(0).await;
+    dequeue(1).await;
+    assert_eq!(fixture.merge().await.0, 1, "the scan finds the copies of an earlier release");
+    fixture.put(2, 3, Codec::PLAIN, content()).await;
+    assert_eq!(fixture.merge().await.0, 1);
+    fixture.put(3, 3, Codec::PLAIN, content()).await;
+    dequeue(3).await;
+    assert_eq!(fixture.merge().await.0, 0, "the queue is empty, and the scan is not repeated");
     fixture.filer.shutdown().await.unwrap();
 }

@@ -13,7 +13,7 @@ use hay_common::model::{Copy, CopyState, Location};
 use crate::command::offsite::{Fetched, OffsiteOp, Shipped};
 use crate::command::{Context, Reply};
 use crate::contents::losses::{Readability, readability};
-use crate::contents::references::record_unused_copy;
+use crate::contents::references::{queue_for_merge, record_unused_copy};
 use crate::contents::shipping::dequeue;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, just_after, read};
 use crate::schema::keys::{self, Family, Key};
@@ -67,7 +67,9 @@ fn record_fetched(context: &mut Context<'_, '_>, copies: &[Fetched]) -> Result<(
         let [copy_key, queue_key] = keys_of(queued);
         match (context.read::<CopyRow>(&copy_key)?, needle) {
             (Some(row), Some(needle)) if matches!(row.copy.location, Location::Offsite(_)) => {
-                context.batch.put(copy_key, &CopyRow { copy: Copy { id: row.copy.id, ..*needle }, ..row });
+                let copy = Copy { id: row.copy.id, ..*needle };
+                queue_for_merge(context, &queued.content.hash, &copy);
+                context.batch.put(copy_key, &CopyRow { copy, ..row });
             }
             // The command is a retry.
             (Some(row), Some(needle)) if row.copy.location == needle.location => {}

@@ -16,7 +16,7 @@ use crate::schema::offsite::{FetchRow, ShipperRow, SourceRow, fetch_queue, shipp
 use crate::schema::values::{CopyRow, Counters, GcCountersRow, LogTimeRow, RestoredRow, Row, STATE_VERSION};
 
 /// These rows describe the lost store's log, gateways or volumes.
-const OMITTED: [Family; 10] = [
+const OMITTED: [Family; 11] = [
     Family::Applied,
     Family::Session,
     Family::SessionExpiry,
@@ -25,6 +25,7 @@ const OMITTED: [Family; 10] = [
     Family::Marked,
     Family::Pinned,
     Family::VolumeLoss,
+    Family::MergeQueue,
     Family::ShipQueue,
     Family::FetchQueue,
 ];

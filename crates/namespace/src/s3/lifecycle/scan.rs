@@ -6,6 +6,7 @@ use super::due::Expirer;
 use crate::command::{Expired, Expiry};
 use crate::limits::{LIFECYCLE_BATCH_MAX, LIFECYCLE_SCAN_ROWS_MAX};
 use crate::rows::{Order, Rows, RowsError, TreeView, Walk, first};
+use crate::schema::jobs::CursorRow;
 use crate::schema::keys::{self, Family, Key};
 use crate::schema::path::escape::rows_under;
 use crate::schema::s3::buckets::bucket_in;
@@ -14,13 +15,7 @@ use crate::schema::s3::buckets::bucket_in;
 const FAMILIES: [Family; 3] = [Family::Entry, Family::History, Family::Multipart];
 
 /// The position of a pass over all buckets that have rules. The default is the start.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Cursor {
-    /// A lower bound on the key of the bucket's rules.
-    bucket: Key,
-    /// The next row to examine, if the bucket is exactly that one.
-    row: Key,
-}
+pub type Cursor = CursorRow;
 
 /// The result of one step of a pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,7 +29,7 @@ pub struct Step {
 /// Examines some rows of one bucket. `seed` is random, and becomes [`Expiry::seed`].
 pub fn scan(rows: &dyn Rows, cursor: &Cursor, day_ms: u64, seed: u128) -> Result<Step, RowsError> {
     let all = keys::all(Family::BucketLifecycle);
-    let Some((rules_key, _)) = first(rows, &(all.start.max(cursor.bucket.clone())..all.end), Order::Forward)?
+    let Some((rules_key, _)) = first(rows, &(all.start.max(cursor.next.clone())..all.end), Order::Forward)?
     else {
         return Ok(Step::default());
     };
@@ -42,12 +37,12 @@ pub fn scan(rows: &dyn Rows, cursor: &Cursor, day_ms: u64, seed: u128) -> Result
         bucket_in(&rules_key).ok_or_else(|| RowsError::truncated_key(Family::BucketLifecycle))?;
     let (mut items, mut next_row) = (Vec::new(), None);
     if let Some(expirer) = Expirer::load(rows, tenant, bucket, day_ms, rows.clock_ms())? {
-        let start = if rules_key == cursor.bucket { cursor.row.as_slice() } else { &[] };
+        let start = if rules_key == cursor.next { cursor.within.as_slice() } else { &[] };
         next_row = scan_bucket(&TreeView::new(rows, tenant)?, &expirer, start, &mut items)?;
     }
     let next = match next_row {
-        Some(row) => Cursor { bucket: rules_key, row },
-        None => Cursor { bucket: keys::under(rules_key).end, row: Key::new() },
+        Some(row) => Cursor { next: rules_key, within: row },
+        None => Cursor { next: keys::under(rules_key).end, within: Key::new() },
     };
     let expiry = (!items.is_empty()).then_some(Expiry { tenant, bucket, day_ms, seed, items });
     Ok(Step { expiry, next: Some(next) })

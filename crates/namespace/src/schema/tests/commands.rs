@@ -170,6 +170,23 @@ fn golden_commands() {
     check(Proposal { wall_ms: 5, op: remove_copies }, &format!("01050701{h}10{M}03effdb6f50d"));
 }
 
+#[test]
+fn job_commands_and_rows_are_fixed() {
+    use crate::schema::jobs::{self, CursorRow, Partition};
+    let (hash, copy, h) = (ContentHash([0xab; 32]), sample_id(CopyId::from_random), "ab".repeat(32));
+    let (partition, cursor) = (Partition::of_content(&hash), CursorRow { next: vec![7], within: vec![8] });
+    check(cursor.clone(), "0101070108");
+    assert_eq!(jobs::cursor(0x22, partition), [0x0b, 0x22, 0x0a]);
+    assert_eq!(jobs::merge_queue(&hash, copy), [&[0x2e][..], &hash.0, copy.as_bytes()].concat());
+    for (op, bytes) in [
+        (Op::ExpireFeed { tenant: tenant(), kept_ms: 3, max: 2 }, format!("2710{T}0302")),
+        (Op::UpdateMergeQueue { copies: vec![(hash, copy)], is_queued: true }, format!("2801{h}10{M}01")),
+        (Op::SaveCursor { family: 0x22, partition, cursor }, "29220a01070108".to_owned()),
+    ] {
+        check(Proposal { wall_ms: 5, op }, &format!("0105{bytes}"));
+    }
+}
+
 /// Filers of one group, and a filer that replays its own log, produce the same rows only with the same
 /// limits. A limit that must vary has to travel in the command, as in `MarkGarbage`.
 #[test]

@@ -37,6 +37,7 @@ use crate::features::query::{self, ChunkRange, ListQuery};
 use crate::features::staging::{self, PutStaged};
 use crate::rows::{Batch, MemoryRows, Order, RenameOverlay, Rows, Walk};
 use crate::schema::charging::{Side, shared_content};
+use crate::schema::jobs::{CursorRow, queue_front};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::Part;
 use crate::schema::principals;
@@ -438,6 +439,11 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
         name_count <= rows_of::<PrincipalRow>(&all_rows, Family::Principal).len(),
         "names without a principal"
     );
+    for queue in [Family::DrainQueue, Family::ManifestExpiry, Family::IdempotencyExpiry] {
+        let front = all_rows.get(&queue_front(queue)).map(|row| CursorRow::decode(row).unwrap().next);
+        let is_reachable = all_rows.range(keys::all(queue)).all(|row| Some(row.0) >= front.as_ref());
+        assert!(is_reachable, "a row of {queue:?} is before the queue's front");
+    }
     let mut counted = Counters::default();
     let mut held_copies = BTreeSet::new();
     let mut import_index_keys: BTreeSet<_> =

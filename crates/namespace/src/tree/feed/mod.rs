@@ -9,7 +9,8 @@ use hay_common::ids::{EntryId, TenantId};
 
 use crate::command::{Context, Reply, retention};
 use crate::limits::LIST_PAGE_BYTES_MAX;
-use crate::rows::{Order, Rows, RowsError, Walk, read};
+use crate::rows::log_state::log_time;
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{
     Actor, ChangeRow, EmptyValue, FeedRow, LastRenameRow, ObjectEvent, Row, TreeChange, last_rename,
@@ -82,17 +83,30 @@ fn renamed_directory(change: &TreeChange) -> Option<EntryId> {
     matches!(change, TreeChange::Renamed { path, .. } if path.ends_with('/')).then(|| change.id())
 }
 
-/// Whether any records have expired. Checking first avoids proposing a command, which costs an fsync.
-pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
-    retention::is_due(rows, Family::ChangeExpiry, kept_ms)
-}
-
 /// Removes up to `max` records that are older than `kept_ms`.
 pub(crate) fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
     retention::expire(context, Family::ChangeExpiry, kept_ms, max, |context, key, until_ms, max| {
         let tenant = keys::expiring_changes(key).ok_or_else(|| truncated("ChangeExpiry"))?;
         drop_oldest(context, tenant, until_ms, max)
     })
+}
+
+/// Returns up to `max` tenants that have records older than `kept_ms`, those with the oldest first.
+pub fn due_tenants(rows: &dyn Rows, kept_ms: u64, max: usize) -> Result<Vec<TenantId>, RowsError> {
+    let Some(until_ms) = log_time(rows)?.checked_sub(kept_ms) else { return Ok(Vec::new()) };
+    let due = collect_keys(rows, &keys::until(Family::ChangeExpiry, until_ms), Order::Forward, max)?;
+    due.iter().map(|key| keys::expiring_changes(key).ok_or_else(|| truncated("ChangeExpiry"))).collect()
+}
+
+/// Like [`expire`], but reads no row of another tenant.
+pub(crate) fn expire_tenant(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    kept_ms: u64,
+    max: u32,
+) -> Result<Reply, RowsError> {
+    let done = drop_oldest(context, tenant, context.log_ms.saturating_sub(kept_ms), max as usize)?;
+    Ok(Reply::Progress { done: done as u64, more: done == max as usize })
 }
 
 fn truncated(family: &str) -> RowsError {
