@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
-use hay_metadata::shares::SharingChange;
+use hay_metadata::shares::{Sharing, SharingChange};
 use hay_namespace::command::{Action, Op, Proposal, Reply, client_command};
 
 use super::Postgres;
@@ -24,7 +24,11 @@ impl Postgres {
             return match &command.action {
                 // No write that a revocation forbids may commit after it.
                 Action::Administer(_) => LockMode::Exclusive,
-                Action::Sharing(SharingChange::Revoke(_)) if !self.is_distributed() => LockMode::Exclusive,
+                Action::Sharing(Sharing { change: SharingChange::Revoke(_), .. })
+                    if !self.is_distributed() =>
+                {
+                    LockMode::Exclusive
+                }
                 // With an unknown token, the command will be rejected.
                 _ => LockMode::Tenant(tenant.unwrap_or(UNKNOWN_TENANT)),
             };
