@@ -10,6 +10,7 @@ import pytest
 from bench.errors import BenchError
 from bench.processes import Group, free_port
 from bench.servers import postgres_programs, start_postgres
+
 from harness import Tenant
 
 pytestmark = pytest.mark.parametrize("mode", ["postgres", "distributed"])
