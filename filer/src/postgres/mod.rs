@@ -255,6 +255,7 @@ impl Postgres {
             | Op::SweepSaved { tenant, .. }
             | Op::AdvanceWebhook { tenant, .. }
             | Op::DedupLeaf { tenant, .. }
+            | Op::ExpireFeed { tenant, .. }
             | Op::RefreshHints { tenant, .. } => Some(*tenant),
             Op::Lifecycle(expiry) => Some(expiry.tenant),
             _ => None,

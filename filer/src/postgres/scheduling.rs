@@ -38,7 +38,6 @@ impl Postgres {
         }
         match proposal.op.inner() {
             Op::OpenSessions { .. } => LockMode::Sessions,
-            Op::ExpireFeed { tenant, .. } => LockMode::Tenant(*tenant),
             Op::Bootstrap(_) | Op::SignIn { .. } | Op::KeyMaintenance(_) => LockMode::Exclusive,
             Op::Tick
             | Op::Expire
