@@ -260,7 +260,7 @@ fn gc_lines(filer: &api::FilerStatus) -> Vec<String> {
 fn merger_lines(filer: &api::FilerStatus) -> Vec<String> {
     let merger = &filer.merger;
     let pass = match merger.ended_ms {
-        _ if merger.running => format!("scanned {} of {} copies", merger.scanned, filer.copies),
+        _ if merger.running => format!("examined {} queued copies", merger.scanned),
         Some(ended_ms) => format!("last pass finished at {}", format_time(ended_ms)),
         None => "no pass has finished since this filer started".to_owned(),
     };
@@ -351,7 +351,7 @@ mod tests {
             "merger": { "running": true, "looked": 40, "joined": 2, "joined_bytes": 2048, "problem": "no masters" },
             "reconciler": { "needles": 9, "strays": 3, "removed": 2, "copies": 6, "lost": 1, "last_ms": null },
         }));
-        let running = "merger      scanned 40 of 90 copies; 2 duplicate copies (2.0 KiB) merged";
+        let running = "merger      examined 40 queued copies; 2 duplicate copies (2.0 KiB) merged";
         assert_eq!(merger_lines(&filer), [running, "            the last pass failed: no masters"]);
         assert!(reconciler_lines(&filer)[0].contains("has not run"));
         filer.reconciler.last_ms = Some(0);
