@@ -65,7 +65,7 @@ use self::buckets::KnownBuckets;
 pub(crate) use self::bulk::{Bulk, DatabaseState};
 pub use self::connect::{Address, AddressError};
 use self::connect::{Object, Pool, with_connection};
-pub(crate) use self::distributed::open::offline::OfflineTable;
+pub(crate) use self::distributed::offline::OfflineTable;
 use self::distributed::{Commands, Distributed};
 pub use self::error::OpenError;
 use self::failure::TransactionError;

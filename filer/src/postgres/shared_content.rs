@@ -26,7 +26,7 @@ use self::jobs::{Worker, queue_backfill};
 use self::write_path::IS_DEPLOYED;
 use super::bulk::DatabaseState;
 use super::connect::Address;
-use super::distributed::open::offline::OfflineTable;
+use super::distributed::offline::OfflineTable;
 use super::error::OpenError;
 use super::failure::TransactionError;
 use super::locks::Isolation;

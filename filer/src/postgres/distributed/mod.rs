@@ -8,6 +8,7 @@ mod commands;
 mod control;
 mod layout;
 mod leases;
+pub(super) mod offline;
 pub(super) mod open;
 mod snapshot;
 pub(super) mod sql;

@@ -1,7 +1,5 @@
 //! Checks that a database is suitable, creates its table and claims it for a cluster.
 
-pub(in crate::postgres) mod offline;
-
 use hay_common::ids::ClusterId;
 use hay_namespace::rows::read;
 use hay_namespace::schema::keys::{self, Family};

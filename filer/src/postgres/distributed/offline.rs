@@ -14,10 +14,10 @@ use hay_namespace::rows::{MemoryRows, Order, Rows, RowsError, Walk, first, read}
 use hay_namespace::schema::keys::{self, Family};
 use uuid::Uuid;
 
+use super::control::{self, Heartbeat, Owner};
+use super::layout::stored_changes;
+use super::{Distributed, open, sql};
 use crate::postgres::changes::Changes;
-use crate::postgres::distributed::control::{self, Heartbeat, Owner};
-use crate::postgres::distributed::layout::stored_changes;
-use crate::postgres::distributed::{Distributed, open, sql};
 use crate::postgres::failure::TransactionError;
 use crate::postgres::{Address, DatabaseState, OpenError, RETRY};
 
