@@ -93,7 +93,7 @@ impl Cockroach {
 
     /// Waits until the cluster survives the loss of a node.
     pub fn wait_replicated(&self) {
-        let is_replicated = "SELECT bool_and(array_length(replicas, 1) >= 3 AND learner_replicas = '{}') \
+        let is_replicated = "SELECT bool_and(array_length(replicas, 1) >= 3 AND learner_replicas[1] IS NULL) \
                              FROM crdb_internal.ranges_no_leases";
         self.wait_for(0, is_replicated);
     }
