@@ -17,6 +17,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use deadpool::managed::{self, BuildError, Metrics, RecycleError, RecycleResult};
 use deadpool_postgres::{ClientWrapper, Runtime};
@@ -31,6 +32,9 @@ use crate::limits::{
     DISTRIBUTED_WRITES_MAX, POSTGRES_CONNECTIONS_MAX, POSTGRES_KEEPALIVE_IDLE, POSTGRES_KEEPALIVE_INTERVAL,
     POSTGRES_KEEPALIVE_RETRIES, POSTGRES_PREPARED_MAX, POSTGRES_STATEMENT_TIMEOUT, POSTGRES_WRITES_MAX,
 };
+
+/// With load balancing, older connections are replaced, so that a new or restarted host gets its share.
+const BALANCED_CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 
 pub(super) type Pool = managed::Pool<Manager>;
 pub(super) type Object = managed::Object<Manager>;
@@ -124,7 +128,14 @@ impl managed::Manager for Manager {
         self.hosts.connect(&self.settings).await
     }
 
-    async fn recycle(&self, connection: &mut ClientWrapper, _: &Metrics) -> RecycleResult<ConnectError> {
+    async fn recycle(
+        &self,
+        connection: &mut ClientWrapper,
+        metrics: &Metrics,
+    ) -> RecycleResult<ConnectError> {
+        if self.hosts.settings.load_balances && metrics.age() > BALANCED_CONNECTION_AGE_MAX {
+            return Err(RecycleError::message("the connection is too old"));
+        }
         if connection.statement_cache.size() > POSTGRES_PREPARED_MAX {
             connection.statement_cache.clear();
         }

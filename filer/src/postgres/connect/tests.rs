@@ -146,6 +146,31 @@ async fn hung_host_is_failed_over() {
 }
 
 #[tokio::test]
+async fn load_balancing_skips_a_hung_host() {
+    let (_server, port, _) = Server::start_with_tls();
+    // The kernel completes the handshakes, and nothing answers.
+    let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    hung.set_nonblocking(true).unwrap();
+    let hosts = format!("host=127.0.0.1,127.0.0.1 port={},{port}", hung.local_addr().unwrap().port());
+    let address = parse(&format!("{hosts} user=postgres load_balance_hosts=random"));
+    for _ in 0..24 {
+        address.connect().await.unwrap();
+    }
+    // One connection found the hang. The others are health checks.
+    let attempts = hung.incoming().map_while(Result::ok).count();
+    assert!((1..12).contains(&attempts), "{attempts}");
+}
+
+#[tokio::test]
+async fn distributed_mode_leaves_a_node_that_cannot_read() {
+    let address = parse(&format!("{} connect_timeout=3", Server::shared().database())).distributed(true);
+    let connection = address.connect().await.unwrap();
+    crate::postgres::distributed::open::prepare(&connection).await.unwrap();
+    let block_reads = "SET statement_timeout = 0; BEGIN; LOCK haystore_rows; SELECT pg_sleep(60)";
+    assert!(connection.batch_execute(block_reads).await.unwrap_err().is_closed());
+}
+
+#[tokio::test]
 async fn slow_statement_is_not_mistaken_for_a_hung_host() {
     let address = parse(&format!("{} connect_timeout=3", Server::shared().database()));
     address.connect().await.unwrap().batch_execute("SELECT pg_sleep(6)").await.unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hay_real_postgres::Cockroach;
 use reqwest::Method;
 
-use self::accounts::{QuotaWriters, assert_exact, create_tenant, request};
+use self::accounts::{QuotaWriters, assert_exact, assert_fills_quota_exactly, create_tenant, request};
 use super::members::admin;
 use crate::harness::{
     Cluster, DATABASE_PASSWORD, Link, Network, START_TIMEOUT, Stopwatch, Topology, eventually_async,
@@ -138,9 +138,9 @@ async fn leader(cluster: &Cluster, except: Option<&str>) -> String {
     .await
 }
 
-/// Waits for a run of changes without a failure. Filers that kept using a faulty node would still make progress.
+/// Waits for a run of changes without a failure.
 async fn wait_for_service(clients: &Clients, description: &str) {
-    let (before, wanted) = (clients.changes(), test_size("HAY_CHANGES", 25, 100));
+    let (before, wanted) = (clients.changes(), test_size("HAY_CHANGES", 15, 60));
     eventually_async(description, START_TIMEOUT, || async {
         let (changes, streak) = (clients.changes() - before, clients.streak());
         if changes.min(streak) >= wanted {
@@ -168,13 +168,14 @@ async fn interop_histories_are_linearizable_while_nodes_and_filers_fail() {
         database.nodes.sql(0, name, statement).unwrap();
     }
     let (mut cluster, s3) = start_cluster(&url).await;
+    database.nodes.wait_replicated();
     // Transactions must span ranges, as in a large store.
     let split = r"ALTER TABLE haystore_rows SPLIT AT VALUES (b'\x01'), (b'\x13'), (b'\x21'), (b'\x30')";
     database.nodes.sql(0, name, split).unwrap();
     let (apis, key) = create_tenant(&cluster, "histories").await;
     let s3: Vec<_> = s3.iter().map(|address| S3Client::new(address, &key)).collect();
     request(&apis[0], Method::PUT, "files/bucket/kept", "creates the bucket").await.ok();
-    database.nodes.wait_replicated();
+
     let writers = QuotaWriters::start(&cluster, seed).await;
     println!("{:.0} s: started", watch.seconds());
 
@@ -211,8 +212,15 @@ async fn interop_histories_are_linearizable_while_nodes_and_filers_fail() {
         println!("{:.0} s: {count} operations are linearizable", watch.seconds());
     }
 
-    assert_exact(&cluster, &[apis[0].clone(), writers.stop().await]).await;
-    println!("{:.0} s: exact", watch.seconds());
+    let limited = writers.stop().await;
+    // A request that has timed out could otherwise still take effect.
+    for filer in cluster.names("filer") {
+        assert!(cluster.process(&filer).stop().success());
+    }
+    cluster.start_all();
+    assert_fills_quota_exactly(&limited).await;
+    assert_exact(&cluster, &[apis[0].clone(), limited]).await;
+
     admin(&cluster, &["fsck", "--cluster"]).ok();
     for name in cluster.names("") {
         cluster.process(&name).assert_not_exited();

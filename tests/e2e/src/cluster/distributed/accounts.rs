@@ -76,6 +76,8 @@ impl QuotaWriters {
             let (stop, mut random) = (writers.stop.clone(), StdRng::seed_from_u64(seed ^ number));
             writers.running.spawn(async move {
                 while !stop.load(Ordering::SeqCst) {
+                    // Leave most of the database to the recorded clients.
+                    tokio::time::sleep(Duration::from_millis(250)).await;
                     let name = random.random_range(0..NAMES);
                     if random.random_ratio(1, 3) {
                         let response = request(&api, Method::DELETE, &format!("files/{name}"), "").await;
@@ -90,16 +92,19 @@ impl QuotaWriters {
         writers
     }
 
-    /// Stops the writers, and asserts that exactly the quota can be used. Returns the tenant's client.
+    /// Returns the tenant's client.
     pub async fn stop(self) -> Api {
         self.stop.store(true, Ordering::SeqCst);
         self.running.join_all().await;
-        for name in 0..NAMES {
-            put_unless_full(&self.api, name, 0).await;
-        }
-        assert_eq!(files(&self.api).await.len(), QUOTA_FILES);
         self.api
     }
+}
+
+pub async fn assert_fills_quota_exactly(api: &Api) {
+    for name in 0..NAMES {
+        put_unless_full(api, name, 0).await;
+    }
+    assert_eq!(files(api).await.len(), QUOTA_FILES);
 }
 
 /// Asserts that usage and references match the tenants' files, and that garbage collection keeps only their contents.
