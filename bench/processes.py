@@ -135,9 +135,10 @@ class Group:
                     f"{process.name} exited with status {status}:\n{self._log_tail(process.name)}"
                 )
 
-    def cpu_seconds(self, *, metered_only: bool = False) -> float:
-        """CPU time of the processes and their children, including children that have exited."""
-        roots = {process.child.pid for process in self.processes if process.is_metered or not metered_only}
+    def cpu_seconds(self, *, metered_only: bool = False, names: Sequence[str] = ()) -> float:
+        """CPU time of the processes, or of those named, and of their children, including those that have exited."""
+        chosen = [process for process in self.processes if process.name in names or not names]
+        roots = {process.child.pid for process in chosen if process.is_metered or not metered_only}
         ticks = 0
         for pid in filter(str.isdigit, os.listdir("/proc")):
             with suppress(OSError):

@@ -65,7 +65,7 @@ def start_postgres(group: Group) -> str:
         [programs / "initdb", "--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8", data],
         unprivileged=True,
     )
-    command = [programs / "postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", ""]
+    command = [programs / "postgres", "-D", data, "-h", "127.0.0.1", "-p", port, "-k", "", "-N", 300]
     group.start("postgres", command, unprivileged=True, stop_signal=signal.SIGQUIT)
     group.wait_for(
         lambda: group.run(
@@ -139,16 +139,16 @@ def haystore_cluster(
     # A single filer tolerates fewer failures than two replicas, and so stages nothing.
     if filer_count > 1:
         group.wait_for(require_staging)
-    return _haystore_endpoint(group, gateway)
+    return haystore_endpoint(group, gateway)
 
 
 def _standalone(group: Group, hay: Path, flags: list[str], environment: dict[str, str]) -> Endpoint:
     address = free_address()
     group.start("hay", [hay, "server", "--dir", "data", "--http", address, *flags], environment=environment)
-    return _haystore_endpoint(group, address)
+    return haystore_endpoint(group, address)
 
 
-def _haystore_endpoint(group: Group, address: str) -> Endpoint:
+def haystore_endpoint(group: Group, address: str) -> Endpoint:
     def token() -> str:
         send(address, "GET", "/readyz")
         for file in group.directory.glob("*/credentials.toml"):

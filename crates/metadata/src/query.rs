@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use hay_common::ids::TenantId;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,11 @@ pub enum MetadataQuery {
     WebhookTargets,
     /// The event rules of the caller's tree.
     EventRules,
+    /// Which filer should serve the caller's requests. `bucket` is empty except for S3. Access is not checked, so
+    /// the reply must not leave the gateway.
+    Route {
+        bucket: String,
+    },
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -50,4 +56,16 @@ pub enum MetadataReply {
     WasCreated(Option<bool>),
     WebhookTargets(Vec<TargetInfo>),
     EventRules(TreeRules),
+    Route(Route),
+}
+
+/// How a gateway chooses the filer for a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Route {
+    /// The filers form a Raft group, whose leader serves all requests.
+    Leader,
+    /// The filers share a database, and the request addresses this tenant's tree.
+    Tenant(TenantId),
+    /// The filers share a database, and the token is unknown.
+    Any,
 }

@@ -1,11 +1,13 @@
-//! Remembers where S3 buckets were last found. This serves only to choose a lock and to predict keys: every
-//! request opens its bucket again in its own snapshot.
+//! Remembers where S3 buckets were last found. This serves only to choose a filer and a lock, and to predict
+//! keys: every request opens its bucket again in its own snapshot.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_namespace::command::TokenHash;
+use hay_common::error::{ErrorCode, Failure};
+use hay_metadata::query::Route;
+use hay_namespace::command::{Caller, TokenHash};
 use hay_namespace::rows::Rows;
 use hay_namespace::s3::prefetch::{BucketLocation, locate};
 use parking_lot::Mutex;
@@ -21,6 +23,15 @@ type Known = (Arc<BucketLocation>, Duration);
 pub(super) struct KnownBuckets(Mutex<HashMap<(TokenHash, String), Known>>);
 
 impl Postgres {
+    /// Finds the tree that the caller's requests address. `bucket` is empty except for S3.
+    pub async fn route(self: &Arc<Self>, caller: Caller, bucket: &str) -> Result<Route, Failure> {
+        // A gateway would take `overloaded` for the reply of an older filer.
+        let unavailable = |failure: Failure| Failure::new(ErrorCode::Unavailable, failure.message);
+        let home = self.tenant_of(caller.token).await.map_err(unavailable)?;
+        let owner = self.known_bucket(caller.token, bucket).await.map(|location| location.tenant);
+        Ok(owner.or(home.map(|home| caller.tree.unwrap_or(home))).map_or(Route::Any, Route::Tenant))
+    }
+
     /// Returns the location of the caller's bucket `name`, or `None` if it cannot be opened.
     pub async fn known_bucket(self: &Arc<Self>, token: TokenHash, name: &str) -> Option<Arc<BucketLocation>> {
         if name.is_empty() {

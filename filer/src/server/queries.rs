@@ -6,7 +6,7 @@ use hay_common::staged::StagedData;
 use hay_metadata::caller::{Caller, TokenHash};
 use hay_metadata::keys::{KeyInfo, KeyQuery};
 use hay_metadata::principals::{PrincipalsQuery, SignIn, SignedIn};
-use hay_metadata::query::{MetadataQuery, MetadataReply};
+use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_metadata::shares::ShareQuery;
 use hay_metadata::tenants::TenantSelector;
 use hay_namespace::command::denials::Attempt;
@@ -23,6 +23,7 @@ use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
 use hay_namespace::tenants::was_created;
 use hay_namespace::undo::query::{saved, versions};
 
+use super::backend::Backend;
 use super::core::{Core, unexpected_reply};
 use crate::store::Effort;
 
@@ -82,6 +83,10 @@ impl Core {
                 let list = move |rows: &dyn Rows| rules(rows, caller).map(MetadataReply::EventRules);
                 self.read_as(caller, Attempt::ADMINISTER, Effort::Large, list).await
             }
+            MetadataQuery::Route { bucket } => Ok(MetadataReply::Route(match &self.backend {
+                Backend::Raft(_) => Route::Leader,
+                Backend::Postgres(postgres) => postgres.route(caller, &bucket).await?,
+            })),
             MetadataQuery::OffsiteStatus => self.offsite_status().await.map(MetadataReply::OffsiteStatus),
             MetadataQuery::ReadOffsite(content, range) => {
                 Ok(MetadataReply::ReadOffsite(StagedData::new(self.read_offsite(&content, range).await?)))

@@ -14,9 +14,11 @@ use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Request, Response, Status};
 
-use super::{Group, Members, request_factory};
+use super::routing::{RouteKey, Router};
+use super::{Members, request_factory};
 
-/// Returns a filer service that routes calls to the leader among `members`.
+/// Returns a filer service that routes calls to the leader among `members`, or by tenant if they share a
+/// database.
 pub fn filers(
     members: Members,
     credentials: &Credentials,
@@ -24,13 +26,38 @@ pub fn filers(
     random: SharedRandom,
 ) -> DynFiler {
     let make_client = |channels, credentials| -> Arc<dyn Filer> { remote_filer(channels, credentials) };
-    Arc::new(Filers(members.into_group(credentials.clone(), Role::Filer, make_client, clock, random)))
+    Arc::new(Filers(Router::new(members.into_group(
+        credentials.clone(),
+        Role::Filer,
+        make_client,
+        clock,
+        random,
+    ))))
 }
 
-struct Filers(Group<dyn Filer>);
+struct Filers(Arc<Router>);
+
+/// Returns a request's [`RouteKey`]. A call without one may depend on the leader's memory.
+macro_rules! route_key {
+    ($request:expr) => {
+        None
+    };
+    ($request:expr, caller) => {
+        RouteKey::of_caller($request.caller.as_ref())
+    };
+    ($request:expr, command) => {
+        $request.commands.first().and_then(RouteKey::of_command)
+    };
+    ($request:expr, item) => {
+        RouteKey::of_caller($request.items.first().and_then(|item| item.caller.as_ref()))
+    };
+    ($request:expr, bucket) => {
+        RouteKey::of_s3(&$request.token_hash, &$request.query)
+    };
+}
 
 macro_rules! calls {
-    ($($method:ident($request:ident) -> $reply:ident;)*) => {
+    ($($method:ident($request:ident) -> $reply:ident $(by $key:ident)?;)*) => {
         #[tonic::async_trait]
         impl Filer for Filers {
             $(
@@ -38,7 +65,8 @@ macro_rules! calls {
                     &self,
                     request: Request<v1::$request>,
                 ) -> Result<Response<v1::$reply>, Status> {
-                    self.0.call_once(|filer| filer.$method(request)).await
+                    let chosen = self.0.choose(route_key!(request.get_ref() $(, $key)?)).await?;
+                    self.0.call(chosen, |filer| filer.$method(request)).await
                 }
             )*
 
@@ -51,9 +79,9 @@ macro_rules! calls {
                 let next_request = request_factory(request);
                 if with_sizes {
                     // Reading the sample may take longer than the default timeout.
-                    self.0.call_round_within(RPC_TIMEOUT, |filer| filer.filer_status(next_request())).await
+                    self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.filer_status(next_request())).await
                 } else {
-                    self.0.call_round(|filer| filer.filer_status(next_request())).await
+                    self.0.group.call_round(|filer| filer.filer_status(next_request())).await
                 }
             }
 
@@ -64,7 +92,7 @@ macro_rules! calls {
                 request: Request<v1::CheckVolumeRequest>,
             ) -> Result<Response<v1::CheckVolumeReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
+                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
             }
 
             async fn check_contents(
@@ -72,7 +100,7 @@ macro_rules! calls {
                 request: Request<v1::CheckContentsRequest>,
             ) -> Result<Response<v1::CheckContentsReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
+                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
             }
 
             async fn losses(
@@ -80,7 +108,7 @@ macro_rules! calls {
                 request: Request<v1::LossesRequest>,
             ) -> Result<Response<v1::LossesReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.losses(next_request())).await
+                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.losses(next_request())).await
             }
 
             async fn scrub_filers(
@@ -88,7 +116,7 @@ macro_rules! calls {
                 request: Request<v1::ScrubMembersRequest>,
             ) -> Result<Response<v1::ScrubMembersReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.scrub_filers(next_request())).await
+                self.0.group.call_round_within(RPC_TIMEOUT, |filer| filer.scrub_filers(next_request())).await
             }
 
             async fn change_filers(
@@ -96,35 +124,36 @@ macro_rules! calls {
                 request: Request<v1::ChangeMembersRequest>,
             ) -> Result<Response<v1::ChangeMembersReply>, Status> {
                 let next_request = request_factory(request);
-                self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |filer| filer.change_filers(next_request())).await
+                let group = &self.0.group;
+                group.call_round_within(RAFT_CHANGE_TIMEOUT, |filer| filer.change_filers(next_request())).await
             }
         }
     };
 }
 
 calls! {
-    whoami(WhoamiRequest) -> WhoamiReply;
-    begin(BeginRequest) -> BeginReply;
-    commit_batch(CommitBatchRequest) -> CommitBatchReply;
-    resolve_batch(ResolveBatchRequest) -> ResolveBatchReply;
-    read_manifest(ReadManifestRequest) -> ReadManifestReply;
-    find_own(FindOwnRequest) -> FindOwnReply;
-    list(ListRequest) -> ListReply;
-    changes(ChangesRequest) -> ChangesReply;
+    whoami(WhoamiRequest) -> WhoamiReply by caller;
+    begin(BeginRequest) -> BeginReply by caller;
+    commit_batch(CommitBatchRequest) -> CommitBatchReply by command;
+    resolve_batch(ResolveBatchRequest) -> ResolveBatchReply by item;
+    read_manifest(ReadManifestRequest) -> ReadManifestReply by caller;
+    find_own(FindOwnRequest) -> FindOwnReply by caller;
+    list(ListRequest) -> ListReply by caller;
+    changes(ChangesRequest) -> ChangesReply by caller;
     open_sessions(OpenSessionsRequest) -> OpenSessionsReply;
     list_tenants(ListTenantsRequest) -> ListTenantsReply;
     list_keys(ListKeysRequest) -> ListKeysReply;
     list_people(ListPrincipalsRequest) -> ListPrincipalsReply;
     audit(AuditRequest) -> AuditReply;
-    permissions(PermissionsRequest) -> PermissionsReply;
-    list_shares(ListSharesRequest) -> ListSharesReply;
+    permissions(PermissionsRequest) -> PermissionsReply by caller;
+    list_shares(ListSharesRequest) -> ListSharesReply by caller;
     usage(UsageRequest) -> UsageReply;
-    encryption(EncryptionRequest) -> EncryptionReply;
+    encryption(EncryptionRequest) -> EncryptionReply by caller;
     keep_keys(KeyMaintenanceRequest) -> KeyMaintenanceReply;
     bootstrap(BootstrapRequest) -> BootstrapReply;
     backups(BackupsRequest) -> BackupsReply;
     read_backup(ReadBackupRequest) -> ReadBackupReply;
     query(QueryRequest) -> QueryReply;
-    query_s3(QueryS3Request) -> QueryS3Reply;
-    uploads(UploadsRequest) -> UploadsReply;
+    query_s3(QueryS3Request) -> QueryS3Reply by bucket;
+    uploads(UploadsRequest) -> UploadsReply by caller;
 }

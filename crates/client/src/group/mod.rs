@@ -3,10 +3,11 @@
 //! and does not use this.
 //!
 //! Redirects to a leader outside the configured list are followed and remembered, because the membership may
-//! have changed since the process started.
+//! have changed since the process started. For filers that share a database, see `routing`.
 
 mod filers;
 mod masters;
+mod routing;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -275,7 +276,10 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         // A leader learned during the round is tried too.
         while tries < self.count() {
             tries += 1;
-            match self.call_current(self.attempt_timeout + extra_time, &call).await {
+            match self
+                .call_member(self.current.load(Ordering::Relaxed), self.attempt_timeout + extra_time, &call)
+                .await
+            {
                 Err(status) if should_fail_over(&status) => last_error = status,
                 reply => return reply,
             }
@@ -289,16 +293,17 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         &self,
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
-        self.call_current(self.attempt_timeout, call).await
+        self.call_member(self.current.load(Ordering::Relaxed), self.attempt_timeout, call).await
     }
 
-    async fn call_current<R>(
+    async fn call_member<R>(
         &self,
+        index: usize,
         attempt_timeout: Duration,
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
         let members = self.members.load_full();
-        let index = self.current.load(Ordering::Relaxed) % members.len().max(1);
+        let index = index % members.len().max(1);
         let member = members.get(index).ok_or_else(unavailable)?;
         let call = call(member.service.as_ref());
         let reply = match members.len() {
