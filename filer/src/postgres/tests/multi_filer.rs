@@ -1,5 +1,6 @@
 //! Tests with several filers on one database.
 
+mod background;
 mod races;
 mod tenants;
 

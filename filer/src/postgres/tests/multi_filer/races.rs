@@ -1,7 +1,7 @@
 //! Races between tenant commands and background jobs on one database.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use hay_common::ids::CopyId;
 use hay_namespace::gc::{Cursor, marked_copies};
@@ -15,11 +15,15 @@ use super::*;
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
 
-/// Applies a background command exclusively, as the lease holder would.
+/// Applies a background command beside the writers. Every fifth runs exclusively, as on a released filer.
 async fn apply_background(filer: &Arc<Postgres>, op: Op) -> Reply {
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    let lock_mode = if count.is_multiple_of(5) { LockMode::Exclusive } else { LockMode::Background };
     let request =
-        [TenantProposal { proposal: Proposal { wall_ms: START_MS, op }, tenant: None, bucket: None }].into();
-    filer.apply(request, LockMode::Exclusive, None).await.unwrap().remove(0).unwrap()
+        [TenantProposal { proposal: Proposal { wall_ms: START_MS + count, op }, tenant: None, bucket: None }]
+            .into();
+    filer.apply(request, lock_mode, None).await.unwrap().remove(0).unwrap()
 }
 
 /// Merges two copies of the first content that has several. Returns true if a tenant's references were moved.
@@ -35,6 +39,7 @@ async fn merge_first_duplicates(filer: &Arc<Postgres>) -> bool {
 /// Marks unreferenced copies and returns those whose needles would be deleted. Without `removes_rows`,
 /// simulates a crash before their rows are removed.
 async fn collect(filer: &Arc<Postgres>, removes_rows: bool) -> Vec<CopyId> {
+    apply_background(filer, Op::Tick).await;
     apply_background(filer, Op::MarkGarbage { grace_ms: 0, max: 5 }).await;
     let found = filer.query(|rows| Ok(marked_copies(rows, &Cursor::start(), 100)?)).await.unwrap();
     let Some((copies, _)) = found else { return Vec::new() };

@@ -5,18 +5,18 @@ use futures::future::join_all;
 
 use super::*;
 
-const WAITING: &str =
+pub(super) const WAITING: &str =
     "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 
 /// Two tenants whose ids end in the same four bits, so that they are in one lane.
 const FIRST: u8 = 1;
 const SECOND: u8 = 17;
 
-fn id(tenant: u8) -> TenantId {
+pub(super) fn id(tenant: u8) -> TenantId {
     TenantId::from_random(u128::from(tenant) + 1000)
 }
 
-async fn put_file(filer: Arc<Postgres>, tenant: u8, n: u64) {
+pub(super) async fn put_file(filer: Arc<Postgres>, tenant: u8, n: u64) {
     let action = Action::PutFile(put(&format!("f{n}"), with_copy(n, n.into())));
     let reply = filer.propose(client(tenant, 9, n, action)).await.unwrap();
     assert!(matches!(reply, Reply::Client(Ok(Answer::Put { .. }))), "{reply:?}");
