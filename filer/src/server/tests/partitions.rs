@@ -11,12 +11,7 @@ use super::*;
 use crate::TokenHash;
 
 async fn until(what: &str, is_done: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !is_done().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), poll).await.expect(what);
+    group::eventually(what, async || is_done().await.then_some(())).await;
 }
 
 fn held(filer: &Filer) -> Vec<Partition> {

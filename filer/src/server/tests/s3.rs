@@ -132,3 +132,35 @@ async fn conditional_puts_are_atomic_across_filers_on_postgres() {
         filer.shutdown().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lifecycle_pass_continues_from_its_stored_cursor() {
+    use hay_jobs::{Job, Next};
+    use hay_namespace::schema::jobs::{CursorRow, Partition};
+    use hay_namespace::schema::keys::{self, Family};
+
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(FilerConfig { applies_lifecycle: false, ..config(dir.path()) }).await;
+    let (client, tenant) = (client(&filer, 2), filer.bootstrap("default", TOKEN).await.unwrap().tenant);
+    let expiration = Some(Expiration::Date(86_400_000));
+    let rule = LifecycleRule { id: "all".into(), is_enabled: true, expiration, ..LifecycleRule::default() };
+    let put = |key, number| put_new(key, number, ObjectData::Stored(NewContent::Empty));
+    for command in [
+        create_bucket(),
+        put("a", 1),
+        put("b", 2),
+        request(S3Write::SetBucket(Setting::Lifecycle(vec![rule]))),
+    ] {
+        client.s3_commit(TOKEN, command).await.unwrap();
+    }
+    let (family, partition) = (Family::BucketLifecycle as u8, Partition::of_tenant(tenant));
+    let next = [&[family][..], tenant.as_bytes(), EntryId::from_random(77).as_bytes()].concat();
+    let cursor = CursorRow { next, within: keys::entry(tenant, b"photos/b") };
+    filer.core.propose(hay_namespace::command::Op::SaveCursor { family, partition, cursor }).await.unwrap();
+    for files_left in [1, 0] {
+        let mut job = jobs::lifecycle::Lifecycle::new(filer.core.clone(), Duration::from_secs(1));
+        while !matches!(job.run(&hay_jobs::Progress::new("test")).await.unwrap(), Next::Idle(_)) {}
+        assert_eq!(filer.core.totals().await.unwrap().tenants[0].2.files, files_left);
+    }
+    filer.shutdown().await.unwrap();
+}
