@@ -1,6 +1,8 @@
 //! Converts the metadata between engines while killing the command with SIGKILL, and builds PostgreSQL's
 //! index of shared contents while tenants write.
 
+mod distributed;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! Tests of moving metadata into PostgreSQL and back.
 
+mod batched;
+
 use hay_common::disk::SharedDisk;
 use hay_real_postgres::Postgres as Server;
 

@@ -106,12 +106,20 @@ async fn offsite_copies_an_existing_store_with_cold_and_coded_volumes() {
 
 #[tokio::test]
 async fn offsite_restores_from_postgres_to_postgres() {
+    restore_between_databases("postgres").await;
+}
+
+#[tokio::test]
+async fn offsite_restores_in_the_distributed_mode() {
+    restore_between_databases("distributed").await;
+}
+
+async fn restore_between_databases(mode: &str) {
     let site = Site::on_directory();
     let url_file = site.dirs.path_text("postgres.url");
     fs::write(&url_file, Postgres::shared().database()).unwrap();
     fs::set_permissions(&url_file, Permissions::from_mode(0o600)).unwrap();
-    let flags =
-        ["--path-index-mode=postgres", "--postgres-url-file", &url_file, "--offsite-base-every=500ms"];
+    let flags = ["--path-index-mode", mode, "--postgres-url-file", &url_file, "--offsite-base-every=500ms"];
     let mut files = Vec::new();
     // The second round shows that a converted store continues in the same prefix.
     for (dir, next_dir) in [("first", "second"), ("second", "third")] {
@@ -122,7 +130,8 @@ async fn offsite_restores_from_postgres_to_postgres() {
         destroy(server);
 
         fs::write(&url_file, Postgres::shared().database()).unwrap();
-        let values = [("./data", &*site.dirs.path_text(next_dir)), ("postgres.url", &url_file)];
+        let values =
+            [("./data", &*site.dirs.path_text(next_dir)), ("postgres.url", &url_file), ("postgres", mode)];
         let mut steps = Procedure::read(&site, &admin, "Restore to PostgreSQL");
         steps.run("hay offsite restore", &values);
         steps.run("hay filer convert", &values);
