@@ -37,7 +37,7 @@
 //!
 //! The invariants are checked in `cluster/checker.rs`, `cluster/compare.rs`, `cluster/redundancy.rs`,
 //! `cluster/shards.rs`, `cluster/writers.rs` and `cluster/grants.rs`. `power.rs` tests a single volume server's files
-//! on the same simulated disk.
+//! on the same simulated disk. `scale.rs` runs a master with up to 1,000 scripted servers.
 
 #[cfg(test)]
 mod clock;
@@ -51,6 +51,8 @@ mod entropy;
 mod net;
 #[cfg(test)]
 mod power;
+#[cfg(test)]
+mod scale;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
