@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
+use hay_common::limits::GROUP_CALL_TIMEOUT;
 use hay_metadata::caller::Caller;
 use hay_metadata::query::{MetadataQuery, MetadataReply, Route};
 use hay_metadata::s3::ANONYMOUS;
@@ -77,6 +78,8 @@ pub(super) struct Router {
     leader_until_ms: AtomicU64,
     /// For each configured filer, 0 if it works, or else the time of its next probe.
     probe_at_ms: Vec<AtomicU64>,
+    /// For each configured filer, when it last served a routed call.
+    served_at_ms: Vec<AtomicU64>,
 }
 
 impl Router {
@@ -86,6 +89,7 @@ impl Router {
             routes: Mutex::new(LruCache::unbounded()),
             leader_until_ms: AtomicU64::new(0),
             probe_at_ms: (0..group.configured_count).map(|_| AtomicU64::new(0)).collect(),
+            served_at_ms: (0..group.configured_count).map(|_| AtomicU64::new(0)).collect(),
             group,
         })
     }
@@ -107,7 +111,8 @@ impl Router {
             Some((ranking, _)) => ranking,
             None => Box::pin(self.learn(&key, hash)).await?,
         };
-        Ok(ranking.iter().copied().find(|index| self.check_working(*index, now_ms)))
+        // If all have failed, the cause is probably their database.
+        Ok(ranking.iter().find(|index| self.check_working(**index, now_ms)).or(ranking.first()).copied())
     }
 
     /// Asks a filer for the tenant. The ranking is empty if there is none.
@@ -188,14 +193,38 @@ impl Router {
         chosen: Option<usize>,
         call: impl for<'m> FnOnce(&'m (dyn Filer + 'static)) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
-        let index = chosen.unwrap_or_else(|| self.group.current.load(Ordering::Relaxed));
-        let reply = self.group.call_member(index, self.group.attempt_timeout, call).await;
-        match reply.as_ref().err().filter(|_| chosen.is_some()) {
-            Some(status) if to_failure(status).code == ErrorCode::NotLeader => self.follow_leader(),
-            Some(status) if should_fail_over(status) => self.set_working(index, false),
-            _ => {}
+        let Some((index, served_at_ms)) =
+            chosen.and_then(|index| Some((index, self.served_at_ms.get(index)?)))
+        else {
+            return self.group.call_once(call).await;
+        };
+        // A filer that still serves other calls is waiting for its database. A retry on another filer would conflict
+        // with this attempt, and slow the database down further.
+        let reply = tokio::select! {
+            biased;
+            reply = self.group.call_member(index, GROUP_CALL_TIMEOUT, call) => reply,
+            () = self.wait_silent(served_at_ms) => Err(Status::unavailable("the filer did not reply in time")),
+        };
+        match &reply {
+            Ok(_) => served_at_ms.store(self.ms_after(Duration::ZERO), Ordering::Relaxed),
+            Err(status) if to_failure(status).code == ErrorCode::NotLeader => self.follow_leader(),
+            Err(status) if should_fail_over(status) => {
+                self.group.fail_over(index, status);
+                self.set_working(index, false);
+            }
+            Err(_) => {}
         }
         reply
+    }
+
+    /// Waits until a filer has served nothing for the timeout of an attempt.
+    async fn wait_silent(&self, served_at_ms: &AtomicU64) {
+        let mut remaining = self.group.attempt_timeout;
+        while !remaining.is_zero() {
+            tokio::time::sleep(remaining).await;
+            let served_at = Duration::from_millis(served_at_ms.load(Ordering::Relaxed));
+            remaining = (served_at + self.group.attempt_timeout).saturating_sub(self.group.clock.monotonic());
+        }
     }
 }
 
@@ -207,4 +236,37 @@ fn route_query(caller: v1::Caller, bucket: &str) -> Request<v1::QueryRequest> {
 /// Whether the filer lacks the method or the query.
 fn is_from_older_filer(status: &Status) -> bool {
     status.code() == Code::Unimplemented || to_failure(status).code == ErrorCode::Overloaded
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::clock::ManualClock;
+    use hay_common::random::SeededRandom;
+    use tonic::Response;
+
+    use super::super::Member;
+    use super::*;
+    use crate::testing::FakeFiler;
+
+    #[tokio::test]
+    async fn slow_filer_keeps_its_tenants_and_silent_one_loses_them() {
+        let (clock, attempt_timeout) = (ManualClock::at(1000), Duration::from_millis(5));
+        let member = |name: &str| Member::<dyn Filer>::new(name.to_owned(), FakeFiler::new().served());
+        let group = Group::new(vec![member("a:1"), member("b:1")], clock.clone(), SeededRandom::shared(7));
+        let router = Router::new(Group { attempt_timeout, ..group });
+        clock.advance(ROUTE_TTL);
+        router.call(Some(1), |_| Box::pin(async { Ok(Response::new(())) })).await.unwrap();
+        // The clock stands still, so that call remains recent.
+        let slow = async move {
+            tokio::time::sleep(4 * attempt_timeout).await;
+            Ok(Response::new(()))
+        };
+        router.call(Some(1), |_| Box::pin(slow)).await.unwrap();
+        assert!(router.check_working(1, 0));
+
+        clock.advance(attempt_timeout);
+        let status = router.call::<()>(Some(1), |_| Box::pin(std::future::pending())).await.unwrap_err();
+        assert_eq!(status.message(), "the filer did not reply in time");
+        assert!(!router.check_working(1, 0) && router.check_working(0, 0));
+    }
 }
