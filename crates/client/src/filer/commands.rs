@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{
     ContentHash, CopyId, EntryId, ImportId, ManifestId, PrincipalId, SessionId, ShareId, UploadId,
 };
@@ -42,16 +42,18 @@ impl FilerClient {
         md5: Option<Md5>,
     ) -> Result<Outcome, Failure> {
         let session = self.session().await?;
-        let command = encode_command(caller, &session.ticket(), action.clone(), md5);
+        let ticket = session.ticket();
+        let command = encode_command(caller, &ticket, action.clone(), md5);
         // Only a rejection of the first attempt proves that the command was not applied. After an unanswered
         // attempt it may have been, so it must not be resent with another ticket.
-        match self.send(command.clone()).await {
+        match ticket.track(self.send(command.clone()).await) {
             Err(failure) if failure.code == ErrorCode::SessionExpired => {
                 self.0.sessions.retire(session.id());
                 self.commit_file_with(caller, &self.session().await?.ticket(), action, md5).await
             }
             Err(failure) if is_unanswered(&failure) => {
-                self.retry(command, |command| self.send(command), failure).await
+                let result = self.retry(command, |command| self.send(command), failure).await;
+                self.settle(caller, &ticket, result).await
             }
             result => result,
         }
@@ -81,8 +83,40 @@ impl FilerClient {
         md5: Option<Md5>,
     ) -> Result<Outcome, Failure> {
         let command = encode_command(caller, ticket, action, md5);
-        let result = self.with_retries(command, |command| self.send(command)).await;
-        self.retire_if_expired(ticket.session(), result)
+        let send = |command| async move { ticket.track(self.send(command).await) };
+        let result = self.with_retries(command, send).await;
+        self.settle(caller, ticket, self.retire_if_expired(ticket.session(), result)).await
+    }
+
+    /// Makes a refusal final. Most refusals are not stored, so an unanswered attempt that still waits in another
+    /// filer could be applied after the caller was told "not found". An empty command uses up the ticket first.
+    async fn settle<T>(
+        &self,
+        caller: Caller,
+        ticket: &Ticket,
+        result: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        // After `is_link`, the caller continues at the link's target.
+        let is_final = |code: ErrorCode| code.remedy() == Remedy::FixRequest && code != ErrorCode::IsLink;
+        let refusal = match result {
+            Err(refusal) if ticket.is_in_doubt() && is_final(refusal.code) => refusal,
+            result => return result,
+        };
+        // This code is also the reply to a ticket that another command has used.
+        if refusal.code != ErrorCode::InvalidArgument {
+            let nothing = Discard { chunks: Vec::new(), manifest: None, stored_bytes: 0 };
+            let command = encode_command(caller, ticket, Action::Discard(nothing), None);
+            let used = Box::pin(self.with_retries(command, |command| self.send(command))).await;
+            // A stored refusal is repeated.
+            if used.err().is_none_or(|failure| failure.code == refusal.code) {
+                return Err(refusal);
+            }
+        }
+        let text = format!(
+            "the outcome of the request's first attempt is unknown, and a retry was refused ({}); try again",
+            refusal.message
+        );
+        Err(Failure::new(ErrorCode::Unavailable, text))
     }
 
     /// Sends a command once, and updates [`FilerClient::stage_bytes_max`] from the reply.
@@ -131,8 +165,12 @@ impl FilerClient {
             ticket: Some((session, sequence)),
             can_encrypt: true,
         };
-        let result = self.call(begin.into(), |filer, request| filer.begin(request)).await;
-        self.retire_if_expired(session, result)
+        let send = |request: v1::BeginRequest| async move {
+            ticket.track(into_reply(self.0.filer.begin(Request::new(request)).await))
+        };
+        let result = self.with_retries(begin.into(), send).await;
+        let reply = self.settle(caller, ticket, self.retire_if_expired(session, result)).await?;
+        BeginResult::try_from(reply)
     }
 
     /// Creates or replaces a file with `content`. Fails as [`FilerClient::commit_with`] does.

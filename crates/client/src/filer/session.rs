@@ -9,7 +9,7 @@
 //! names an expired session is rejected, because a consistency check may by then have deleted those needles.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -52,7 +52,8 @@ impl Session {
     /// Takes the next sequence number. Call this just before a command is first sent, because an old ticket
     /// may fall out of the filer's reply window.
     pub fn ticket(self: &Arc<Self>) -> Ticket {
-        Ticket { session: self.clone(), sequence: self.last_sequence.fetch_add(1, Ordering::Relaxed) + 1 }
+        let sequence = self.last_sequence.fetch_add(1, Ordering::Relaxed) + 1;
+        Ticket { session: self.clone(), sequence, is_in_doubt: Arc::default() }
     }
 }
 
@@ -65,6 +66,8 @@ impl Session {
 pub struct Ticket {
     session: Arc<Session>,
     sequence: u64,
+    /// Whether an unanswered attempt may still be applied.
+    is_in_doubt: Arc<AtomicBool>,
 }
 
 impl Ticket {
@@ -72,6 +75,18 @@ impl Ticket {
     /// longer take effect.
     pub fn next_in_session(&self) -> Self {
         self.session.ticket()
+    }
+
+    /// Notes the result of one attempt.
+    pub(super) fn track<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+        if result.as_ref().is_err_and(super::is_unanswered) {
+            self.is_in_doubt.store(true, Ordering::Relaxed);
+        }
+        result
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt.load(Ordering::Relaxed)
     }
 
     pub(crate) fn session(&self) -> SessionId {
