@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SystemClock;
-use hay_common::disk::RealDisk;
+use hay_common::disk::{Disk, RealDisk};
 use hay_common::ids::ClusterId;
 use hay_common::units::{format_bytes, pluralize};
 use hay_filer::server::Move;
 use hay_filer::store::{self, RowsSummary, Step};
 use hay_filer::{FilerConfig, FilerDeps, PathIndexMode};
 use hay_proto::rpc::credential::ClusterKey;
+use hay_server::directory::DataDirectory;
 use hay_server::roles::PostgresFlags;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
@@ -38,9 +39,8 @@ struct Conversion {
 pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, CommandError> {
     let to = args.to.embedded().map(|engine| engine.with_layout(args.layout)).transpose();
     let to = to.map_err(|error| CommandError::usage(error.to_string()))?;
-    // A server's or filer's `--dir` keeps the metadata in the `filer` subdirectory.
-    let inner = args.dir.join("filer");
-    let dir = if inner.is_dir() { inner } else { args.dir.clone() };
+    let is_from_database = matches!(args.from, Some(SourceEngine::Postgres | SourceEngine::Distributed));
+    let dir = metadata_dir(&args.dir, is_from_database && to.is_some())?;
     let bar = ProgressBar::new_spinner();
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}: {human_pos} rows, {per_sec}") {
         bar.set_style(style);
@@ -93,13 +93,31 @@ pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, CommandError> {
             pluralize(content.rows, "row", "rows"),
             format_bytes(content.bytes),
         ))?,
-Some(content) => out.line(format_args!(
+        Some(content) => out.line(format_args!(
             "converted and verified {} ({}) from {from} to {to}. Start the filer with {flags}",
             pluralize(content.rows, "row", "rows"),
             format_bytes(content.bytes),
         ))?,
     }
     Ok(Exit::Ok)
+}
+
+/// Returns the `filer` subdirectory of a server's or filer's `--dir`, or `dir` if it is that subdirectory. A new
+/// target becomes a data directory, because a filer on a database may have had no disk.
+fn metadata_dir(dir: &Path, is_target: bool) -> Result<PathBuf, CommandError> {
+    let inner = dir.join("filer");
+    if inner.is_dir() {
+        return Ok(inner);
+    }
+    let is_inner = ["current", "in-postgres"].iter().any(|name| dir.join(name).exists())
+        || (dir.ends_with("filer") && dir.with_file_name("format").exists());
+    if is_inner || !is_target {
+        return Ok(dir.to_owned());
+    }
+    DataDirectory::open(&RealDisk, dir).map_err(local_error)?;
+    let created = RealDisk.create_dir_all(&inner).and_then(|()| RealDisk.sync_dir(dir));
+    created.map_err(|error| CommandError::local(format!("cannot create {}: {error}", inner.display())))?;
+    Ok(inner)
 }
 
 fn between_files(

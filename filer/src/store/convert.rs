@@ -27,6 +27,9 @@ pub enum ConvertError {
     /// The directory holds no metadata.
     #[error("{dir} contains no filer metadata", dir = .0.display())]
     NoMetadata(PathBuf),
+    /// The directory's files, if any, are an inactive copy.
+    #[error("the metadata of {dir} is in a database; set --from postgres or --from distributed", dir = .0.display())]
+    InDatabase(PathBuf),
     /// A filer or another conversion holds the directory lock.
     #[error("{dir} is in use; stop the filer first", dir = .0.display())]
     InUse(PathBuf),
@@ -104,6 +107,9 @@ pub fn convert(
     progress: &mut dyn FnMut(Step),
 ) -> Result<Converted, ConvertError> {
     let layout = Layout::new(dir);
+    if layout.is_in_postgres(disk.as_ref())? {
+        return Err(ConvertError::InDatabase(dir.to_owned()));
+    }
     let current = || layout.current(disk.as_ref())?.ok_or_else(|| ConvertError::NoMetadata(dir.to_owned()));
     current()?;
     let _lock = layout.lock(disk.as_ref())?.ok_or_else(|| ConvertError::InUse(dir.to_owned()))?;
