@@ -20,7 +20,7 @@ class Cluster:
         self._master = free_address()
         # The gRPC and operations addresses of each filer, and the native and S3 addresses of each gateway.
         self.filers: list[tuple[str, str]] = []
-        self.gateways = [(free_address(), free_address()) for _ in range(2)]
+        self.gateways: list[tuple[str, str]] = []
         group.run("new-key", [hay, "cluster", "new-key", "cluster.key"])
         self._start("master", "master", f"--dir master --listen {self._master} --replicas 1")
         self._start("volume-server", "volumes", f"--dir volumes --listen {free_address()}")
@@ -44,6 +44,7 @@ class Cluster:
 
     def start_gateways(self, is_routed: bool = True) -> Endpoint:
         """The two list the filers in opposite orders, or else one filer each. Returns the administrator's endpoint."""
+        self.gateways = self.gateways or [(free_address(), free_address()) for _ in range(2)]
         for number, (native, s3) in enumerate(self.gateways):
             filers = [address for address, _ in self.filers][:: -1 if number else 1]
             listed = ",".join(filers if is_routed else filers[:1])
