@@ -23,7 +23,7 @@ const WORK_FAMILIES: [(Family, usize); 5] = [
     (Family::ChangeExpiry, 1 + size_of::<u64>()),
 ];
 
-/// Returns the partition whose holder may apply a background command. The leader may apply any.
+/// Returns the partition whose holder may apply a background command, or `None` for one of the leader's.
 pub(crate) fn partition_of(op: &Op) -> Option<Partition> {
     match op {
         Op::MoveEntries { tenant, .. }

@@ -71,6 +71,8 @@ impl Attempts {
         self.contended.extend(changed.map(|row| row.0.clone()));
         // Its lock would stop every request of this filer.
         self.contended.remove(&control::log_time(replica));
+        // If this filer stalled with that lock, no other could replace it.
+        self.contended.remove(&control::lease());
         (self.reads, self.rows) = (reads, rows);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hay_common::cluster::GroupMember;
 use hay_common::ids::MemberId;
+use hay_namespace::command::Op;
 use hay_namespace::rows::read;
 use hay_namespace::schema::jobs::Partition;
 use hay_namespace::schema::keys;
@@ -47,10 +48,12 @@ impl Lease {
     /// Whether the filer of `fence` may apply these background commands.
     pub fn allows(&self, fence: Fence, items: &[TenantProposal]) -> bool {
         let held = self.partitions_of(fence.holder);
-        (self.holder, self.term) == (fence.holder, fence.term)
-            || items
-                .iter()
-                .all(|item| partition_of(&item.proposal.op).is_some_and(|needed| held.contains(needed)))
+        let is_leader = (self.holder, self.term) == (fence.holder, fence.term);
+        items.iter().all(|item| match &item.proposal.op {
+            // The leader's loss audit merges contents of any partition.
+            Op::Merge(_) if is_leader => true,
+            op => partition_of(op).map_or(is_leader, |needed| held.contains(needed)),
+        })
     }
 }
 

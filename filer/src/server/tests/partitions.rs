@@ -48,6 +48,8 @@ async fn filers_divide_the_jobs_and_take_over_from_each_other() {
     save(held(&other)[0]).await.unwrap();
     assert_eq!(save(held(&leader)[0]).await, Err(ErrorCode::NotLeader));
     assert_eq!(other.core.propose(Op::Tick).await.unwrap_err().code, ErrorCode::NotLeader);
+    let handed_over = Op::SaveCursor { family: 0, partition: held(&other)[0], cursor: CursorRow::default() };
+    assert_eq!(leader.core.propose(handed_over).await.unwrap_err().code, ErrorCode::NotLeader);
 
     open_session(&leader).await;
     for tenant in 1..=24 {
