@@ -152,23 +152,22 @@ impl<'r> Layout<'r> {
     pub fn drop_session_upkeep(&self, changes: &mut Changes) -> Result<(), RowsError> {
         let sessions: BTreeSet<_> = self.replies.borrow().iter().map(|reply| reply.0).collect();
         for id in sessions {
-            let mut is_own_reply_trimmed = false;
-            for sequence in self.prefetched(id) {
-                let key = keys::answer(id, sequence);
-                // The reply will not be in the ring, so the session's row must show that it is too old.
-                is_own_reply_trimmed |= changes.get(&key) == Some(&None);
+            let prefetched = self.prefetched(id);
+            for &sequence in &prefetched {
                 // The refusal of a very late command must not replace a newer reply.
                 if self.slot(id, sequence)?.is_some_and(|slot| slot.0 > sequence) {
-                    changes.remove(&key);
+                    changes.remove(&keys::answer(id, sequence));
                 }
             }
             changes.retain(|key, value| value.is_some() || session_in(Family::Answer, key) != Some(id));
             let key = keys::session(id);
-            if let (Some(before), Some(Some(after))) =
-                (read::<SessionRow>(self.stored, &key)?, changes.get(&key))
-                && !is_own_reply_trimmed
-                && before.highest > 0
-                && SessionRow::decode(after)?.used_ms < before.used_ms.saturating_add(SESSION_USE_LAG_MS)
+            let Some(before) = read::<SessionRow>(self.stored, &key)? else { continue };
+            let after = changes.get(&key).cloned().flatten().or(self.get(&key)?);
+            let Some(after) = after.as_deref().map(SessionRow::decode).transpose()? else { continue };
+            // A command that is too old must stay so. Its own slot may not show that, so the session's row must.
+            if prefetched.iter().any(|sequence| sequence.saturating_add(SESSION_WINDOW) <= after.highest) {
+                changes.insert(key, Some(after.encode()));
+            } else if before.highest > 0 && after.used_ms < before.used_ms.saturating_add(SESSION_USE_LAG_MS)
             {
                 changes.remove(&key);
             }

@@ -150,6 +150,11 @@ fn reply_ring(database: NewDatabase<'_>) {
     for sequence in [window + 30, 3 * window - 2, 3 * window + 5, 3 * window, 4 * window - 2] {
         apply(&[file(1, sequence)]);
     }
+    // Only another command's slot shows that these are too old, and their late duplicates must be refused too.
+    for late in [5 * window + 40, 7 * window + 50] {
+        apply(&[file(1, late + window + 1), file(1, late)]);
+        apply(&[file(1, late)]);
+    }
     assert_eq!(dump(&filer), dump(&memory));
     scans::compare_scans(&filer, &memory, 150);
 }
