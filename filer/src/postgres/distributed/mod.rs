@@ -76,6 +76,7 @@ impl Distributed {
         begin: String,
         work: impl FnOnce(&Snapshot<'_>) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
+        let is_query = begin == sql::BEGIN_QUERY;
         let connection = self.runtime.block_on(self.pool.get())?;
         let (connection, (result, is_open)) = with_connection(connection, |connection| {
             let snapshot = Snapshot::new(connection, &self.runtime, begin);
@@ -85,8 +86,9 @@ impl Distributed {
         if matches!(result, Err(TransactionError::Disconnected(_))) {
             drop(Object::take(connection));
         } else if is_open {
+            let end = if is_query && result.is_ok() { sql::END_QUERY } else { sql::ROLLBACK };
             self.runtime.spawn(async move {
-                if connection.batch_execute(sql::ROLLBACK).await.is_err() {
+                if connection.batch_execute(end).await.is_err() {
                     drop(Object::take(connection));
                 }
             });
@@ -96,18 +98,25 @@ impl Distributed {
 
     /// Runs `query` on one snapshot of the stored rows. It may run several times.
     fn read<T>(&self, query: &dyn Fn(&dyn Rows) -> T) -> Result<T, TransactionError> {
-        self.transact(sql::BEGIN_QUERY.to_owned(), |snapshot| {
-            let mut restarts = 0..DISTRIBUTED_QUERY_RESTARTS_MAX;
-            loop {
-                let outcome = query(snapshot);
-                match snapshot.check() {
-                    Err(TransactionError::Conflict(_)) if restarts.next().is_some() => {
-                        snapshot.restart_query()
+        let mut restarts = 0..DISTRIBUTED_QUERY_RESTARTS_MAX;
+        loop {
+            let result = self.transact(sql::BEGIN_QUERY.to_owned(), |snapshot| {
+                loop {
+                    let outcome = query(snapshot);
+                    match snapshot.check() {
+                        Err(TransactionError::Conflict(reason))
+                            if reason.contains(sql::RESTART_REQUEST) && restarts.next().is_some() =>
+                        {
+                            snapshot.restart_query()
+                        }
+                        checked => return checked.map(|()| outcome),
                     }
-                    checked => return checked.map(|()| outcome),
                 }
+            });
+            if !matches!(result, Err(TransactionError::Conflict(_))) || restarts.next().is_none() {
+                return result;
             }
-        })
+        }
     }
 
     /// Runs `query` on one snapshot of the state machine's rows. Blocks the thread.

@@ -27,14 +27,21 @@ pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL SERIALIZABLE";
 /// CockroachDB aborts a reader that meets a row written within the clock offset of its start. A restart from a
 /// savepoint of this name happens at most once per node, whereas a new transaction could fail every time.
 pub(super) const BEGIN_QUERY: &str =
-    "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SAVEPOINT cockroach_restart";
+    "BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY; SAVEPOINT cockroach_restart";
 pub(super) const RESTART_QUERY: &str = "ROLLBACK TO SAVEPOINT cockroach_restart";
+/// The text by which CockroachDB asks for that restart.
+pub(super) const RESTART_REQUEST: &str = "restart transaction";
+/// PostgreSQL forgets the reads of a transaction that rolls back, and would not order later commits after them.
+pub(super) const END_QUERY: &str = "COMMIT";
 pub(super) const ROLLBACK: &str = "ROLLBACK";
 
 /// The session settings that every database must accept.
 pub(in crate::postgres) fn settings() -> String {
     let ms = POSTGRES_STATEMENT_TIMEOUT.as_millis();
-    format!("SET standard_conforming_strings = on; SET statement_timeout = {ms}")
+    format!(
+        "SET standard_conforming_strings = on; SET statement_timeout = {ms}; \
+         SET default_transaction_isolation = 'serializable'"
+    )
 }
 
 /// The session settings that only some databases have.

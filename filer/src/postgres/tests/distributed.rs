@@ -199,6 +199,27 @@ fn interop_cases_pass_on_cockroach() {
     }
 }
 
+/// The tick stands for a revocation that the writer has not seen.
+#[test]
+fn older_write_cannot_commit_after_a_reader_has_missed_it() {
+    let mut filer = Filer::with_tenants(on_postgres());
+    let writer = runtime().block_on(Address::parse(&filer.url, None).unwrap().connect()).unwrap();
+    let run = |sql: &str| runtime().block_on(writer.batch_execute(sql));
+    for is_lookup in [false, true] {
+        run(r"BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT value FROM haystore_rows WHERE key = '\x03'")
+            .unwrap();
+        filer.apply(&[Proposal { wall_ms: START_MS + 1_000 + u64::from(is_lookup), op: Op::Tick }]);
+        if is_lookup {
+            assert!(runtime().block_on(filer.postgres.read_batch([vec![0xff]].into())).is_ok());
+        } else {
+            filer.read(&mut |rows| assert_eq!(rows.get(&[0xff]).unwrap(), None));
+        }
+        let error = run(r"INSERT INTO haystore_rows VALUES ('\xff', ''); COMMIT").unwrap_err();
+        assert_eq!(error.code().unwrap().code(), "40001");
+        run("ROLLBACK").unwrap();
+    }
+}
+
 /// A tick has no stored reply, so only the writer's row can keep it from being applied twice.
 #[test]
 fn commit_with_a_lost_acknowledgement_applies_once() {
