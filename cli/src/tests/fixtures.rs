@@ -657,7 +657,7 @@ async fn released_stores_open_and_accept_writes() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let Some(name) = name.strip_suffix(".tar.zst") else { continue };
         let engine = name.rsplit('-').next().unwrap();
-        open(&fixtures().join(format!("{name}.tar.zst")), engine).await;
+        Box::pin(open(&fixtures().join(format!("{name}.tar.zst")), engine)).await;
         found += 1;
     }
     assert!(found >= ENGINES.len(), "{found}");
@@ -678,5 +678,5 @@ async fn current_store_round_trips_as_fixture() {
     create_fixture(dir.path(), ENGINES[0]).await;
     let packed = packed.path().join(name(ENGINES[0]));
     pack(dir.path(), &packed);
-    open(&packed, ENGINES[0]).await;
+    Box::pin(open(&packed, ENGINES[0])).await;
 }

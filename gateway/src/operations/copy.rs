@@ -127,7 +127,7 @@ pub(crate) async fn copy_file(
         };
         retry_on_conflict(app, &target, attempt).await
     };
-    run_detached(app, work).await?
+    Box::pin(run_detached(app, work)).await?
 }
 
 /// Concatenates files or ranges of them, even if the client disconnects.

@@ -209,7 +209,7 @@ async fn apply_patch(
     let _permit = app.acquire_request_permit(&target.caller).await?;
     let tree = app.tree_of(&target.caller).await?;
     let _file_lock = app.patch_locks.acquire((tree, path.to_owned())).await;
-    retry_on_conflict(app, &target, || try_patch(app, &target, position, data)).await
+    Box::pin(retry_on_conflict(app, &target, || try_patch(app, &target, position, data))).await
 }
 
 async fn try_patch(

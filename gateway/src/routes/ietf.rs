@@ -98,7 +98,7 @@ async fn begin(
     match upload_complete(&request.head.headers) {
         // The body is the whole file, so handle it as a PUT.
         Some(true) => put::put(app, caller, raw_path, request).await,
-        Some(false) => begin_partial(app, caller, raw_path, request).await,
+        Some(false) => Box::pin(begin_partial(app, caller, raw_path, request)).await,
         None => Err(invalid_argument(
             "POST starts a resumable upload and requires Upload-Complete: ?0; use PUT for a whole file",
         )
@@ -141,12 +141,12 @@ async fn append(
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     // By default, an error concerns the upload and is not the final response for the file.
-    append_to(app, UploadHandle::authenticate_and_parse(app, caller, name).await?, request).await.map_err(
-        |http_error| match http_error.has_header(&COMPLETE) {
+    Box::pin(append_to(app, UploadHandle::authenticate_and_parse(app, caller, name).await?, request))
+        .await
+        .map_err(|http_error| match http_error.has_header(&COMPLETE) {
             true => http_error,
             false => http_error.with_header(COMPLETE, complete_header_value(false)),
-        },
-    )
+        })
 }
 
 async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -> Result<Reply, HttpError> {

@@ -140,9 +140,9 @@ async fn dispatch(call: Call<'_>) -> Result<Reply, HttpError> {
         None => request.head.method.clone(),
     };
     let result = match (method, name) {
-        (Method::POST, "") => post(app, caller, request).await,
+        (Method::POST, "") => Box::pin(post(app, caller, request)).await,
         (Method::HEAD, name) => head(app, caller, name).await,
-        (Method::PATCH, name) => patch(app, caller, name, request).await,
+        (Method::PATCH, name) => Box::pin(patch(app, caller, name, request)).await,
         (Method::DELETE, name) => terminate(app, caller, name).await,
         _ => Err(invalid_argument("tus does not support this method on this URL").into()),
     };
