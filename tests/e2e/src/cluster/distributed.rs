@@ -38,10 +38,11 @@ enum FilerFault {
     Killed,
 }
 
+/// Only a soak run goes beyond the first two. CockroachDB can take minutes to recover from a partition.
 const ROUNDS: [(NodeFault, FilerFault); 8] = [
-    (NodeFault::Isolated, FilerFault::Paused),
     (NodeFault::Killed, FilerFault::Killed),
     (NodeFault::RepliesLost, FilerFault::Killed),
+    (NodeFault::Isolated, FilerFault::Paused),
     (NodeFault::Silent, FilerFault::Paused),
     (NodeFault::Isolated, FilerFault::Killed),
     (NodeFault::Killed, FilerFault::Paused),
