@@ -264,7 +264,7 @@ pub const WEBHOOK_RETRIES: RetryPolicy = RetryPolicy {
 pub const WEBHOOK_RESPONSE_BYTES_MAX: usize = 64 * 1_024;
 /// Length of the stored cause of a failed delivery.
 pub const WEBHOOK_PROBLEM_CHARS_MAX: usize = 256;
-/// Consecutive commands that expire change records, before log time advances and other jobs run.
+/// Consecutive commands that expire audit or usage records, before log time advances and other jobs run.
 pub const EXPIRE_COMMANDS_MAX: usize = 64;
 
 // ---- audit log ----

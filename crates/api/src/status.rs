@@ -211,7 +211,7 @@ pub struct GcStatus {
     pub problem: Option<String>,
 }
 
-/// Background deduplication across tenants. It scans all stored copies and merges those with identical
+/// Background deduplication across tenants. It examines new copies and merges those with identical
 /// content. The figures reset when the leading filer restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Merger")]

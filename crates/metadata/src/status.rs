@@ -45,7 +45,7 @@ pub struct ContentsCheck {
 /// Activity of the job that merges duplicate copies, since the filer started.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MergerStatus {
-    /// Whether a pass over all copies is running.
+    /// Whether a pass over the queued copies is running.
     pub running: bool,
     /// Number of copies scanned by the current or last pass.
     pub scanned: u64,
