@@ -163,7 +163,9 @@ async fn load_balancing_skips_a_hung_host() {
 
 #[tokio::test]
 async fn distributed_mode_leaves_a_node_that_cannot_read() {
-    let address = parse(&format!("{} connect_timeout=3", Server::shared().database())).distributed(true);
+    // The transaction outlives the test. On the shared server, it would cause false conflicts in every database.
+    let server = Server::start(&[]);
+    let address = parse(&format!("{} connect_timeout=3", server.database())).distributed(true);
     let connection = address.connect().await.unwrap();
     crate::postgres::distributed::open::prepare(&connection).await.unwrap();
     let block_reads = "SET statement_timeout = 0; BEGIN; LOCK haystore_rows; SELECT pg_sleep(60)";

@@ -1,5 +1,7 @@
 //! Tests of the distributed mode. Each case runs on PostgreSQL, and in `make test-interop` on CockroachDB.
 
+use std::sync::LazyLock;
+
 use futures::future::join_all;
 use hay_common::limits::SESSION_WINDOW;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -58,8 +60,12 @@ impl Engine for Filer {
     }
 }
 
+/// Other tests hold transactions open. PostgreSQL would run out of room to track this many serializable queries
+/// meanwhile, and report false conflicts.
+static SERVER: LazyLock<Server> = LazyLock::new(|| Server::start(&[]));
+
 fn on_postgres() -> String {
-    Server::shared().database()
+    SERVER.database()
 }
 
 fn file(tenant: u8, sequence: u64) -> Proposal {
@@ -271,7 +277,7 @@ fn unsuitable_database_is_refused_with_the_reason() {
             "CREATE FUNCTION {function} RETURNS text AS $$ SELECT '{result}' $$ LANGUAGE sql; \
              ALTER DATABASE {name} SET search_path = public, pg_catalog"
         );
-        Server::shared().psql(name, &disguise);
+        SERVER.psql(name, &disguise);
         assert!(refusal(&url).contains(reason), "{}", refusal(&url));
     }
     let url = on_postgres();
