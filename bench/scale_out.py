@@ -147,8 +147,8 @@ class Bench:
         return Slice(requests, elapsed, self.meters()).without(Slice(0, elapsed, before))
 
     def idle(self) -> Slice:
-        # One interval of the filers' heartbeats.
-        return self.load(3, tenants=0)
+        # CPU time is counted in clock ticks, and scaling up a shorter sample would multiply its error.
+        return self.load(self.options.seconds, tenants=0)
 
     # Each part prints a table, and yields the requirements that it missed.
 
