@@ -495,7 +495,7 @@ impl Postgres {
         if let Some(distributed) = &self.distributed {
             return distributed.query(query);
         }
-        let connection = self.runtime.block_on(self.pool.get())?;
+        let connection = connect::acquire_blocking(&self.pool, &self.runtime)?;
         let (begin_sql, end) = match self.isolation.is_citus {
             false => ("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY".to_owned(), "COMMIT"),
             true => (reader_lock(), UNLOCK),

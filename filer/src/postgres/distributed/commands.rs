@@ -131,7 +131,7 @@ impl Distributed {
                 return Err(Failure::new(ErrorCode::DeadlineExceeded, text));
             }
             let pause = RETRY.pause(count, self.random.as_ref()).unwrap_or(RETRY.max_delay);
-            self.runtime.block_on(async { tokio::time::sleep(pause).await });
+            std::thread::sleep(pause);
         }
     }
 

@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 pub(super) use self::commands::Commands;
 use self::layout::{Layout, stored_key};
 use self::snapshot::Snapshot;
-use super::connect::{Object, Pool, with_connection};
+use super::connect::{Object, Pool, acquire_blocking, with_connection};
 use super::failure::TransactionError;
 use super::rows::ReadCache;
 use crate::limits::DISTRIBUTED_QUERY_RESTARTS_MAX;
@@ -77,7 +77,7 @@ impl Distributed {
         work: impl FnOnce(&Snapshot<'_>) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
         let is_query = begin == sql::BEGIN_QUERY;
-        let connection = self.runtime.block_on(self.pool.get())?;
+        let connection = acquire_blocking(&self.pool, &self.runtime)?;
         let (connection, (result, is_open)) = with_connection(connection, |connection| {
             let snapshot = Snapshot::new(connection, &self.runtime, begin);
             let result = work(&snapshot);

@@ -205,6 +205,16 @@ fn interop_cases_pass_on_cockroach() {
     }
 }
 
+#[test]
+fn work_that_outlives_the_runtime_fails_without_a_panic() {
+    let stopped = tokio::runtime::Runtime::new().unwrap();
+    let postgres = stopped.block_on(try_open(&on_postgres())).unwrap();
+    drop(stopped);
+    let commands = Commands { items: &[], fence: None, supported_version: postgres.supported_version() };
+    assert!(postgres.distributed.as_ref().unwrap().apply(commands).is_err());
+    assert!(postgres.query_blocking(&|rows| Ok(rows.get(&[0xff])?)).is_err());
+}
+
 /// The tick stands for a revocation that the writer has not seen.
 #[test]
 fn older_write_cannot_commit_after_a_reader_has_missed_it() {
