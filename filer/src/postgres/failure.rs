@@ -48,7 +48,13 @@ impl From<RowsError> for TransactionError {
 
 impl From<JoinError> for TransactionError {
     fn from(error: JoinError) -> Self {
-        tracing::error!(%error, "transaction panicked or was cancelled");
+        if error.is_cancelled() {
+            return Self::Fatal(Failure::new(
+                ErrorCode::Unavailable,
+                "the filer is shutting down; try again",
+            ));
+        }
+        tracing::error!(%error, "transaction panicked");
         Self::Fatal(Failure::new(ErrorCode::Internal, "the command was aborted; see the filer's log"))
     }
 }

@@ -468,7 +468,7 @@ impl Postgres {
             postgres.query_blocking(&query)
         });
         task.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "metadata query panicked or was cancelled");
+            tracing::error!(%error, "metadata query did not finish");
             Err(Failure::new(ErrorCode::Internal, "the metadata query was aborted; see the filer's log"))
         })
     }
