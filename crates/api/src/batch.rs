@@ -1,5 +1,7 @@
 //! Reading many small files in one request.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,9 +36,14 @@ pub struct BatchRecord {
 /// The version of a file that a batch read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchFile {
+    /// The entry's ID.
+    pub id: String,
     pub size: u64,
     pub etag: Option<String>,
     pub modified: Timestamp,
+    pub content_type: Option<String>,
+    /// User metadata.
+    pub metadata: BTreeMap<String, String>,
     /// All of the file's chunks, with which a client verifies the data.
     pub chunks: Vec<FileChunk>,
 }

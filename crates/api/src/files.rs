@@ -24,17 +24,49 @@ pub struct Entry {
     /// A link's destination.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// A file's user metadata. Present only in a listing with `metadata=true`, and only if the caller may
-    /// read the file.
+    /// User metadata. In a listing, present only with `metadata=true`: for a file if the caller may read it,
+    /// and for a directory if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+}
+
+/// A file, a directory, a link, or the mount point of a shared namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Entry")]
+pub struct IdentifiedEntry {
+    #[serde(flatten)]
+    pub entry: Entry,
+    /// Stays the same when the entry is renamed or overwritten. Null for the root of a tree.
+    pub id: Option<String>,
+}
+
+/// An entry with its user metadata.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EntryDetails {
+    #[serde(flatten)]
+    pub entry: IdentifiedEntry,
+    /// A file's first 64 chunks. Present only with `chunks=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chunks: Option<Vec<FileChunk>>,
+}
+
+/// Changes the user metadata of a file or directory. Other names keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MetadataUpdate {
+    /// The names to add or replace, with their values.
+    #[serde(default)]
+    pub set: BTreeMap<String, String>,
+    /// The names to remove.
+    #[serde(default)]
+    pub remove: Vec<String>,
 }
 
 /// A page of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "EntriesPage")]
-pub struct EntryPage {
-    pub entries: Vec<Entry>,
+pub struct EntryPage<E = Entry> {
+    pub entries: Vec<E>,
     /// The last entry's path relative to the directory, to pass as `after`. Null on the last page.
     pub next: Option<String>,
 }
@@ -95,12 +127,12 @@ pub struct RemoveResult {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Joining")]
 #[serde(deny_unknown_fields)]
-pub struct ConcatRequest {
+pub struct ConcatRequest<P = ConcatPart> {
     /// Path of the new file.
     pub path: String,
-    /// The files to concatenate, in order.
+    /// The parts of the new file, in order.
     #[schemars(length(min = 1))]
-    pub parts: Vec<ConcatPart>,
+    pub parts: Vec<P>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     #[serde(default)]
@@ -117,6 +149,28 @@ pub struct ConcatPart {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<String>,
     /// The ETag that the source must have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub if_match: Option<String>,
+}
+
+/// A part of a concatenation. It has exactly one of `path`, `upload` and `zeros`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "JoinedPart")]
+#[serde(deny_unknown_fields)]
+pub struct ConcatSource {
+    /// A stored file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The ID of one of the caller's unfinished uploads. Its received chunks must have no gap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upload: Option<String>,
+    /// A number of zero bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zeros: Option<u64>,
+    /// `bytes=A-B` or `bytes=A-`: the range to use, which must lie entirely within the file or upload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range: Option<String>,
+    /// The ETag that the file must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub if_match: Option<String>,
 }

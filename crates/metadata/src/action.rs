@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::caller::{Caller, Idempotency};
 use crate::files::{
     AddReferences, ChunkRef, Compose, Delete, Discard, MakeDirectory, NewContent, Put, PutFile, PutStaged,
-    Rename,
+    Rename, UpdateMetadata,
 };
 use crate::permissions::{PermissionChange, SetPermission};
 use crate::presigned::{PresignedEvent, PresignedMethod};
@@ -68,6 +68,8 @@ pub enum Action {
     Presigned(PresignedEvent),
     /// A step of an operation on the trash, a snapshot or a version.
     Undo(Box<Undo>),
+    /// Changes the user metadata of a file or directory.
+    UpdateMetadata(UpdateMetadata),
 }
 
 impl Action {
@@ -79,6 +81,7 @@ impl Action {
             | Self::AddReferences(_)
             | Self::MakeDirectory(_)
             | Self::Compose(_)
+            | Self::UpdateMetadata(_)
             | Self::Rename(_) => true,
             // Revocation must work even on a full disk.
             Self::Sharing(request) => !matches!(request.change, SharingChange::Revoke(_)),
@@ -142,6 +145,7 @@ impl Action {
             Self::Sharing(request) => request.idempotency.as_ref(),
             Self::Upload(UploadOp::Begin(begin)) => begin.file.idempotency.as_ref(),
             Self::Undo(step) => step.idempotency.as_ref(),
+            Self::UpdateMetadata(update) => update.idempotency.as_ref(),
             Self::Upload(_) => None,
             Self::AddReferences(_)
             | Self::AbandonManifest { .. }

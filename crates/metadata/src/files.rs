@@ -206,6 +206,19 @@ pub struct MakeDirectory {
     pub idempotency: Option<Idempotency>,
 }
 
+/// Changes the user metadata of a file or directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateMetadata {
+    pub path: String,
+    pub set: Vec<(String, String)>,
+    /// These names are removed before `set` is applied.
+    pub remove: Vec<String>,
+    pub condition: Condition,
+    /// Random. Completes the id of the new version in a bucket with versioning.
+    pub seed: u128,
+    pub idempotency: Option<Idempotency>,
+}
+
 /// Removes a file or a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {

@@ -111,6 +111,7 @@ impl ReplyContext {
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
                 other(Attempt::Delete, &delete.path)
             }
+            Action::UpdateMetadata(update) => other(Attempt::WRITE, &update.path),
             Action::Rename(rename) => other(Attempt::WRITE, &rename.from),
             Action::SetPermission(set) => other(Attempt::ADMINISTER, &set.path),
             Action::Presigned(event) if action.changes_tree() => other(Attempt::WRITE, &event.path),

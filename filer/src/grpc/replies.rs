@@ -171,6 +171,7 @@ fn feed_change(FeedRecord { cursor, row, actor }: FeedRecord) -> Option<FeedChan
         TreeChange::DirectoryCreated { path, .. }
         | TreeChange::Linked { path, .. }
         | TreeChange::Mounted { path, .. } => (ChangeKind::Created, path, None, None),
+        TreeChange::DirectoryUpdated { path, .. } => (ChangeKind::Replaced, path, None, None),
         TreeChange::Removed { path, .. } => (ChangeKind::Removed, path, None, None),
         TreeChange::Renamed { from, path, file, .. } => (ChangeKind::Renamed, path, Some(from), file),
         TreeChange::ObjectOnly { .. } => return None,

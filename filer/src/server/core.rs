@@ -179,6 +179,7 @@ fn required_version(action: &Action) -> Option<u8> {
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
         Action::Undo(_) => Some(UNDO_SINCE),
+        Action::UpdateMetadata(_) => Some(hay_namespace::user_metadata::SINCE),
         Action::Presigned(_) => Some(PRESIGNED_SINCE),
         Action::ContinueDelete(..) => Some(DELETE_REST_SINCE),
         Action::PutFile(_)

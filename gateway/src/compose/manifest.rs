@@ -14,7 +14,7 @@ use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk, Md5};
 use tokio::task::JoinHandle;
 
-use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into};
+use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into, zeros};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::download::plan::{ChunkSlice, end_of};
@@ -23,6 +23,7 @@ use crate::ingest::large::rejected_bytes;
 use crate::ingest::store::{Destination, chunk_of, commit_reference, hash_of, reuse_or_append};
 use crate::limits::{COMPOSE_PAGE_CONCURRENCY, COMPOSED_CHUNK_BYTES_MIN};
 use crate::memory::buffer::ChunkBuffer;
+use crate::resumable::FULL_CHUNK_BYTES;
 use crate::resumable::data::buffer_failure;
 use crate::tasks::{spawn_detached, task_failed};
 
@@ -70,6 +71,7 @@ pub(super) struct ManifestBuilder {
     size: u64,
     root: RootBuilder,
     first_chunk: Option<Chunk>,
+    last_chunk: Option<Chunk>,
     /// Buffered bytes that do not form a chunk yet.
     buffer: Option<ChunkBuffer>,
     /// Reused chunks that still need references, and the position of the first.
@@ -95,6 +97,7 @@ impl ManifestBuilder {
             size,
             root: RootBuilder::new(),
             first_chunk: None,
+            last_chunk: None,
             buffer: None,
             pending: (Position::default(), Vec::new()),
             store_task: None,
@@ -140,6 +143,7 @@ impl ManifestBuilder {
                     self.add_source_range(source_range, index + 1 == segments.len()).await?
                 }
                 Segment::Bytes(bytes) => self.add_bytes(bytes.clone()).await?,
+                Segment::Zeros(length) => self.add_zeros(*length).await?,
             }
         }
         Ok(())
@@ -219,6 +223,32 @@ impl ManifestBuilder {
         Ok(())
     }
 
+    /// Adds zeros. Only the first full chunk of them is hashed and stored, and the others refer to it.
+    async fn add_zeros(&mut self, length: u64) -> Result<(), Failure> {
+        let unfilled = self.buffer.as_ref().map_or(0, |buffer| FULL_CHUNK_BYTES - buffer.len() as u64);
+        let head = length.min(unfilled + FULL_CHUNK_BYTES);
+        for bytes in zeros(head) {
+            self.add_bytes(bytes).await?;
+        }
+        let mut repeats = (length - head) / FULL_CHUNK_BYTES;
+        while repeats > 0
+            && let Some(chunk) = self.last_chunk
+        {
+            self.wait_for_store().await?;
+            let count = repeats.min(REFS_PER_ROW_MAX as u64);
+            let position = self.assign_position(chunk)?;
+            for _ in 1..count {
+                self.assign_position(chunk)?;
+            }
+            self.writer.add_at(position, vec![ChunkRef { chunk, new_copy: None }; count as usize]).await?;
+            repeats -= count;
+        }
+        for bytes in zeros((length - head) % FULL_CHUNK_BYTES) {
+            self.add_bytes(bytes).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the buffer for the next bytes. Its memory is reserved in full before anything is read.
     async fn take_buffer(&mut self) -> Result<ChunkBuffer, Failure> {
         if let Some(buffer) = self.buffer.take() {
@@ -267,6 +297,7 @@ impl ManifestBuilder {
         let position = Position { number, offset: self.root.size() };
         self.root.push(chunk);
         self.first_chunk.get_or_insert(chunk);
+        self.last_chunk = Some(chunk);
         Ok(position)
     }
 

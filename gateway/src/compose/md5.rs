@@ -5,7 +5,7 @@ use hay_client::filer::SourceFile;
 use hay_common::error::Failure;
 use hay_common::model::Md5;
 
-use super::source::{ChunkIterator, Segment};
+use super::source::{ChunkIterator, Segment, zeros};
 use crate::app::App;
 use crate::ingest::md5::FileMd5;
 use crate::limits::{APPENDED_MD5_BYTES_MAX, COMPOSED_MD5_BYTES_MAX};
@@ -43,6 +43,11 @@ pub(crate) async fn read_md5(
     let mut md5 = FileMd5::new(app);
     for segment in segments {
         match segment {
+            Segment::Zeros(length) => {
+                for bytes in zeros(*length) {
+                    md5.update(&bytes).await?;
+                }
+            }
             Segment::Bytes(bytes) => md5.update(bytes).await?,
             Segment::SourceRange(range) => {
                 let mut chunks = ChunkIterator::begin(app, range).await?;

@@ -16,8 +16,8 @@ use crate::download::plan::{ChunkSlice, end_of};
 use crate::download::reader::{FileRef, Reader};
 use crate::limits::COMPOSE_PAGE_CONCURRENCY;
 use crate::memory::buffer::ChunkBuffer;
-use crate::resumable::UploadHandle;
 use crate::resumable::data::{buffer_failure, next_part, source_of};
+use crate::resumable::{FULL_CHUNK_BYTES, UploadHandle};
 
 /// Number of chunks in a manifest page. `PAGE_BYTES` is the most data that a page can cover.
 const PAGE_CHUNKS: u32 = REFS_PER_ROW_MAX as u32;
@@ -32,6 +32,8 @@ pub(crate) struct ByteSource {
     /// The whole content, in a form that another file in the same tree can share.
     content: Option<NewContent>,
     md5: Option<Md5>,
+    /// For an upload, the size of its pieces. Each piece starts a chunk.
+    piece_bytes: Option<u64>,
 }
 
 /// A byte range of a source.
@@ -48,6 +50,14 @@ pub(crate) struct SourceRange {
 pub(crate) enum Segment {
     SourceRange(SourceRange),
     Bytes(Bytes),
+    Zeros(u64),
+}
+
+/// Yields `length` zero bytes, without allocating them.
+pub(super) fn zeros(length: u64) -> impl Iterator<Item = Bytes> {
+    static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
+    let (whole, size) = (Bytes::from_static(&ZEROS), ZEROS.len() as u64);
+    (0..length).step_by(ZEROS.len()).map(move |start| whole.slice(..(length - start).min(size) as usize))
 }
 
 /// Returns a file's content, or `None` if the entry is not a file.
@@ -83,7 +93,14 @@ impl ByteSource {
             SourceFile { tree: caller.tree(), path: path.clone(), entry: entry.id, hash, modified_ms };
         let file = FileRef { path, content_hash: Some(hash), manifest: entry.manifest, is_hinted: false };
         Ok((
-            Arc::new(Self { file, caller, size: entry.size, content: content_of(entry), md5: entry.md5 }),
+            Arc::new(Self {
+                file,
+                caller,
+                size: entry.size,
+                content: content_of(entry),
+                md5: entry.md5,
+                piece_bytes: None,
+            }),
             version,
         ))
     }
@@ -91,7 +108,8 @@ impl ByteSource {
     /// Uses the received data of an upload as a source.
     pub(crate) fn upload(handle: &UploadHandle, upload: &Upload) -> Arc<Self> {
         let (file, size) = (source_of(upload), upload.progress.bytes);
-        Arc::new(Self { file, caller: handle.caller, size, content: None, md5: None })
+        let piece_bytes = Some(upload.piece_bytes.map_or(FULL_CHUNK_BYTES, u64::from));
+        Arc::new(Self { file, caller: handle.caller, size, content: None, md5: None, piece_bytes })
     }
 
     /// Returns the range `start..end`, clamped to the source's size.
@@ -152,6 +170,7 @@ impl Segment {
         match self {
             Self::SourceRange(source_range) => source_range.end - source_range.start,
             Self::Bytes(bytes) => bytes.len() as u64,
+            Self::Zeros(length) => *length,
         }
     }
 }
@@ -184,6 +203,11 @@ impl<'a> ChunkIterator<'a> {
         let FileRef { path, content_hash, manifest, .. } = &source_range.source.file;
         if source_range.start == 0 && manifest.is_some() {
             chunk_iter.next = Some(0);
+        } else if let Some(piece_bytes) = source_range.source.piece_bytes {
+            // An upload has no path to look up, so start with the piece that holds the first byte.
+            let piece = source_range.start / piece_bytes;
+            chunk_iter.next = u32::try_from(piece * piece_bytes.div_ceil(FULL_CHUNK_BYTES)).ok();
+            chunk_iter.position = piece * piece_bytes;
         } else if source_range.start < source_range.end {
             let range = hay_client::filer::ChunkRange {
                 offset: source_range.start,
@@ -205,7 +229,7 @@ impl<'a> ChunkIterator<'a> {
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<LocatedChunk>, Failure> {
-        if self.fetched.is_empty() && self.position < self.source_range.end {
+        while self.fetched.is_empty() && self.position < self.source_range.end {
             self.fetch_pages().await?;
         }
         Ok(self.fetched.pop_front())
@@ -240,7 +264,9 @@ impl<'a> ChunkIterator<'a> {
                 break;
             }
             (self.next, self.position) = (located.number.checked_add(1), end_of(&located));
-            self.fetched.push_back(located);
+            if self.position > self.source_range.start {
+                self.fetched.push_back(located);
+            }
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ fn name() -> Value {
 }
 
 /// Returns each constraint with the fields that it applies to, as `Schema.field`. The schema names are the
-/// released ones: `Joining` is `ConcatRequest`, `JoinedPart` is `ConcatPart`, and `NewName` renames a tenant.
+/// released ones: `Joining` is `ConcatRequest`, `JoinedPart` is `ConcatSource`, and `NewName` renames a tenant.
 fn fields() -> Vec<(&'static str, Value)> {
     let paths = "Archiving.path Joining.path JoinedPart.path NewChunking.path NewEncryption.path NewGrant.path \
                  NewImport.target_path NewLink.source NewLink.target NewShare.path NewUpload.path \
@@ -75,8 +75,11 @@ fn fields() -> Vec<(&'static str, Value)> {
         ),
         ("Joining.parts", json!({ "maxItems": COMPOSED_PARTS_MAX })),
         ("Joining.content_type NewUpload.content_type", json!({ "maxLength": CONTENT_TYPE_BYTES_MAX })),
-        ("Joining.metadata NewUpload.metadata", json!({ "maxProperties": USER_METADATA_PAIRS_MAX })),
-        ("NewUpload.total_size", json!({ "maximum": FILE_BYTES_MAX })),
+        (
+            "Joining.metadata MetadataUpdate.set NewUpload.metadata",
+            json!({ "maxProperties": USER_METADATA_PAIRS_MAX }),
+        ),
+        ("JoinedPart.zeros NewUpload.total_size", json!({ "maximum": FILE_BYTES_MAX })),
         (
             "NewUpload.chunk_size",
             json!({ "minimum": UPLOAD_PIECE_BYTES_MIN, "maximum": UPLOAD_PIECE_BYTES_MAX }),

@@ -8,10 +8,11 @@ use hay_common::ids::ContentHash;
 use hay_common::model::{EntryInfo, EntryKind};
 
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up};
-use crate::app::App;
+use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict, without_md5};
 use crate::fingerprint::Fingerprint;
+use crate::resumable::UploadHandle;
 use crate::tasks::run_detached;
 
 /// The file that a native request writes.
@@ -60,7 +61,7 @@ impl ByteRange {
         if self.first < end && end <= size {
             return Ok((self.first, end));
         }
-        let message = format!("the range to copy extends beyond the source file of {size} bytes");
+        let message = format!("the range to copy extends beyond the source of {size} bytes");
         Err(Failure::new(ErrorCode::RangeNotSatisfiable, message))
     }
 }
@@ -89,15 +90,38 @@ impl CopySource {
             return Err(Failure::new(ErrorCode::PreconditionFailed, message));
         }
         let (source, version) = ByteSource::file(caller, path, &entry)?;
-        let segment = match self.range {
-            None => source.whole(),
-            Some(range) => {
-                let (start, end) = range.within(entry.size)?;
-                source.slice(start, end)
-            }
-        };
+        let segment = select(&source, entry.size, self.range)?;
         Ok((entry, segment, version))
     }
+}
+
+fn select(source: &Arc<ByteSource>, size: u64, range: Option<ByteRange>) -> Result<Segment, Failure> {
+    let (start, end) = range.map_or(Ok((0, size)), |range| range.within(size))?;
+    Ok(source.slice(start, end))
+}
+
+/// A part of a concatenation.
+pub(crate) enum Part {
+    File(CopySource),
+    Upload(UploadHandle, Option<ByteRange>),
+    Zeros(u64),
+}
+
+async fn resolve_upload(
+    app: &App,
+    handle: &UploadHandle,
+    range: Option<ByteRange>,
+) -> Result<Segment, Failure> {
+    let upload = handle.open(app).await?;
+    // Without a gap, every chunk's number is below the number of chunks.
+    let beyond =
+        app.deps.filer.upload_chunks(token(&handle.caller), handle.id, upload.progress.chunks, false).await?;
+    if !beyond.runs.is_empty() {
+        let message =
+            format!("upload {} has a gap or is receiving data; send its chunks first", handle.name());
+        return Err(Failure::new(ErrorCode::UploadConflict, message));
+    }
+    select(&ByteSource::upload(handle, &upload), upload.progress.bytes, range)
 }
 
 /// Copies a file or a range of it, even if the client disconnects. The content type and user metadata are
@@ -130,11 +154,11 @@ pub(crate) async fn copy_file(
     Box::pin(run_detached(app, work)).await?
 }
 
-/// Concatenates files or ranges of them, even if the client disconnects.
+/// Builds a file from `parts`, even if the client disconnects.
 pub(crate) async fn concatenate_files(
     app: &Arc<App>,
     caller: Authenticated,
-    sources: Vec<CopySource>,
+    parts: Vec<Part>,
     target: Target,
 ) -> Result<Put, Failure> {
     let task_app = Arc::clone(app);
@@ -143,10 +167,16 @@ pub(crate) async fn concatenate_files(
         let _permit = app.acquire_request_permit(&caller).await?;
         let attempt = || async {
             let (mut segments, mut versions) = (Vec::new(), Vec::new());
-            for source in &sources {
-                let (_, segment, version) = source.resolve(app).await?;
-                segments.push(segment);
-                versions.push(version);
+            for part in &parts {
+                segments.push(match part {
+                    Part::File(source) => {
+                        let (_, segment, version) = source.resolve(app).await?;
+                        versions.push(version);
+                        segment
+                    }
+                    Part::Upload(handle, range) => resolve_upload(app, handle, *range).await?,
+                    Part::Zeros(length) => Segment::Zeros(*length),
+                });
             }
             build_file(app, &target, &segments, &versions).await
         };

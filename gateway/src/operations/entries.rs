@@ -1,7 +1,8 @@
-//! Operations that involve only metadata: list, make directory, rename and delete.
+//! Operations that involve only metadata: list, make directory, update, rename and delete.
 
 use hay_client::filer::{
-    Condition, Delete, Deleted, Idempotency, ListQuery, MakeDirectory, NewIds, Put, Rename,
+    Action, Attributes, Condition, Delete, Deleted, Idempotency, ListQuery, MakeDirectory, NewIds, Put,
+    Rename, UpdateMetadata,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryInfo;
@@ -73,6 +74,31 @@ pub(crate) async fn make_directory(
         }
         result => result,
     }
+}
+
+/// Changes an entry's user metadata. A link in the path is followed.
+pub(crate) async fn update_metadata(
+    app: &App,
+    caller: &Authenticated,
+    mut command: UpdateMetadata,
+    idempotency_key: Option<String>,
+) -> Result<(), Failure> {
+    command.idempotency = idempotency_key.map(|key| {
+        let fingerprint = Fingerprint::new("METADATA")
+            .in_tree(caller.tree())
+            .with(command.path.as_bytes())
+            .with(command.remove.join("\0").as_bytes())
+            .with_condition(&command.condition)
+            .with_attributes(&Attributes { content_type: None, user_metadata: command.set.clone() });
+        Idempotency { key, fingerprint: fingerprint.finish() }
+    });
+    if let Err(failure) = app.deps.filer.commit(token(caller), Action::UpdateMetadata(command.clone())).await
+    {
+        let (path, caller) = follow_link(app, caller, &command.path, failure).await?;
+        command.path = path;
+        app.deps.filer.commit(token(&caller), Action::UpdateMetadata(command)).await?;
+    }
+    Ok(())
 }
 
 /// A rename within one tree.

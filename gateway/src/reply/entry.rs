@@ -47,9 +47,9 @@ fn link_path(link: &LinkTarget) -> String {
 
 /// Converts an entry. `tree_prefix` is how the request addressed another tenant or a shared namespace, such
 /// as `tenant:NAME/`, and is prepended to the path.
-pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
+pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::IdentifiedEntry {
     let trimmed = entry.path.strip_suffix('/').unwrap_or(&entry.path);
-    api::Entry {
+    let json = api::Entry {
         name: trimmed.rsplit('/').next().unwrap_or(trimmed).to_owned(),
         path: public_path(tree_prefix, &entry.path),
         kind: entry.kind,
@@ -59,7 +59,8 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
         content_type: entry.content_type.filter(|t| is_specified(t)),
         target: entry.link.as_deref().map(link_path),
         metadata: None,
-    }
+    };
+    api::IdentifiedEntry { entry: json, id: Some(entry.id.to_string()) }
 }
 
 /// Adds the headers of every response to a file read, including 304.
@@ -82,7 +83,7 @@ pub(crate) fn sandbox(headers: &mut HeaderMap) {
 }
 
 /// A blank content type, which browsers send for unknown extensions, counts as absent.
-fn is_specified(content_type: &str) -> bool {
+pub(crate) fn is_specified(content_type: &str) -> bool {
     !content_type.trim().is_empty()
 }
 

@@ -24,6 +24,7 @@ use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_common::model::EntryKind;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
+use hyper::body::Body;
 use tokio::sync::mpsc;
 
 use super::chunks::file_chunk_json;
@@ -35,10 +36,11 @@ use crate::download::plan::end_of;
 use crate::download::producer::{StreamItem, forward, send, spawn_producer};
 use crate::limits::{
     BATCH_FILE_BYTES_MAX, BATCH_JSON_BYTES_MAX, BATCH_PATHS_MAX, BATCH_READS_IN_FLIGHT, DOWNLOAD_PIECE_BYTES,
+    HTTP_JSON_BYTES_MAX,
 };
 use crate::meters::RouteLabel;
 use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
-use crate::reply::entry::sandbox;
+use crate::reply::entry::{is_specified, sandbox};
 use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::conditions::entity_tag;
 use crate::request::json;
@@ -70,13 +72,17 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    // The request already holds one permit.
+    // The request already holds one permit, which covers an ordinary JSON body and one read.
+    let body_bytes = request.body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64);
     let mut permits = Vec::new();
-    for _ in 1..BATCH_READS_IN_FLIGHT {
+    for _ in 1..body_bytes.div_ceil(HTTP_JSON_BYTES_MAX as u64) {
         permits.push(app.acquire_request_permit(&caller).await?);
     }
     let api::BatchReadRequest { paths, cached } =
         json::read_up_to(request.body, BATCH_JSON_BYTES_MAX).await?;
+    while permits.len() + 1 < paths.len().min(BATCH_READS_IN_FLIGHT) {
+        permits.push(app.acquire_request_permit(&caller).await?);
+    }
     if paths.is_empty() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
     }
@@ -210,9 +216,12 @@ impl Batch {
         let FoundEntry { entry, chunks, .. } = &found;
         let size = entry.size;
         let file = api::BatchFile {
+            id: entry.id.to_string(),
             size,
             etag: entry.content_hash.map(entity_tag),
             modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+            content_type: entry.content_type.clone().filter(|text| is_specified(text)),
+            metadata: entry.user_metadata.iter().cloned().collect(),
             chunks: chunks.iter().map(file_chunk_json).collect(),
         };
         let is_cached = size > 0 && chunks.iter().all(|located| self.cached.contains(&located.chunk.hash));

@@ -15,8 +15,9 @@ use super::tree::{self, parse_lookup};
 use super::write_reply::written_entry;
 use crate::app::App;
 use crate::auth::Authenticated;
+use crate::limits::CONCAT_JSON_BYTES_MAX;
 use crate::meters::RouteLabel;
-use crate::operations::copy::{ByteRange, CopySource, Destination, concatenate_files, copy_file};
+use crate::operations::copy::{ByteRange, CopySource, Destination, Part, concatenate_files, copy_file};
 use crate::operations::read::Lookup;
 use crate::reply::{HttpError, Reply};
 use crate::request::attributes::{metadata_pairs, parse_attributes};
@@ -24,6 +25,7 @@ use crate::request::conditions::{Conditions, unsatisfiable_if_match};
 use crate::request::headers::header_text;
 use crate::request::path::{TreePath, directory_has_no_content};
 use crate::request::{idempotency, invalid_argument, json};
+use crate::resumable::UploadHandle;
 
 /// Header with the source path of a copy.
 pub(super) const SOURCE: HeaderName = HeaderName::from_static("x-haystore-copy-source");
@@ -46,8 +48,8 @@ pub(super) const COPY_HEADERS: [Parameter; 3] = [
 /// Adds the responses, headers and errors common to operations that build a file from other files.
 pub(super) fn with_write_responses(operation: Operation) -> Operation {
     operation
-        .json_response::<api::Entry>(200)
-        .json_response::<api::Entry>(201)
+        .json_response::<api::IdentifiedEntry>(200)
+        .json_response::<api::IdentifiedEntry>(201)
         .headers([
             Parameter::text("If-Match", "A list of ETags, or `*`. The existing file must match."),
             Parameter::text("If-None-Match", "`*` prevents overwriting an existing file."),
@@ -75,9 +77,10 @@ pub(super) fn operations() -> Vec<Operation> {
         with_write_responses(
             Operation::post("/api/nfs/concat", "joinFiles", AccessLevel::Editor)
                 .handler(handler!(call => concat(call.app, call.caller, call.request)))
-                .json_body::<api::ConcatRequest>(),
+                .json_body::<api::ConcatRequest<api::ConcatSource>>(),
         )
-        .summary("Creates a file by concatenating files or byte ranges. The sources are unchanged."),
+        .errors([ErrorCode::UploadConflict])
+        .summary("Creates a file from ranges of files and uploads, and zeros. The sources are unchanged."),
     ]
 }
 
@@ -164,7 +167,8 @@ pub(super) async fn copy(
 async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let headers = &request.head.headers;
-    let api::ConcatRequest { path, parts, content_type, metadata } = json::read(request.body).await?;
+    let api::ConcatRequest::<api::ConcatSource> { path, parts, content_type, metadata } =
+        json::read_up_to(request.body, CONCAT_JSON_BYTES_MAX).await?;
     if !(1..=COMPOSED_PARTS_MAX).contains(&parts.len()) {
         return Err(invalid_argument(format!("`parts` must list 1 to {COMPOSED_PARTS_MAX} sources")).into());
     }
@@ -176,17 +180,33 @@ async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> 
     let mut sources = Vec::with_capacity(parts.len());
     for part in &parts {
         let selectors = format!("{:?} {:?}", part.range, part.if_match);
-        fingerprint = fingerprint.with(part.path.as_bytes()).with(selectors.as_bytes());
-        let (source_path, reader) = tree::open(app, caller, TreePath::parse_unencoded(&part.path)?).await?;
-        sources.push(CopySource {
-            file: Lookup::new(source_path.into_string(), reader),
-            range: part.range.as_deref().map(parse_source_range).transpose()?,
-            if_match: part.if_match.as_deref().map(parse_etag).transpose()?,
-        });
+        // No path contains a NUL.
+        let name = part.path.clone().unwrap_or_else(|| format!("\0{:?} {:?}", part.upload, part.zeros));
+        fingerprint = fingerprint.with(name.as_bytes()).with(selectors.as_bytes());
+        sources.push(parse_part(app, caller, part).await?);
     }
     let fingerprint = fingerprint.with_attributes(&attributes);
     let target = destination.target(app, attributes, fingerprint);
     Ok(written_entry(concatenate_files(app, caller, sources, target).await?, &path))
+}
+
+async fn parse_part(app: &App, caller: Authenticated, part: &api::ConcatSource) -> Result<Part, Failure> {
+    let range = part.range.as_deref().map(parse_source_range).transpose()?;
+    let if_match = part.if_match.as_deref().map(parse_etag).transpose()?;
+    match (&part.path, &part.upload, part.zeros) {
+        (Some(path), None, None) => {
+            let (path, reader) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
+            Ok(Part::File(CopySource { file: Lookup::new(path.into_string(), reader), range, if_match }))
+        }
+        (None, Some(name), None) if if_match.is_none() => {
+            Ok(Part::Upload(UploadHandle::parse(caller, name)?, range))
+        }
+        (None, None, Some(length)) if range.is_none() && if_match.is_none() => Ok(Part::Zeros(length)),
+        _ => Err(invalid_argument(
+            "a part must have one of `path`, `upload` and `zeros`; `if_match` applies only to `path`, and \
+             `range` does not apply to `zeros`",
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -25,12 +25,12 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![
         Operation::get("/api/nfs/list/{*path}", "listDirectory", AccessLevel::Viewer)
             .handler(handler!(call => list(call.app, call.caller, call.params.0, &call.request.head)))
-            .json_response::<api::EntryPage>(200)
+            .json_response::<api::EntryPage<api::IdentifiedEntry>>(200)
             .summary("Lists a directory, sorted bytewise by path.")
             .query([
                 Parameter::flag("recursive", "Includes all descendants."),
                 Parameter::text("prefix", "Selects direct children by name prefix."),
-                Parameter::flag("metadata", "Includes the user metadata of each file."),
+                Parameter::flag("metadata", "Includes the user metadata of each file and directory."),
                 LIMIT,
                 Parameter::text(
                     "after",
@@ -66,14 +66,19 @@ pub(super) async fn list(
     // The filer's limit on the bytes of a page always counts the user metadata.
     let entries = entries.into_iter().map(|mut entry| {
         let metadata = if with_metadata { take_readable_metadata(&mut entry) } else { None };
-        api::Entry { metadata, ..entry_json(entry, &tree_prefix) }
+        let mut json = entry_json(entry, &tree_prefix);
+        json.entry.metadata = metadata;
+        json
     });
     Ok(reply::json(StatusCode::OK, &api::EntryPage { entries: entries.collect(), next }))
 }
 
-/// Returns the user metadata of a file that the caller may read. The filer lists an unreadable file, such as
-/// an import from a revoked share, without its content hash.
+/// Returns the user metadata of a file that the caller may read, or of a directory that has any. The filer
+/// lists an unreadable file, such as an import from a revoked share, without its content hash.
 fn take_readable_metadata(entry: &mut EntryInfo) -> Option<BTreeMap<String, String>> {
-    let is_readable_file = entry.kind == EntryKind::File && entry.content_hash.is_some();
-    is_readable_file.then(|| std::mem::take(&mut entry.user_metadata).into_iter().collect())
+    let is_shown = match entry.kind {
+        EntryKind::Directory => !entry.user_metadata.is_empty(),
+        _ => entry.content_hash.is_some(),
+    };
+    is_shown.then(|| std::mem::take(&mut entry.user_metadata).into_iter().collect())
 }

@@ -13,6 +13,7 @@ mod compose;
 mod consistency;
 pub(crate) mod console;
 mod encryption;
+mod entries;
 pub(crate) mod health;
 mod identities;
 mod ietf;
@@ -89,6 +90,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
         ("Files", compose::operations()),
         ("Files", patch::operations()),
         ("Files", list::operations()),
+        ("Files", entries::operations()),
         ("Files", chunks::operations()),
         ("Files", chunking::operations()),
         ("Files", archive::operations()),

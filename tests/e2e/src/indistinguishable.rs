@@ -40,6 +40,7 @@ fn normalized(response: &Response, bytes: &[u8]) -> String {
     // A body of file data is not JSON and is ignored.
     let mut body: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
     body.remove("modified");
+    body.remove("id");
     let text = format!("{} {headers:?} {body:?}", response.status);
     // The ETag appears in a header and again in the JSON body.
     text.replace(etag_of(bytes).trim_matches('"'), "ETAG")

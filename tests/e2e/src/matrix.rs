@@ -76,6 +76,7 @@ const SAMPLES: &[(&str, &str)] = &[
     ("readBatch.paths", "tenant:matrix-a/common/file"),
     ("changeFile.path", "tenant:matrix-a/common/log-CALLER"),
     ("changeFile.append", "true"),
+    ("joinFiles.path", "tenant:matrix-a/common/file"),
     ("createShare.path", "nothing/here"),
     ("createTenant.name", "matrix-made"),
     ("createKey.user", "matrix-none"),

@@ -44,6 +44,7 @@ class Entry(TypedDict):
     content_type: str | None
     metadata: NotRequired[dict[str, str]]
     target: NotRequired[str]
+    id: NotRequired[str]
 
 
 class Actor(TypedDict):

@@ -26,7 +26,7 @@ use crate::schema::values::{
     Access, Actor, Answer, LogTimeRow, ObjectOperation, SessionRow, TenantNameRow, TokenRow,
 };
 use crate::schema::{jobs, keys};
-use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename, saved};
+use crate::tree::{delete, directory, feed, hints, pending_renames, put, rename, saved, user_metadata};
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
 /// copies that it supplied: see [`collect_unused_copies`].
@@ -314,6 +314,7 @@ fn apply_action(
         Action::Discard(request) => refused::discard(context, &command.token, auth, request),
         Action::Administer(request) => tenants::administer(context, &command.token, auth, request),
         Action::Undo(step) => undo::apply(context, requester, step).map(Answer::Undo),
+        Action::UpdateMetadata(request) => user_metadata::update(context, requester, request),
         Action::Presigned(event) => presigned::record(context, auth, event),
         Action::S3(_) => refuse(ErrorCode::InvalidArgument, "an S3 command names a bucket, not a tree"),
     }

@@ -74,6 +74,7 @@ pub fn add_action_keys(action: &Action, tenant: TenantId, out: &mut Vec<Key>) {
         Action::MakeDirectory(make) => path(&make.path),
         Action::Delete(delete) | Action::ContinueDelete(_, delete) => path(&delete.path),
         Action::SetPermission(permit) => path(&permit.path),
+        Action::UpdateMetadata(update) => path(&update.path),
         Action::Presigned(event) => path(&event.path),
         Action::Rename(rename) => {
             path(&rename.from);

@@ -127,6 +127,8 @@ pub enum TreeChange {
     /// Only carries a [`ChangeRow::event`]: for a version, a folder marker, or a file whose directory has the
     /// record of the removal.
     ObjectOnly { id: EntryId, path: String },
+    /// A directory's user metadata changed.
+    DirectoryUpdated { id: EntryId, path: String },
 }
 
 /// The summary of a file's content in a change record.
@@ -151,6 +153,7 @@ impl TreeChange {
         match self {
             Self::Put { id, .. }
             | Self::DirectoryCreated { id, .. }
+            | Self::DirectoryUpdated { id, .. }
             | Self::Removed { id, .. }
             | Self::Renamed { id, .. }
             | Self::Linked { id, .. }
@@ -164,6 +167,7 @@ impl TreeChange {
         match self {
             Self::Put { path, .. }
             | Self::DirectoryCreated { path, .. }
+            | Self::DirectoryUpdated { path, .. }
             | Self::Removed { path, .. }
             | Self::Renamed { path, .. }
             | Self::Linked { path, .. }
@@ -189,6 +193,7 @@ impl TreeChange {
         match self {
             Self::Put { path, .. }
             | Self::DirectoryCreated { path, .. }
+            | Self::DirectoryUpdated { path, .. }
             | Self::Linked { path, .. }
             | Self::Mounted { path, .. } => path.starts_with(prefix),
             Self::ObjectOnly { .. } => false,

@@ -20,6 +20,7 @@ impl World {
             TreeChange::DirectoryCreated { path, .. } => format!("mkdir {path}"),
             TreeChange::Removed { path, .. } => format!("removed {path}"),
             TreeChange::Renamed { from, path, .. } => format!("renamed {from} to {path}"),
+            TreeChange::DirectoryUpdated { path, .. } => format!("updated {path}"),
             TreeChange::Linked { path, .. } => format!("link {path}"),
             TreeChange::Mounted { path, .. } => format!("mount {path}"),
             TreeChange::ObjectOnly { path, .. } => format!("object {path}"),

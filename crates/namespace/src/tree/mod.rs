@@ -12,4 +12,5 @@ pub mod pending_renames;
 pub(crate) mod put;
 pub(crate) mod rename;
 pub(crate) mod saved;
+pub mod user_metadata;
 pub(crate) mod versioning;

@@ -84,6 +84,7 @@ impl Affected {
                 }
                 Some(
                     TreeChange::DirectoryCreated { .. }
+                    | TreeChange::DirectoryUpdated { .. }
                     | TreeChange::Linked { .. }
                     | TreeChange::ObjectOnly { .. }
                     | TreeChange::Mounted { .. },

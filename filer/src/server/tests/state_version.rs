@@ -78,6 +78,30 @@ async fn presigned_urls_are_unavailable_below_their_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_updates_are_unavailable_below_their_version() {
+    let since = hay_namespace::user_metadata::SINCE;
+    for (state_version, status) in [(since - 1, 503), (since, 404)] {
+        let dir = tempfile::tempdir().unwrap();
+        let filer = start(FilerConfig { state_version, ..config(dir.path()) }).await;
+        filer.core.raise_version().await.unwrap();
+        let client =
+            hay_client::FilerClient::new(filer.clone(), SystemClock::shared(), SeededRandom::shared(2));
+        let update = hay_metadata::files::UpdateMetadata {
+            path: "absent".into(),
+            set: Vec::new(),
+            remove: Vec::new(),
+            condition: Default::default(),
+            seed: 1,
+            idempotency: None,
+        };
+        let caller = hay_metadata::caller::Caller::new(TOKEN, None);
+        let result = client.commit(caller, hay_metadata::action::Action::UpdateMetadata(update)).await;
+        assert_eq!(result.unwrap_err().code.http_status(), status);
+        filer.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_on_postgres_waits_for_the_oldest_filer() {
     let (dirs, database) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Server::shared().database());
     let database = Address::parse(&database, None).unwrap();

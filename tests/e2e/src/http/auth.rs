@@ -16,6 +16,8 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("HEAD", "/api/nfs/stream/auth/file"),
     ("GET", "/api/nfs/list/auth"),
     ("GET", "/api/nfs/chunks/auth/file"),
+    ("GET", "/api/nfs/entries/auth/file"),
+    ("PATCH", "/api/nfs/entries/auth/file"),
     ("GET", "/api/nfs/list/"),
     ("GET", "/api/nfs/cluster/status"),
     ("GET", "/api/nfs/volumes"),

@@ -191,6 +191,7 @@ pub fn record_write(
         ) => (path, "stored".to_owned()),
         ClientAction::Upload(UploadOp::Join(join)) => (&join.file.path, "stored".to_owned()),
         ClientAction::Compose(compose) => (&compose.file.path, "stored".to_owned()),
+        ClientAction::UpdateMetadata(update) => (&update.path, "metadata changed".to_owned()),
         ClientAction::MakeDirectory(make) => (&make.path, "made".to_owned()),
         // The directory has been renamed in the meantime.
         ClientAction::ContinueDelete(..) if matches!(answer, Answer::Deleted { removed: 0, .. }) => {

@@ -164,6 +164,7 @@ impl<'r> Denials<'r> {
         let written = match action {
             Action::PutFile(file) | Action::PutStaged(PutStaged { file, .. }) => &file.path,
             Action::Compose(compose) => &compose.file.path,
+            Action::UpdateMetadata(update) => &update.path,
             Action::MakeDirectory(make) => &make.path,
             Action::Upload(UploadOp::Begin(begin)) => &begin.file.path,
             Action::Upload(UploadOp::Complete(complete)) => &complete.path,

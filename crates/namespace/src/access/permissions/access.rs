@@ -69,6 +69,7 @@ impl<'p> RequiredAccess<'p> {
             }
             // The sources are checked separately.
             Action::Compose(compose) => single(Self::Write(&compose.file.path)),
+            Action::UpdateMetadata(update) => single(Self::Write(&update.path)),
             Action::MakeDirectory(make) => single(Self::Write(&make.path)),
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => {
                 single(Self::RemoveOrReplace(&delete.path))

@@ -32,7 +32,9 @@ use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
 use crate::rows::entry_cache::EntryCache;
 use crate::rows::log_state::log_time;
 use crate::rows::saved::{SavedView, check_captured, require_set};
-use crate::rows::{OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, read, refuse};
+use crate::rows::{
+    OpResult, Order, Refusal, Rows, RowsError, TreeView, Walk, entry_at, has_marker, read, refuse,
+};
 use crate::schema::hints::FilePath;
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
@@ -287,6 +289,11 @@ fn with_chunks(
     check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
     if entry.content != Content::Directory {
         Denials::new(rows, requester).check(S3Action::GetObject, path, Some(&entry))?;
+    } else if has_marker(&entry)
+        && Denials::new(rows, requester).denies(S3Action::GetObject, path, Some(&entry))?
+    {
+        // A folder marker is an object, so the denial covers its metadata.
+        return Ok((redact_entry(entry.into_info(path.to_owned()), true), Vec::new()));
     }
     let tenant = requester.auth.tenant;
     let chunks = chunks_of(rows, tenant, path, &entry, request, report)?;
@@ -454,8 +461,8 @@ fn page(rows: &dyn Rows, requester: &Requester, query: &ListQuery) -> OpResult<(
         };
         // Restricted callers may not see a link's target.
         let link = if requester.restricted_home.is_none() { target_of(rows, &entry)? } else { None };
-        let is_denied =
-            entry.content.hash().is_some() && denials.denies(S3Action::GetObject, &path, Some(&entry))?;
+        let is_denied = (entry.content.hash().is_some() || has_marker(&entry))
+            && denials.denies(S3Action::GetObject, &path, Some(&entry))?;
         let mut info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
         if is_denied {
             // With the hash, one of the tenant's own keys could store the file again without sending it.

@@ -39,6 +39,15 @@ fn golden_commands() {
         AddReferences { manifest: manifest(), first_number: 64, first_offset: 300, chunks: vec![request] };
     check(client(Action::AddReferences(add)), &format!("{head}0110{M}40ac0201{chunk}"));
     check(client(Action::AbandonManifest { manifest: manifest() }), &format!("{head}0210{M}"));
+    let update = hay_metadata::files::UpdateMetadata {
+        path: "a".into(),
+        set: vec![("b".into(), "c".into())],
+        remove: vec!["d".into()],
+        condition: Default::default(),
+        seed: 5,
+        idempotency: None,
+    };
+    check(client(Action::UpdateMetadata(update)), &format!("{head}1201610101620163010164000000000500"));
     let make = MakeDirectory {
         path: "a/".into(),
         entry_id: sample_id(EntryId::from_random),

@@ -216,6 +216,7 @@ fn golden_changes() {
     let (a, b) = (|| "a".to_owned(), || "b/".to_owned());
     let put = TreeChange::Put { id, path: a(), created: true, file };
     check(row(put), &format!("01050010{M}016101{h}ac02"));
+    check(row(TreeChange::DirectoryUpdated { id, path: b() }), &format!("01050710{M}02622f"));
     check(row(TreeChange::DirectoryCreated { id, path: b() }), &format!("01050110{M}02622f"));
     check(row(TreeChange::Removed { id, path: a() }), &format!("01050210{M}0161"));
     let removed = row(TreeChange::ObjectOnly { id, path: a() });

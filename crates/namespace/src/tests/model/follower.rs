@@ -98,6 +98,7 @@ impl Follower {
             | TreeChange::Mounted { id, path } => {
                 assert_eq!(self.tree.insert(path.clone(), (*id, None)), None, "{change:?}");
             }
+            TreeChange::DirectoryUpdated { id, path } => assert_eq!(self.tree[path], (*id, None)),
             TreeChange::ObjectOnly { .. } => panic!("readers never get {change:?}"),
             TreeChange::Removed { id, path } => {
                 assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");

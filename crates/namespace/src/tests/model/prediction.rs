@@ -324,6 +324,7 @@ impl Model {
             | Action::S3(_)
             | Action::Undo(_)
             | Action::Presigned(_)
+            | Action::UpdateMetadata(_)
             | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),
         }
     }

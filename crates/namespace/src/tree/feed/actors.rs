@@ -30,7 +30,9 @@ pub(crate) fn attribute(context: &mut Context<'_, '_>, command: &ClientCommand) 
         Action::Compose(compose) if compose.sources.iter().any(|source| source.path != compose.file.path) => {
             ObjectOperation::Copy
         }
-        Action::Rename(_) | Action::Sharing(_) | Action::Undo(_) => ObjectOperation::Copy,
+        Action::Rename(_) | Action::Sharing(_) | Action::Undo(_) | Action::UpdateMetadata(_) => {
+            ObjectOperation::Copy
+        }
         _ => ObjectOperation::Put,
     };
     Ok(())

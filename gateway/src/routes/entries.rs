@@ -1,0 +1,156 @@
+//! Describes one file or directory as JSON, and changes its user metadata.
+
+use std::sync::Arc;
+
+use hay_api as api;
+use hay_client::filer::{HintUse, UpdateMetadata};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::model::EntryKind;
+use http::StatusCode;
+
+use super::chunks::file_chunk_json;
+use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::tree;
+use crate::app::App;
+use crate::auth::Authenticated;
+use crate::meters::RouteLabel;
+use crate::operations::entries::update_metadata;
+use crate::operations::read::{ChunkPage, FoundEntry, Lookup, look_up, refuse_ciphertext};
+use crate::reply::entry::entry_json;
+use crate::reply::{self, HttpError, Reply};
+use crate::request::attributes::metadata_pairs;
+use crate::request::conditions::{Conditions, unsatisfiable_if_match};
+use crate::request::path::{TreePath, public_path};
+use crate::request::query::Query;
+use crate::request::{idempotency, json};
+
+const ROUTE: &str = "/api/nfs/entries/{*path}";
+
+pub(super) fn operations() -> Vec<Operation> {
+    let errors = [
+        ErrorCode::CustomerKeyRequired,
+        ErrorCode::IsDirectory,
+        ErrorCode::NotDirectory,
+        ErrorCode::ShareWithdrawn,
+        ErrorCode::LinkRevoked,
+        ErrorCode::LinkDangling,
+    ];
+    vec![
+        Operation::get(ROUTE, "getEntry", AccessLevel::Viewer)
+            .handler(handler!(call => get(call.app, call.caller, call.params.0, call.query())))
+            .json_response::<api::EntryDetails>(200)
+            .summary("Returns a file or directory with its ID and user metadata.")
+            .query([Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read.")])
+            .errors(errors)
+            .label(RouteLabel::Head),
+        Operation::patch(ROUTE, "updateMetadata", AccessLevel::Editor)
+            .handler(handler!(call => update(call.app, call.caller, call.params.0, call.request)))
+            .json_body::<api::MetadataUpdate>()
+            .json_response::<api::EntryDetails>(200)
+            .summary("Sets and removes user metadata of a file or directory.")
+            .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file must match.")])
+            .idempotent()
+            .errors(errors)
+            .errors([ErrorCode::PreconditionFailed, ErrorCode::QuotaExceeded, ErrorCode::StorageFull])
+            .label(RouteLabel::Put),
+    ]
+}
+
+async fn get(
+    app: &Arc<App>,
+    caller: Authenticated,
+    raw_path: &str,
+    query: Option<&str>,
+) -> Result<Reply, HttpError> {
+    let path = TreePath::parse(raw_path)?;
+    let with_chunks = Query::parse(query)?.flag("chunks")?;
+    let requested = public_path(&path.tree_prefix(), path.as_str());
+    let lookup = tree::lookup(app, caller, path).await?;
+    let found = if with_chunks { Some(open(app, lookup).await?) } else { find(app, lookup).await? };
+    Ok(describe(found, requested, with_chunks))
+}
+
+/// Looks up a file with its first chunks, which the filer audits as a read.
+async fn open(app: &App, lookup: Lookup) -> Result<FoundEntry, Failure> {
+    // A hint saves the lookup of a location, which is not used here.
+    let found = look_up(app, lookup, ChunkPage::at(0).hints(HintUse::Accept)).await?;
+    let Some(file) = found.filter(|found| found.entry.kind == EntryKind::File) else {
+        return Err(Failure::new(ErrorCode::IsDirectory, "the path is a directory; only files have chunks"));
+    };
+    refuse_ciphertext(&file.entry)?;
+    Ok(file)
+}
+
+/// Looks up a name, or returns `None` for a root. If S3 has given the name to a file and a directory, the
+/// directory wins, because everything below it would otherwise be out of reach.
+async fn find(app: &App, lookup: Lookup) -> Result<Option<FoundEntry>, Failure> {
+    let page = ChunkPage::at(0).limit(0);
+    let found = look_up(app, lookup.clone(), page).await?;
+    if lookup.path.is_empty() || lookup.path.ends_with('/') {
+        return Ok(found);
+    }
+    let path = format!("{}/", lookup.path);
+    match look_up(app, Lookup { path, ..lookup }, page).await {
+        Err(failure) if found.is_some() && failure.code.http_status() < 500 => Ok(found),
+        directory => directory,
+    }
+}
+
+/// Builds the response. The entry has the requested path, even if a link was followed.
+fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> Reply {
+    let Some(FoundEntry { mut entry, chunks, .. }) = found else {
+        return reply::json(StatusCode::OK, &api::IdentifiedEntry { entry: root_json(path), id: None });
+    };
+    if entry.kind == EntryKind::Directory && !path.ends_with('/') {
+        path.push('/');
+    }
+    entry.path = path;
+    let metadata = std::mem::take(&mut entry.user_metadata).into_iter().collect();
+    let mut json = entry_json(entry, "");
+    json.entry.metadata = Some(metadata);
+    let chunks = with_chunks.then(|| chunks.iter().map(file_chunk_json).collect());
+    reply::json(StatusCode::OK, &api::EntryDetails { entry: json, chunks })
+}
+
+fn root_json(path: String) -> api::Entry {
+    let trimmed = path.trim_end_matches('/');
+    api::Entry {
+        name: trimmed.rsplit('/').next().unwrap_or_default().to_owned(),
+        path: if trimmed.is_empty() { String::new() } else { format!("{trimmed}/") },
+        kind: EntryKind::Directory,
+        size: 0,
+        etag: None,
+        modified: api::Timestamp::from_unix_ms(0),
+        content_type: None,
+        target: None,
+        metadata: Some(Default::default()),
+    }
+}
+
+async fn update(
+    app: &Arc<App>,
+    caller: Authenticated,
+    raw_path: &str,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    app.whoami(&caller).await?;
+    let headers = &request.head.headers;
+    let api::MetadataUpdate { set, remove } = json::read(request.body).await?;
+    let (path, caller) = tree::open_for_write(app, caller, raw_path).await?;
+    let conditions = Conditions::parse_for_write(headers)?;
+    if conditions.is_unsatisfiable() {
+        return Err(unsatisfiable_if_match().into());
+    }
+    let command = UpdateMetadata {
+        path: path.as_str().to_owned(),
+        set: metadata_pairs(&set)?,
+        remove: remove.iter().map(|name| name.to_ascii_lowercase()).collect(),
+        condition: conditions.to_write_condition(),
+        seed: app.deps.random.u128(),
+        idempotency: None,
+    };
+    update_metadata(app, &caller, command, idempotency::key(headers)?).await?;
+    let requested = public_path(&path.tree_prefix(), path.as_str());
+    let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0).limit(0)).await?;
+    Ok(describe(found, requested, false))
+}
