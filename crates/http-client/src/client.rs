@@ -12,6 +12,7 @@ use hay_common::retry::RetryPolicy;
 use http::Method;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http_body_util::Full;
+use parking_lot::RwLock;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -21,7 +22,7 @@ use super::error::ApiError;
 use super::retries::RetryReporter;
 use super::servers::Servers;
 use super::{routes, tls};
-use crate::config::{Target, is_local, is_plain_http};
+use crate::config::{Target, Token, is_local, is_plain_http};
 use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +53,7 @@ struct Inner {
     http: reqwest::Client,
     target: Target,
     servers: Arc<Servers>,
+    token: Arc<RwLock<Token>>,
     random: SharedRandom,
     /// How long a server may neither respond nor accept body data before the request fails.
     stall_timeout: Duration,
@@ -86,6 +88,7 @@ impl Client {
         let servers = Arc::new(Servers::new(target.servers.clone()));
         let inner = Inner {
             http,
+            token: Arc::new(RwLock::new(target.token.clone())),
             target,
             servers,
             random,
@@ -130,7 +133,12 @@ impl Client {
         self.inner.servers.current()
     }
 
-    /// The configured servers and token.
+    /// Replaces the token of this client and all its clones, starting with the next attempt of any request.
+    pub fn set_token(&self, token: Token) {
+        *self.inner.token.write() = token;
+    }
+
+    /// The servers and token with which the client was created.
     pub fn target(&self) -> &Target {
         &self.inner.target
     }
@@ -151,7 +159,7 @@ impl Client {
 
     /// Builds a request with the bearer token.
     pub(super) fn request(&self, method: Method, route: &str) -> RequestBuilder {
-        let token = format!("Bearer {}", self.inner.target.token.reveal());
+        let token = format!("Bearer {}", self.inner.token.read().reveal());
         let mut value = http::HeaderValue::try_from(token).unwrap_or(http::HeaderValue::from_static(""));
         value.set_sensitive(true);
         self.inner.http.request(method, format!("{}{route}", self.server())).header(AUTHORIZATION, value)
@@ -415,7 +423,7 @@ pub(super) fn json_body(request: &impl Serialize) -> Bytes {
     serde_json::to_vec(request).unwrap_or_default().into()
 }
 
-fn parse_json<T: DeserializeOwned>(route: &str, json: &[u8]) -> Result<T, ApiError> {
+pub(super) fn parse_json<T: DeserializeOwned>(route: &str, json: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(json)
         .map_err(|error| ApiError::InvalidResponse { request: route.to_owned(), cause: error.to_string() })
 }

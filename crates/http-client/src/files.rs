@@ -47,6 +47,18 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, String>,
 }
 
+impl Attributes {
+    pub(super) fn add_to(&self, mut request: RequestBuilder) -> RequestBuilder {
+        if let Some(content_type) = &self.content_type {
+            request = request.header(CONTENT_TYPE, content_type);
+        }
+        for (name, value) in &self.metadata {
+            request = request.header(format!("{META_PREFIX}{name}"), value);
+        }
+        request
+    }
+}
+
 /// The result of storing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
@@ -80,11 +92,8 @@ impl Client {
         body: PutBody,
     ) -> Result<Stored, ApiError> {
         let mut request = self.request(Method::PUT, &routes::file(path)).header(IDEMPOTENCY_KEY, key);
-        if let Some(content_type) = attributes.and_then(|attributes| attributes.content_type.as_ref()) {
-            request = request.header(CONTENT_TYPE, content_type);
-        }
-        for (name, value) in attributes.iter().flat_map(|attributes| &attributes.metadata) {
-            request = request.header(format!("{META_PREFIX}{name}"), value);
+        if let Some(attributes) = attributes {
+            request = attributes.add_to(request);
         }
         self.send_body(request, body).await
     }

@@ -11,3 +11,6 @@ pub const JSON_BYTES_MAX: usize = 64 << 20;
 
 /// Size limit for a credentials file, which has two or three lines.
 pub const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
+
+/// Maximum size of one record of a batch read: a file of 1 MiB and its description.
+pub const BATCH_RECORD_BYTES_MAX: usize = (1 << 20) + (128 << 10);

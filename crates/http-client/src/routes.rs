@@ -10,6 +10,14 @@ pub fn file(path: &RemotePath) -> String {
     format!("/api/nfs/files/{}", path.encoded())
 }
 
+/// A file or directory as JSON.
+pub fn entry(path: &RemotePath) -> String {
+    format!("/api/nfs/entries/{}", path.encoded())
+}
+
+/// Reads many small files.
+pub const BATCH_READ: &str = "/api/nfs/batch/read";
+
 /// Deletes a file or directory.
 pub fn removal(path: &RemotePath, recursive: bool) -> String {
     let flag = if recursive { "?recursive=true" } else { "" };

@@ -2,12 +2,13 @@
 
 use hay_api as api;
 use hay_common::charging::Charging;
+use hay_common::error::ErrorCode;
 use http::Method;
 
 use super::client::Client;
 use super::error::ApiError;
 use super::routes;
-use crate::remote::encode_query;
+use crate::remote::{RemotePath, encode_query};
 
 fn report_route(tenant: Option<&str>, from: Option<&str>, to: Option<&str>, format: &str) -> String {
     let parameters = [("tenant", tenant), ("from", from), ("to", to)];
@@ -22,7 +23,40 @@ fn is_complete(csv: &str) -> bool {
     csv.ends_with('\n') && csv.lines().next_back().and_then(|row| row.split(',').nth(1)) == Some("total")
 }
 
+/// The usage and hard quota of a tenant or shared namespace. A value that the caller may not see is `None`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TreeSpace {
+    /// The bytes that count against the quota.
+    pub used_bytes: Option<u64>,
+    /// Also `None` if there is no quota.
+    pub quota_bytes: Option<u64>,
+    /// The number of files and directories.
+    pub files: Option<u64>,
+}
+
 impl Client {
+    /// Returns the space of the tree that contains `path`. Ordinary users and other tenants see none of it.
+    pub async fn space(&self, path: &RemotePath) -> Result<TreeSpace, ApiError> {
+        let (identity, mut segments) = (self.whoami().await?, path.original().split('/'));
+        // Asking anyway would add a denial to the audit log.
+        let is_ordinary_user = identity.user.is_some() && !identity.manager;
+        if is_ordinary_user || path.tenant().is_some_and(|name| name != identity.tenant_name) {
+            return Ok(TreeSpace::default());
+        }
+        let usage = match (segments.nth(usize::from(path.tenant().is_some())), segments.next()) {
+            (Some("shared"), Some(name)) if !name.is_empty() => match self.namespace(name).await {
+                Err(error) if error.code() == Some(ErrorCode::NotFound) => self.usage().await?.usage,
+                namespace => namespace?.usage,
+            },
+            _ => self.usage().await?.usage,
+        };
+        Ok(TreeSpace {
+            used_bytes: Some(usage.logical_bytes.saturating_add(usage.uploading_bytes)),
+            quota_bytes: usage.quota.hard_bytes,
+            files: Some(usage.files.saturating_add(usage.directories)),
+        })
+    }
+
     /// Returns the usage and quota of the caller's tenant.
     pub async fn usage(&self) -> Result<api::TenantUsage, ApiError> {
         self.json(Method::GET, routes::USAGE).await

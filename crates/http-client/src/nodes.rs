@@ -1,0 +1,269 @@
+//! What a file system needs: entries with their ids and attributes, and conditional writes that return them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use hay_api as api;
+use hay_common::ids::ContentHash;
+use hay_common::limits::LIST_PAGE_DEFAULT;
+use hay_common::model::EntryKind;
+use hay_common::units::parse_timestamp;
+use http::Method;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+
+use super::client::{Client, IDEMPOTENCY_KEY, json_body, parse_json};
+use super::copies::READ_BYTES_PER_SECOND_MIN;
+use super::error::ApiError;
+use super::files::Attributes;
+use super::routes;
+use crate::limits::JSON_BYTES_MAX;
+use crate::remote::RemotePath;
+
+/// An entry with its id and attributes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Node {
+    /// Stays the same when the entry is renamed or overwritten. Empty for the root of a tree.
+    pub id: String,
+    /// The last segment of the path.
+    pub name: String,
+    /// Only a listing has links and mount points. [`Client::node`] follows them.
+    pub kind: EntryKind,
+    /// Size in bytes.
+    pub size: u64,
+    /// The content hash of a file that the caller may read.
+    pub etag: Option<ContentHash>,
+    /// When the server stored the entry.
+    pub modified: SystemTime,
+    /// The content type and user metadata.
+    pub attributes: Attributes,
+}
+
+impl From<api::IdentifiedEntry> for Node {
+    fn from(api::IdentifiedEntry { entry, id }: api::IdentifiedEntry) -> Self {
+        Self {
+            id: id.unwrap_or_default(),
+            name: entry.name,
+            kind: entry.kind,
+            size: entry.size,
+            etag: entry.etag.as_deref().and_then(parse_etag),
+            modified: parse_time(&entry.modified),
+            attributes: Attributes {
+                content_type: entry.content_type,
+                metadata: entry.metadata.unwrap_or_default(),
+            },
+        }
+    }
+}
+
+pub(super) fn parse_etag(quoted: &str) -> Option<ContentHash> {
+    quoted.trim_matches('"').parse().ok()
+}
+
+pub(super) fn parse_time(time: &api::Timestamp) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(parse_timestamp(&time.0).unwrap_or_default())
+}
+
+/// A page of a directory listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodePage {
+    /// Sorted bytewise by path.
+    pub nodes: Vec<Node>,
+    /// Pass this as `after` to get the next page.
+    pub next: Option<String>,
+}
+
+/// A version of a file that the server has allowed the caller to read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileVersion {
+    /// The file.
+    pub node: Node,
+    /// Its first chunks. [`Client::chunks_page`] returns the others.
+    pub chunks: Vec<api::FileChunk>,
+}
+
+/// What a write requires of its path. Otherwise it fails with `precondition_failed`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precondition {
+    /// Nothing.
+    None,
+    /// There is no entry.
+    Absent,
+    /// There is an entry.
+    Exists,
+    /// There is a file with this content hash.
+    Matches(ContentHash),
+}
+
+/// A part of the file that [`Client::compose`] builds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Part {
+    /// A range of a stored file.
+    File {
+        /// The file's path.
+        path: RemotePath,
+        /// The content hash that it must have.
+        etag: ContentHash,
+        /// The bytes to use.
+        range: Range<u64>,
+    },
+    /// A range of an unfinished upload without gaps. The upload stays open.
+    Upload {
+        /// The upload's id.
+        id: String,
+        /// The bytes to use.
+        range: Range<u64>,
+    },
+    /// This many zero bytes.
+    Zeros(u64),
+}
+
+impl Part {
+    fn size(&self) -> u64 {
+        match self {
+            Self::File { range, .. } | Self::Upload { range, .. } => range.end.saturating_sub(range.start),
+            Self::Zeros(length) => *length,
+        }
+    }
+
+    fn to_json(&self) -> api::ConcatSource {
+        let within = |range: &Range<u64>| api::ConcatSource {
+            range: Some(format!("bytes={}-{}", range.start, range.end - 1)),
+            ..Default::default()
+        };
+        match self {
+            Self::File { path, etag, range } if !range.is_empty() => api::ConcatSource {
+                path: Some(path.as_str().to_owned()),
+                if_match: Some(etag.to_string()),
+                ..within(range)
+            },
+            Self::Upload { id, range } if !range.is_empty() => {
+                api::ConcatSource { upload: Some(id.clone()), ..within(range) }
+            }
+            // The API cannot express an empty range.
+            _ => api::ConcatSource { zeros: Some(self.size()), ..Default::default() },
+        }
+    }
+}
+
+enum Body<'a> {
+    File(Bytes, &'a Attributes),
+    /// With the time that the server is expected to need.
+    Json(Bytes, Duration),
+}
+
+impl Client {
+    /// Looks up a file or directory. A directory needs no trailing slash.
+    pub async fn node(&self, path: &RemotePath) -> Result<Node, ApiError> {
+        self.json::<api::IdentifiedEntry>(Method::GET, &routes::entry(path)).await.map(Node::from)
+    }
+
+    /// Returns a file's current version without its data. The server authorises and audits this as a read.
+    pub async fn open_file(&self, path: &RemotePath) -> Result<FileVersion, ApiError> {
+        let route = format!("{}?chunks=true", routes::entry(path));
+        let api::EntryDetails { entry, chunks } = self.json(Method::GET, &route).await?;
+        Ok(FileVersion { node: entry.into(), chunks: chunks.unwrap_or_default() })
+    }
+
+    /// Returns one page of a directory's children.
+    pub async fn list_nodes(
+        &self,
+        directory: &RemotePath,
+        after: Option<&str>,
+    ) -> Result<NodePage, ApiError> {
+        let route = routes::list(directory, "", false, LIST_PAGE_DEFAULT, after) + "&metadata=true";
+        let page: api::EntryPage<api::IdentifiedEntry> = self.json(Method::GET, &route).await?;
+        Ok(NodePage { nodes: page.entries.into_iter().map(Node::from).collect(), next: page.next })
+    }
+
+    /// Stores a file from memory, if `condition` holds.
+    pub async fn put_if(
+        &self,
+        path: &RemotePath,
+        bytes: Bytes,
+        attributes: &Attributes,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let node = self
+            .write_node(Method::PUT, &routes::file(path), Body::File(bytes, attributes), condition)
+            .await?;
+        Ok(Node { attributes: attributes.clone(), ..node })
+    }
+
+    /// Like [`Client::make_new_directory`], and returns the directory.
+    pub async fn create_directory(&self, path: &RemotePath) -> Result<Node, ApiError> {
+        self.put_if(&path.as_directory(), Bytes::new(), &Attributes::default(), Precondition::Absent).await
+    }
+
+    /// Sets names of the user metadata, and keeps the others. A directory needs its trailing slash. The result
+    /// may already include another client's later change.
+    ///
+    /// # Errors
+    /// Returns `Changed` if such a change has replaced the content that `condition` names.
+    pub async fn update_metadata(
+        &self,
+        path: &RemotePath,
+        set: &BTreeMap<String, String>,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let json = json_body(&api::MetadataUpdate { set: set.clone(), remove: Vec::new() });
+        let body = Body::Json(json, Duration::ZERO);
+        let node = self.write_node(Method::PATCH, &routes::entry(path), body, condition).await?;
+        match condition {
+            Precondition::Matches(etag) if node.etag != Some(etag) => {
+                Err(ApiError::Changed { path: path.display() })
+            }
+            _ => Ok(node),
+        }
+    }
+
+    /// Builds a file on the server from 1 to 256 parts, if `condition` holds.
+    pub async fn compose(
+        &self,
+        path: &RemotePath,
+        parts: &[Part],
+        attributes: &Attributes,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let Attributes { content_type, metadata } = attributes.clone();
+        let bytes = parts.iter().map(Part::size).fold(0, u64::saturating_add);
+        let parts: Vec<_> = parts.iter().map(Part::to_json).collect();
+        let request = api::ConcatRequest { path: path.as_str().to_owned(), parts, content_type, metadata };
+        let body = Body::Json(json_body(&request), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
+        let node = self.write_node(Method::POST, routes::CONCAT, body, condition).await?;
+        Ok(Node { attributes: attributes.clone(), ..node })
+    }
+
+    async fn write_node(
+        &self,
+        method: Method,
+        route: &str,
+        body: Body<'_>,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let key = self.idempotency_key();
+        self.with_retries(|| async {
+            let request = self.request(method.clone(), route).header(IDEMPOTENCY_KEY, &key);
+            let request = match condition {
+                Precondition::None => request,
+                Precondition::Absent => request.header(IF_NONE_MATCH, "*"),
+                Precondition::Exists => request.header(IF_MATCH, "*"),
+                Precondition::Matches(etag) => request.header(IF_MATCH, format!("\"{etag}\"")),
+            };
+            let response = match &body {
+                Body::File(bytes, attributes) => {
+                    let request = attributes.add_to(request).header(CONTENT_LENGTH, bytes.len());
+                    self.send_buffered(request, bytes.clone()).await?
+                }
+                Body::Json(json, time) => {
+                    let request = request.header(CONTENT_TYPE, "application/json").body(json.clone());
+                    self.send_slow(request, *time).await?
+                }
+            };
+            parse_json::<api::IdentifiedEntry>(route, &self.body(response, JSON_BYTES_MAX).await?)
+                .map(Node::from)
+        })
+        .await
+    }
+}
