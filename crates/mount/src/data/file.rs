@@ -1,0 +1,137 @@
+//! Reads an opened version of a file, and reads ahead of a sequential reader.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_http_client::api::FileChunk;
+use hay_http_client::remote::RemotePath;
+use hay_http_client::{ApiError, FileVersion, Node};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+
+use super::Data;
+use super::limits::{BLOCK_BYTES, CHUNK_PAGES_MAX, READ_AHEAD_BYTES_MAX};
+use super::source::{ChunkSource, as_changed, invalid_response};
+
+/// A reader is read ahead by this multiple of what it has read in sequence.
+const GROWTH: u64 = 4;
+
+/// One version of a stored file.
+pub struct StoredFile {
+    data: Data,
+    node: Node,
+    /// The pages of the chunk list that were fetched last.
+    pages: Mutex<Vec<Vec<FileChunk>>>,
+    read_ahead: Mutex<ReadAhead>,
+}
+
+#[derive(Default)]
+struct ReadAhead {
+    /// The end of the last read.
+    position: u64,
+    /// The bytes read since the last seek.
+    sequential_bytes: u64,
+    /// The end of the last chunk that was requested.
+    requested_end: u64,
+    /// Dropping the file cancels these.
+    tasks: JoinSet<()>,
+}
+
+impl StoredFile {
+    pub(super) fn new(data: Data, FileVersion { node, chunks }: FileVersion) -> Arc<Self> {
+        Arc::new(Self { data, node, pages: Mutex::new(vec![chunks]), read_ahead: Mutex::default() })
+    }
+
+    /// The file as it was opened.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Reads `length` bytes, or fewer at the end of the file. `path` is where the file is now.
+    ///
+    /// # Errors
+    /// Returns `Changed` if the data is not cached and `path` no longer has this version.
+    pub async fn read(&self, path: &RemotePath, offset: u64, length: usize) -> Result<Bytes, ApiError> {
+        let end = offset.saturating_add(length as u64).min(self.node.size);
+        let is_sequential = offset < end && self.note_read(path, offset..end);
+        let (mut joined, mut position) = (Vec::<u8>::new(), offset);
+        while position < end {
+            let chunk = self.chunk_at(path, position).await?;
+            let within = position - chunk.range.start;
+            let mut bytes = chunk.block(within / BLOCK_BYTES, is_sequential).await?;
+            bytes = bytes.slice((within % BLOCK_BYTES) as usize..);
+            bytes.truncate((end - position) as usize);
+            position += bytes.len() as u64;
+            if position == end && joined.is_empty() {
+                return Ok(bytes);
+            }
+            joined.extend_from_slice(&bytes);
+        }
+        Ok(joined.into())
+    }
+
+    /// Returns whether a read is sequential, and if so starts to load the chunks after it.
+    fn note_read(&self, path: &RemotePath, range: Range<u64>) -> bool {
+        let mut state = self.read_ahead.lock();
+        // The kernel sends several reads at once, which may arrive in any order.
+        if range.start.abs_diff(state.position) > 2 * BLOCK_BYTES {
+            (state.sequential_bytes, state.requested_end) = (0, 0);
+        }
+        state.position = range.end;
+        state.sequential_bytes += range.end - range.start;
+        if state.sequential_bytes <= BLOCK_BYTES {
+            return false;
+        }
+        while state.tasks.try_join_next().is_some() {}
+        let horizon = range.end + state.sequential_bytes.saturating_mul(GROWTH).min(READ_AHEAD_BYTES_MAX);
+        while state.requested_end < horizon
+            && let Some(chunk) = self.known_chunk(path, state.requested_end.max(range.end))
+            && let Ok(permit) = Arc::clone(&self.data.0.read_ahead).try_acquire_owned()
+        {
+            state.requested_end = chunk.range.end;
+            state.tasks.spawn(async move {
+                let _permit = permit;
+                // The read that needs the chunk tries again, and reports the error.
+                let _ = chunk.load().await;
+            });
+        }
+        true
+    }
+
+    fn known_chunk(&self, path: &RemotePath, offset: u64) -> Option<ChunkSource> {
+        self.pages.lock().iter().find_map(|page| self.chunk_in(page, path, offset))
+    }
+
+    fn chunk_in(&self, page: &[FileChunk], path: &RemotePath, offset: u64) -> Option<ChunkSource> {
+        let chunk = page.get(page.partition_point(|chunk| chunk.offset <= offset).checked_sub(1)?)?;
+        let range = chunk.offset..chunk.offset.checked_add(u64::from(chunk.size))?;
+        let (etag, hash) = (self.node.etag?, chunk.hash.parse().ok()?);
+        range.contains(&offset).then(|| ChunkSource {
+            data: self.data.clone(),
+            path: path.clone(),
+            etag,
+            hash,
+            range,
+        })
+    }
+
+    /// Returns the chunk that holds a byte of the file.
+    pub(super) async fn chunk_at(&self, path: &RemotePath, offset: u64) -> Result<ChunkSource, ApiError> {
+        if let Some(chunk) = self.known_chunk(path, offset) {
+            return Ok(chunk);
+        }
+        let etag = self.node.etag.map(|etag| etag.to_string()).unwrap_or_default();
+        let page = Box::pin(self.data.0.client.chunks_page(path, &etag, Some(offset))).await;
+        let page = page.map_err(|error| as_changed(error, path))?;
+        // A small file that consists of a large one's manifest root has the same ETag.
+        if page.size != self.node.size {
+            return Err(ApiError::Changed { path: path.display() });
+        }
+        let chunk = self.chunk_in(&page.chunks, path, offset);
+        let mut pages = self.pages.lock();
+        pages.insert(0, page.chunks);
+        pages.truncate(CHUNK_PAGES_MAX);
+        chunk.ok_or_else(|| invalid_response(path, "the chunk list has a gap"))
+    }
+}
