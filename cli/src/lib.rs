@@ -10,6 +10,7 @@ mod files;
 mod flags;
 mod limits;
 mod lookup;
+mod mount;
 mod offline;
 mod offsite;
 mod profiles;

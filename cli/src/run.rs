@@ -19,7 +19,7 @@ use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
 use crate::environment::{Global, block_on, connect, random, server_exit};
 use crate::flags::{Cli, Command, UploadCommand, with_tidy_help};
-use crate::{admin, files, offline, offsite, profiles, undo};
+use crate::{admin, files, mount, offline, offsite, profiles, undo};
 
 /// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
@@ -129,6 +129,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::Put(args) => block_on(files::put(args, global.context()?)),
         Command::Upload(command) => upload(command, global.context()?),
         Command::Sync(args) => block_on(files::sync(args, global.context()?)),
+        Command::Mount(args) => block_on(mount::run(args, global)),
         Command::Get(args) => block_on(files::get(args, global.context()?)),
         Command::Archive(args) => block_on(files::archive(args, global.context()?)),
         Command::Cat(args) => block_on(files::cat(args, global.context()?)),

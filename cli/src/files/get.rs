@@ -15,9 +15,9 @@ use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::{RemotePath, RemotePathError, STORED_PREFIX};
 use hay_http_client::{ApiError, Client, Fetched};
+use hay_mount::attributes::FileAttributes;
 use tokio::task::JoinSet;
 
-use super::attributes::FileAttributes;
 use super::cat::copy_to_stdout;
 use super::download::{DownloadError, DownloadStream, download};
 use super::local::{LocalRoot, PartFile, local_segments};

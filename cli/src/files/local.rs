@@ -15,6 +15,7 @@ use std::sync::Arc;
 use hay_common::hashing::content_hash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::random::Random;
+use hay_mount::attributes::FileAttributes;
 use parking_lot::Mutex;
 use rustix::fs::{
     AtFlags, FileType, FlockOperation, Mode, OFlags, flock, fstat, fsync, mkdirat, open, openat, renameat,
@@ -22,7 +23,6 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::attributes::FileAttributes;
 use super::local_error::LocalError;
 use super::overwrite::{self, Existing};
 

@@ -1,7 +1,6 @@
 //! The commands that transfer, list and remove files.
 
 mod archive;
-mod attributes;
 mod cat;
 mod chunked;
 mod copy;

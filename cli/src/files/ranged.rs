@@ -20,11 +20,11 @@ use hay_common::manifest::RootBuilder;
 use hay_common::model::Chunk;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Client, DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
+use hay_mount::attributes::FileAttributes;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
 
-use super::attributes::FileAttributes;
 use super::download::{DownloadError, combine_results};
 use super::local::{LocalRoot, PartFile};
 use crate::limits::DOWNLOAD_VERSIONS_MAX;

@@ -10,8 +10,8 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::EntryKind;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{Attributes, Client, Fetched};
+use hay_mount::attributes::FileAttributes;
 
-use super::attributes::FileAttributes;
 use super::destination::{UploadError, blocking};
 use super::get::expected_content;
 use super::source::{self, Source, SourceError};

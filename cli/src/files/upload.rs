@@ -13,9 +13,9 @@ use hay_common::clock::SharedClock;
 use hay_common::ids::ContentHash;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{ApiError, Attributes, Client, PieceBody, PutBody, Stored, UPLOAD_QUEUE_PIECES};
+use hay_mount::attributes::{FileAttributes, guess_content_type};
 use tokio::sync::mpsc;
 
-use super::attributes::{FileAttributes, guess_content_type};
 use super::chunked;
 use super::destination::{Destination, Idempotency, UploadError, blocking};
 use super::source::{self, OpenFile, Source, SourceError};

@@ -115,6 +115,8 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Get(GetArgs),
     /// Copy what is new or changed between a local and a stored directory
     Sync(SyncArgs),
+    /// Mount a stored directory as a local file system
+    Mount(crate::mount::MountArgs),
     /// Download a directory as a tar or zip archive
     Archive(ArchiveArgs),
     /// Print files to stdout and verify them

@@ -8,11 +8,11 @@ use hay_command::{CommandError, Context, Progress};
 use hay_common::error::ErrorCode;
 use hay_http_client::remote::RemotePath;
 use hay_http_client::{Attributes, Fetched};
+use hay_mount::attributes::FileAttributes;
 
 use super::plan::{Action, Direction, FileState, Node, Options, SkippedKind, Tree};
 use super::scan::is_as_listed;
 use super::verified::Verified;
-use crate::files::attributes::FileAttributes;
 use crate::files::download::DownloadError;
 use crate::files::get::download_one;
 use crate::files::local::{LocalRoot, local_segments};

@@ -5,9 +5,9 @@ use std::time::SystemTime;
 
 use hay_common::ids::ContentHash;
 use hay_common::limits::SEGMENT_BYTES_MAX;
+use hay_mount::attributes::FileAttributes;
 use jiff::Timestamp;
 
-use crate::files::attributes::FileAttributes;
 use crate::files::filter::{Filter, parents};
 use crate::files::totals::Skipped;
 

@@ -15,11 +15,11 @@ use hay_common::model::EntryKind;
 use hay_common::text::escape_controls;
 use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
+use hay_mount::attributes::FileAttributes;
 use jiff::Timestamp;
 use walkdir::DirEntry;
 
 use super::plan::{FileState, Node, SkippedKind, Tree, name};
-use crate::files::attributes::FileAttributes;
 use crate::files::filter::Filter;
 use crate::files::get::relative_to;
 use crate::files::local::is_partial_download;

@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::time::SystemTime;
 
-use hay_api::Entry;
 use hay_http_client::Stat;
+use hay_http_client::api::Entry;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 
@@ -18,11 +18,17 @@ const MODE_KEY: &str = "mode";
 const MTIME_KEY: &str = "mtime";
 /// Read, write and execute. The set-user-ID, set-group-ID and sticky bits are never stored or restored,
 /// because anyone who may write a stored file can choose its metadata.
-const PERMISSION_BITS: u32 = 0o777;
-/// `S_IFREG`, which is part of a stored mode.
-const REGULAR_FILE: u32 = 0o100_000;
+pub(crate) const PERMISSION_BITS: u32 = 0o777;
 const FILE_TYPE_BITS: u32 = !0o7777;
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
+/// The type bits of a stored mode. A symlink is a file that holds its target, as in s3fs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    Regular = 0o100_000,
+    Directory = 0o040_000,
+    Symlink = 0o120_000,
+}
 
 /// A file's mode and modification time. `None` means unknown, and is neither stored nor applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,7 +45,12 @@ impl FileAttributes {
 
     /// Reads user metadata. Malformed values are ignored, since other programs may use the same names.
     pub fn from_metadata(metadata: &BTreeMap<String, String>) -> Self {
-        let mode = metadata.get(MODE_KEY).and_then(|mode| parse_mode(mode));
+        Self::from_metadata_of(FileKind::Regular, metadata)
+    }
+
+    /// Ignores the mode of another kind.
+    pub(crate) fn from_metadata_of(kind: FileKind, metadata: &BTreeMap<String, String>) -> Self {
+        let mode = metadata.get(MODE_KEY).and_then(|mode| parse_mode(kind, mode));
         let modified = metadata.get(MTIME_KEY).and_then(|time| parse_time(time));
         Self { mode: mode.map(|mode| mode & PERMISSION_BITS), modified: modified.map(SystemTime::from) }
     }
@@ -62,8 +73,12 @@ impl FileAttributes {
     }
 
     pub fn to_metadata(self) -> BTreeMap<String, String> {
+        self.to_metadata_of(FileKind::Regular)
+    }
+
+    pub(crate) fn to_metadata_of(self, kind: FileKind) -> BTreeMap<String, String> {
         // rclone always reads octal, and s3fs does after a leading zero.
-        let mode = self.mode.map(|mode| (MODE_KEY.to_owned(), format!("0{:o}", REGULAR_FILE | mode)));
+        let mode = self.mode.map(|mode| (MODE_KEY.to_owned(), format!("0{:o}", kind as u32 | mode)));
         let time = self.modified.and_then(|time| Timestamp::try_from(time).ok());
         mode.into_iter().chain(time.map(|time| (MTIME_KEY.to_owned(), format_time(time)))).collect()
     }
@@ -81,18 +96,18 @@ impl FileAttributes {
     }
 }
 
-/// Parses the mode of a regular file: octal as from rclone (`100644`), or decimal as from s3fs (`33188`).
-fn parse_mode(text: &str) -> Option<u32> {
+/// Parses a mode: octal as from rclone (`100644`), or decimal as from s3fs (`33188`).
+fn parse_mode(kind: FileKind, text: &str) -> Option<u32> {
     let octal = u32::from_str_radix(text, 8).ok();
     let decimal = text.parse().ok().filter(|_| !text.starts_with('0'));
     // The type bits fit only one reading. Without them, a wrong one is recognised by giving others a right
     // that the owner lacks.
     octal.into_iter().chain(decimal).find(|mode| match mode & FILE_TYPE_BITS {
-        0 => {
+        0 if kind != FileKind::Symlink => {
             text.starts_with('0')
                 || (*mode <= PERMISSION_BITS && (mode | (mode >> 3)) & !(mode >> 6) & 0o7 == 0)
         }
-        file_type => file_type == REGULAR_FILE,
+        file_type => file_type == kind as u32,
     })
 }
 
@@ -150,7 +165,7 @@ mod tests {
     #[test]
     fn modes_are_read_in_the_base_of_their_writer() {
         for mode in 0..=0o777 {
-            let full = REGULAR_FILE | mode;
+            let full = FileKind::Regular as u32 | mode;
             for text in [format!("{full}"), format!("{full:o}"), format!("0{full:o}"), format!("0{mode:o}")] {
                 assert_eq!(read(&text, "").mode, Some(mode), "{text}");
             }
@@ -158,6 +173,12 @@ mod tests {
         // The last two are a symlink and a directory of s3fs.
         let modes = ["600", "384", "420", "436", "41471", "16877"].map(|text| read(text, "").mode);
         assert_eq!(modes, [Some(0o600), Some(0o600), Some(0o644), Some(0o664), None, None]);
+    }
+
+    #[test]
+    fn only_type_bits_make_a_symlink() {
+        let modes = ["0120777", "41471", "0777", "0100777"].map(|text| parse_mode(FileKind::Symlink, text));
+        assert_eq!(modes, [Some(0o120_777), Some(0o120_777), None, None]);
     }
 
     #[test]

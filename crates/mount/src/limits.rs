@@ -1,0 +1,44 @@
+//! The sizes and times that bound a mount.
+
+use std::time::Duration;
+
+/// How long metadata is cached without the change feed, and with it.
+pub const METADATA_TTL: Duration = Duration::from_secs(1);
+pub const METADATA_TTL_WITH_FEED: Duration = Duration::from_secs(60);
+pub const FEED_WAIT: Duration = Duration::from_secs(20);
+/// Lets changes accumulate, so that a busy writer does not cause a feed request for each file.
+pub const FEED_PAUSE: Duration = Duration::from_millis(50);
+pub const FEED_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long a successful write in a directory spares later opens the permission check.
+pub const WRITABLE_TTL: Duration = Duration::from_secs(60);
+/// How long requests fail at once after a timeout, so that queued calls do not each wait in turn.
+pub const FAIL_FAST_TIME: Duration = Duration::from_millis(100);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub const PROC_SCAN_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub const CHUNK_BYTES: u64 = hay_common::limits::CHUNK_BYTES_MAX as u64;
+/// Chunks in memory on their way to the server, for all files together.
+pub const CHUNKS_IN_FLIGHT_MAX: usize = 6;
+/// A changed file up to this size is sent whole, which takes one request instead of four.
+pub const REWRITTEN_BYTES_MAX: u64 = 1 << 20;
+/// The start of a file that stays in the spill file after it was streamed, because writers often reread it.
+pub const SPILL_KEPT_BYTES: u64 = 64 << 20;
+/// The server's limit on the parts of one concatenation.
+pub const PARTS_MAX: usize = 256;
+/// Separate changed ranges in a draft. More force a commit.
+pub const DIRTY_RANGES_MAX: usize = 100_000;
+/// Unchanged data that is downloaded to keep a removed file open. A larger file gets a hidden name.
+pub const ORPHAN_BYTES_MAX: u64 = 8 << 20;
+/// How long the server keeps the chunks of an idle or killed writer.
+pub const UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
+/// A commit's timeout grows by a second for this much of the file.
+pub const COMMIT_BYTES_PER_SECOND_MIN: u64 = 64 << 20;
+pub const SYMLINK_BYTES_MAX: u64 = 4095;
+
+/// The buffer size that `stat` recommends to programs.
+pub const IO_BYTES: u32 = 128 << 10;
+pub const WRITE_BYTES_MAX: u32 = 1 << 20;
+pub const BLOCK_BYTES: u32 = 4096;
+/// What `df` reports as available without a quota.
+pub const UNLIMITED_BYTES: u64 = 1 << 50;
+pub const UNLIMITED_FILES: u64 = 1 << 30;
