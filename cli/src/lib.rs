@@ -5,6 +5,7 @@
 //! by `hay-bench`.
 
 mod admin;
+mod csi;
 mod environment;
 mod files;
 mod flags;

@@ -19,7 +19,7 @@ use crate::admin::permissions::PermissionCommand;
 use crate::admin::shares::{ShareArgs, ShareCommand};
 use crate::environment::{Global, block_on, connect, random, server_exit};
 use crate::flags::{Cli, Command, UploadCommand, with_tidy_help};
-use crate::{admin, files, mount, offline, offsite, profiles, undo};
+use crate::{admin, csi, files, mount, offline, offsite, profiles, undo};
 
 /// Runs the command given in the process's arguments.
 pub fn main() -> ExitCode {
@@ -106,6 +106,7 @@ fn run(mut cli: Cli, out: Output) -> Result<Exit, CommandError> {
         Command::VolumeServer(args) => server_exit(roles::run_volume_server(args)),
         Command::Filer(command) => admin::filer::run(command, &global),
         Command::Gateway(args) => server_exit(roles::run_gateway(args)),
+        Command::Csi(command) => block_on(csi::run(command, global)),
         Command::Login(args) => {
             block_on(profiles::login(args, global.sources(), |target| connect(target, out)))
         }

@@ -117,6 +117,9 @@ The role is `administrator` (of the cluster), `tenant` (a key of the tenant itse
     Sync(SyncArgs),
     /// Mount a stored directory as a local file system
     Mount(crate::mount::MountArgs),
+    /// Run a part of the driver that gives directories to Kubernetes pods
+    #[command(subcommand)]
+    Csi(crate::csi::CsiCommand),
     /// Download a directory as a tar or zip archive
     Archive(ArchiveArgs),
     /// Print files to stdout and verify them
@@ -261,7 +264,7 @@ fn connects_to_gateway(path: &[&str]) -> bool {
         | ["cluster", "new-key" | "first-token"] => false,
         ["encryption", "new-master-key"] | ["logout" | "profile", ..] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
-        ["bench", "store" | "paths" | "auth" | "tiers"] => false,
+        ["bench", "store" | "paths" | "auth" | "tiers"] | ["csi", "node"] => false,
         _ => !is_server(path),
     }
 }

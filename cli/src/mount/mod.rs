@@ -160,7 +160,7 @@ fn announce(out: Output, root: &RemotePath, dir: &Path, pid: u32) -> io::Result<
 }
 
 /// Listens at once, so that a signal during the start also ends in an unmount.
-fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+pub fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     Ok(async move {
         tokio::select! {

@@ -1,0 +1,10 @@
+//! The driver's limits.
+
+use std::time::Duration;
+
+/// Each mount occupies one of the mounter's 512 blocking threads.
+pub const MOUNTS_MAX: usize = 256;
+/// A message between the node plugin and the mounter.
+pub const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+/// Shorter than the two minutes that the kubelet waits, so that it receives the cause.
+pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(90);
