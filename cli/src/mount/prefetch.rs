@@ -8,7 +8,7 @@ use hay_common::text_file;
 use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
-use hay_mount::data::{Data, DataConfig, DataError, Prefetched};
+use hay_mount::data::{DataConfig, Prefetched};
 use serde_json::json;
 
 const LIST_BYTES_MAX: u64 = 256 << 20;
@@ -27,10 +27,7 @@ pub async fn run(context: &Context, args: PrefetchArgs, config: DataConfig) -> R
     let list = args.from.as_deref().map(read_list).transpose()?.unwrap_or_default();
     let names = args.paths.iter().map(String::as_str).chain(list.lines().filter(|line| !line.is_empty()));
     let paths = names.map(RemotePath::parse_argument).collect::<Result<Vec<_>, _>>()?;
-    let data = Data::new(context.client.clone(), config).await.map_err(|error| match error {
-        DataError::Api(error) => CommandError::from(error),
-        local => CommandError::local(local.to_string()),
-    })?;
+    let data = super::open_cache(&context.client, config).await?;
     let out = context.out;
     let report = |path: &RemotePath, error: &ApiError| out.note(format!("{}: {error}", path.display()));
     let Prefetched { files, bytes, failed, is_cache_full } = Box::pin(data.prefetch(&paths, report)).await;

@@ -22,9 +22,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::clock::{SharedClock, SystemClock};
 use crate::limits::RAFT_LOG_LINE_INTERVAL;
 
-/// The filter used when `HAY_LOG` is not set. openraft is too verbose at `info`.
+/// The filter used when `HAY_LOG` is not set. openraft is too verbose at `info`, and fuser warns of each
+/// optional call that the mount leaves to the kernel.
 fn default_filter() -> Targets {
-    Targets::new().with_default(LevelFilter::INFO).with_target("openraft", LevelFilter::WARN)
+    Targets::new()
+        .with_default(LevelFilter::INFO)
+        .with_target("openraft", LevelFilter::WARN)
+        .with_target("fuser", LevelFilter::ERROR)
 }
 
 /// Limits each log statement of openraft to one line per [`RAFT_LOG_LINE_INTERVAL`], because it logs an error

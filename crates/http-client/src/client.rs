@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for non-streaming responses. Allows for one batch of a recursive delete.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for sending an in-memory body assumes this rate. The server itself rejects slower uploads.
-const SEND_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
+pub(super) const SEND_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
 /// How long sent data may stay unacknowledged before the connection is considered lost.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES: RetryPolicy = RetryPolicy {

@@ -1,10 +1,15 @@
 //! What a file system needs: entries with their ids and attributes, and conditional writes that return them.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use hay_api as api;
 use hay_common::ids::ContentHash;
 use hay_common::limits::LIST_PAGE_DEFAULT;
@@ -13,7 +18,7 @@ use hay_common::units::parse_timestamp;
 use http::Method;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 
-use super::client::{Client, IDEMPOTENCY_KEY, json_body, parse_json};
+use super::client::{Client, IDEMPOTENCY_KEY, SEND_BYTES_PER_SECOND_MIN, json_body, parse_json};
 use super::copies::READ_BYTES_PER_SECOND_MIN;
 use super::error::ApiError;
 use super::files::Attributes;
@@ -149,8 +154,20 @@ impl Part {
 
 enum Body<'a> {
     File(Bytes, &'a Attributes),
+    /// With the file's size.
+    Local(Arc<File>, u64, &'a Attributes),
     /// With the time that the server is expected to need.
     Json(Bytes, Duration),
+}
+
+/// Streams the first `size` bytes of a file.
+fn stream_file(file: Arc<File>, size: u64) -> reqwest::Body {
+    const PIECE_BYTES: u64 = 1 << 20;
+    let pieces = futures::stream::iter((0..size).step_by(PIECE_BYTES as usize)).then(move |offset| {
+        let (file, mut piece) = (Arc::clone(&file), vec![0u8; PIECE_BYTES.min(size - offset) as usize]);
+        tokio::task::spawn_blocking(move || file.read_exact_at(&mut piece, offset).map(|()| piece))
+    });
+    reqwest::Body::wrap_stream(pieces.map(|read| read.map_err(io::Error::other).flatten()))
 }
 
 impl Client {
@@ -188,6 +205,20 @@ impl Client {
         let node = self
             .write_node(Method::PUT, &routes::file(path), Body::File(bytes, attributes), condition)
             .await?;
+        Ok(Node { attributes: attributes.clone(), ..node })
+    }
+
+    /// Like [`Client::put_if`], for the first `size` bytes of a local file. No rate limit applies.
+    pub async fn put_file_if(
+        &self,
+        path: &RemotePath,
+        file: Arc<File>,
+        size: u64,
+        attributes: &Attributes,
+        condition: Precondition,
+    ) -> Result<Node, ApiError> {
+        let body = Body::Local(file, size, attributes);
+        let node = self.write_node(Method::PUT, &routes::file(path), body, condition).await?;
         Ok(Node { attributes: attributes.clone(), ..node })
     }
 
@@ -255,6 +286,11 @@ impl Client {
                 Body::File(bytes, attributes) => {
                     let request = attributes.add_to(request).header(CONTENT_LENGTH, bytes.len());
                     self.send_buffered(request, bytes.clone()).await?
+                }
+                Body::Local(file, size, attributes) => {
+                    let request = attributes.add_to(request).header(CONTENT_LENGTH, *size);
+                    let send_time = Duration::from_secs(size / SEND_BYTES_PER_SECOND_MIN);
+                    self.send_slow(request.body(stream_file(Arc::clone(file), *size)), send_time).await?
                 }
                 Body::Json(json, time) => {
                     let request = request.header(CONTENT_TYPE, "application/json").body(json.clone());

@@ -1,6 +1,7 @@
 //! Replaces a stored file with its draft, in one atomic request.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -17,6 +18,9 @@ use crate::limits::{
 };
 use crate::status::Status;
 use crate::{Errno, FileSystem, Result};
+
+/// Metadata in which rclone and s3cmd keep the MD5 of the content. They refuse a file that differs from it.
+const CHECKSUM_KEYS: [&str; 2] = ["md5chksum", "s3cmd-attrs"];
 
 impl FileSystem {
     /// Handles the `close` of a writable descriptor by the process `pid`.
@@ -84,6 +88,10 @@ impl FileSystem {
         let draft = self.draft(file)?;
         if result.is_err() {
             draft.rewind().await;
+            // The upload counts against the quota, may have expired, and cannot shrink with the file.
+            if let Some(upload) = draft.take_upload() {
+                self.abort_upload(&upload.id).await;
+            }
         }
         let (node, bytes) = result.inspect_err(|errno| self.report_failure(number, draft, *errno))?;
         draft.spill.remove_kept();
@@ -118,6 +126,7 @@ impl FileSystem {
             content_type: guess_content_type(path.as_str()).map(str::to_owned),
             ..Attributes::default()
         });
+        attributes.metadata.retain(|name, _| !CHECKSUM_KEYS.contains(&name.as_str()));
         attributes.metadata.extend(status.to_metadata());
         let etag = file.version.as_ref().and_then(|version| version.node().etag);
         let condition = if file.overwrites {
@@ -136,7 +145,18 @@ impl FileSystem {
             let parts = self.send_parts(number, file, &path).await?;
             let extra_time = Duration::from_secs(size / COMMIT_BYTES_PER_SECOND_MIN);
             let compose = || self.client().compose(&path, &parts, &attributes, condition);
-            self.server.change_slowly(extra_time, compose).await.map(|node| (node, None))
+            let mut node = self.server.change_slowly(extra_time, compose).await;
+            // The upload and the new file both count against the quota. A `PUT` needs the room only once.
+            if node == Err(Errno::EDQUOT)
+                && parts.iter().all(|part| matches!(part, Part::Upload { .. }))
+                && let Some(upload) = self.draft(file)?.take_upload()
+            {
+                self.abort_upload(&upload.id).await;
+                let spill = Arc::new(self.draft(file)?.spill.reader()?);
+                let put = || self.client().put_file_if(&path, spill.clone(), size, &attributes, condition);
+                node = self.server.change_slowly(extra_time, put).await;
+            }
+            node.map(|node| (node, None))
         };
         self.data.forget(&path);
         result.map_err(|errno| if errno == Errno::ENOENT { Errno::ESTALE } else { errno })

@@ -65,6 +65,8 @@ pub struct FileSystem {
     /// Shared by every operation that sends a path, and exclusive while a directory is renamed.
     pub(crate) paths: RwLock<()>,
     pub(crate) chunk_permits: Arc<Semaphore>,
+    /// Whether the directory belongs to another tenant.
+    is_foreign: bool,
     pub(crate) follows_feed: AtomicBool,
     pub(crate) kernel: OnceLock<KernelCache>,
 }
@@ -78,7 +80,12 @@ impl FileSystem {
         options: Options,
     ) -> Result<Self, ApiError> {
         let root = client.node(&options.root).await?;
+        let is_foreign = match options.root.tenant() {
+            Some(owner) => owner != client.whoami().await?.tenant_name,
+            None => false,
+        };
         Ok(Self {
+            is_foreign,
             server: Arc::new(Server::new(client, clock, options.io_timeout)),
             options,
             data,
@@ -112,6 +119,19 @@ impl FileSystem {
     /// The kernel checks this too, unless another process mounted the descriptor as writable.
     pub(crate) fn check_not_read_only(&self) -> Result<()> {
         if self.options.is_read_only || self.options.is_snapshot() { Err(Errno::EROFS) } else { Ok(()) }
+    }
+
+    /// Refuses a symlink in `parent` with which another tenant could make a program read or write local files.
+    pub(crate) fn check_symlink(&self, parent: u64, target: &[u8]) -> Result<()> {
+        if !self.is_foreign {
+            return Ok(());
+        }
+        let depth = self.inodes.lock().path(parent)?.matches('/').count();
+        let names = target.split(|byte| *byte == b'/');
+        let climbs = names.clone().take_while(|name| matches!(*name, b"..")).count();
+        // After a name, which may be a symlink too, `..` could lead anywhere.
+        let escapes = climbs > depth || names.skip(climbs).any(|name| matches!(name, b".."));
+        if escapes || target.starts_with(b"/") || target.contains(&0) { Err(Errno::EPERM) } else { Ok(()) }
     }
 
     pub(crate) fn with_inode<T>(&self, number: u64, action: impl FnOnce(&mut Inode) -> T) -> Result<T> {

@@ -177,6 +177,12 @@ impl FileSystem {
     }
 
     pub(crate) async fn read_symlink(&self, number: u64) -> Result<Bytes> {
+        let target = self.symlink_target(number).await?;
+        self.check_symlink(self.with_inode(number, |inode| inode.parent)?, &target)?;
+        Ok(target)
+    }
+
+    async fn symlink_target(&self, number: u64) -> Result<Bytes> {
         if let Some(target) = self.with_inode(number, |inode| inode.symlink_target.clone())? {
             return Ok(target);
         }

@@ -14,6 +14,8 @@ pub const WRITABLE_TTL: Duration = Duration::from_secs(60);
 /// How long requests fail at once after a timeout, so that queued calls do not each wait in turn.
 pub const FAIL_FAST_TIME: Duration = Duration::from_millis(100);
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How much longer than its timeout a request may take while the server answers probes.
+pub const SLOW_REQUEST_TIME_MAX: Duration = Duration::from_secs(600);
 pub const PROC_SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub const CHUNK_BYTES: u64 = hay_common::limits::CHUNK_BYTES_MAX as u64;
@@ -21,8 +23,10 @@ pub const CHUNK_BYTES: u64 = hay_common::limits::CHUNK_BYTES_MAX as u64;
 pub const CHUNKS_IN_FLIGHT_MAX: usize = 6;
 /// A changed file up to this size is sent whole, which takes one request instead of four.
 pub const REWRITTEN_BYTES_MAX: u64 = 1 << 20;
-/// The start of a file that stays in the spill file after it was streamed, because writers often reread it.
+/// The start of a file that always stays in the spill file, because writers often reread it.
 pub const SPILL_KEPT_BYTES: u64 = 64 << 20;
+/// Other streamed data stays while the disk's free space is this many times the spill file's size.
+pub const SPILL_HEADROOM: u64 = 4;
 /// The server's limit on the parts of one concatenation.
 pub const PARTS_MAX: usize = 256;
 /// Separate changed ranges in a draft. More force a commit.

@@ -7,7 +7,7 @@ use hay_common::error::ErrorCode;
 use hay_http_client::{ApiError, Client};
 use parking_lot::Mutex;
 
-use crate::limits::{FAIL_FAST_TIME, RETRY_PAUSE};
+use crate::limits::{FAIL_FAST_TIME, RETRY_PAUSE, SLOW_REQUEST_TIME_MAX};
 use crate::{Errno, Result};
 
 pub struct Server {
@@ -55,12 +55,18 @@ impl Server {
             return Err(Errno::EIO);
         }
         let mut is_repeated = false;
-        while let Some(left) = timeout.checked_sub(self.clock.monotonic().saturating_sub(start)) {
-            match tokio::time::timeout(left, Box::pin(request())).await {
-                Err(_) => break,
-                Ok(Ok(value)) => return Ok(value),
-                Ok(Err(error)) if error.is_transient() => is_repeated = true,
-                Ok(Err(error)) => {
+        let mut deadline = start.saturating_add(timeout);
+        let limit = deadline.saturating_add(SLOW_REQUEST_TIME_MAX);
+        while self.clock.monotonic() < deadline {
+            let response = tokio::select! {
+                biased;
+                response = Box::pin(request()) => response,
+                () = self.watch(&mut deadline, limit, is_idempotent) => continue,
+            };
+            match response {
+                Ok(value) => return Ok(value),
+                Err(error) if error.is_transient() => is_repeated = true,
+                Err(error) => {
                     // A repeated change may conflict with its own first attempt.
                     let errno = if is_repeated && !is_idempotent { Errno::EIO } else { errno_of(&error) };
                     if [Errno::EIO, Errno::EACCES, Errno::EDQUOT, Errno::ENOSPC].contains(&errno) {
@@ -74,6 +80,26 @@ impl Server {
         tracing::warn!(server = self.client.server(), timeout_s = timeout.as_secs(), "request timed out");
         *self.failing_until.lock() = self.clock.monotonic() + FAIL_FAST_TIME;
         Err(Errno::EIO)
+    }
+
+    /// Returns when a pending request should be abandoned. While the server answers probes, the request is only
+    /// slow, as a chunk is on a slow link, and `deadline` moves towards `limit`.
+    async fn watch(&self, deadline: &mut Duration, limit: Duration, is_idempotent: bool) {
+        let server = self.client.server();
+        while let Some(left) = deadline.checked_sub(self.clock.monotonic()) {
+            let probe = async {
+                tokio::time::sleep(self.timeout / 3).await;
+                Box::pin(self.client.ready()).await
+            };
+            let Ok(answer) = tokio::time::timeout(left, probe).await else { return };
+            if !answer.is_err_and(|error| error.is_transient()) {
+                *deadline = self.clock.monotonic().saturating_add(self.timeout).clamp(*deadline, limit);
+            }
+            // A failed probe selects another gateway. A change is left to the client, which keeps its key.
+            if is_idempotent && self.client.server() != server {
+                return;
+            }
+        }
     }
 }
 

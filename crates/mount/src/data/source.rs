@@ -78,7 +78,7 @@ impl ChunkSource {
                     hasher.update(&piece);
                 }
                 // Each block has its own allocation, so that evicting it frees memory.
-                while !piece.is_empty() {
+                while !piece.is_empty() && index < indexes.end {
                     let missing = self.length(index) as usize - block.len();
                     let taken = missing.min(piece.len());
                     block.reserve_exact(missing);

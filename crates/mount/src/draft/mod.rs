@@ -95,11 +95,14 @@ impl Draft {
         result
     }
 
-    /// Frees the disk space of streamed chunks that the server has received.
+    /// Forgets the streamed chunks that the server has received, and frees their disk space if it is short.
     pub fn settle(&mut self) {
         let Some(upload) = &mut self.upload else { return };
         while let Some(chunk) = upload.recent.pop_front_if(|chunk| chunk.request.is_none()) {
             upload.settled += 1;
+            if !self.spill.is_too_large() {
+                continue;
+            }
             for range in self.extents.discard(&chunk.extents) {
                 block_in_place(|| self.spill.free(range));
             }
@@ -114,6 +117,17 @@ impl Draft {
         for chunk in upload.recent.drain(..) {
             self.extents.mark_unsent(&chunk.extents);
         }
+    }
+
+    /// Gives up the upload, unless it has the only copy of some data.
+    pub fn take_upload(&mut self) -> Option<Upload> {
+        if self.extents.has_discarded() {
+            return None;
+        }
+        let mut sent = self.extents.all();
+        sent.retain(|extent| extent.in_upload().is_some());
+        self.extents.mark_unsent(&sent);
+        self.upload.take()
     }
 
     /// Keeps the spill file of the stored file `path`, with a list of where each range is.

@@ -7,10 +7,12 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FallocateFlags};
+
+use crate::limits::SPILL_HEADROOM;
 
 const DESCRIPTION_EXTENSION: &str = "txt";
 
@@ -41,8 +43,19 @@ impl Spill {
         Ok(())
     }
 
+    pub fn reader(&self) -> io::Result<File> {
+        self.file.try_clone()
+    }
+
     pub fn resize(&self, size: u64) -> io::Result<()> {
         self.file.set_len(size)
+    }
+
+    /// Whether the file takes more than its share of the disk's free space.
+    pub fn is_too_large(&self) -> bool {
+        let used = self.file.metadata().map_or(0, |metadata| metadata.blocks() * 512);
+        rustix::fs::fstatvfs(&self.file)
+            .is_ok_and(|disk| used > disk.f_bavail.saturating_mul(disk.f_frsize) / SPILL_HEADROOM)
     }
 
     /// Frees the range's disk space, if the local file system can.
@@ -66,6 +79,7 @@ impl Spill {
         let path = self.kept.get_or_insert(path);
         // The data is worth reporting even if the disk has no room for more.
         let _ = fs::write(path.with_extension(DESCRIPTION_EXTENSION), description);
+        let _ = self.file.sync_all();
         Ok(path.clone())
     }
 
