@@ -10,7 +10,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from . import chart, machine, network, table
+from . import chart, fuse, machine, network, table
 from .errors import BenchError
 from .machine import progress
 from .results import Results, merge
@@ -55,6 +55,7 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
         "hay": arguments.hay.resolve(),
         "weed": ROOT / ".cache/seaweedfs/bin/weed",
         "minio": ROOT / ".cache/minio/bin/minio",
+        "rclone": ROOT / ".cache/rclone/bin/rclone",
         "nginx": Path("/usr/sbin/nginx"),
     }
     if arguments.baseline:
@@ -69,6 +70,11 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
         for row in [row for row in rows if row.condition == "limited" and row.name not in names]:
             progress(f"Leaving out {row.name}, because only root can set its memory limit")
             rows.remove(row)
+    if any(row.section == "mount" for row in rows) and (obstacle := fuse.obstacle()):
+        if arguments.rows:
+            raise BenchError(obstacle)
+        progress(f"Leaving out the mounts, because {obstacle}")
+        rows = [row for row in rows if row.section != "mount"]
     distributed = MINIO_CLUSTER.launcher, MINIO_CODED.launcher
     if any(side.system.launcher in distributed for row in rows for side in row.sides):
         try:

@@ -17,6 +17,7 @@ VERSIONS = {
     "baseline": ("baseline Haystore", "--version", r"hay (.+)"),
     "weed": ("SeaweedFS", "version", r"version \S+ (\S+)"),
     "minio": ("MinIO", "--version", r"RELEASE\.([\d-]+)"),
+    "rclone": ("rclone", "version", r"rclone v([\d.]+)"),
     "nginx": ("nginx", "-v", r"nginx/(\S+)"),
     "postgres": ("PostgreSQL", "--version", r"\(PostgreSQL\) (\S+)"),
     "wrk": ("wrk", "--version", r"wrk \D*([\d.]+)"),

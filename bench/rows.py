@@ -8,10 +8,11 @@ MIB = 1024 * KIB
 GIB = 1024 * MIB
 
 Metric = Literal["throughput", "cpu", "p99", "coding"]
-# The state of the store during a row. Only "warm" and "busy" lock the files in the page cache.
-Condition = Literal["warm", "busy", "restarted", "limited"]
+# The state of the store during a row. The first three lock the files in the page cache.
+# In a "cached" row, a mount has also read them before.
+Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
-SECTIONS = ("server", "cluster", "disk", "erasure", "python", "other")
+SECTIONS = ("server", "cluster", "disk", "erasure", "python", "mount", "other")
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -68,6 +69,8 @@ class Side:
     is_degraded: bool = False
     # The Python library that reads the files, instead of wrk.
     library: Literal["haystore", "boto3"] | None = None
+    # The program and further flags of a mount that is used instead of wrk.
+    mount: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -134,6 +137,34 @@ def _coded_rows(suffix: str, size_bytes: int, files: int, required: float | None
     degraded = [Side(side.system, is_degraded=True) for side in healthy]
     reference = Side(replace(CODED, label="Haystore, healthy"), 0.5, store=f"{suffix}-healthy")
     return row("coded", "Healthy", *healthy), row("degraded", "Degraded", *degraded, reference)
+
+
+def _mount_rows() -> list[Row]:
+    def side(system: System, label: str, *mount: str, required: float | None = 1) -> Side:
+        return Side(replace(system, label=label), required, mount=mount)
+
+    hay = side(HAYSTORE, "hay mount", "hay", required=None)
+    writers = (
+        side(HAYSTORE, "hay mount, durable close", "hay", required=None),
+        side(SEAWEEDFS, "weed mount, close not synced", "weed"),
+        side(HAYSTORE_S3, "rclone mount, durable close", "rclone"),
+    )
+    caching = (
+        side(SEAWEEDFS, "weed mount", "weed"),
+        side(HAYSTORE_S3, "rclone mount, full cache", "rclone", "--vfs-cache-mode=full"),
+    )
+    cold = hay, *caching, side(HAYSTORE_S3, "rclone mount", "rclone")
+    unchecked = side(HAYSTORE, "hay mount --open-ttl 1h", "hay", "--open-ttl=1h", required=None)
+    cached = hay, *(replace(peer, required=2) for peer in caching), unchecked
+    small, large = 16 * KIB, 64 * MIB
+    rows = [
+        Row("mount-write", "Sequential write, 64 MiB", "PUT", large, "mount-write", writers, 4),
+        Row("mount-read", "Sequential read, 64 MiB", "GET", large, "mount-read", cold, 4),
+        Row("mount-create", "Create, 16 KiB", "PUT", small, "mount-create", writers, 10_000),
+        Row("mount-cold", "Cold read, 16 KiB", "GET", small, "mount", cold, 10_000),
+        Row("mount-cached", "Cached read, 16 KiB", "GET", small, "mount", cached, 10_000, condition="cached"),
+    ]
+    return [replace(row, section="mount", connections=1) for row in rows]
 
 
 _OTHER_ROWS = (
@@ -301,6 +332,7 @@ ROWS = (
         files=20_000,
         section="python",
     ),
+    *_mount_rows(),
     *(replace(row, section="other") for row in _OTHER_ROWS),
 )
 
@@ -323,6 +355,9 @@ def disk_bytes_needed(row: Row, seconds_per_side: int) -> int:
     """A generous estimate for a resolved row, including logs, compaction and the servers' free-space reserves."""
     if row.method in ("GET", "LIST"):
         data = sum(2 * side.files * (row.size_bytes + KIB) for side in row.sides)
+    elif row.section == "mount":
+        # A slice writes a fixed amount, and there are no more slices than seconds.
+        data = len(row.sides) * seconds_per_side * row.files * row.size_bytes
     else:
         bytes_per_second = 600 * MIB if row.size_bytes >= MIB else 100 * MIB
         data = len(row.sides) * seconds_per_side * bytes_per_second

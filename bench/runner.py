@@ -6,7 +6,7 @@ import shutil
 import signal
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from . import contents, machine, page_cache
@@ -14,6 +14,7 @@ from .coded_store import CodedStore
 from .erasure import CODERS
 from .errors import BenchError
 from .machine import progress
+from .mount_store import MountStore
 from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
@@ -49,6 +50,8 @@ class Runner:
 
     def _measure(self, row: Row, pins: ExitStack) -> RowResult:
         count = f", {row.files:,} at a time" if row.method == "CODE" else f" among {row.files:,} files"
+        if row.section == "mount":
+            count = f", {row.files:,} files"
         title = row.title + (count if row.files else "")
         progress(f"{row.name}: {title}")
         for side in row.sides:
@@ -64,17 +67,20 @@ class Runner:
                 else:
                     store.wait_for_volumes()
                     store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
-                    store.fill(side.files, row.size_bytes)
+                    store.fill(0 if row.method == "PUT" else side.files, row.size_bytes)
                 if row.condition == "busy":
                     store.add_busy_files()
                 store.settle(SETTLE_AFTER_FILL_SECONDS_MAX)
-                if row.method in ("GET", "LIST") and row.condition in ("warm", "busy"):
+                if row.method in ("GET", "LIST") and row.condition in ("warm", "cached", "busy"):
                     pins.enter_context(page_cache.pinned(store.group.directory))
                 store.warm_up(row)
                 store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
             if side.library:
                 store = PythonStore(store, side.library)
-            version = machine.version(side.system.program, self.programs[side.system.program])
+            program = side.mount[0] if side.mount else side.system.program
+            if side.mount:
+                store = pins.enter_context(closing(MountStore(store, self.programs[program], side.mount)))
+            version = machine.version(program, self.programs[program])
             sides.append((store, SideResult(label, version, side.required, [])))
         for pair in range(self.pairs):
             # Reversing every other pair cancels a drift in the machine's speed.

@@ -185,6 +185,7 @@ def seaweedfs(group: Group, weed: Path, more_flags: str = "") -> Endpoint:
         "weed", [weed, "server", *flags.split(), *(f"-{name}={port}" for name, port in ports.items())]
     )
     _create_seaweedfs_volumes(group, f"127.0.0.1:{ports['master.port']}")
+    group.addresses["filer"] = f"127.0.0.1:{ports['filer.port']}.{ports['filer.port.grpc']}"
     return Endpoint(f"127.0.0.1:{ports['filer.port']}", "/bench", sync_query="?fsync=true")
 
 
