@@ -20,6 +20,7 @@ if [ "$mode" = bench ]; then
     need wrk command -v wrk
     need python3 command -v python3
     need iproute2 command -v ip
+    need fuse3 command -v fusermount3
     [ -z "${2:-}" ] || need "llvm-$2" command -v "llvm-profdata-$2"
 else
     need g++ command -v g++
@@ -48,6 +49,9 @@ if [ "$mode" = tests ]; then
     # The S3 tests make a certificate, and mount a bucket.
     need openssl command -v openssl
     need fuse3 command -v fusermount3
+    # Tests run these on a mount.
+    need git command -v git
+    need rsync command -v rsync
     # The migration guide uses it.
     need jq command -v jq
     need chromium command -v chromium
@@ -58,6 +62,8 @@ fi
 if [ "$mode" = soak ]; then
     need default-jdk-headless command -v javac
     need maven command -v mvn
+    # pjdfstest links with it.
+    need libacl1-dev test -f /usr/include/sys/acl.h
 fi
 if [ -n "$packages" ]; then
     install="apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends$packages"

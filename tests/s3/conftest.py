@@ -4,6 +4,7 @@ import itertools
 import os
 import shutil
 import tempfile
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,10 @@ for name in [name for name in os.environ if name.startswith("AWS_") or name.lowe
 os.environ |= {"AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull}
 os.environ |= {"AWS_SHARED_CREDENTIALS_FILE": os.devnull}
 
+from bench import fuse
+
 from harness import Tenant, client
+from mounts import Mount
 from servers import Server, hay_binary
 
 
@@ -76,3 +80,21 @@ def bucket(tenant):
 @pytest.fixture(scope="session")
 def anonymous(server):
     return client(server)
+
+
+@pytest.fixture(scope="session")
+def needs_fuse():
+    if obstacle := fuse.obstacle():
+        pytest.skip(obstacle)
+
+
+@pytest.fixture
+def new_mount(needs_fuse):
+    """Returns a function that starts a `Mount`, which ends with the test."""
+    with ExitStack() as mounts:
+        yield lambda *arguments, **options: mounts.enter_context(closing(Mount(*arguments, **options)))
+
+
+@pytest.fixture
+def mount(new_mount, tenant):
+    return new_mount(tenant)
