@@ -56,9 +56,10 @@ test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachD
 
 test-kubernetes: setup-tests setup-interop $(if $(HAY_BINARY),,build) ## As root: test the image and the chart on real nodes [T=SCENARIO]
 	@sh scripts/setup-kubernetes.sh
+	@$(if $(filter csi,$(or $(T),csi)),sh scripts/setup-interop.sh csi-sidecars)
 	@mkdir -p target/kubernetes
 	@sh scripts/image.sh --base debootstrap --binary '$(or $(HAY_BINARY),target/release/hay)' \
-		--tag haystore:test --archive target/kubernetes/image.tar
+		$(if $(HAY_BINARY),--size-max 1000) --tag haystore:test --archive target/kubernetes/image.tar
 	python3 -B tests/kubernetes/run.py target/kubernetes/cluster --image target/kubernetes/image.tar --scenarios $(T)
 
 # Link-time optimisation would compile all dependencies again for every test binary.

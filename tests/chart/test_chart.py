@@ -47,6 +47,7 @@ OIDC = (
     r"oidc.rules[0].claims./kubernetes\.io/namespace=ml"
 )
 DISTRIBUTED = "postgresql.existingSecret=database,postgresql.distributed=true,filer.replicas=4"
+CSI = "csi.enabled=true,csi.storageClasses[0].name=files,csi.storageClasses[0].secretName=acme"
 CONFIGURATIONS = [
     (),
     (HA,),
@@ -193,7 +194,7 @@ class Rendering(unittest.TestCase):
 
     def test_values_of_a_release_without_newer_settings_render_the_same(self) -> None:
         fields = ["tiers.hot", "tiers.erasure", "tiers.warm.disks", "server.volumeReplicas"]
-        fields += ["volumeServer.failureDomain", "offsite", "postgresql.distributed"]
+        fields += ["volumeServer.failureDomain", "offsite", "postgresql.distributed", "csi"]
         absent = ",".join(f"{field}=null" for field in fields)
         for preset in HA, SINGLE:
             self.assertEqual(template(preset, COMMON_FEATURES, absent), template(preset, COMMON_FEATURES))
@@ -344,6 +345,50 @@ class Offsite(unittest.TestCase):
             for directory, status in ("standby", 7), ("filer", 0):
                 Path(data, directory).mkdir()
                 self.assertEqual(run(*command, env={"POD": f"{role}-0"}).returncode, status)
+
+
+class Csi(unittest.TestCase):
+    WORKLOADS = ("DaemonSet/store-csi-node", "DaemonSet/store-csi-mounter", "Deployment/csi-controller")
+
+    def test_only_the_node_plugin_is_privileged_and_the_store_is_unchanged(self) -> None:
+        objects = render(HA, CSI)
+        node, mounter, controller = (pod(objects[name]) for name in self.WORKLOADS)
+        for each in containers(node)[1:] + containers(mounter) + containers(controller):
+            self.assertIs(each["securityContext"]["allowPrivilegeEscalation"], False)
+            self.assertEqual(each["securityContext"]["capabilities"]["drop"], ["ALL"])
+        for name in self.WORKLOADS[:2]:
+            self.assertEqual(objects[name]["metadata"]["namespace"], "kube-system")
+            self.assertIs(pod(objects[name])["automountServiceAccountToken"], False)
+        self.assertNotIn("hostPath", json.dumps(controller))
+        self.assertIs(controller["securityContext"]["runAsNonRoot"], True)
+        self.assertEqual([spec for spec in pods(objects) if spec != controller], pods(render(HA)))
+        self.assertEqual(objects["Role/csi-controller"]["rules"][0]["resourceNames"], ["acme"])
+        self.assertNotIn("secrets", json.dumps(objects["ClusterRole/csi.haystore"]))
+
+    def test_an_upgrade_does_not_restart_the_mounter(self) -> None:
+        self.assertEqual(render(HA, CSI)["DaemonSet/store-csi-mounter"]["spec"]["updateStrategy"], {"type": "OnDelete"})
+
+    def test_hay_accepts_the_command_lines(self) -> None:
+        self.assertEqual(template(HA, CSI).count("--server=http://gateway.store.svc:8080"), 2)
+        objects = render(HA, CSI, "gateway.tls.secretName=https,csi.caCertificate=PEM")
+        for name in self.WORKLOADS:
+            result = run(*pod(objects[name])["containers"][0]["command"], "--help")
+            self.assertEqual(result.returncode, 0, result.stderr)
+
+    def test_pod_identity_keeps_the_secret_from_the_nodes(self) -> None:
+        self.assertIn("node-publish-secret-name", template(HA, CSI))
+        text = template(HA, CSI, OIDC, "csi.storageClasses[0].podIdentity=true")
+        self.assertNotIn("node-publish", text)
+        self.assertEqual(parse(text)["CSIDriver/csi.haystore"]["spec"]["tokenRequests"], [{"audience": "haystore"}])
+
+    def test_conflicting_values_are_refused_by_name(self) -> None:
+        for setting, field in [
+            (f"csi.namespace={NAMESPACE}", "csi.namespace"),
+            ("gateway.tls.secretName=https", "csi.caCertificate"),
+            ("csi.storageClasses[0].podIdentity=true", "csi.storageClasses"),
+        ]:
+            with self.assertRaisesRegex(Refused, f"{field}: "):
+                template(HA, CSI, setting)
 
 
 class Manifest(unittest.TestCase):

@@ -26,6 +26,8 @@ def run_scenarios(arguments: argparse.Namespace) -> None:
         print(f"{time.strftime('%X')} {name}", flush=True)
         try:
             scenario(context)
+            if not context.ledger.files:
+                continue
             verify(release.endpoint(), context.ledger)
         except Exception as error:
             release.save_logs()
@@ -54,7 +56,9 @@ def main() -> int:
     cluster = Cluster.create(arguments.directory, nodes=3, images=[arguments.image])
     try:
         # The scenarios run inside the cluster's network, from which they can reach pods and Services.
-        argv = [sys.executable, __file__, str(cluster.directory), f"--tag={arguments.tag}", "--scenarios", "install"]
+        argv = [sys.executable, __file__, str(cluster.directory), f"--tag={arguments.tag}", "--scenarios"]
+        if arguments.scenarios != ["csi"]:
+            argv.append("install")
         return subprocess.run(cluster.command(argv + arguments.scenarios), check=False).returncode
     finally:
         if not os.environ.get("HAY_KEEP"):

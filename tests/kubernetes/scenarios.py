@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+import csi_driver
 import external
 from capture import capture
 from load import MARKER, SIZE_WEIGHTS, Client, File, Ledger, Load, verify
@@ -277,6 +278,11 @@ def external_services(context: Context) -> None:
         assert_no_failures(load)
 
 
+def csi(context: Context) -> None:
+    with other_release(context, "volumes", "single") as other:
+        csi_driver.run(other.release)
+
+
 SCENARIOS = [
     install,
     upgrade,
@@ -289,4 +295,5 @@ SCENARIOS = [
     reinstall,
     single_pod,
     external_services,
+    csi,
 ]

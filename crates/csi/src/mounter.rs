@@ -85,12 +85,16 @@ impl Mounter {
             Some(Ok(announcement)) => announcement.error.map_or(Reply::Serving, Reply::Failed),
             _ => Reply::Dead,
         };
-        // If the plugin has restarted, its successor finds the mount.
-        let _ = handover::write(stream, &reply);
+        // A failure is reported only after the process has ended, so that a retry does not find it.
+        let is_serving = matches!(reply, Reply::Serving);
+        if is_serving {
+            // If the plugin has restarted, its successor finds the mount.
+            let _ = handover::write(stream, &reply);
+        }
         let (pid, status) = (Pid::from_child(&child), child.wait()?);
         self.mounts.lock().retain(|_, mount| mount.pid != pid);
         tracing::info!(directory = order.target, %status, "mount ended");
-        Ok(())
+        if is_serving { Ok(()) } else { handover::write(stream, &reply) }
     }
 
     fn start(&self, order: &Order, device: OwnedFd) -> io::Result<Child> {

@@ -140,6 +140,31 @@ oidc:
   # Each has `role`, `claims`, `tenant` and optionally `groups`.
   rules: []
 
+# The CSI driver, which gives directories to pods as volumes: see docs/mount.md. Applies to both modes.
+csi:
+  enabled: false
+  # Each release in a Kubernetes cluster needs its own. Volumes store it, so it cannot change.
+  driverName: csi.haystore
+  # For the pods on each node. It must exist, admit privileged pods and hold image.pullSecrets.
+  # Changing it ends all mounts.
+  namespace: kube-system
+  # Each has `name` and `secretName`: a Secret in the release's namespace with the entry `token`. Optional are
+  # `parent` (/volumes), `reclaimPolicy` (Delete), `mountOptions` and `podIdentity` (false).
+  storageClasses: []
+  # The CA certificate of gateway.tls as PEM, unless that is publicly trusted.
+  caCertificate: ""
+  # A directory on each node, and the most cached data for each tenant in it.
+  cacheDir: /var/lib/haystore-csi
+  cacheSize: 10Gi
+  kubeletDir: /var/lib/kubelet
+  nodeSelector: {kubernetes.io/os: linux}
+  provisionerImage: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
+  registrarImage: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.18.0
+  # Reaching a memory limit would end all mounts of the node.
+  mounterResources: {requests: {cpu: 100m, memory: 256Mi}}
+  # Of each other container.
+  resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 512Mi}}
+
 # The pod of single mode.
 server:
   # Replicas of each new volume. More than 1 needs as many disks in tiers.hot, and in tiers.warm if it is enabled.

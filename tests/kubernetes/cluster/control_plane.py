@@ -27,6 +27,7 @@ def start(machine: Machine) -> None:
             f"--advertise-address={network.CONTROL_PLANE_IP}",
             f"--service-cluster-ip-range={network.SERVICE_RANGE}",
             "--authorization-mode=Node,RBAC",
+            "--allow-privileged",
             "--kubelet-preferred-address-types=InternalIP",
             f"--client-ca-file={PKI}/ca.crt",
             f"--tls-cert-file={PKI}/apiserver.crt",

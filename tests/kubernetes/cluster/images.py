@@ -17,8 +17,8 @@ DNS_IMAGE = "localhost/coredns:test"
 
 def create_system_images(directory: Path) -> None:
     directory.mkdir()
-    _build(_next_archive(directory), PAUSE_IMAGE, "catatonit", ["-P"])
-    _build(_next_archive(directory), DNS_IMAGE, "coredns", [])
+    build(_next_archive(directory), PAUSE_IMAGE, host.program("catatonit"), ["-P"])
+    build(_next_archive(directory), DNS_IMAGE, host.program("coredns"), [])
 
 
 def add(directory: Path, archive: Path) -> Path:
@@ -35,13 +35,13 @@ def _next_archive(directory: Path) -> Path:
     return directory / f"{len(list(directory.iterdir())):04}.tar"
 
 
-def _build(archive: Path, name: str, program: str, arguments: list[str]) -> None:
+def build(archive: Path, name: str, program: Path, arguments: list[str]) -> None:
     """Writes a docker-archive that holds one statically linked program."""
-    layer = _tar({program: host.program(program).read_bytes()})
+    layer = _tar({program.name: program.read_bytes()})
     config = {
         "os": "linux",
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
-        "config": {"Entrypoint": [f"/{program}", *arguments]},
+        "config": {"Entrypoint": [f"/{program.name}", *arguments]},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }
     manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]

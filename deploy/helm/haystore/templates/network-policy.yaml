@@ -11,6 +11,13 @@ spec:
       {{- with .Values.networkPolicy.httpFrom }}
       from: {{ append . (dict "podSelector" (dict "matchLabels" (dict "app" "haystore-backup"))) | toJson }}
       {{- end }}
+    {{- if (.Values.csi).enabled }}
+    - ports: [{port: 8080}]
+      from:
+        - podSelector: {matchLabels: {app: haystore-csi}}
+        - podSelector: {matchLabels: {app: haystore-csi, role: mounter}}
+          namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: {{ quote .Values.csi.namespace }}}}
+    {{- end }}
     - ports: [{port: 7100}]
       {{- with .Values.networkPolicy.operationsFrom }}
       from: {{ toJson . }}

@@ -1,0 +1,42 @@
+{{/* The flags by which the driver reaches the gateways from any namespace. */}}
+{{- define "haystore.csiServerFlags" -}}
+- {{ include "haystore.url" . | replace "http://gateway:" (printf "http://gateway.%s.svc:" .Release.Namespace) | print "--server=" | quote }}
+{{- if .Values.csi.caCertificate }}
+- --ca-file=/ca/ca.crt
+{{- end }}
+{{- end }}
+
+{{/* The volume `ca`. It comes from an annotation, because the gateways' Secret is in another namespace. */}}
+{{- define "haystore.csiCaVolume" -}}
+{name: ca, downwardAPI: {items: [{path: ca.crt, fieldRef: {fieldPath: "metadata.annotations['haystore/ca']"}}]}}
+{{- end }}
+
+{{/* A workload's selector and the start of its pod template. Takes (list $ ROLE). */}}
+{{- define "haystore.csiPod" -}}
+{{- $values := (first .).Values }}
+{{- $labels := dict "app" "haystore-csi" "role" (last .) "driver" $values.csi.driverName | toJson -}}
+selector: {matchLabels: {{ $labels }}}
+template:
+  metadata:
+    labels: {{ $labels }}
+    annotations: {haystore/ca: {{ toJson $values.csi.caCertificate }}}
+  spec:
+    automountServiceAccountToken: {{ eq (last .) "controller" }}
+    enableServiceLinks: false
+    {{- with $values.image.pullSecrets }}
+    imagePullSecrets:
+      {{- range . }}
+      - name: {{ quote . }}
+      {{- end }}
+    {{- end }}
+    {{- if ne (last .) "controller" }}
+    priorityClassName: system-node-critical
+    nodeSelector: {{ toJson $values.csi.nodeSelector }}
+    tolerations: [{operator: Exists}]
+    {{- end }}
+    {{- if eq (last .) "node" }}
+    securityContext: {runAsUser: 0, runAsGroup: 0}
+    {{- else }}
+    securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
+    {{- end }}
+{{- end }}
