@@ -50,6 +50,10 @@ install_python_packages() {
     "$prefix/bin/pip" install --quiet --disable-pip-version-check "$@"
 }
 
+install_crates() {
+    cargo install --quiet --locked --debug --root "$prefix" "$@"
+}
+
 install_jars() {
     mvn --batch-mode --quiet --strict-checksums --file "$1" -Dmaven.repo.local="$prefix/repository" \
         org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory="$prefix/lib"
@@ -60,6 +64,8 @@ if [ "${1:-}" = soak ]; then
     provide opentofu opentofu 1.11.5 terraform-provider-aws=6.46.0
     pom=tests/s3/tools/pom.xml
     provide_with hadoop "$(cat $pom)" install_jars $pom
+    set -- fsx@0.3.2 pjdfstest@0.2.2
+    provide_with fs-suites "$*" install_crates "$@"
     exit
 fi
 if [ "${1:-}" != bench ]; then
@@ -67,6 +73,7 @@ if [ "${1:-}" != bench ]; then
     provide javascript eslint 10.1.0 typescript=5.9.3 prettier=3.8.1
 fi
 [ "${1:-}" != console ] || exit 0
+provide rclone rclone 1.73.3
 provide minio minio-server 2025.01.20.14.49.07
 if [ "${1:-}" = bench ]; then
     provide seaweedfs seaweedfs 4.18
@@ -79,7 +86,6 @@ provide cockroach go-cockroach 19.2.7
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0
 provide awscli awscli 2.36.47
-provide rclone rclone 1.73.3
 provide restic restic 0.18.1
 provide s5cmd s5cmd 2.3.0
 provide duckdb duckdb-cli 1.5.1 duckdb-extension-httpfs=1.5.1
