@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the programs that `make test-interop` runs into the build cache. `setup-interop.sh bench` installs
 # those of `make bench` instead, `soak` the large clients that only `make soak` runs, and `console` only the
-# console's linters. This does nothing if they are present.
+# console's linters. `csi-sidecars` builds those of `make test-kubernetes`. This does nothing if they are present.
 set -eu
 cd "$(dirname "$0")/.."
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
@@ -60,7 +60,27 @@ install_jars() {
     rm -rf "$prefix/repository"
 }
 
+# `go install` refuses modules that replace dependencies. Without optimisation, the build is quicker.
+build_go_program() {
+    command -v go >/dev/null 2>&1 || { echo "go is missing: install Go 1.26 or later to build $name." >&2; exit 1; }
+    go mod download "$1"
+    CGO_ENABLED=0 go build -C "$(go env GOMODCACHE)/$1" -mod=readonly -buildvcs=false -gcflags='all=-N -l -dwarf=false' \
+        -ldflags='-s -w' -o "$prefix/bin/$name" "./cmd/$name"
+}
+
+# provide_csi PROGRAM MODULE@VERSION
+provide_csi() {
+    provide_with "$1" "$2" build_go_program "github.com/kubernetes-csi/$2"
+}
+
+if [ "${1:-}" = csi-sidecars ]; then
+    provide_csi csi-provisioner external-provisioner/v6@v6.4.1
+    # The module's path lacks /v2, so Go knows its 2.x releases only by commit.
+    provide_csi csi-node-driver-registrar node-driver-registrar@v1.3.1-0.20261123145223-94d9281501c9
+    exit
+fi
 if [ "${1:-}" = soak ]; then
+    provide_csi csi-sanity csi-test/v5@v5.6.0
     provide opentofu opentofu 1.11.5 terraform-provider-aws=6.46.0
     pom=tests/s3/tools/pom.xml
     provide_with hadoop "$(cat $pom)" install_jars $pom
@@ -85,6 +105,7 @@ provide mc minio-client 2025.08.13.08.35.41
 provide cockroach go-cockroach 19.2.7
 provide vault vault 1.21.4
 provide helm kubernetes-helm 4.2.0
+provide grpcurl grpcurl 1.9.3
 provide awscli awscli 2.36.47
 provide restic restic 0.18.1
 provide s5cmd s5cmd 2.3.0

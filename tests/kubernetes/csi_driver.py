@@ -33,6 +33,7 @@ def install(release: Release) -> None:
         images.build(archive, f"localhost/{program}:test", host.CACHE / program / "bin" / program, [])
         release.cluster.load_image(archive)
         archive.unlink()
+    release.create_namespace()
     release.install(
         "csi.enabled=true,csi.storageClasses[0].name=haystore,csi.storageClasses[0].secretName=acme",
         *(f"csi.{field}=localhost/{program}:test" for field, program in SIDECARS.items()),
@@ -141,4 +142,6 @@ def run(release: Release) -> None:
         wait_for("the volume's deletion", lambda: volume not in release.kubectl("get", "pv"))
         assert volume not in release.hay("ls", "/tenant:acme/volumes")
     finally:
+        release.save_logs()
         driver.save_logs()
+    release.helm("uninstall", "haystore")

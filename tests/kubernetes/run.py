@@ -15,6 +15,8 @@ from release import Release
 from scenarios import SCENARIOS, Context, report
 
 NAMES = [scenario.__name__ for scenario in SCENARIOS]
+# This selection does not need the main release.
+STANDALONE = ["csi"]
 
 
 def run_scenarios(arguments: argparse.Namespace) -> None:
@@ -26,7 +28,7 @@ def run_scenarios(arguments: argparse.Namespace) -> None:
         print(f"{time.strftime('%X')} {name}", flush=True)
         try:
             scenario(context)
-            if not context.ledger.files:
+            if arguments.scenarios == STANDALONE:
                 continue
             verify(release.endpoint(), context.ledger)
         except Exception as error:
@@ -57,7 +59,7 @@ def main() -> int:
     try:
         # The scenarios run inside the cluster's network, from which they can reach pods and Services.
         argv = [sys.executable, __file__, str(cluster.directory), f"--tag={arguments.tag}", "--scenarios"]
-        if arguments.scenarios != ["csi"]:
+        if arguments.scenarios != STANDALONE:
             argv.append("install")
         return subprocess.run(cluster.command(argv + arguments.scenarios), check=False).returncode
     finally:

@@ -279,8 +279,7 @@ def external_services(context: Context) -> None:
 
 
 def csi(context: Context) -> None:
-    with other_release(context, "volumes", "single") as other:
-        csi_driver.run(other.release)
+    csi_driver.run(Release(context.release.cluster, "volumes", "single", context.release.image_tag, https=False))
 
 
 SCENARIOS = [

@@ -10,10 +10,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from bench.processes import Group
+
 from harness import unique
 from servers import ROOT, hay_binary
-
-from bench.processes import Group
 
 pytestmark = pytest.mark.interop
 
@@ -77,7 +77,7 @@ class Driver:
 
 
 @pytest.fixture
-def driver(server):
+def driver(needs_fuse, server):
     driver = Driver(server)
     try:
         for part in "controller", "node", "mounter":
