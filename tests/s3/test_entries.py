@@ -60,6 +60,15 @@ def test_a_directory_wins_over_a_file_of_its_name(tenant, s3, bucket):
     assert entry(tenant, f"{bucket}/a")["type"] == "directory"
 
 
+def test_a_directory_with_metadata_outlives_its_last_object(tenant, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="kept/plain/a")
+    update(tenant, f"{bucket}/kept/", {"n": "1"})
+    s3.delete_object(Bucket=bucket, Key="kept/plain/a")
+    assert entry(tenant, f"{bucket}/kept")["metadata"] == {"n": "1"}
+    entry(tenant, f"{bucket}/kept/plain", expect=404)
+    s3.delete_bucket(Bucket=bucket)
+
+
 def test_only_a_request_for_chunks_is_audited_as_a_read(server, tenant):
     other, tree = Tenant(server), f"tenant:{tenant.name}"
     for path in ("open/a", "open/b", "secret"):

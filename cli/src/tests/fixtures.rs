@@ -10,6 +10,7 @@
 //! ```
 
 mod applications;
+mod entries;
 mod s3;
 mod undo;
 
@@ -37,7 +38,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-10";
+const NEWEST: &str = "stores-11";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -221,6 +222,7 @@ impl Store {
 
     async fn assert_contents_unchanged(&self, filter: impl Fn(&str) -> bool) {
         s3::assert_unchanged(self, &filter).await;
+        entries::assert_unchanged(self, &filter).await;
         for (call, recorded) in self.expected.contents.iter().filter(|(call, _)| filter(call)) {
             let (caller, route) = call.split_once(' ').unwrap();
             assert_eq!(self.content(caller, route).await, *recorded, "{call}");
@@ -381,6 +383,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     use_presigned_urls(store, "2026").await;
     undo::fill(store, "2026").await;
     applications::fill(store, "2026").await;
+    entries::fill(store, "2026").await;
 
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = dir.join("backup");
@@ -395,6 +398,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     use_presigned_urls(store, "2027").await;
     undo::fill(store, "2027").await;
     applications::fill(store, "2027").await;
+    entries::fill(store, "2027").await;
 
     // An open invitation, and a denial in both tenants' audit logs.
     store
@@ -593,6 +597,7 @@ async fn continue_using(store: &Store) {
     store.write("admin", "POST nfs/tenants/initech/resume", "").await;
     s3::continue_using(store).await;
     undo::continue_using(store).await;
+    entries::continue_using(store).await;
     assert_continued(store).await;
 }
 

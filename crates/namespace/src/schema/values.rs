@@ -81,9 +81,10 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 12 adds the off-site copy ([`crate::offsite::SINCE`]), the trash and snapshots ([`crate::undo::SINCE`]).
 ///
-/// Version 13 adds actors in the change feed, event rules, imported keys, identities that are mapped by rule,
-/// and updates of user metadata ([`crate::user_metadata::SINCE`]).
-pub const STATE_VERSION: u8 = 13;
+/// Version 13 adds actors in the change feed, event rules, imported keys and identities that are mapped by rule.
+///
+/// Version 14 adds updates of user metadata ([`crate::user_metadata::SINCE`]).
+pub const STATE_VERSION: u8 = 14;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 

@@ -22,7 +22,7 @@ use crate::tree::feed::append_changes;
 use crate::tree::put::{EntryWrite, check_attributes, file_attributes, store_entry};
 
 /// First state-machine version that can update user metadata.
-pub const SINCE: u8 = 13;
+pub const SINCE: u8 = 14;
 
 pub(crate) fn update(
     context: &mut Context<'_, '_>,

@@ -24,6 +24,7 @@ use crate::tree::delete::remove_all;
 use crate::tree::directory::{make_parents, make_parents_with, track_path_size};
 use crate::tree::feed::{append_events, append_object_event};
 use crate::tree::pending_renames::check_name_available;
+use crate::tree::user_metadata;
 
 /// Returns the directories that a new object at `path` lacks, from the innermost outwards. Refuses a
 /// directory that would hide a link of the same name.
@@ -187,7 +188,7 @@ pub(super) fn remove_entry(
 }
 
 /// Removes the parents without markers that are empty after the removal of `path`, up to but excluding `top`.
-/// A directory with grants, a share or a policy stays, because those would be lost.
+/// A directory with grants, user metadata, a share or a policy stays, because those would be lost.
 pub(super) fn remove_empty_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -200,6 +201,10 @@ pub(super) fn remove_empty_parents(
     for parent in EntryPath::stored(path)?.parents().take_while(|parent| parent.len() > top.len()) {
         let entry = entry_at(context.batch, tenant, parent)?;
         let Some(entry) = entry.filter(|entry| is_removable(entry) && !entry.has_grants()) else { break };
+        let has_metadata = entry.attributes.iter().any(|found| matches!(found, Attribute::UserMetadata(_)));
+        if has_metadata && context.version >= user_metadata::SINCE {
+            break;
+        }
         if !is_empty(context.batch, tenant, parent, path)? || has_policy(context.batch, tenant, parent)? {
             break;
         }
