@@ -4,7 +4,7 @@ mod constraints;
 
 use std::sync::LazyLock;
 
-use hay_api::{BatchRecord, ErrorBody};
+use hay_api::{BatchEntry, BatchRecord, ErrorBody};
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 use schemars::SchemaGenerator;
@@ -50,7 +50,7 @@ fn document() -> Value {
     let mut responses = settings.clone().for_serialize().into_generator();
     let error = responses.subschema_for::<ErrorBody>().to_value();
     // It is part of a binary response, so no operation refers to it.
-    responses.subschema_for::<BatchRecord>();
+    responses.subschema_for::<BatchRecord<BatchEntry>>();
     let requests = settings.for_deserialize().into_generator();
     let mut schemas = Schemas { requests, responses };
     let mut paths = Map::new();

@@ -22,13 +22,14 @@ pub struct BatchReadRequest {
 
 /// The result for one path of a batch read: a line of JSON, which is followed by `length` bytes of data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BatchRecord {
+#[schemars(rename = "BatchRecord")]
+pub struct BatchRecord<F = BatchFile> {
     /// 200, 304 if the client has the file's chunks, or the HTTP status of `error`.
     pub status: u16,
     /// The file's size if the status is 200, otherwise 0.
     pub length: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub file: Option<BatchFile>,
+    pub file: Option<F>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorFields>,
 }
@@ -36,14 +37,23 @@ pub struct BatchRecord {
 /// The version of a file that a batch read found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchFile {
-    /// The entry's ID.
-    pub id: String,
     pub size: u64,
     pub etag: Option<String>,
     pub modified: Timestamp,
-    pub content_type: Option<String>,
-    /// User metadata.
-    pub metadata: BTreeMap<String, String>,
     /// All of the file's chunks, with which a client verifies the data.
     pub chunks: Vec<FileChunk>,
+}
+
+/// The version of a file that a batch read found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BatchFile")]
+pub struct BatchEntry {
+    #[serde(flatten)]
+    pub file: BatchFile,
+    /// The entry's ID.
+    pub id: Option<String>,
+    pub content_type: Option<String>,
+    /// User metadata.
+    #[serde(default)]
+    pub metadata: BTreeMap<String, String>,
 }

@@ -60,13 +60,14 @@ impl Client {
 /// Takes one record from `rest`. Returns `None` if it is malformed or its data does not match its hashes.
 fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, ApiError>> {
     let line_end = rest.iter().position(|byte| *byte == b'\n')?;
-    let api::BatchRecord { status, length, file, error } =
+    let api::BatchRecord::<api::BatchEntry> { status, length, file, error } =
         serde_json::from_slice(rest.split_off(..line_end + 1)?).ok()?;
     let mut bytes = rest.split_off(..usize::try_from(length).ok()?)?;
     if let Some(api::ErrorFields { code, message }) = error {
         return Some(Err(ApiError::Server { status, code: ErrorCode::parse(&code), message }));
     }
-    let (file, mut data) = (file?, Vec::new());
+    let api::BatchEntry { file, id, content_type, metadata } = file?;
+    let mut data = Vec::new();
     for chunk in file.chunks.iter().filter(|_| status == 200) {
         let content = bytes.split_off(..chunk.size as usize)?;
         let hash = chunk.hash.parse::<ContentHash>().ok().filter(|hash| *hash == content_hash(content))?;
@@ -74,13 +75,13 @@ fn next_item(rest: &mut &[u8], path: &RemotePath) -> Option<Result<BatchItem, Ap
         data.push((hash, Bytes::copy_from_slice(content)));
     }
     let node = Node {
-        id: file.id,
+        id: id.unwrap_or_default(),
         name: path.name().ok()?.to_owned(),
         kind: EntryKind::File,
         size: file.size,
         etag: file.etag.as_deref().and_then(parse_etag),
         modified: parse_time(&file.modified),
-        attributes: Attributes { content_type: file.content_type, metadata: file.metadata },
+        attributes: Attributes { content_type, metadata },
     };
     Some(Ok(BatchItem { version: FileVersion { node, chunks: file.chunks }, data }))
 }

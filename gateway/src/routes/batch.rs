@@ -114,7 +114,7 @@ struct Batch {
 }
 
 struct Record {
-    header: api::BatchRecord,
+    header: api::BatchRecord<api::BatchEntry>,
     data: Option<FileData>,
 }
 
@@ -215,14 +215,16 @@ impl Batch {
     async fn open_version(&self, found: FoundEntry) -> Result<Record, Failure> {
         let FoundEntry { entry, chunks, .. } = &found;
         let size = entry.size;
-        let file = api::BatchFile {
-            id: entry.id.to_string(),
-            size,
-            etag: entry.content_hash.map(entity_tag),
-            modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+        let file = api::BatchEntry {
+            file: api::BatchFile {
+                size,
+                etag: entry.content_hash.map(entity_tag),
+                modified: api::Timestamp::from_unix_ms(entry.modified_ms),
+                chunks: chunks.iter().map(file_chunk_json).collect(),
+            },
+            id: Some(entry.id.to_string()),
             content_type: entry.content_type.clone().filter(|text| is_specified(text)),
             metadata: entry.user_metadata.iter().cloned().collect(),
-            chunks: chunks.iter().map(file_chunk_json).collect(),
         };
         let is_cached = size > 0 && chunks.iter().all(|located| self.cached.contains(&located.chunk.hash));
         let (status, length) = if is_cached { (StatusCode::NOT_MODIFIED, 0) } else { (StatusCode::OK, size) };
