@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! usage              the bytes in use (8, little-endian); writers lock this file
+//! eviction           empty; locked during an eviction, before `usage`
 //! XX/HASH.INDEX      a block, then the CRC-32C (4, little-endian) of its hash, index and data
 //! ```
 //!
@@ -51,6 +52,30 @@ pub(super) fn low_water_mark(bytes_max: u64) -> u64 {
     bytes_max - bytes_max / 10
 }
 
+/// Where an eviction starts, so that other writers have room while it runs.
+fn high_water_mark(bytes_max: u64) -> u64 {
+    bytes_max - bytes_max / 20
+}
+
+/// The file `usage`, locked until this is dropped.
+struct Usage {
+    file: File,
+    used: u64,
+    /// The configured size, or less on a nearly full disk.
+    limit: u64,
+}
+
+impl Usage {
+    fn has_room(&self, bytes: u64) -> bool {
+        self.used.saturating_add(bytes) <= self.limit
+    }
+
+    fn set(&mut self, used: u64) -> io::Result<()> {
+        self.used = used;
+        self.file.write_all_at(&used.to_le_bytes(), 0)
+    }
+}
+
 pub(super) struct Disk {
     pub directory: PathBuf,
     pub bytes_max: u64,
@@ -98,39 +123,69 @@ impl Disk {
         Some(bytes.into())
     }
 
-    /// Stores blocks, and evicts others if necessary.
+    fn open(&self, name: &str) -> io::Result<File> {
+        File::options().read(true).write(true).create(true).truncate(false).open(self.directory.join(name))
+    }
+
+    fn lock_usage(&self) -> io::Result<Usage> {
+        let (file, mut counter) = (self.open("usage")?, [0; 8]);
+        file.lock()?;
+        let used = match file.read_exact_at(&mut counter, 0) {
+            Ok(()) => u64::from_le_bytes(counter),
+            // This forces an eviction, which counts the blocks.
+            Err(_) => u64::MAX,
+        };
+        let disk = rustix::fs::fstatvfs(&file)?;
+        let reserve = (disk.f_blocks / 10).saturating_mul(disk.f_frsize).min(DISK_RESERVE_BYTES_MAX);
+        let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(used);
+        Ok(Usage { file, used, limit: available.saturating_sub(reserve).min(self.bytes_max) })
+    }
+
+    /// Stores blocks, and evicts others if necessary. Waits for another eviction only if they do not fit.
     pub fn write(&self, blocks: &[(BlockId, Bytes)]) -> io::Result<()> {
         // The user may remove the cache at any time.
         self.prepare()?;
-        let usage = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(self.directory.join("usage"))?;
-        usage.lock()?;
-        let mut counter = [0; 8];
-        let mut used = match usage.read_exact_at(&mut counter, 0) {
-            Ok(()) => u64::from_le_bytes(counter),
-            Err(_) => self.evict(self.bytes_max),
-        };
         let needed: u64 = blocks.iter().map(|(_, data)| footprint(data.len() as u64)).sum();
-        let disk = rustix::fs::fstatvfs(&usage)?;
-        let reserve = (disk.f_blocks / 10).saturating_mul(disk.f_frsize).min(DISK_RESERVE_BYTES_MAX);
-        let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(used);
-        let limit = available.saturating_sub(reserve).min(self.bytes_max);
-        // Nothing is evicted for blocks that can never fit.
-        let wanted = if needed <= limit { needed } else { 0 };
-        if used > limit - wanted {
-            used = self.evict(low_water_mark(limit).min(limit - wanted));
+        let mut usage = self.lock_usage()?;
+        if !usage.has_room(needed) {
+            drop(usage);
+            let eviction = self.open("eviction")?;
+            eviction.lock()?;
+            usage = self.evict(needed)?;
         }
-        let fits = used + needed <= limit;
-        // After a crash the count is too high rather than too low, and the next eviction corrects it.
-        usage.write_all_at(&(if fits { used + needed } else { used }).to_le_bytes(), 0)?;
-        if !fits {
+        if !usage.has_room(needed) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        blocks.iter().try_for_each(|(id, data)| self.write_block(*id, data))
+        // After a crash the count is too high rather than too low, and the next eviction corrects it.
+        usage.set(usage.used.saturating_add(needed))?;
+        blocks.iter().try_for_each(|(id, data)| self.write_block(*id, data))?;
+        if usage.used > high_water_mark(usage.limit) {
+            drop(usage);
+            let eviction = self.open("eviction")?;
+            if eviction.try_lock().is_ok() {
+                self.evict(0)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes room for `needed` bytes and more. The caller holds the lock `eviction`.
+    fn evict(&self, needed: u64) -> io::Result<Usage> {
+        let usage = self.lock_usage()?;
+        let (before, limit) = (usage.used, usage.limit);
+        // Nothing is evicted for blocks that can never fit.
+        let needed = if needed <= limit { needed } else { 0 };
+        if before.saturating_add(needed) <= high_water_mark(limit) {
+            return Ok(usage);
+        }
+        drop(usage);
+        let kept = self.remove_oldest(low_water_mark(limit).min(limit - needed));
+        let mut usage = self.lock_usage()?;
+        // A block that was written meanwhile may count twice until the next eviction.
+        usage.set(kept.saturating_add(usage.used.saturating_sub(before)))?;
+        // The limit depends on the count.
+        drop(usage);
+        self.lock_usage()
     }
 
     fn write_block(&self, id: BlockId, data: &[u8]) -> io::Result<()> {
@@ -145,7 +200,7 @@ impl Disk {
     }
 
     /// Removes the least recently used blocks beyond `kept_bytes`, and returns the bytes in use.
-    fn evict(&self, kept_bytes: u64) -> u64 {
+    fn remove_oldest(&self, kept_bytes: u64) -> u64 {
         let (mut used, mut oldest) = (0, BinaryHeap::new());
         let subdirectories = (0..=u8::MAX).filter_map(|byte| fs::read_dir(self.subdirectory(byte)).ok());
         for entry in subdirectories.flatten().flatten() {

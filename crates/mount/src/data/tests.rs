@@ -166,9 +166,29 @@ fn processes_share_the_limit_and_evict_the_least_recently_used() {
     }
     assert!(disk().write(&[(id(20), vec![0; MIB].into())]).is_err());
     let kept: Vec<u8> = (0..=20).filter(|n| disk().path(id(*n)).exists()).collect();
-    assert_eq!(kept, [0, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
+    assert_eq!(kept, [0, 12, 13, 14, 15, 16, 17, 18, 19]);
     fs::set_permissions(disk().directory, fs::Permissions::from_mode(0o755)).unwrap();
     assert!(disk().prepare().is_err());
+}
+
+#[test]
+fn writes_continue_during_an_eviction_and_a_lost_count_is_rebuilt() {
+    let fixture = Fixture::new();
+    let (disk, id) = (fixture.disk(40 * 4096), |n: u8| BlockId::first(content_hash(&[n])));
+    let write = |n: u8| {
+        disk.write(&[(id(n), vec![n].into())]).unwrap();
+        (0..=n).filter(|n| disk.path(id(*n)).exists()).count()
+    };
+    assert_eq!(write(0), 1);
+    let eviction = fs::File::open(disk.directory.join("eviction")).unwrap();
+    eviction.lock().unwrap();
+    for n in 1..40 {
+        assert_eq!(write(n), usize::from(n) + 1);
+    }
+    drop(eviction);
+    assert_eq!([write(40), write(41)], [37, 38]);
+    fs::remove_file(disk.directory.join("usage")).unwrap();
+    assert_eq!([write(42), write(43), write(44)], [37, 38, 36]);
 }
 
 #[test]
