@@ -69,6 +69,15 @@ def test_a_directory_with_metadata_outlives_its_last_object(tenant, s3, bucket):
     s3.delete_bucket(Bucket=bucket)
 
 
+def test_the_quota_is_shown_only_within_its_tenant(server, tenant):
+    user, other, path = tenant.new_user(), Tenant(server), f"tenant:{tenant.name}/d?quota=true"
+    tenant.file("PUT", "d/")
+    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_bytes": MIB})
+    for grantee in f"user:{user.user}", f"tenant:{other.name}":
+        grant(tenant, "/d", "viewer", grantee)
+    assert [entry(key, path).get("quota_bytes") for key in (tenant, user, other)] == [MIB, MIB, None]
+
+
 def test_only_a_request_for_chunks_is_audited_as_a_read(server, tenant):
     other, tree = Tenant(server), f"tenant:{tenant.name}"
     for path in ("open/a", "open/b", "secret"):

@@ -15,7 +15,7 @@ import pytest
 
 from harness import MIB, Tenant
 from mounts import gives, needs_root, traffic
-from test_entries import entry
+from test_entries import entry, grant
 from test_lifecycle import wait_for
 from test_listing import hay
 
@@ -72,6 +72,15 @@ def test_calls_fail_without_the_server_and_work_when_it_returns(new_server, new_
         assert kept(mount, "/f") == b"unsaved"
         wait_for(lambda: text_or_error(mount / "cached"), "cached")
         (mount / "g").write_text("stored")
+
+
+def test_df_shows_an_ordinary_user_the_quota_but_no_usage(tenant, new_mount):
+    user = tenant.new_user()
+    set_quota(tenant, MIB)
+    tenant.file("PUT", "d/f", data=bytes(8192))
+    grant(tenant, "/d", "editor", f"user:{user.user}")
+    output = new_mount(user, "/d").shell("df -k --output=size,used,avail,iused .")
+    assert output.split()[-4:] == ["1024", "0", "1024", "0"]
 
 
 def test_a_full_quota_shows_in_df_and_fails_close(tenant, mount):

@@ -48,6 +48,9 @@ pub struct EntryDetails {
     /// A file's first 64 chunks. Present only with `chunks=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Vec<FileChunk>>,
+    /// The hard quota of the entry's tree. Present only with `quota=true`, if there is one that the caller may see.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
 }
 
 /// Changes the user metadata of a file or directory. Other names keep their values.

@@ -179,7 +179,7 @@ impl Client {
     /// Returns a file's current version without its data. The server authorises and audits this as a read.
     pub async fn open_file(&self, path: &RemotePath) -> Result<FileVersion, ApiError> {
         let route = format!("{}?chunks=true", routes::entry(path));
-        let api::EntryDetails { entry, chunks } = self.json(Method::GET, &route).await?;
+        let api::EntryDetails { entry, chunks, .. } = self.json(Method::GET, &route).await?;
         Ok(FileVersion { node: entry.into(), chunks: chunks.unwrap_or_default() })
     }
 

@@ -35,13 +35,16 @@ pub struct TreeSpace {
 }
 
 impl Client {
-    /// Returns the space of the tree that contains `path`. Ordinary users and other tenants see none of it.
+    /// Returns the space of the tree that contains `path`. Ordinary users see only its quota, and other
+    /// tenants nothing.
     pub async fn space(&self, path: &RemotePath) -> Result<TreeSpace, ApiError> {
         let (identity, mut segments) = (self.whoami().await?, path.original().split('/'));
-        // Asking anyway would add a denial to the audit log.
+        // Asking for the usage would add a denial to the audit log.
         let is_ordinary_user = identity.user.is_some() && !identity.manager;
         if is_ordinary_user || path.tenant().is_some_and(|name| name != identity.tenant_name) {
-            return Ok(TreeSpace::default());
+            let route = format!("{}?quota=true", routes::entry(path));
+            let api::EntryDetails { quota_bytes, .. } = self.json(Method::GET, &route).await?;
+            return Ok(TreeSpace { quota_bytes, ..TreeSpace::default() });
         }
         let usage = match (segments.nth(usize::from(path.tenant().is_some())), segments.next()) {
             (Some("shared"), Some(name)) if !name.is_empty() => match self.namespace(name).await {

@@ -42,6 +42,8 @@ pub enum MetadataQuery {
     Route {
         bucket: String,
     },
+    /// The hard limit on the bytes of the caller's tree.
+    Quota,
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -57,6 +59,7 @@ pub enum MetadataReply {
     WebhookTargets(Vec<TargetInfo>),
     EventRules(TreeRules),
     Route(Route),
+    Quota(Option<u64>),
 }
 
 /// How a gateway chooses the filer for a request.

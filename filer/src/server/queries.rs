@@ -14,6 +14,7 @@ use hay_namespace::command::{Op, Reply};
 use hay_namespace::events::query::{rules, targets};
 use hay_namespace::principals::query::{PrincipalPage, list_principals};
 use hay_namespace::principals::sign_in::{self, Found};
+use hay_namespace::query::quota_bytes;
 use hay_namespace::refusal::OpResult;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::shares::ShareRow;
@@ -82,6 +83,10 @@ impl Core {
             MetadataQuery::EventRules => {
                 let list = move |rows: &dyn Rows| rules(rows, caller).map(MetadataReply::EventRules);
                 self.read_as(caller, Attempt::ADMINISTER, Effort::Large, list).await
+            }
+            MetadataQuery::Quota => {
+                let read = move |rows: &dyn Rows| quota_bytes(rows, caller).map(MetadataReply::Quota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::Route { bucket } => Ok(MetadataReply::Route(match &self.backend {
                 Backend::Raft(_) => Route::Leader,

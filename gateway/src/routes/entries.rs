@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{HintUse, UpdateMetadata};
+use hay_client::filer::{HintUse, MetadataQuery, MetadataReply, UpdateMetadata};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;
@@ -11,7 +11,7 @@ use http::StatusCode;
 use super::chunks::file_chunk_json;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
 use super::tree;
-use crate::app::App;
+use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::meters::RouteLabel;
 use crate::operations::entries::update_metadata;
@@ -40,7 +40,10 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => get(call.app, call.caller, call.params.0, call.query())))
             .json_response::<api::EntryDetails>(200)
             .summary("Returns a file or directory with its ID and user metadata.")
-            .query([Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read.")])
+            .query([
+                Parameter::flag("chunks", "Includes a file's first chunks. This counts as a read."),
+                Parameter::flag("quota", "Includes the hard quota of the entry's tree."),
+            ])
             .errors(errors)
             .label(RouteLabel::Head),
         Operation::patch(ROUTE, "updateMetadata", AccessLevel::Editor)
@@ -63,11 +66,25 @@ async fn get(
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let path = TreePath::parse(raw_path)?;
-    let with_chunks = Query::parse(query)?.flag("chunks")?;
+    let query = Query::parse(query)?;
+    let (with_chunks, with_quota) = (query.flag("chunks")?, query.flag("quota")?);
     let requested = public_path(&path.tree_prefix(), path.as_str());
     let lookup = tree::lookup(app, caller, path).await?;
+    let root_caller = lookup.caller;
     let found = if with_chunks { Some(open(app, lookup).await?) } else { find(app, lookup).await? };
-    Ok(describe(found, requested, with_chunks))
+    let tree_caller = found.as_ref().map_or(root_caller, |found| found.caller);
+    let mut details = describe(found, requested, with_chunks);
+    if with_quota {
+        details.quota_bytes = Box::pin(quota_bytes(app, &tree_caller)).await?;
+    }
+    Ok(reply::json(StatusCode::OK, &details))
+}
+
+async fn quota_bytes(app: &App, caller: &Authenticated) -> Result<Option<u64>, Failure> {
+    match app.deps.filer.query(token(caller), &MetadataQuery::Quota).await? {
+        MetadataReply::Quota(bytes) => Ok(bytes),
+        _ => Err(Failure::new(ErrorCode::Internal, "the filer returned a reply of an unexpected type")),
+    }
 }
 
 /// Looks up a file with its first chunks, which the filer audits as a read.
@@ -97,9 +114,10 @@ async fn find(app: &App, lookup: Lookup) -> Result<Option<FoundEntry>, Failure> 
 }
 
 /// Builds the response. The entry has the requested path, even if a link was followed.
-fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> Reply {
+fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> api::EntryDetails {
     let Some(FoundEntry { mut entry, chunks, .. }) = found else {
-        return reply::json(StatusCode::OK, &api::IdentifiedEntry { entry: root_json(path), id: None });
+        let entry = api::IdentifiedEntry { entry: root_json(path), id: None };
+        return api::EntryDetails { entry, chunks: None, quota_bytes: None };
     };
     if entry.kind == EntryKind::Directory && !path.ends_with('/') {
         path.push('/');
@@ -109,7 +127,7 @@ fn describe(found: Option<FoundEntry>, mut path: String, with_chunks: bool) -> R
     let mut json = entry_json(entry, "");
     json.entry.metadata = Some(metadata);
     let chunks = with_chunks.then(|| chunks.iter().map(file_chunk_json).collect());
-    reply::json(StatusCode::OK, &api::EntryDetails { entry: json, chunks })
+    api::EntryDetails { entry: json, chunks, quota_bytes: None }
 }
 
 fn root_json(path: String) -> api::Entry {
@@ -152,5 +170,5 @@ async fn update(
     update_metadata(app, &caller, command, idempotency::key(headers)?).await?;
     let requested = public_path(&path.tree_prefix(), path.as_str());
     let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0).limit(0)).await?;
-    Ok(describe(found, requested, false))
+    Ok(reply::json(StatusCode::OK, &describe(found, requested, false)))
 }

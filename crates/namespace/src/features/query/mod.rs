@@ -82,6 +82,16 @@ pub fn whoami(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenInfo> {
     }
 }
 
+/// Returns the hard limit on the bytes of the addressed tree. Unlike the usage, it says nothing about other
+/// users' files, so it is hidden only from other tenants.
+pub fn quota_bytes(rows: &dyn Rows, caller: Caller) -> OpResult<Option<u64>> {
+    let requester = identify(rows, caller)?;
+    if requester.is_foreign() {
+        return Ok(None);
+    }
+    Ok(quota::usage(rows, requester.auth.tenant)?.quota.hard_bytes)
+}
+
 /// The result of checking a put before its bytes are uploaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutCheck {
