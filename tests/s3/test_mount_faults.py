@@ -215,7 +215,6 @@ def test_bad_names_and_unsupported_calls_give_their_errno(mount):
         ("EFBIG", os.truncate, file, 1 << 62),
         ("EPERM", os.link, file, new),
         ("EPERM", os.mkfifo, new),
-        ("EPERM", os.chown, file, os.getuid() + 1, -1),
         ("EOPNOTSUPP", os.setxattr, file, "user.name", b"value"),
         ("EOPNOTSUPP", os.open, mount.root, os.O_TMPFILE | os.O_WRONLY),
     ]:

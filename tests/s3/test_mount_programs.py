@@ -20,7 +20,7 @@ UNSUPPORTED = {
         r"^(link|mkfifo|mknod)::|::(fifo|block|char|socket)$|^open::(socket_error|fifo_nonblock_wronly)"
         r"|^rename::(to_multiply_linked|preserve_metadata::)|^unlink::(update_ctime_success|unchanged_ctime_failed)"
     ),
-    "Owners": r"::uid_gid_eq_euid_egid|^chmod::clear_isgid_bit|^chown::.*enametoolong",
+    "Owners": r"::uid_gid_eq_euid_egid|^chmod::clear_isgid_bit",
     "Access times and link counts": (
         r"^utimensat::(changes_timestamps|utime_omit|follow_symlink|subsecond|y2038)|^rename::updates_link_parent"
     ),
@@ -88,6 +88,16 @@ def test_a_second_rsync_copies_nothing(tenant, bucket, mount, new_mount, source)
     assert "main.c" in mount.shell(script, source)
     assert mount.shell(script, source) == new_mount(tenant, f"/{bucket}").shell(script, source) == ""
     assert contents(mount / "source") == contents(source)
+
+
+@needs_root
+def test_root_copies_the_files_of_other_owners(mount, source):
+    script = """
+        chown -hR 1234:1234 "$1"
+        tar -C "$1" -c main.c link | tar -x; rsync -a "$1/answer.c" .; cp -a "$1/Makefile" .
+        stat -c %u:%g *
+    """
+    assert mount.shell(script, source).split() == ["0:0"] * 4
 
 
 @pytest.mark.parametrize("has_pip", [False, pytest.param(True, marks=pytest.mark.soak)])

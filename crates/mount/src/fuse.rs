@@ -158,12 +158,7 @@ impl AsyncFilesystem for Fuse {
         handle: Option<FileHandle>,
         _: bool,
     ) -> Result<AttrResponse> {
-        let options = &self.fs.options;
-        if changes.uid.is_some_and(|uid| uid != options.uid)
-            || changes.gid.is_some_and(|gid| gid != options.gid)
-        {
-            return Err(Errno::EPERM);
-        }
+        // A new owner is ignored. Refusing it would fail `tar x`, `cp -a` and `rsync -a` for root.
         match changes.size {
             Some(size) if handle == Some(WRITER) => self.fs.truncate(inode.0, size).await?,
             Some(size) => self.fs.truncate_by_name(inode.0, size).await?,
