@@ -88,7 +88,7 @@ pub async fn run(command: CsiCommand, global: Global) -> Result<Exit, CommandErr
             if let Some(file) = &global.ca_file {
                 flags.extend([OsString::from("--ca-file"), file.into()]);
             }
-            Mounter::new(std::env::current_exe()?, flags).serve(listen(&socket)?, stop).await?;
+            Mounter::new(std::env::current_exe()?, flags).serve(listen(&socket)?, stop).await;
             return Ok(Exit::Ok);
         }
     };

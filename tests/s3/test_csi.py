@@ -13,9 +13,10 @@ import pytest
 from bench.processes import Group
 
 from harness import unique
+from mounts import needs_root
 from servers import ROOT, hay_binary
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, needs_root]
 
 
 class CallError(Exception):

@@ -8,3 +8,5 @@ pub const MOUNTS_MAX: usize = 256;
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 /// Shorter than the two minutes that the kubelet waits, so that it receives the cause.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the mounter waits before it accepts or signals again.
+pub const RETRY_PAUSE: Duration = Duration::from_secs(1);

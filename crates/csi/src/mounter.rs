@@ -18,7 +18,7 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 
 use crate::handover::{self, Failure, Order, Reply};
-use crate::limits::MOUNTS_MAX;
+use crate::limits::{MOUNTS_MAX, RETRY_PAUSE};
 
 pub struct Mounter {
     program: PathBuf,
@@ -45,17 +45,22 @@ impl Mounter {
     }
 
     /// After `stop`, waits until the mounts have stored their open files.
-    pub async fn serve(
-        self: Arc<Self>,
-        listener: UnixListener,
-        stop: impl Future<Output = ()>,
-    ) -> io::Result<()> {
-        let (mut stop, mut connections) = (pin!(stop), JoinSet::new());
+    pub async fn serve(self: Arc<Self>, listener: UnixListener, stop: impl Future<Output = ()>) {
+        let (mut stop, mut connections) = (pin!(stop), JoinSet::<()>::new());
         loop {
-            let stream = tokio::select! {
-                accepted = listener.accept() => accepted?.0.into_std()?,
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
                 Some(_) = connections.join_next() => continue,
                 () = &mut stop => break,
+            };
+            let stream = match accepted.and_then(|(stream, _)| stream.into_std()) {
+                Ok(stream) => stream,
+                // Exiting would end every mount of the node.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a mount request");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
             };
             let mounter = Arc::clone(&self);
             connections.spawn_blocking(move || {
@@ -67,11 +72,13 @@ impl Mounter {
             });
         }
         drop(listener);
-        for mount in self.mounts.lock().values() {
-            let _ = kill_process(mount.pid, Signal::TERM);
+        // The signal is repeated, because a request in flight may still start a mount.
+        while !connections.is_empty() {
+            for mount in self.mounts.lock().values() {
+                let _ = kill_process(mount.pid, Signal::TERM);
+            }
+            let _ = tokio::time::timeout(RETRY_PAUSE, connections.join_next()).await;
         }
-        connections.join_all().await;
-        Ok(())
     }
 
     /// For a new mount, returns only when its process has ended.
