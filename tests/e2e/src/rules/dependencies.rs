@@ -32,6 +32,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("gateway", "common api jobs proto client s3 tls"),
     ("http-client", "common api tls"),
     ("command", "common http-client"),
+    ("mount", "common http-client"),
+    ("csi", "common http-client"),
     ("server", "common bucket offsite tls proto client consensus master volume-server filer gateway"),
     ("simulated-disk", "common"),
     ("bucket-mock", "common"),
