@@ -52,7 +52,7 @@ Architecture: $architecture
 Maintainer: The Haystore developers
 Installed-Size: $size_kib
 Depends: ${libraries#shlibs:Depends=}, passwd
-Recommends: ca-certificates
+Recommends: ca-certificates, fuse3
 Section: net
 Priority: optional
 Description: distributed, content-addressed, multi-tenant file store
