@@ -10,11 +10,13 @@ DESTDIR ?=
 IMAGE ?= haystore
 PGO ?= 0
 UPGRADE_FROM ?= bfa11e7
+FUZZ_SECONDS ?= 600
+FUZZ_JOBS ?= 2
 CARGO = cargo --locked
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade soak bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade soak fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -79,6 +81,10 @@ soak: setup-tests setup-interop build ## Run the tests at full size, and print t
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend distributed -m 'not interop and not soak'
 	HAY_SOAK=1 HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest clients/python --backend postgres
+
+fuzz: ## Fuzz each parser for ten minutes, two at a time [T=TARGET FUZZ_SECONDS=600 FUZZ_JOBS=2]
+	@sh scripts/setup-interop.sh fuzz
+	@sh scripts/fuzz.sh '$(FUZZ_SECONDS)' '$(FUZZ_JOBS)' $(T)
 
 bench: setup-bench $(if $(HAY_BINARY),,build) ## Compare with SeaweedFS, MinIO and nginx [ROWS=… BASELINE=HAY BENCH_LARGE=1 BENCH_ARGS=--help]
 	@python3 -B -m bench $(if $(HAY_BINARY),--hay '$(HAY_BINARY)') $(if $(BASELINE),--baseline '$(BASELINE)') \

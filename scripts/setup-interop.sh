@@ -1,7 +1,8 @@
 #!/bin/sh
 # Installs the programs that `make test-interop` runs into the build cache. `setup-interop.sh bench` installs
 # those of `make bench` instead, `soak` the large clients that only `make soak` runs, and `console` only the
-# console's linters. `csi-sidecars` builds those of `make test-kubernetes`. This does nothing if they are present.
+# console's linters. `csi-sidecars` builds those of `make test-kubernetes`, and `fuzz` builds cargo-fuzz.
+# This does nothing if they are present.
 set -eu
 cd "$(dirname "$0")/.."
 cache=${HAY_BUILD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/haystore}
@@ -73,6 +74,10 @@ provide_csi() {
     provide_with "$1" "$2" build_go_program "github.com/kubernetes-csi/$2"
 }
 
+if [ "${1:-}" = fuzz ]; then
+    provide_with cargo-fuzz 0.13.2 install_crates cargo-fuzz@0.13.2
+    exit
+fi
 if [ "${1:-}" = csi-sidecars ]; then
     provide_csi csi-provisioner external-provisioner/v6@v6.4.1
     # The module's path lacks /v2, so Go knows its 2.x releases only by commit.

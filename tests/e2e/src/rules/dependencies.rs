@@ -39,6 +39,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("bucket-mock", "common"),
     ("real-postgres", ""),
     ("features", ""),
+    ("fuzz", "common metadata needle offsite s3"),
 ];
 const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
 /// Any crate may use these, but only as dev-dependencies.
@@ -111,7 +112,10 @@ fn rules_features_crate_lists_every_third_party_dependency() {
     let all = all_dependencies();
     let listed_crates: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
     let used_crates: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
-    let missing = used_crates.difference(&listed_crates).filter(|name| !name.starts_with("hay-"));
+    // No test build includes libFuzzer.
+    let missing = used_crates
+        .difference(&listed_crates)
+        .filter(|name| !name.starts_with("hay-") && name.as_str() != "libfuzzer-sys");
     assert_none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
 }
 

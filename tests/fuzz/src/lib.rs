@@ -1,0 +1,62 @@
+//! The targets of `make fuzz` (docs/testing.md).
+//!
+//! Each has two functions. `seeds` returns valid inputs. `check` panics if a property does not hold for an
+//! input, and returns whether the parser accepted it.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic reports a finding")]
+
+pub mod chunked;
+pub mod form;
+pub mod needle;
+#[cfg(feature = "offsite")]
+pub mod offsite;
+pub mod policy;
+pub mod settings;
+pub mod signature;
+pub mod xml;
+
+// A dependency on hay-server would instrument every service.
+#[expect(dead_code, reason = "the parser of settings needs only one limit")]
+#[path = "../../../crates/server/src/limits.rs"]
+mod limits;
+#[path = "../../../crates/server/src/roles/settings/tree.rs"]
+mod tree;
+
+use std::path::Path;
+
+/// 2013-05-24T00:00:00Z
+const NOW_MS: u64 = 1_369_353_600_000;
+
+/// Adds the seeds to the directory `HAY_FUZZ_CORPUS`, before libFuzzer reads it.
+pub fn write_seeds(seeds: &[Vec<u8>]) {
+    let Some(corpus) = std::env::var_os("HAY_FUZZ_CORPUS") else { return };
+    for (number, seed) in seeds.iter().enumerate() {
+        std::fs::write(Path::new(&corpus).join(format!("seed-{number}")), seed).unwrap();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn accepts(check: fn(&[u8]) -> bool, seeds: &[Vec<u8>]) {
+        for seed in seeds {
+            assert!(check(seed), "{}", seed.escape_ascii());
+            check(&seed[..seed.len() / 2]);
+        }
+    }
+
+    #[test]
+    fn every_target_accepts_its_seeds() {
+        accepts(chunked::check, &chunked::seeds());
+        accepts(form::check, &form::seeds());
+        accepts(needle::check, &needle::seeds());
+        #[cfg(feature = "offsite")]
+        accepts(offsite::check, &offsite::seeds());
+        accepts(policy::check, &policy::seeds());
+        accepts(settings::check, &settings::seeds());
+        accepts(signature::check, &signature::seeds());
+        accepts(xml::check, &xml::seeds());
+    }
+}
