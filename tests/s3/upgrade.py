@@ -126,10 +126,11 @@ class OldCluster(Server):
             self.group.start(name, [OLD_BINARY, role, *flags.split()], environment=environment)
 
         cold = f"--cold-url s3://bench/cold --cold-endpoint http://{minio.address}"
+        # Neither the load's reads nor a fairly full disk may move a volume.
+        only_requested_moves = "--promote-above 4000000000 --pressure-percent 99"
         peers = "" if self.engine == "postgres" else f"--peers {filers}"
         for n in range(3):
-            # The load must not promote the volumes that it reads.
-            start("master", n, f"--peers {masters} --replicas 2 --promote-above 4000000000")
+            start("master", n, f"--peers {masters} --replicas 2 {only_requested_moves}")
             start("volume-server", n, f"--masters {masters} --rack {n} --warm-dir warm-{n} {cold}")
             start("filer", n, f"--masters {masters} --path-index-mode {self.engine} {peers}")
         for n, flags in enumerate(gateways):
