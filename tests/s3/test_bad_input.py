@@ -110,7 +110,7 @@ def test_chunk_framing_is_not_stored_as_data(tenant, bucket):
 
 
 def test_dates_in_the_year_9999_are_returned_as_they_were_set(tenant, s3):
-    bucket, date = tenant.new_bucket(ObjectLockEnabledForBucket=True), datetime(9999, 12, 30, tzinfo=UTC)
+    bucket, date = tenant.new_bucket(ObjectLockEnabledForBucket=True), datetime(9999, 12, 31, tzinfo=UTC)
     rules = [{"ID": "late", "Status": "Enabled", "Filter": {"Prefix": "k"}, "Expiration": {"Date": date}}]
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
     s3.put_object(Bucket=bucket, Key="k", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=date)

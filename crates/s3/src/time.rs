@@ -2,26 +2,31 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use hay_common::date::rfc3339;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
+use jiff::fmt::temporal::Pieces;
 
-/// The last second that a `Timestamp` can hold. Later times are shown as this one.
-const LATEST_MS: u64 = 253_402_207_200_000;
+/// The end of the year 9999. Later times are shown as this one, because the formats have four-digit years.
+const LATEST_MS: u64 = 253_402_300_799_999;
 
 /// Formats a time as in XML documents: `2009-10-12T17:50:30.000Z`.
 pub fn iso8601(ms: u64) -> String {
-    format!("{:.3}", Timestamp::from_millisecond(ms.min(LATEST_MS) as i64).unwrap_or_default())
+    rfc3339(ms.min(LATEST_MS))
 }
 
 /// Formats a time as in error documents: `2009-10-12T17:50:30Z`.
 pub fn iso8601_seconds(ms: u64) -> String {
-    format!("{:.0}", Timestamp::from_millisecond(ms.min(LATEST_MS) as i64).unwrap_or_default())
+    format!("{:.19}Z", iso8601(ms))
 }
 
 /// Parses an ISO 8601 time with an offset. Times before 1970 become 0.
 pub fn parse_iso8601(text: &str) -> Option<u64> {
-    let time: Timestamp = text.trim().parse().ok()?;
-    Some(u64::try_from(time.as_millisecond()).unwrap_or_default().min(LATEST_MS))
+    // A `Timestamp` cannot hold 9999-12-31, which clients use to mean "for ever".
+    let pieces = Pieces::parse(text.trim()).ok()?;
+    let epoch = pieces.to_numeric_offset()?.to_datetime(Timestamp::UNIX_EPOCH);
+    let since_epoch = pieces.date().to_datetime(pieces.time()?).duration_since(epoch);
+    Some(u64::try_from(since_epoch.as_millis()).unwrap_or_default().min(LATEST_MS))
 }
 
 /// Formats a time as in HTTP headers.
@@ -47,7 +52,9 @@ mod tests {
         assert_eq!(iso8601(1_255_369_830_000), "2009-10-12T17:50:30.000Z");
         assert_eq!(parse_iso8601("2009-10-12T19:50:30.5+02:00"), Some(1_255_369_830_500));
         assert_eq!(parse_http_date(&http_date(1_255_369_830_999)), Some(1_255_369_830_000));
-        assert_eq!(iso8601(u64::MAX), "9999-12-30T22:00:00.000Z");
+        assert_eq!(iso8601(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(parse_iso8601(&iso8601_seconds(u64::MAX)), Some(LATEST_MS - 999));
+        assert_eq!(parse_iso8601("2009-10-12T17:50:30"), None);
         assert!(http_date(u64::MAX).contains("9999"));
     }
 }
