@@ -239,7 +239,9 @@ def check_secrets(server, target, identity):
     target.set(new_secret=True)
     signing = webhook_secret()
 
-    rotate("retire", *STEPS)
+    rotate("retire", "add", "activate")
+    unretired_key = file.read_text()
+    rotate("retire")
     wait_for(reencrypted, 2)
     target.watch("/")
     for key in tenant, imported:
@@ -251,11 +253,36 @@ def check_secrets(server, target, identity):
 
     server.kill()
     new_key = file.read_text()
-    file.write_text(old_key)
     command, environment = server._commands.get("server") or server._commands["filer-0"]
-    hay(server.directory, " ".join(command), "lacks a key", **environment or {})
+    for outdated, error in (old_key, "lacks a key"), (unretired_key, "has retired"):
+        file.write_text(outdated)
+        hay(server.directory, " ".join(command), error, **environment or {})
     file.write_text(new_key)
     server.restart()
+
+
+def test_store_with_an_outdated_key_leaves_the_prefix_to_the_running_one(tmp_path):
+    (tmp_path / "offsite").mkdir()
+    url, directory = f"file://{tmp_path}/offsite", tmp_path / "server"
+
+    def points():
+        return sorted(tmp_path.glob("offsite/*/points/??????????"))
+
+    with Server(directory, filer_flags=["--offsite-url", url, "--offsite-every", "100ms"]) as server:
+        wait_for(lambda: bool(points()), True)
+        server.kill()
+        hay(directory, f"offsite restore --from {url} --cluster-key data/cluster.key --dir old --take-over")
+        readable = len(points())
+        for step in STEPS:
+            hay(directory, f"cluster rotate-key {step} data/cluster.key")
+        server.restart()
+        wait_for(lambda: len(points()) > readable, True)
+        # This stands for a store that keeps writing, however slow the machine is.
+        server.kill()
+        os.utime(points()[-1], (4e9, 4e9))
+        flags = ["--dir", "old", "--http", free_address(), "--offsite-url", url]
+        server.group.start("old", [hay_binary(), "server", *flags])
+        wait_for(lambda: "takes over at 2096" in server.logs(), True)
 
 
 def test_steps_are_repeatable_but_cannot_be_skipped(tmp_path):

@@ -159,6 +159,15 @@ impl Catalog<'_> {
         Ok(None)
     }
 
+    /// The newest readable point, with its claim extended over any later ones. Their writer may have a newer key.
+    pub async fn claimant(&self) -> Result<Option<Point>, OffsiteError> {
+        let written = |number| self.written.get(&number).copied().unwrap_or_default();
+        Ok(self.readable(u32::MAX).await?.map(|point| {
+            let later_ms = written(self.last()).saturating_sub(written(point.number));
+            Point { claimed_until_ms: point.claimed_until_ms.saturating_add(later_ms), ..point }
+        }))
+    }
+
     /// The first number for whose point `is_early` is false, by binary search.
     async fn partition(&self, is_early: impl Fn(&Point) -> bool) -> Result<u32, OffsiteError> {
         let (mut low, mut high) = (self.first(), self.last().saturating_add(1));

@@ -5,7 +5,7 @@
 //! DIR/format             format version of the directory
 //! DIR/ballast            space for a start on a full disk
 //! DIR/cluster.key        cluster id and signing key, 0600
-//! DIR/key-fingerprint    names the newest cluster key in use, once it has been rotated
+//! DIR/key-fingerprint    after a rotation: the newest cluster key in use, and the number of retired ones
 //! DIR/credentials.toml   server address and administrator's token, 0600
 //! DIR/tiers.toml         the tier directories, once tiers have been configured
 //! DIR/disks.toml         their server ids and failures

@@ -9,23 +9,40 @@ use hay_proto::rpc::rotation::Step;
 
 use crate::directory::{Credentials, DataDirectory, DirectoryError, read_small_file};
 
+/// Lets the operator see which step of a rotation this process has reached.
+pub(crate) fn log_step(key: &ClusterKey) {
+    if let Some(step) = key.seeds().last_step() {
+        let fingerprint = key.seeds().current().fingerprint();
+        tracing::info!(step = step.name(), %fingerprint, "cluster key loaded");
+    }
+}
+
 /// Refuses a key file that lacks a seed under which this directory's store has encrypted data. The operator
-/// then notices while a complete file still exists.
+/// then notices while a complete file still exists. Also refuses a file that accepts a retired seed again.
 pub(crate) fn check_key(disk: &dyn Disk, directory: &DataDirectory, key: &ClusterKey) -> anyhow::Result<()> {
     let (path, seeds) = (directory.join("key-fingerprint"), key.seeds());
     let recorded = read_small_file(disk, &path)?.unwrap_or_else(|| seeds.original().fingerprint());
-    let used = seeds.all().find(|seed| seed.fingerprint() == recorded.trim());
+    let (fingerprint, count) = recorded.trim().split_once(' ').unwrap_or((recorded.trim(), "0"));
+    let was_retired: usize =
+        count.parse().with_context(|| format!("{} is corrupt; delete it", path.display()))?;
+    let retired = seeds.all().count() - seeds.accepted().count();
+    let used = seeds.all().find(|seed| seed.fingerprint() == fingerprint);
     ensure!(
         used.is_some(),
         "the cluster key file lacks a key that this store has used; install the file of the latest rotation. If \
          that is lost, delete {}, replace all S3 keys and webhook secrets, and start a new off-site copy",
         path.display()
     );
+    ensure!(
+        retired >= was_retired,
+        "the cluster key file accepts a key that this store has retired; install the latest file, or repeat the \
+         remaining steps of `hay cluster rotate-key` on this one"
+    );
     let has_stepped_back = seeds.last_step() == Some(Step::Add) && used == seeds.alternate();
-    if used == Some(seeds.current()) || has_stepped_back {
+    if (used == Some(seeds.current()) && retired == was_retired) || has_stepped_back {
         return Ok(());
     }
-    match atomic_publish(disk, &path, format!("{}\n", seeds.current().fingerprint()).as_bytes()) {
+    match atomic_publish(disk, &path, format!("{} {retired}\n", seeds.current().fingerprint()).as_bytes()) {
         // A server must start on a full disk. The next start writes the file.
         Err(error) if is_full(&error) => Ok(()),
         written => written.with_context(|| format!("cannot write {}", path.display())),

@@ -79,10 +79,7 @@ where
         let disk: SharedDisk = RealDisk::shared();
         let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
         let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
-        if let Some(step) = key.seeds().last_step() {
-            let fingerprint = key.seeds().current().fingerprint();
-            tracing::info!(step = step.name(), %fingerprint, "cluster key loaded");
-        }
+        crate::rotation::log_step(&key);
         let guard = Arc::new(Guard::new(&key, clock.clone()));
         let metrics =
             PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;

@@ -74,6 +74,7 @@ async fn serve_until(
         None if directory.is_new() => ClusterKey::load_or_create(disk.as_ref(), &key_path, random.as_ref())?,
         None => anyhow::bail!("{} is missing; restore it from a backup", key_path.display()),
     };
+    crate::rotation::log_step(&key);
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;
     let (credentials, is_new) = Credentials::for_directory(
         disk.as_ref(),

@@ -153,7 +153,7 @@ impl Session {
         if known > 0 && catalog.readable(u32::MAX).await?.is_none() {
             catalog = repository.catalog(0).await?;
         }
-        let newest = catalog.readable(u32::MAX).await?;
+        let newest = catalog.claimant().await?;
         let claim = decide(
             &self.state.row,
             self.state.incarnation,
