@@ -1,5 +1,6 @@
 """The scenarios, in the order in which they run on one release. Each starts and ends with a healthy cluster."""
 
+import base64
 import hashlib
 import json
 import time
@@ -87,6 +88,25 @@ def upgrade(context: Context) -> None:
     assert count_secrets_in_traffic(context) == (0, 0)
 
 
+def rotate_key(context: Context) -> None:
+    """Follows docs/operations/key-rotation.md. The first administrator's token ends with the old key."""
+    release = context.release
+    old_client = Client(release.endpoint(), keep_alive=False)
+    for step in ("add", "activate", "retire"):
+        script = f'umask 077; cd /data; echo "$0" | base64 -d >k; hay cluster rotate-key {step} k >&2; cat k; rm k'
+        key = release.kubectl("exec", release.admin_pod, "--", "sh", "-ec", script, release.cluster_key())
+        patch = json.dumps({"data": {"cluster.key": base64.b64encode(key.encode()).decode()}})
+        replace = 'kubectl -n "$0" patch secret cluster-key -p "$1" --dry-run=client -o yaml | kubectl replace --force -f -'
+        with context.load() as load:
+            release.run("sh", "-c", replace, release.namespace, patch)
+            for workload in ("statefulset/master", "statefulset/volume-server", "statefulset/filer", "deployment/gateway"):
+                release.kubectl("rollout", "restart", workload)
+                release.wait_until_healthy()
+        report(f"{step}: {load}")
+        assert_no_failures(load)
+    assert old_client.request("GET", "cluster/status")[0] == 401
+
+
 def drain(context: Context) -> None:
     release = context.release
     node = release.leader_node("filer")
@@ -165,6 +185,8 @@ def replace_node(context: Context) -> None:
     with context.load() as load:
         release.cluster.switch_off(node)
         release.cluster.add_node()
+        # Deleting a node that still looks ready would leave its DNS pod in the Service for up to a minute.
+        wait_for("Kubernetes to notice", lambda: not any(is_ready(pod) for pod in pods_on(release, node)))
         release.kubectl("delete", "node", node)
         release.upgrade()
         for pod, role in lost.items():
@@ -236,7 +258,7 @@ def other_release(context: Context, namespace: str, preset: str) -> Iterator[Con
 
 def single_pod(context: Context) -> None:
     with other_release(context, "single", "single") as single:
-        single.release.install()
+        single.release.install("ipv6=true")
         with single.load() as load:
             single.release.take_backup()
         assert_no_failures(load)
@@ -285,6 +307,7 @@ def csi(context: Context) -> None:
 SCENARIOS = [
     install,
     upgrade,
+    rotate_key,
     drain,
     node_off,
     delete_all_pods,
