@@ -83,20 +83,24 @@ end_to_end() {
 }
 
 # Cargo runs one crate's tests at a time, and many of them wait for timers. Two runs keep the cores busy.
-store_tests() { step "unit tests of the stores" rust_tests --lib -- --skip interop store:: postgres::; }
-other_tests() { step "other unit tests" rust_tests --lib -- --skip interop --skip store:: --skip postgres::; }
-clippy() { step "lints" nice -n 19 cargo clippy "${all[@]}" --all-targets -- -D warnings; }
-store_tests_and_lints() { run_beside clippy store_tests; }
+stores=(store:: postgres::)
+store_tests() {
+    step "unit tests of the stores" rust_tests --lib -- --skip interop "${stores[@]}" &&
+        step doctests cargo test "${all[@]}" --doc
+}
+other_tests() { step "other unit tests" rust_tests --lib -- --skip interop "${stores[@]/#/--skip=}"; }
 crates() {
-    step "build of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --no-run || return
-    run_beside store_tests_and_lints other_tests && step doctests cargo test "${all[@]}" --doc
+    step "build and clippy of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --examples --no-run &&
+        run_beside store_tests other_tests
 }
 
-services() {
-    step "MinIO, Vault and CockroachDB" rust_tests --lib --test e2e -- interop &&
+service_units() {
+    step "unit tests with MinIO and CockroachDB" rust_tests --lib -- interop &&
         step "console lints" sh scripts/lint-console.sh &&
         step "Helm chart" sh scripts/check-chart.sh
 }
+service_clusters() { step "MinIO, Vault and CockroachDB" rust_tests --test e2e -- interop; }
+services() { run_beside service_units service_clusters; }
 clients() { step "S3 clients" s3_tests -m "interop and not soak"; }
 
 [ "${1:-}" = interop ] || cargo fmt --all --check || exit

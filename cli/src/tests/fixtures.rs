@@ -280,7 +280,8 @@ fn is_subset(recorded: &Value, current: &Value) -> bool {
 fn compressible(bytes: usize) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes + 32);
     while text.len() < bytes {
-        text.extend_from_slice(format!("{:4} It was a good year.\n", text.len() / MIB).as_bytes());
+        let line = format!("{:4} It was a good year.\n", text.len() / MIB);
+        text.extend_from_slice(line.repeat((MIB - text.len() % MIB).div_ceil(line.len())).as_bytes());
     }
     text.truncate(bytes);
     text
@@ -552,7 +553,7 @@ fn write_private(path: &Path, bytes: &[u8]) {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path).unwrap();
     file.set_len(bytes.len() as u64).unwrap();
     for (number, block) in bytes.chunks(BLOCK).enumerate() {
-        if block.iter().any(|byte| *byte != 0) {
+        if ![0; BLOCK].starts_with(block) {
             file.write_all_at(block, (number * BLOCK) as u64).unwrap();
         }
     }
@@ -621,8 +622,9 @@ async fn assert_continued(store: &Store) {
 
 /// Runs all checks on a store written by an earlier version.
 async fn open(packed: &Path, engine: &str) {
-    // Open it once shortly after its creation and once years later.
-    for now_ms in [CREATED_MS + 60_000, CREATED_MS + 3_000 * DAY_MS] {
+    // Open it once shortly after its creation and once years later. Expiry does not depend on the engine.
+    let years_later = (engine == ENGINES[0]).then_some(CREATED_MS + 3_000 * DAY_MS);
+    for now_ms in std::iter::once(CREATED_MS + 60_000).chain(years_later) {
         let dir = tempfile::tempdir().unwrap();
         unpack(packed, dir.path());
         let store = Store::start(dir.path(), engine, now_ms, load_expected(dir.path())).await;

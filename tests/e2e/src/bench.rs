@@ -91,7 +91,7 @@ fn bench_paths_reports_metadata_costs() {
     {
         assert!(figure(path) > 0.0, "{path}");
     }
-    assert_eq!((figure("/paths"), figure("/renamed/entries")), (20_000.0, 100_000.0));
+    assert_eq!((figure("/paths"), figure("/renamed/entries")), (20_000.0, 20_000.0));
     // The rename becomes visible (`visible_s`) before all rows have moved (`whole_s`).
     assert!(figure("/renamed/visible_s") <= figure("/renamed/whole_s"));
     let commits = report["commits"].as_array().unwrap();

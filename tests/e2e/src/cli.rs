@@ -17,14 +17,17 @@ fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Finds all commands by walking the `--help` output.
+/// Finds all commands by walking the `--help` output, and checks that output.
 fn commands() -> Vec<Vec<String>> {
     let mut found = vec![vec![]];
     let mut pending: Vec<Vec<String>> = vec![vec![]];
     while let Some(prefix) = pending.pop() {
         let mut args: Vec<&str> = prefix.iter().map(String::as_str).collect();
         args.push("--help");
-        let help = hay(&args, &[]).ok().text();
+        let output = hay(&args, &[]).ok();
+        let help = output.text();
+        assert!(help.contains("Usage:") && help.len() > 100, "{}: {help}", output.command);
+        assert!(output.stderr.is_empty(), "{}: {}", output.command, output.stderr);
         // The top-level commands have several headings.
         let start = if prefix.is_empty() { "Files:\n" } else { "Commands:\n" };
         let Some((_, list)) = help.split_once(start) else { continue };
@@ -52,18 +55,6 @@ fn cli_every_command_has_help() {
     }
     for expected in [["cluster", "status"], ["volume", "list"], ["volume", "show"]] {
         assert!(commands.iter().any(|c| c == &expected), "no command {expected:?}");
-    }
-    for command in commands {
-        let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
-        args.push("--help");
-        let output = hay(&args, &[]).ok();
-        assert!(
-            output.text().contains("Usage:") && output.text().len() > 100,
-            "{}: {}",
-            output.command,
-            output.text()
-        );
-        assert!(output.stderr.is_empty(), "{}: {}", output.command, output.stderr);
     }
     let version = hay(&["--version"], &[]).ok().text();
     assert!(version.starts_with("hay ") && version.contains('.'), "{version}");

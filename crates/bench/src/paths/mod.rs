@@ -38,8 +38,8 @@ use report::{EngineReport, Lookups, PathsReport, Renamed};
 /// files.
 const LARGE_DIRECTORY_FILES: u64 = 1_000_000;
 const SMALL_DIRECTORY_FILES: u64 = 1_000;
-/// Number of files in the directory that is renamed. They are created last, in addition to `--count`.
-const RENAMED_DIRECTORY_FILES: u64 = 100_000;
+/// The directory that is renamed gets another `--count` files, up to this number.
+const RENAMED_FILES_MAX: u64 = 100_000;
 /// Commands applied per batch, as under load.
 pub(super) const COMMANDS_PER_BATCH: u64 = 64;
 /// Disk space budgeted per bulk-loaded path, and per put while the engine is still compacting.
@@ -75,8 +75,7 @@ pub fn run(
     let work_dir = WorkDir::claim(&args.dir)?;
     let count = if args.only == Some(PathsPart::Commits) { 0 } else { args.count.get() };
     let needed = count.saturating_mul(DISK_BYTES_PER_PATH);
-    let needed =
-        needed.saturating_add((count.min(TIMED_PUTS_MAX) + RENAMED_DIRECTORY_FILES) * DISK_BYTES_PER_PUT);
+    let needed = needed.saturating_add((count.min(TIMED_PUTS_MAX) + RENAMED_FILES_MAX) * DISK_BYTES_PER_PUT);
     let free = work_dir.space()?.free;
     let bench = PathsBench { mode, args, clock, random, runtime, work_dir };
     let outcome = if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
@@ -176,9 +175,8 @@ impl PathsBench<'_> {
             self.fill(&mut machine, session, loaded.end..count, file_path)
         })?;
         // Fill the directory that will be renamed.
-        self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY_FILES, |n| {
-            format!("before/{n:012}")
-        })?;
+        let total = count + count.min(RENAMED_FILES_MAX);
+        self.fill(&mut machine, session, count..total, |n| format!("before/{n:012}"))?;
         let snapshot = self.work_dir.join(VOLUMES_DIR).join("snapshot");
         std::fs::create_dir(&snapshot)?;
         let (_, snapshot_s) =
@@ -194,8 +192,7 @@ impl PathsBench<'_> {
         evict_from_page_cache(&self.work_dir.join(VOLUMES_DIR))?;
         let ((mut machine, reader), open_s) = self.step("start", out, || self.open())?;
         let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
-        let (renamed, _) =
-            self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY_FILES))?;
+        let (renamed, _) = self.step("rename", out, || self.rename(&mut machine, session, total))?;
         drop(machine);
         let (get, _) = self.step("complete GETs", out, || self.gets(reader, count))?;
         let (hot, warm) = lookups;
@@ -205,7 +202,7 @@ impl PathsBench<'_> {
             snapshot_s,
             open_s,
             memory_bytes,
-            disk_bytes_per_path: disk_bytes as f64 / (count + RENAMED_DIRECTORY_FILES) as f64,
+            disk_bytes_per_path: disk_bytes as f64 / total as f64,
             lookups: Lookups { hot, warm, cold },
             get,
             listing,
@@ -279,7 +276,7 @@ impl PathsBench<'_> {
             }
         }
         let complete_s = (self.clock.monotonic() - started).as_secs_f64();
-        Ok(Renamed { entries: RENAMED_DIRECTORY_FILES, visible_s, complete_s })
+        Ok(Renamed { entries: last - self.args.count.get(), visible_s, complete_s })
     }
 
     fn put(&self, n: u64, path: String) -> PutFile {
