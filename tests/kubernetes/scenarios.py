@@ -289,10 +289,15 @@ def external_services(context: Context) -> None:
             f"tiers.cold.endpoint={external.MINIO_ENDPOINT}",
             "tiers.cold.existingSecret=bucket",
         )
+
+        def used() -> list[int]:
+            # If the warm directories register first, the first write lease has only their volumes.
+            volumes = release.get("volumes")["volumes"]
+            return [volume["id"] for volume in volumes if volume["needles"] and volume["tier"] == "hot"]
+
         with other.load() as load:
-            wait_for("some writes", lambda: len(other.ledger.files) > 50)
-            used = [volume["id"] for volume in release.get("volumes")["volumes"] if volume["needles"]]
-            for volume, tier in zip(used[:2], ("warm", "cold"), strict=True):
+            wait_for("some writes", lambda: len(other.ledger.files) > 50 and len(used()) >= 2)
+            for volume, tier in zip(used()[:2], ("warm", "cold"), strict=True):
                 release.hay("volume", "move", str(volume), f"--to={tier}", "--wait")
                 assert release.get(f"volumes/{volume}")["tier"] == tier
             release.take_backup()
