@@ -12,9 +12,7 @@ use hay_jobs::{Job, Next, Progress};
 use super::Coded;
 use crate::limits::{MAINTENANCE_PAUSE_FACTOR, RECHECK_INTERVAL_MAX};
 use crate::maintenance::pause_after_step;
-use crate::store::{Store, rows};
-
-const SCRUBS_FILE: &str = "shard-scrubs";
+use crate::store::{ScrubTimes, Store, rows};
 
 /// Measures the live data of the coded volumes that have changed.
 pub(crate) struct IndexAuditJob(pub Arc<Coded>);
@@ -36,10 +34,6 @@ impl Job for IndexAuditJob {
     }
 }
 
-/// The time of each shard's last successful scrub in Unix milliseconds, by stripe and number. It is 0 for a corrupt
-/// shard, so that a restart finds the corruption again at once.
-type ScrubTimes = BTreeMap<(u64, u8), u64>;
-
 /// Reads each shard of the directory periodically. The masters rebuild those that are corrupt.
 pub(crate) struct ShardScrubJob {
     store: Arc<Store>,
@@ -56,19 +50,13 @@ impl ShardScrubJob {
     }
 
     async fn load(&self) -> ScrubTimes {
-        let store = self.store.clone();
-        let text = self.store.blocking(move || store.load_text(SCRUBS_FILE).ok().flatten()).await;
-        let parse = |line: &str| {
-            let mut fields = line.split(' ');
-            Some(((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?), fields.next()?.parse().ok()?))
-        };
-        text.ok().flatten().unwrap_or_default().lines().filter_map(parse).collect()
+        let shards = self.store.shards.clone();
+        self.store.blocking(move || shards.load_scrubs()).await.unwrap_or_default()
     }
 
     async fn save(&self, times: &ScrubTimes) -> Result<(), String> {
-        let lines = times.iter().map(|((stripe, number), ms)| format!("{stripe} {number} {ms}\n"));
-        let (store, text) = (self.store.clone(), lines.collect::<String>());
-        let saved = self.store.blocking(move || store.save_text(SCRUBS_FILE, &text)).await;
+        let (shards, times) = (self.store.shards.clone(), times.clone());
+        let saved = self.store.blocking(move || shards.save_scrubs(times)).await;
         saved.map_err(|error| error.to_string())?.map_err(|error| error.full_message())
     }
 

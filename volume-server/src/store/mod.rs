@@ -74,7 +74,7 @@ pub use recover::BrokenVolume;
 pub use scrub::{ScrubPass, ScrubStep};
 pub use shard_file::check_shards;
 pub(crate) use shard_file::rows;
-pub(crate) use shards::Shards;
+pub(crate) use shards::{ScrubTimes, Shards};
 pub use span::Span;
 pub use stats::{StoreStats, VolumeTotals};
 pub use volume::VolumeInfo;

@@ -17,10 +17,17 @@ use metrics::{Counter, counter};
 use parking_lot::{Mutex, RwLock};
 
 use super::error::{At, StoreError};
+use super::layout::{publish_text, text_file};
 use super::rules::{Rule, is_disabled};
 use super::shard_file::{ShardFile, file_name, parse_name};
 use super::volume::Shared;
 use crate::limits::SHARD_SYNC_BYTES;
+
+const SCRUBS_FILE: &str = "shard-scrubs";
+
+/// The time of each shard's last successful scrub in Unix milliseconds, by stripe and number. It is 0 for a corrupt
+/// shard, so that a restart finds the corruption again at once.
+pub(crate) type ScrubTimes = BTreeMap<(u64, u8), u64>;
 
 struct Entry {
     report: ShardReport,
@@ -164,13 +171,56 @@ impl Shards {
                 Err(Failure::new(ErrorCode::Unavailable, format!("cannot read {id}: {error}")))
             }
             Ok(Err(error)) | Err(error) => {
-                if self.set_corrupt(&shard, true) {
+                if self.blocking(move |this| Ok(this.record_corruption(&shard))).await.unwrap_or_default() {
                     counter!("hay_volume_shards_corrupt_total").increment(1);
                     tracing::error!(volume = %id.volume, shard = id.number, %error, "corrupt shard");
                 }
                 Err(Failure::new(ErrorCode::Corrupt, format!("{id} is corrupt: {error}")))
             }
         }
+    }
+
+    /// Saves the mark before setting it, because the masters cancel the rebuild of a shard that looks intact after a
+    /// restart. Returns whether the mark is new. Blocks.
+    fn record_corruption(&self, shard: &Arc<ShardFile>) -> bool {
+        let id = shard.header.id;
+        if self.entries.read().get(&id).is_none_or(|entry| entry.report.is_corrupt) {
+            return false;
+        }
+        let (_writers, mut times) = (self.writers.lock(), self.load_scrubs());
+        if times.insert((id.stripe.0, id.number), 0) != Some(0)
+            && let Err(error) = self.write_scrubs(&times)
+        {
+            tracing::warn!(error = error.full_message(), "cannot record a corrupt shard");
+        }
+        self.set_corrupt(shard, true)
+    }
+
+    /// A damaged file counts as empty. Blocks.
+    pub fn load_scrubs(&self) -> ScrubTimes {
+        let text = text_file(self.shared.disk.as_ref(), &self.shared.config.dir.join(SCRUBS_FILE));
+        let parse = |line: &str| {
+            let mut fields = line.split(' ');
+            Some(((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?), fields.next()?.parse().ok()?))
+        };
+        text.ok().flatten().unwrap_or_default().lines().filter_map(parse).collect()
+    }
+
+    /// Saves the times, and the corruption that reads have found meanwhile. Blocks.
+    pub fn save_scrubs(&self, mut times: ScrubTimes) -> Result<(), StoreError> {
+        let _writers = self.writers.lock();
+        let corrupt = self.reports().into_values().filter(|shard| shard.is_corrupt);
+        times.extend(corrupt.map(|shard| ((shard.id.stripe.0, shard.id.number), 0)));
+        self.write_scrubs(&times)
+    }
+
+    fn write_scrubs(&self, times: &ScrubTimes) -> Result<(), StoreError> {
+        let lines = times.iter().map(|((stripe, number), ms)| format!("{stripe} {number} {ms}\n"));
+        publish_text(
+            self.shared.disk.as_ref(),
+            &self.shared.config.dir.join(SCRUBS_FILE),
+            &lines.collect::<String>(),
+        )
     }
 
     /// Sets the mark unless the file has been replaced, and returns whether the mark changed.

@@ -54,7 +54,12 @@ async fn erasure_auto_waits_for_hosts_and_balancing_moves_shards() {
     let _permit = cluster_permit().await;
     let (mut cluster, admin) =
         start_cluster(2, 2, &["--erasure=auto", "--erasure-after=3s", "--balance=off"]).await;
-    let files = File::many(&admin.api(), seed(), "files", 100, LARGE_BYTES).await;
+    let mut files = File::many(&admin.api(), seed(), "first", 50, LARGE_BYTES).await;
+    // Moving a shard improves the balance only if a server has several.
+    for volume in admin.volumes_of(&files) {
+        admin.run(&["volume", "seal", "--yes", &volume.to_string()]);
+    }
+    files.extend(File::many(&admin.api(), seed().wrapping_add(1_000), "second", 50, LARGE_BYTES).await);
     let volumes = admin.volumes_of(&files);
     admin.until("the plan says why nothing is coded", || {
         let plan = admin.run(&["tier", "plan"]).text();

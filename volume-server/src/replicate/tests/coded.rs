@@ -229,6 +229,17 @@ async fn corruption_in_every_shard_is_recovered_block_by_block() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn corruption_that_a_read_found_outlives_a_restart() {
+    let cluster = Cluster::coded(1).await;
+    let (file, id) = (cluster.shard_files(0).remove(0), cluster.layout.shard(0));
+    cluster.disks[0].corrupt(|image| image.flip_bit(&file, 8 * 4_200));
+    assert_eq!(cluster.read_all(INDEX, &[]).await, Ok(()));
+    cluster.restart(0).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(cluster.server(0).store.shards.reports()[&id].is_corrupt);
+}
+
+#[tokio::test(start_paused = true)]
 async fn index_is_restored_and_volume_is_decoded_from_parity_alone() {
     let mut cluster = Cluster::coded(1).await;
     (0..2).for_each(|n| cluster.links.set_server(n, None));
