@@ -42,6 +42,9 @@ pub(super) async fn process_reports(
             Err(status) => Err(status),
         };
         if let Err(status) = processed {
+            // Records a loss of leadership. After a brief one that nothing else noticed, the servers whose streams
+            // it closed would count as down.
+            core.is_leader();
             tracing::info!(reason = status.message(), "heartbeat stream closed");
             // The command stream may already be closed.
             let _ = failures.try_send(status);
