@@ -622,9 +622,8 @@ async fn assert_continued(store: &Store) {
 
 /// Runs all checks on a store written by an earlier version.
 async fn open(packed: &Path, engine: &str) {
-    // Open it once shortly after its creation and once years later. Expiry does not depend on the engine.
-    let years_later = (engine == ENGINES[0]).then_some(CREATED_MS + 3_000 * DAY_MS);
-    for now_ms in std::iter::once(CREATED_MS + 60_000).chain(years_later) {
+    // Open it once shortly after its creation and once years later.
+    for now_ms in [CREATED_MS + 60_000, CREATED_MS + 3_000 * DAY_MS] {
         let dir = tempfile::tempdir().unwrap();
         unpack(packed, dir.path());
         let store = Store::start(dir.path(), engine, now_ms, load_expected(dir.path())).await;

@@ -245,7 +245,7 @@ deleted at the end unless you pass --keep.
 
 The engine part loads the rows of single-chunk files, a million of them in one directory, and writes the
 last 200,000 one at a time. It then resolves paths as a GET does, lists that directory, and renames
-another of 100,000 files. This part excludes the Raft log and its syncs.
+another of up to 100,000 files. This part excludes the Raft log and its syncs.
 
 The commits part runs a filer with its log, committing uploads from 16 and 64 clients. Its baseline is a
 bare RocksDB that syncs as many bytes per commit.")]
