@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import shutil
 import tempfile
 from contextlib import ExitStack, closing
@@ -60,6 +61,7 @@ def server(new_server):
         yield server
         server.group.require_running()
         assert "panicked" not in server.logs()
+        assert not re.search("internal call rejected.*forbidden", server.logs()), "a denial was logged"
 
 
 @pytest.fixture

@@ -232,6 +232,8 @@ fn overloaded(rpc: Rpc, max: usize) -> Status {
 fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
     let failure = to_failure(status);
     let (service, method, code) = (rpc.service(), rpc.name(), failure.code.as_str());
+    // The filer denies users' requests in the normal course, and any user could fill the log with them.
+    let is_user_denied = caller.is_some() && service == "filer" && failure.code == ErrorCode::Forbidden;
     let caller = || caller.map(|peer| tracing::field::display(format!("{} {}", peer.role, peer.node)));
     match failure.code {
         ErrorCode::Internal | ErrorCode::Corrupt => {
@@ -248,7 +250,9 @@ fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
         | ErrorCode::Unauthenticated
         | ErrorCode::Forbidden
         | ErrorCode::Overloaded
-        | ErrorCode::DeadlineExceeded => {
+        | ErrorCode::DeadlineExceeded
+            if !is_user_denied =>
+        {
             tracing::warn!(
                 service,
                 method,
