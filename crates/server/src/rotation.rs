@@ -75,3 +75,29 @@ impl Credentials {
         first_tokens.resolve(self.token_hash()).unwrap_or(first_tokens.stored)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use hay_common::disk::RealDisk;
+
+    use super::*;
+
+    #[test]
+    fn fingerprint_fixtures_accept_only_their_key() {
+        let (disk, dir) = (RealDisk::shared(), tempfile::tempdir().unwrap());
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures");
+        let key = ClusterKey::load(disk.as_ref(), &fixtures.join("cluster-key-2")).unwrap().unwrap();
+        let other = ClusterKey::from_seed(key.cluster(), &[1; 32]).unwrap();
+        let directory = DataDirectory::open(disk.as_ref(), dir.path()).unwrap();
+        let record = directory.join("key-fingerprint");
+        for name in ["key-fingerprint-1", "key-fingerprint-2"] {
+            fs::copy(fixtures.join(name), &record).unwrap();
+            let error = check_key(disk.as_ref(), &directory, &other).unwrap_err();
+            assert!(error.to_string().contains("lacks a key"), "{name}: {error}");
+            check_key(disk.as_ref(), &directory, &key).unwrap();
+            assert_eq!(fs::read(&record).unwrap(), fs::read(fixtures.join("key-fingerprint-2")).unwrap());
+        }
+    }
+}
