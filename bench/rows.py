@@ -153,9 +153,9 @@ def _mount_rows() -> list[Row]:
     rows = [
         Row("mount-write", "Sequential write, 64 MiB", "PUT", large, "mount-write", writers, 4),
         Row("mount-read", "Sequential read, 64 MiB", "GET", large, "mount-read", cold, 4),
-        Row("mount-create", "Create, 16 KiB", "PUT", small, "mount-create", writers, 10_000),
-        Row("mount-cold", "Cold read, 16 KiB", "GET", small, "mount", cold, 10_000),
-        Row("mount-cached", "Cached read, 16 KiB", "GET", small, "mount", cached, 10_000, condition="cached"),
+        Row("mount-create", "Create, 16 KiB", "PUT", small, "mount-create", writers, 2_000),
+        Row("mount-cold", "Cold read, 16 KiB", "GET", small, "mount", cold, 2_000),
+        Row("mount-cached", "Cached read, 16 KiB", "GET", small, "mount", cached, 2_000, condition="cached"),
     ]
     return [replace(row, section="mount", connections=1) for row in rows]
 
