@@ -12,7 +12,7 @@ Object = dict[str, Any]
 
 # The kinds of each API version.
 KINDS = {
-    "v1": ["ConfigMap", "Node", "PersistentVolumeClaim", "Secret", "Service"],
+    "v1": ["ConfigMap", "Node", "PersistentVolumeClaim", "Pod", "Secret", "Service"],
     "apps/v1": ["Deployment", "StatefulSet"],
     "batch/v1": ["CronJob"],
     "networking.k8s.io/v1": ["NetworkPolicy"],

@@ -113,7 +113,9 @@ class Release:
         return json.loads(self.kubectl("get", "pods", f"--selector={selector}", "--output=json"))["items"]
 
     def cluster_key(self) -> str:
-        return self.kubectl("get", "secret", "cluster-key", r"--output=jsonpath={.data.cluster\.key}")
+        values = json.loads(self.helm("get", "values", "haystore", "--all", "--output=json"))
+        secret = values["clusterKey"]["existingSecret"] or "cluster-key"
+        return self.kubectl("get", "secret", secret, r"--output=jsonpath={.data.cluster\.key}")
 
     def endpoint(self, ip: str = "") -> Endpoint:
         """The gateway with this IP address, or the Service."""

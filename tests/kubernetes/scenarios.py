@@ -1,8 +1,8 @@
 """The scenarios, in the order in which they run on one release. Each starts and ends with a healthy cluster."""
 
-import base64
 import hashlib
 import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -95,16 +95,18 @@ def rotate_key(context: Context) -> None:
     for step in ("add", "activate", "retire"):
         script = f'umask 077; cd /data; echo "$0" | base64 -d >k; hay cluster rotate-key {step} k >&2; cat k; rm k'
         key = release.kubectl("exec", release.admin_pod, "--", "sh", "-ec", script, release.cluster_key())
-        patch = json.dumps({"data": {"cluster.key": base64.b64encode(key.encode()).decode()}})
-        replace = 'kubectl -n "$0" patch secret cluster-key -p "$1" --dry-run=client -o yaml | kubectl replace --force -f -'
+        release.create_secret(f"cluster-key-{step}", {"cluster.key": key})
+        release.kubectl("patch", "secret", f"cluster-key-{step}", '--patch={"immutable": true}')
         with context.load() as load:
-            release.run("sh", "-c", replace, release.namespace, patch)
-            for workload in ("statefulset/master", "statefulset/volume-server", "statefulset/filer", "deployment/gateway"):
-                release.kubectl("rollout", "restart", workload)
-                release.wait_until_healthy()
+            release.upgrade(f"clusterKey.existingSecret=cluster-key-{step}")
+            release.wait_until_healthy()
+        for pod in release.pods():
+            log = release.kubectl("logs", pod["metadata"]["name"])
+            assert re.search(f"cluster key loaded.*{step}", log), f"{pod['metadata']['name']} missed {step}"
         report(f"{step}: {load}")
         assert_no_failures(load)
-    assert old_client.request("GET", "cluster/status")[0] == 401
+        assert old_client.request("GET", "cluster/status")[0] == (401 if step == "retire" else 200)
+    release.kubectl("delete", "secret", "cluster-key", "cluster-key-add", "cluster-key-activate")
 
 
 def drain(context: Context) -> None:
@@ -236,10 +238,13 @@ def restore(context: Context) -> None:
 def reinstall(context: Context) -> None:
     """The key and the data survive `helm uninstall`."""
     release = context.release
-    key, values = release.cluster_key(), json.loads(release.helm("get", "values", "haystore", "--output=json"))
+    key, values = release.cluster_key(), json.loads(release.helm("get", "values", "haystore", "-a", "--output=json"))
     release.helm("uninstall", "haystore")
     wait_for("the pods to end", lambda: not release.pods())
-    release.install(f"volumeServer.replicas={values['volumeServer']['replicas']}")
+    release.install(
+        f"volumeServer.replicas={values['volumeServer']['replicas']}",
+        f"clusterKey.existingSecret={values['clusterKey']['existingSecret']}",
+    )
     assert release.cluster_key() == key, "the cluster key changed"
 
 

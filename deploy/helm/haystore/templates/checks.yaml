@@ -117,6 +117,7 @@
   {{- end }}
 {{- end }}
 
+{{- $oldKeys := list }}
 {{- range $role, $field := $fields }}
   {{- with lookup "apps/v1" "StatefulSet" $.Release.Namespace $role }}
     {{- $pod := .spec.template.spec }}
@@ -124,17 +125,7 @@
     {{- if and (.status).replicas (eq (empty ($pod.securityContext).runAsUser) (empty $v.arbitraryUser)) }}
       {{- fail (printf "arbitraryUser: the private files of the StatefulSet %s belong to its current user; keep the value %t" $role (empty $v.arbitraryUser)) }}
     {{- end }}
-    {{- $keySecret := $v.clusterKey.existingSecret | default "cluster-key" }}
-    {{- range $pod.volumes }}
-      {{- $mounted := dig "secret" "secretName" $keySecret . }}
-      {{- if and (eq .name "cluster-key") (ne $mounted $keySecret) }}
-        {{- $old := lookup "v1" "Secret" $.Release.Namespace $mounted | dig "data" "cluster.key" "" | b64dec | trim }}
-        {{- $new := lookup "v1" "Secret" $.Release.Namespace $keySecret | dig "data" "cluster.key" "" | b64dec | trim }}
-        {{- if and $old (ne $old $new) }}
-          {{- fail (printf "clusterKey.existingSecret: the Secret %s does not hold the key of the Secret %s, which the disks need; keep the previous value, or copy the key" $keySecret $mounted) }}
-        {{- end }}
-      {{- end }}
-    {{- end }}
+    {{- $oldKeys = append $oldKeys (include "haystore.mountedKey" $pod) }}
     {{- /* Old and new pods must be able to connect during the rollout. Pods in maintenance have no such flags. */}}
     {{- $container := first $pod.containers }}
     {{- $flags := concat ($container.command | default list) ($container.args | default list) }}
@@ -171,4 +162,15 @@
       {{- end }}
     {{- end }}
   {{- end }}
+{{- end }}
+
+{{- $newKey := $v.clusterKey.existingSecret | default "cluster-key" }}
+{{- if without $oldKeys "" $newKey }}
+  {{- /* During a rollout, some pods still use the Secret before that of their StatefulSet or Deployment. */}}
+  {{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+    {{- if and (eq (dig "metadata" "labels" "app" "" .) "haystore") (has (.status).phase (list "Pending" "Running")) }}
+      {{- $oldKeys = append $oldKeys (include "haystore.mountedKey" .spec) }}
+    {{- end }}
+  {{- end }}
+  {{- range without $oldKeys "" $newKey | uniq }}{{ include "haystore.checkKeyChange" (list $ . $newKey) }}{{ end }}
 {{- end }}

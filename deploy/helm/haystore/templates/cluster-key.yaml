@@ -14,7 +14,7 @@
   {{- end }}
   {{- range $claims.items }}
     {{- if regexMatch "^(data|warm)-(master|volume-server|filer|server)-[0-9]+$" .metadata.name }}
-      {{- fail (printf "clusterKey.existingSecret: the claim %s exists but the Secret cluster-key does not, and a new key cannot open its data; create the Secret from your copy of the key, or delete the claims" .metadata.name) }}
+      {{- fail (printf "clusterKey.existingSecret: the claim %s exists but the Secret cluster-key does not, and a new key cannot open its data; name the Secret of the latest rotation, create the Secret from your copy of the key, or delete the claims" .metadata.name) }}
     {{- end }}
   {{- end }}
   {{- $lines := printf "haystore-cluster-key 1\ncluster %s\nseed %s\n" uuidv4 (randBytes 32 | sha256sum) }}
