@@ -16,7 +16,7 @@ CARGO = cargo --locked
 INTEROP = HAY_COCKROACH='$(CURDIR)/.cache/cockroach/bin/cockroach' HAY_MINIO='$(CURDIR)/.cache/minio/bin/minio' HAY_VAULT='$(CURDIR)/.cache/vault/bin/vault'
 
 .NOTPARALLEL:
-.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade soak fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
+.PHONY: help run cluster build build-quick install package image check test test-interop test-kubernetes test-upgrade soak soak-e2e soak-crates soak-volumes soak-clients fuzz bench setup setup-tests setup-interop setup-bench lint lint-scripts lint-console fmt deny
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' Makefile | expand -t 22
@@ -70,13 +70,22 @@ test-upgrade: setup-tests setup-interop $(if $(HAY_BINARY),,build-quick) ## Upgr
 	.cache/python/bin/python -B -m pytest --quiet --capture=no --tb=short tests/s3/upgrade.py -k '$(T)'
 
 # Link-time optimisation would compile all dependencies again for every test binary.
-soak: export CARGO_PROFILE_RELEASE_LTO = false
-soak: setup-tests setup-interop build ## Run the tests at full size, and print their timing statistics
+soak-%: export CARGO_PROFILE_RELEASE_LTO = false
+soak: soak-e2e soak-crates soak-volumes soak-clients ## Run the tests at full size, for many hours
+soak-e2e soak-crates soak-volumes soak-clients: setup-tests setup-interop build
+
+soak-e2e:
+	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
+
+soak-crates:
+	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop,hay-filer/interop -- --nocapture
+
+soak-volumes:
+	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
+
+soak-clients:
 	@sh scripts/setup.sh soak
 	@sh scripts/setup-interop.sh soak
-	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release -p hay-e2e --features interop -- --nocapture
-	HAY_SOAK=1 $(INTEROP) $(CARGO) test --release --workspace --exclude hay-e2e --exclude hay-volume-server --features hay-bucket/interop,hay-filer/interop -- --nocapture
-	HAY_SOAK=1 HAY_STEPS=3 HAY_SEEDS=100000 HAY_NEEDLES=10000000 $(CARGO) test --release -p hay-volume-server -- --nocapture --test-threads=1
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 -m soak
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend postgres -m 'not interop and not soak'
 	HAY_BINARY=target/release/hay .cache/python/bin/python -B -m pytest tests/s3 --backend distributed -m 'not interop and not soak'
