@@ -107,6 +107,16 @@ class Release:
     def wait_until_healthy(self) -> None:
         self.wait_for_rollout()
         wait_for("`hay cluster status` to succeed", lambda: self.hay("cluster", "status"))
+        self.forget_unanswered_connections()
+
+    def forget_unanswered_connections(self) -> None:
+        """For two minutes, the kernel would send a connection with the same source port to the same dead pod."""
+        argv = self.cluster.command(["conntrack", "--delete", "--proto=tcp", "--dport=8080", "--state=SYN_SENT"])
+        result = subprocess.run(argv, env=self.cluster.environment, capture_output=True, text=True, check=False)
+        # The command also fails if nothing matches.
+        assert "have been deleted" in result.stderr, result.stderr
+        if result.stdout:
+            print(f"    {len(result.stdout.splitlines())} unanswered connections forgotten", flush=True)
 
     def pods(self, role: str = "") -> list[dict[str, Any]]:
         selector = f"app=haystore,role={role}" if role else "app=haystore"
