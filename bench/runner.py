@@ -128,7 +128,7 @@ class Runner:
 
         store.before_slice(row)
         before = counters()
-        summary, numbers = store.run_slice(row, self.slice_seconds, seed)
+        summary, numbers = store.run_slice(row, max(self.slice_seconds, row.slice_seconds_min), seed)
         ended = time.monotonic()
         is_settled = store.settle(SETTLE_AFTER_SLICE_SECONDS_MAX)
         settle_seconds = time.monotonic() - ended

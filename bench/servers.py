@@ -94,7 +94,16 @@ def haystore_s3(group: Group, hay: Path) -> Endpoint:
 def _s3_endpoint(group: Group, address: str, key: tuple[str, str]) -> Endpoint:
     """Creates the bucket."""
     endpoint = Endpoint(address, "/bench", s3_key=key)
-    group.wait_for(lambda: endpoint.send("PUT", "", b""))
+
+    def create() -> None:
+        try:
+            endpoint.send("PUT", "", b"")
+        except BenchError as error:
+            # A cluster that is still starting can create the bucket and yet answer with an error.
+            if "BucketAlreadyOwnedByYou" not in str(error):
+                raise
+
+    group.wait_for(create)
     return endpoint
 
 

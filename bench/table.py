@@ -57,7 +57,8 @@ def render(results: Results) -> str:
     slices = f"{setup.pairs} of {setup.slice_seconds} s" if is_timed else str(setup.pairs)
     # The commit, in parentheses, stays in results.json.
     systems = [side.version.partition(" (")[0] for row in results.rows for side in row.sides]
-    versions = dict.fromkeys(systems + setup.tools)
+    is_used = {"wrk": is_timed, "PostgreSQL": any("postgres" in row.name for row in results.rows)}
+    versions = dict.fromkeys(systems + [tool for tool in setup.tools if is_used.get(tool.split()[0], True)])
     caption = (
         f"{setup.cpu_model}, {setup.cores} cores, {setup.memory_bytes / GIB:.0f} GiB, Linux {setup.kernel}, "
         f"{setup.file_system}. Slices: {slices}. "
