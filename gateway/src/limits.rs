@@ -210,6 +210,9 @@ pub const SPILL_PREFERRED_BYTES_MIN: usize = 8 * KIB;
 pub const SPILL_TAIL_BYTES: usize = 4 * KIB;
 /// Spilling stops if it would leave less than this above the free-space reserve.
 pub const SPILL_HEADROOM_BYTES: u64 = 64 * MIB as u64;
+/// A spill write that takes this long counts as hung, and idle bodies are evicted instead. A disk that is merely
+/// busy can take seconds. This must stay well below `BODY_MEMORY_TIMEOUT`.
+pub const SPILL_STUCK_AFTER: Duration = Duration::from_secs(15);
 /// How long spilling is suspended after a failed write.
 pub const SPILL_RETRY_PAUSE: Duration = Duration::from_secs(1);
 

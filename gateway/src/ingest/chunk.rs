@@ -265,6 +265,7 @@ mod tests {
                 preferred_min: 0,
                 buffer_max: 0,
                 pause: Duration::ZERO,
+                stuck_after: Duration::from_secs(3),
             },
         };
         let memory = UploadMemory::new(limits, clock.clone(), gauge.clone(), None);

@@ -12,7 +12,7 @@
 //! Only a few spills run at once.
 //!
 //! Spilling can be unavailable: not configured, out of space, after a failed write, or while a write has been
-//! pending for `evict_after_idle`. An idle body in a slot moves back to the growing pool if it fits. As a
+//! pending for `stuck_after`. An idle body in a slot moves back to the growing pool if it fits. As a
 //! last resort, a buffer is evicted: first one that only trickles, which is never idle for long and could
 //! hold its memory forever, and then the one idle longest beyond `evict_after_idle`. A *complete* buffer,
 //! which holds a chunk that is being stored, is never spilled or evicted, because it will be released anyway.
@@ -37,8 +37,7 @@ pub(crate) struct LedgerLimits {
     pub(crate) slots: usize,
     /// While others wait, a buffer idle for this long may be spilled or lose its slot.
     pub(crate) spill_after_idle: Duration,
-    /// While others wait and spilling is unavailable, a buffer idle for this long may be evicted. A spill
-    /// pending for this long also makes spilling unavailable.
+    /// While others wait and spilling is unavailable, a buffer idle for this long may be evicted.
     pub(crate) evict_after_idle: Duration,
     /// Maximum time that a body waits for memory, since the current holders may be slow.
     pub(crate) wait_max: Duration,
@@ -59,6 +58,8 @@ pub(crate) struct SpillLimits {
     pub(crate) buffer_max: usize,
     /// How long spilling is suspended after a failed write.
     pub(crate) pause: Duration,
+    /// A spill pending for this long makes spilling unavailable.
+    pub(crate) stuck_after: Duration,
 }
 
 /// Identifies a buffer.
@@ -409,7 +410,7 @@ impl Ledger {
     fn is_stuck(&self, now: Duration) -> bool {
         self.pending_spills
             .first()
-            .is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.evict_after_idle)
+            .is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.spill.stuck_after)
     }
 
     fn choose_for_spill(&self, now: Duration, pools: &'static [Pool]) -> Option<HolderId> {

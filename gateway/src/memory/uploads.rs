@@ -452,6 +452,7 @@ mod tests {
                 preferred_min: 0,
                 buffer_max: 0,
                 pause: Duration::ZERO,
+                stuck_after: Duration::from_secs(3),
             },
         };
         (UploadMemory::new(limits, clock.clone(), BufferGauge::default(), None), clock)

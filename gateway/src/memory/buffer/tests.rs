@@ -46,6 +46,7 @@ fn tight_limits() -> LedgerLimits {
             preferred_min: 8 * KIB,
             buffer_max: CHUNK,
             pause: Duration::from_secs(1),
+            stuck_after: Duration::from_secs(1),
         },
     }
 }

@@ -10,7 +10,14 @@ const LIMITS: LedgerLimits = LedgerLimits {
     spill_after_idle: Duration::from_millis(10),
     evict_after_idle: Duration::from_secs(3),
     wait_max: Duration::from_secs(60),
-    spill: SpillLimits { bytes: 0, concurrency: 0, preferred_min: 0, buffer_max: 0, pause: Duration::ZERO },
+    spill: SpillLimits {
+        bytes: 0,
+        concurrency: 0,
+        preferred_min: 0,
+        buffer_max: 0,
+        pause: Duration::ZERO,
+        stuck_after: Duration::from_secs(3),
+    },
 };
 /// Limits that enable spilling.
 const SPILL: SpillLimits = SpillLimits {
@@ -19,6 +26,7 @@ const SPILL: SpillLimits = SpillLimits {
     preferred_min: 2 * KIB,
     buffer_max: CHUNK,
     pause: Duration::from_secs(1),
+    stuck_after: Duration::from_secs(4),
 };
 const LIMITS_WITH_SPILLING: LedgerLimits = LedgerLimits { spill: SPILL, ..LIMITS };
 const CHUNK: usize = 16 * KIB;
@@ -377,8 +385,8 @@ fn longest_idle_is_evicted_while_a_spill_hangs() {
     let second = ledger.register();
     assert!(!ledger.grow(second, CHUNK));
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, ids[..2]);
-    assert_eq!(ledger.rebalance(at(7_999)), Changes::default(), "pending spills may still finish");
-    let changes = ledger.rebalance(at(8_000));
+    assert_eq!(ledger.rebalance(at(8_999)), Changes::default(), "pending spills may still finish");
+    let changes = ledger.rebalance(at(9_000));
     assert_eq!(changes.granted, [first, second]);
     assert_eq!(changes.evicted, ids[2..4]);
     assert_eq!(changes.to_spill, [], "no spill starts on a hung disk");
@@ -387,13 +395,13 @@ fn longest_idle_is_evicted_while_a_spill_hangs() {
     let (third, fourth) = (ledger.register(), ledger.register());
     assert!(ledger.grow(third, CHUNK));
     assert!(!ledger.grow(fourth, CHUNK));
-    let changes = ledger.rebalance(at(8_000));
+    let changes = ledger.rebalance(at(9_000));
     assert_eq!(changes, Changes { granted: vec![fourth], evicted: vec![ids[4]], to_spill: vec![] });
     // Its client resumes, which cancels the spill and makes spilling available again.
-    ledger.mark_active(ids[1], false, at(8_000));
+    ledger.mark_active(ids[1], false, at(9_000));
     let fifth = ledger.register();
     assert!(!ledger.grow(fifth, CHUNK));
-    assert_eq!(ledger.rebalance(at(8_000)).to_spill, [ids[5]]);
+    assert_eq!(ledger.rebalance(at(9_000)).to_spill, [ids[5]]);
 }
 
 #[test]
