@@ -8,7 +8,7 @@ from release import TIMEOUT_SECONDS, Release, wait_for
 
 TIMEOUT = f"--timeout={TIMEOUT_SECONDS}s"
 SIDECARS = {"provisionerImage": "csi-provisioner", "registrarImage": "csi-node-driver-registrar"}
-WRITERS = {"a": "node-1", "b": "node-2"}
+WRITERS = ["a", "b"]
 # One file stays open throughout. Any failed call ends the pod.
 WRITER = """
 exec 3>/volume/$0.log
@@ -58,7 +58,9 @@ def create_claim(release: Release, name: str, **fields: str) -> None:
     create(release, "PersistentVolumeClaim", name, spec | fields)
 
 
-def start_pod(release: Release, name: str, node: str, claim: str, script: str) -> None:
+def start_pod(release: Release, name: str, node_index: int, claim: str, script: str) -> None:
+    # An earlier scenario replaces one of the nodes.
+    node = release.kubectl("get", "nodes", "--output=jsonpath={.items[*].metadata.name}").split()[node_index]
     container = {
         "name": "main",
         "image": f"haystore:{release.image_tag}",
@@ -100,8 +102,8 @@ def check_sharing(release: Release) -> None:
 
 def share_during_restarts(release: Release, driver: Release) -> None:
     create_claim(release, "shared", storageClassName="haystore")
-    for pod, node in WRITERS.items():
-        start_pod(release, pod, node, "shared", WRITER)
+    for index, pod in enumerate(WRITERS):
+        start_pod(release, pod, index, "shared", WRITER)
     check_sharing(release)
     driver.kubectl("delete", "pods", "--selector=app=haystore-csi,role=node")
     check_sharing(release)
@@ -120,7 +122,7 @@ def read_with_pod_identity(release: Release, path: str) -> None:
     spec = {"accessModes": ["ReadWriteMany"], "capacity": {"storage": "1Gi"}, "csi": source}
     create(release, "PersistentVolume", "existing", spec)
     create_claim(release, "existing", storageClassName="", volumeName="existing")
-    start_pod(release, "reader", "node-1", "existing", "exec sleep infinity")
+    start_pod(release, "reader", 0, "existing", "exec sleep infinity")
     for pod in WRITERS:
         expected = release.kubectl("logs", pod)
         assert shell(release, "reader", f"cat /volume/{pod}.log") == expected
