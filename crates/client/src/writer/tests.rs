@@ -98,7 +98,8 @@ async fn successful_hedge_clears_suspected_servers() {
     assert_eq!((next.volume, next.hedges), (VolumeId(4), 0));
 }
 
-#[tokio::test]
+/// With real time, a busy machine could reach the timeout before all hedges have started.
+#[tokio::test(start_paused = true)]
 async fn concurrent_writes_succeed_with_limited_hedge_budget() {
     let fixture = fixture(&PAIRS);
     fixture.hang(0, true);
