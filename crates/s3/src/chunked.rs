@@ -131,9 +131,9 @@ impl ChunkedDecoder {
         }
         let text = str::from_utf8(&self.text).map_err(|_| malformed_trailer("is not text"))?;
         // Clients differ in their line breaks and empty lines.
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        let mut lines = text.lines().map(trim).filter(|line| !line.is_empty());
         let mut value_of = |expected: &str| match lines.next().and_then(|line| line.split_once(':')) {
-            Some((name, value)) if name.eq_ignore_ascii_case(expected) => Ok(value.trim()),
+            Some((name, value)) if name.eq_ignore_ascii_case(expected) => Ok(trim(value)),
             _ => Err(malformed_trailer(&format!("has no {expected}"))),
         };
         let mut found = None;
@@ -151,6 +151,11 @@ impl ChunkedDecoder {
             None => Ok(found),
         }
     }
+}
+
+/// Unlike [`str::trim`], this removes only what HTTP counts as white space.
+fn trim(text: &str) -> &str {
+    text.trim_matches([' ', '\t', '\r'])
 }
 
 fn malformed(reason: &str) -> Failure {
@@ -207,14 +212,20 @@ mod tests {
             prop_assert_eq!(data, vec![b'a'; 66_560]);
             prop_assert_eq!(trailer.as_ref().map(checksum::encode), has_trailer.then(|| "sOO8/Q==".to_owned()));
         }
+    }
 
-        #[test]
-        fn changed_or_truncated_signed_body_is_refused(from_end in prop_oneof![5..1500usize, 5..66_900usize]) {
-            let mut body = streaming_example(true).1;
-            let at = body.len() - from_end;
-            prop_assert!(decode_example(true, &body[..at], &[4096]).is_err());
+    #[test]
+    fn changed_or_truncated_signed_body_is_refused() {
+        let mut body = streaming_example(true).1;
+        // The final line breaks are optional.
+        for at in 0..body.len() - 4 {
+            if body[at..].starts_with(b"aaaa") && at % 1000 != 0 {
+                continue;
+            }
+            assert!(decode_example(true, &body[..at], &[4096]).is_err(), "truncated at {at}");
             body[at] ^= 1;
-            prop_assert!(decode_example(true, &body, &[4096]).is_err());
+            assert!(decode_example(true, &body, &[4096]).is_err(), "changed at {at}");
+            body[at] ^= 1;
         }
     }
 
