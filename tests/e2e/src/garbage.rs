@@ -265,9 +265,12 @@ async fn garbage_collection_of_merged_copies_keeps_both_files() {
         let used_volume_ids =
             volumes.iter().filter(|volume| volume["needles"] != 0 || volume["garbage_bytes"] != 0);
         let used_volume_ids: Vec<String> = used_volume_ids.map(|volume| volume["id"].to_string()).collect();
-        match sum(&volumes, "garbage_bytes") {
-            garbage if garbage >= bytes => Ok(used_volume_ids),
-            garbage => Err(format!("{garbage} of {bytes} bytes: {volumes:?}")),
+        // The server compacts volumes with much garbage by itself, so count what is live.
+        match sum(&volumes, "size_bytes") - sum(&volumes, "garbage_bytes") {
+            live if (bytes..bytes + (1 << 20)).contains(&live) && sum(&volumes, "needles") == chunks => {
+                Ok(used_volume_ids)
+            }
+            live => Err(format!("{live} live bytes instead of {bytes}: {volumes:?}")),
         }
     });
     seal_and_compact(&server, &used_volume_ids);
