@@ -227,7 +227,10 @@ impl Row for ChangeRow {
                 actor: None,
                 event: None,
             }),
-            _ => decode_current(bytes),
+            _ => match decode_current(bytes)? {
+                Self { actor: None, .. } => Err(DecodeRowError::Damaged { row: Self::NAME }),
+                row => Ok(row),
+            },
         }
     }
 }

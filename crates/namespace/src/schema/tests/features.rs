@@ -234,6 +234,10 @@ fn golden_changes() {
             &format!("02050610{M}016101{bytes}010501010700"),
         );
     }
+    let mut without_actor = removed.encode();
+    without_actor[0] = 2;
+    without_actor.extend([0, 0]);
+    assert_eq!(ChangeRow::decode(&without_actor), Err(DecodeRowError::Damaged { row: "change" }));
     check(LastRenameRow { number: 300 }, "01ac02");
     let file = Some(file);
     check(
