@@ -95,3 +95,17 @@ fn corrupt_segment_yields_only_valid_entries_and_no_silent_loss() {
         }
     });
 }
+
+#[test]
+fn gap_is_purged_although_the_next_record_has_too_low_a_term() {
+    let mut bytes = segment(5..10, &mut Choices::seeded(1));
+    let found = scan(&bytes, MARK).unwrap();
+    // Erase the header of entry 6, and the term of entry 7.
+    bytes[found[1].offset as usize..][..HEADER_BYTES].fill(0);
+    bytes[found[2].offset as usize + 24] = 0;
+    fix_checksums(&mut bytes);
+    let id = |index| Some(entry(3, index, 0).log_id);
+    let state = HardState { purged: id(4), ..HardState::default() };
+    let assessment = assert_assessment_is_valid(&bytes, Evidence { state, end_mark: None, applied: id(8) });
+    assert_eq!(assessment.unwrap().purged, id(8));
+}
