@@ -15,9 +15,10 @@ all=("${options[@]}" --workspace)
 first=("${options[@]}" -p hay-cli -p hay-e2e -p hay-bucket -p hay-filer -p hay-volume-server)
 logs=${CARGO_TARGET_DIR:-target}/ci/logs
 
-# Tests that do not depend on the kind of file system keep their files in memory, if there is ample room.
+# Tests that do not depend on the kind of file system keep their files in memory, if it has enough free space.
 export HAY_FAST_TMPDIR=${TMPDIR:-/tmp}
-if [ -z "${TMPDIR:-}${HAY_KEEP:-}" ] && [ "$(df -k --output=avail /dev/shm | tail -n 1)" -ge $((8 << 20)) ]; then
+if [ -z "${TMPDIR:-}${HAY_KEEP:-}" ] && [ "$(df -k --output=avail /dev/shm | tail -n 1)" -ge $((8 << 20)) ] &&
+    ! grep -q ' /dev/shm .*noexec' /proc/mounts; then
     HAY_FAST_TMPDIR=$(mktemp -d /dev/shm/hay.XXXXXX) || exit
     trap 'rm -rf "$HAY_FAST_TMPDIR"' EXIT
     # PostgreSQL runs as another user.
@@ -81,9 +82,8 @@ finish() {
 end_to_end() {
     local status=0
     step "end-to-end tests" rust_tests --test e2e -- --skip interop || status=1
+    TMPDIR=$HAY_FAST_TMPDIR step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
     step "Python package" python_tests clients/python || status=1
-    local -x TMPDIR=$HAY_FAST_TMPDIR
-    step "S3 tests (embedded)" s3_tests -m "not interop and not soak" || status=1
     # PostgreSQL, HTTPS and a cluster, for the tests that depend most on the metadata. `make soak` runs them all.
     step "S3 tests (postgres)" s3_tests --backend postgres -m "not interop and not soak" \
         -k "test_agreement.py or test_listing.py or test_lock.py or test_objects.py or test_versions.py" || status=1

@@ -176,7 +176,7 @@ impl<'a> Walk<'a> {
                 };
                 // Purge as little as possible, because lagging members and the recovery copy need the rest.
                 let id = Some(id_of(&header)).filter(|id| *id <= applied && id.index <= applied.index);
-                // An id with too low a term would not raise the purge position, and the gap would stay in the log.
+                // Too low a term would not raise the purge position, and the gap would stay in the log.
                 let id = id.filter(|id| Some(*id) > self.result.purged);
                 self.result.covered.push(Gap { indexes: self.expected..gap_end, at: self.gap_start() });
                 self.result.purged = self.result.purged.max(id.or(Some(applied)));

@@ -14,7 +14,7 @@ use super::*;
 
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
-/// Each writer runs at least the first number of rounds, and then continues until a merge has won a race.
+/// Each writer runs the minimum, and then continues until a merge has succeeded.
 const ROUNDS: std::ops::Range<u64> = 250..10_000;
 
 /// Applies a background command beside the writers. Every fifth runs exclusively, as on a released filer.
