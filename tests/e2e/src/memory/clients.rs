@@ -40,10 +40,12 @@ async fn work(api: Api, worker: u64, seed: u64, should_stop: Arc<AtomicBool>) ->
     // Sizes on both sides of SMALL_BODY_BYTES_MAX. The larger ones compete with the stalled uploads for chunk
     // buffers.
     const SIZES: [u64; 5] = [100, 4_096, 60_000, 200_000, 1_000_000];
+    // Overwritten contents stay for the grace period. Without a limit, a soak run would fill the disk.
+    const CONTENTS: u64 = 100;
     let mut completed_operations = 0;
     while !should_stop.load(Ordering::SeqCst) {
         let pattern = Pattern::new(
-            seed.wrapping_add((worker << 32) + completed_operations),
+            seed.wrapping_add((worker << 32) + completed_operations % CONTENTS),
             SIZES[(worker + completed_operations) as usize % SIZES.len()],
         );
         let path = format!("memory/w{worker}/f{}", completed_operations % 10);
