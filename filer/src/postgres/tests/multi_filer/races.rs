@@ -14,8 +14,6 @@ use super::*;
 
 const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
-/// Each writer runs the minimum, and then continues until a merge has succeeded.
-const ROUNDS: std::ops::Range<u64> = 250..10_000;
 
 /// Applies a background command beside the writers. Every fifth runs exclusively, as on a released filer.
 async fn apply_background(filer: &Arc<Postgres>, op: Op) -> Reply {
@@ -57,16 +55,16 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
     let url = Server::shared().database();
     let (filers, deleted) = runtime().block_on(async {
         let filers = filers(&url, 3).await;
-        let has_merged = Arc::new(AtomicBool::new(false));
+        let passes = tokio::sync::watch::Sender::new(0);
         let writers = (0..WRITERS).map(|tenant| {
             let (filer, mut random) =
                 (filers[usize::from(tenant)].clone(), StdRng::seed_from_u64(tenant.into()));
-            let has_merged = has_merged.clone();
+            let mut passes = passes.subscribe();
             tokio::spawn(async move {
-                for round in 0..ROUNDS.end {
-                    if round >= ROUNDS.start && has_merged.load(Ordering::Relaxed) {
-                        break;
-                    }
+                for round in 0..250u64 {
+                    // If the writers ran far ahead, their garbage would slow the scan for duplicates, and
+                    // its result would always be outdated.
+                    passes.wait_for(|passes| *passes >= round / 10 * 3).await.unwrap();
                     let n = 1 + round * u64::from(WRITERS) + u64::from(tenant);
                     let content = random.random_range(0..CONTENTS);
                     let path = format!("f{content}");
@@ -85,11 +83,13 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
         let is_done = AtomicBool::new(false);
         let background = async {
             let (mut deleted, mut random) = (BTreeSet::new(), StdRng::seed_from_u64(9));
+            let mut has_merged = false;
             while !is_done.load(Ordering::Relaxed) {
-                has_merged.fetch_or(merge_first_duplicates(&filers[0]).await, Ordering::Relaxed);
+                has_merged |= merge_first_duplicates(&filers[0]).await;
                 deleted.extend(collect(&filers[0], random.random()).await);
+                passes.send_modify(|passes| *passes += 1);
             }
-            assert!(has_merged.load(Ordering::Relaxed), "no merge happened during the race");
+            assert!(has_merged, "no merge happened during the race");
             deleted
         };
         let writing = async {
@@ -108,7 +108,7 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
     }
     runtime().block_on(async {
         for (tenant, content) in (0..WRITERS).flat_map(|tenant| (0..CONTENTS).map(move |c| (tenant, c))) {
-            let n = 1 + ROUNDS.end * u64::from(WRITERS) + u64::from(tenant) * CONTENTS + content;
+            let n = 2_000 + u64::from(tenant) * CONTENTS + content;
             filers[0].propose(client(tenant, 9, n, delete(&format!("f{content}"), false))).await.unwrap();
         }
         while !collect(&filers[0], true).await.is_empty() {}
