@@ -90,13 +90,13 @@ end_to_end() {
     return $status
 }
 
-# Cargo runs one crate's tests at a time, and many of them wait for timers. Two runs keep the cores busy.
+# Cargo runs one crate's tests at a time, and many of them wait for timers. Three runs keep the cores busy.
 stores=(store:: postgres::)
-store_tests() {
-    step "unit tests of the stores" rust_tests --lib -- --skip interop "${stores[@]}" &&
-        step doctests cargo test "${all[@]}" --doc
-}
-other_tests() { step "other unit tests" rust_tests --lib -- --skip interop "${stores[@]/#/--skip=}"; }
+longest=released_stores_open_and_accept_writes
+store_tests() { step "unit tests of the stores" rust_tests --lib -- --skip interop "${stores[@]}"; }
+longest_test() { step "released stores" rust_tests --lib -- $longest && step doctests cargo test "${all[@]}" --doc; }
+remaining_tests() { step "other unit tests" rust_tests --lib -- --skip interop --skip $longest "${stores[@]/#/--skip=}"; }
+other_tests() { run_beside longest_test remaining_tests; }
 crates() {
     step "build and clippy of the unit tests" nice -n 19 cargo test "${all[@]}" --lib --examples --no-run &&
         run_beside store_tests other_tests
