@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs one Rust test program of `make test`.
 case ${CARGO_PKG_NAME#hay-} in
-    # These spend most of their time in fsync. Their tests of power loss use a simulated disk or edit the files.
+    # These call fsync often. Their tests of power loss use a simulated disk or edit the files.
     cli | consensus | filer | master) export TMPDIR="${HAY_FAST_TMPDIR:?}" ;;
 esac
 # Reporting times is an unstable option. The variable that allows it reaches no compiler.

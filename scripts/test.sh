@@ -15,7 +15,7 @@ all=("${options[@]}" --workspace)
 first=("${options[@]}" -p hay-cli -p hay-e2e -p hay-bucket -p hay-filer -p hay-volume-server)
 logs=${CARGO_TARGET_DIR:-target}/ci/logs
 
-# Tests that do not depend on the kind of file system keep their files in memory, if it has enough free space.
+# Tests that do not depend on the kind of file system keep their files in /dev/shm, if it has 8 GiB free.
 export HAY_FAST_TMPDIR=${TMPDIR:-/tmp}
 if [ -z "${TMPDIR:-}${HAY_KEEP:-}" ] && [ "$(df -k --output=avail /dev/shm | tail -n 1)" -ge $((8 << 20)) ] &&
     ! grep -q ' /dev/shm .*noexec' /proc/mounts; then
