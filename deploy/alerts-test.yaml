@@ -273,6 +273,25 @@ tests:
           - {labels: '{alertname="HaystoreCertificateExpires", certificate="gateway"}', value: 1}
           - {labels: '{alertname="HaystoreCertificateReloadFails", certificate="internal"}', value: 1}
 
+  - name: One process misses the last step of a key rotation
+    interval: 1m
+    input_series:
+      - *healthy0
+      - *healthy1
+      - *healthy2
+      - *healthy3
+      - *healthy4
+      - *healthy5
+      - {series: 'hay_cluster_key_steps{namespace="a", instance="first"}', values: 2x9 3x120}
+      - {series: 'hay_cluster_key_steps{namespace="a", instance="last"}', values: 2x39 3x90}
+      - {series: 'hay_cluster_key_steps{namespace="a", instance="missed"}', values: 2x130}
+      - {series: 'hay_cluster_key_steps{namespace="b", instance="unrotated"}', values: 0x130}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="HaystoreClusterKeyOutdated", namespace="a", instance="missed"}', value: 1}
+
   - name: Each remaining fault starts after an hour
     interval: 1m
     input_series:

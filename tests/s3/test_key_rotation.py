@@ -232,8 +232,15 @@ def check_secrets(server, target, identity):
     def reencrypted():
         return sum(map(int, re.findall(r"re-encrypted changed=(\d+)", server.logs())))
 
+    def reported_steps():
+        return int(re.search(r"\nhay_cluster_key_steps (\d+)", tenant.admin("GET", "../../metrics").text)[1])
+
     signing = webhook_secret()
-    rotate("add", "activate")
+    assert reported_steps() == 0
+    rotate("add")
+    assert reported_steps() == 1
+    rotate("activate")
+    assert reported_steps() == 2
     write_and_read(session, bucket)
     assert webhook_secret() == signing
     target.set(new_secret=True)
@@ -242,6 +249,7 @@ def check_secrets(server, target, identity):
     rotate("retire", "add", "activate")
     unretired_key = file.read_text()
     rotate("retire")
+    assert reported_steps() == 6
     wait_for(reencrypted, 2)
     target.watch("/")
     for key in tenant, imported:

@@ -9,10 +9,12 @@ use hay_proto::rpc::rotation::Step;
 
 use crate::directory::{Credentials, DataDirectory, DirectoryError, read_small_file};
 
-/// Lets the operator see which step of a rotation this process has reached.
-pub(crate) fn log_step(key: &ClusterKey) {
-    if let Some(step) = key.seeds().last_step() {
-        let fingerprint = key.seeds().current().fingerprint();
+/// Lets the operator see which step of a rotation this process has reached. Needs the metrics recorder.
+pub(crate) fn report_step(key: &ClusterKey) {
+    let seeds = key.seeds();
+    metrics::gauge!("hay_cluster_key_steps").set(seeds.step_count() as f64);
+    if let Some(step) = seeds.last_step() {
+        let fingerprint = seeds.current().fingerprint();
         tracing::info!(step = step.name(), %fingerprint, "cluster key loaded");
     }
 }

@@ -137,6 +137,11 @@ impl Seeds {
         }
     }
 
+    /// The steps of all rotations so far.
+    pub fn step_count(&self) -> usize {
+        3 * self.retired.len() + 2 * usize::from(self.previous.is_some()) + usize::from(self.next.is_some())
+    }
+
     /// Returns the seeds after `step`. Repeating the last step changes nothing.
     pub fn after(&self, step: Step, random: &dyn Random) -> Result<Self, RotationError> {
         let mut seeds = self.clone();

@@ -79,10 +79,10 @@ where
         let disk: SharedDisk = RealDisk::shared();
         let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
         let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
-        crate::rotation::log_step(&key);
         let guard = Arc::new(Guard::new(&key, clock.clone()));
         let metrics =
             PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+        crate::rotation::report_step(&key);
         let tls = InternalTls::new(flags.tls.settings(flags.insecure_no_tls)?, &key, role, clock.clone())?;
         tokio::spawn(tls.clone().watch());
         let during_startup = stop.during_startup()?;

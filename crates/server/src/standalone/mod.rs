@@ -74,7 +74,6 @@ async fn serve_until(
         None if directory.is_new() => ClusterKey::load_or_create(disk.as_ref(), &key_path, random.as_ref())?,
         None => anyhow::bail!("{} is missing; restore it from a backup", key_path.display()),
     };
-    crate::rotation::log_step(&key);
     crate::rotation::check_key(disk.as_ref(), &directory, &key)?;
     let (credentials, is_new) = Credentials::for_directory(
         disk.as_ref(),
@@ -88,6 +87,7 @@ async fn serve_until(
 
     let metrics =
         PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+    crate::rotation::report_step(&key);
     let env = Environment { disk: disk.clone(), clock, random, key: Arc::new(key), metrics: metrics.clone() };
     let token = hay_filer::TokenHash(credentials.stored_hash(&env.key));
     let listeners = hay_gateway::Listeners { http: listener, s3: s3_listener };

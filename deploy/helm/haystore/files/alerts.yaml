@@ -167,3 +167,7 @@ groups:
         expr: rate(hay_tls_reload_failures_total[5m]) > 0
         for: 10m
         annotations: {summary: "{{ $labels.instance }} cannot load its new {{ $labels.certificate }} certificate and still uses the old one", read: "docs/operations/monitoring.md#certificates"}
+      - alert: HaystoreClusterKeyOutdated
+        expr: hay_cluster_key_steps < on (namespace) group_left () max by (namespace) (hay_cluster_key_steps)
+        for: 1h
+        annotations: {summary: "{{ $labels.instance }} has missed a step of a key rotation, and may still accept a retired key", read: "docs/operations/key-rotation.md"}
