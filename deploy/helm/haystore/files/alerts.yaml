@@ -170,4 +170,4 @@ groups:
       - alert: HaystoreClusterKeyOutdated
         expr: hay_cluster_key_steps < on (namespace) group_left () max by (namespace) (hay_cluster_key_steps)
         for: 1h
-        annotations: {summary: "{{ $labels.instance }} has missed a step of a key rotation, and may still accept a retired key", read: "docs/operations/key-rotation.md"}
+        annotations: {summary: "{{ $labels.instance }} has missed a step of a key rotation, and may still accept a retired key", read: "docs/operations/key-rotation.md#check-each-step"}
