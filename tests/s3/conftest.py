@@ -61,7 +61,8 @@ def server(new_server):
         yield server
         server.group.require_running()
         assert "panicked" not in server.logs()
-        assert not re.search("internal call rejected.*forbidden", server.logs()), "a denial was logged"
+        denial = "internal call rejected.*(forbidden|unauthenticated)"
+        assert not re.search(denial, server.logs()), "a denial was logged"
 
 
 @pytest.fixture

@@ -232,8 +232,9 @@ fn overloaded(rpc: Rpc, max: usize) -> Status {
 fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
     let failure = to_failure(status);
     let (service, method, code) = (rpc.service(), rpc.name(), failure.code.as_str());
-    // The filer denies users' requests in the normal course, and any user could fill the log with them.
-    let is_user_denied = caller.is_some() && service == "filer" && failure.code == ErrorCode::Forbidden;
+    // The filer denies users' requests in the normal course, and any client could fill the log with them.
+    let is_denial = matches!(failure.code, ErrorCode::Forbidden | ErrorCode::Unauthenticated);
+    let is_user_denied = is_denial && caller.is_some() && service == "filer";
     let caller = || caller.map(|peer| tracing::field::display(format!("{} {}", peer.role, peer.node)));
     match failure.code {
         ErrorCode::Internal | ErrorCode::Corrupt => {
