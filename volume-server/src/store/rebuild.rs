@@ -16,10 +16,10 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 
-use hay_common::disk::Disk;
+use hay_common::disk::{Disk, OpenMode, read_exact_at};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::SizeClass;
-use hay_needle::{SUPERBLOCK_BYTES, State};
+use hay_needle::{SUPERBLOCK_BYTES, State, Superblock};
 
 use super::appender;
 use super::error::{At, StoreError};
@@ -211,9 +211,30 @@ pub(super) fn finished_rewrite_state(
     let unusable = |reason: String| StoreError::Unusable { path: path.clone(), reason };
     let state = State::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
     match state.volume == id {
+        // Check twice, because the disk may also return wrong bytes for the other files.
+        true if (0..2).all(|_| is_foreign_state(disk, dir, &state)) => {
+            Err(unusable("the disk returned the state of another incarnation of the volume".to_owned()))
+        }
         true => Ok((!state.filling || is_disabled(Rule::CompleteCopySurvives)).then_some(state)),
         false => Err(unusable(format!("the file belongs to volume {}", state.volume))),
     }
+}
+
+/// Whether the other files show that `state` is not the rewrite's own. A misdirected read or write can supply the old
+/// file's state, which would pass for a finished rewrite. The new data file may not exist yet, or any longer.
+fn is_foreign_state(disk: &dyn Disk, dir: &Path, state: &State) -> bool {
+    let new_superblock = || {
+        let file = disk.open(&VolumePaths::rewrite(dir, state.volume).data, OpenMode::Read).ok()?;
+        let mut bytes = vec![0; SUPERBLOCK_BYTES];
+        read_exact_at(file.as_ref(), &mut bytes, 0).ok()?;
+        Superblock::decode(&bytes).ok()
+    };
+    let old_state = || {
+        let path = VolumePaths::new(dir, state.volume).state;
+        State::decode(&read_file(disk, &path, recover::STATE_BYTES_MAX).ok()??).ok()
+    };
+    new_superblock().is_some_and(|superblock| !recover::belongs_to(state, &superblock))
+        || old_state().is_some_and(|old| old.incarnation == state.incarnation)
 }
 
 /// Renames the new files into place. Skips those that an earlier attempt already moved.

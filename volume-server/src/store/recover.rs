@@ -213,10 +213,13 @@ fn read_state(
     };
     let found =
         State::decode(&bytes).or_else(|error| correct_state(shared, paths, superblock, &bytes).ok_or(error));
+    // During a rewrite, another incarnation's state is the other file's. Adopting it could finish the rewrite.
+    let rewrite = VolumePaths::rewrite(&paths.dir, superblock.volume).state;
+    let has_rewrite = || shared.disk.file_len(&rewrite).at(&rewrite).map(|len| len.is_some());
     Ok(match found {
         Ok(state) if belongs_to(&state, superblock) => Ok(state),
         // A repeated creation was interrupted between its two files, so nothing was ever appended.
-        Ok(other) if other.volume == superblock.volume && is_empty => {
+        Ok(other) if other.volume == superblock.volume && is_empty && !has_rewrite()? => {
             let epoch = other.epoch.max(superblock.epoch);
             let state = State { incarnation: superblock.incarnation, epoch, ..other };
             atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)?;

@@ -445,6 +445,9 @@ async fn finished_rewrite_is_checked_instead_of_the_old_file() {
     let new = |ending: &str| current(&format!("anew.{ending}"));
     let mut expected_files = files(dir.path());
     fs::copy(current("state"), new("state")).unwrap();
+    let mut old_state = hay_needle::State::decode(&fs::read(current("state")).unwrap()).unwrap();
+    old_state.incarnation = hay_common::ids::Incarnation::from_random(1);
+    fs::write(current("state"), old_state.encode()).unwrap();
     for moved in ["vol", "checkpoint"] {
         fs::rename(current(moved), new(moved)).unwrap();
         let report = check(dir.path());

@@ -2,6 +2,8 @@
 //! return wrong bytes once.
 
 use super::*;
+use crate::store::layout::VolumePaths;
+use crate::store::recover::{Opened, open_at};
 use enumerated::{Coverage, INITIAL_STATES, InitialState};
 use hay_needle::HEADER_BYTES;
 use hay_simulated_disk::Misreads;
@@ -145,4 +147,39 @@ fn partial_cache_hits(machine: &Machine) -> CheckResult {
 #[test]
 fn transient_misreads_and_partial_cache_hits_lose_nothing() {
     println!("{:?}", bad_reads().unwrap());
+}
+
+/// Starts a rewrite of a sealed volume, and puts the old file's state in place of the rewrite's.
+fn misdirected_rewrite() -> (Machine, VolumePaths) {
+    let machine = InitialState::Sealed.machine(FaultLevel::Corruption, Choices::first()).unwrap();
+    let id = InitialState::Sealed.volume();
+    let (old, new) = (VolumePaths::new(Path::new(DIR), id), VolumePaths::rewrite(Path::new(DIR), id));
+    let start = |store: &Store| {
+        let state = store.state(id).unwrap();
+        store.write_initial_files(&new, id, state.epoch, state.class, &state.members, true)
+    };
+    machine.call_store(start).unwrap();
+    machine.disk.corrupt(|image| image.misplace(&new.state, 0, &old.state, 0));
+    (machine, new)
+}
+
+#[test]
+fn old_state_does_not_finish_a_rewrite_at_startup() {
+    // Either the new superblock or the old state file exposes it.
+    for damaged in ["state", "anew.vol"] {
+        let (mut machine, new) = misdirected_rewrite();
+        let damaged =
+            VolumePaths::new(Path::new(DIR), InitialState::Sealed.volume()).data.with_extension(damaged);
+        machine.disk.corrupt(|image| image.flip_bit(&damaged, 200));
+        machine.verify().unwrap();
+        assert_eq!((machine.unreadable, machine.has_broken()), (0, false));
+        assert!(machine.disk.image().paths().any(|path| path == new.data), "the rewrite's files stay");
+    }
+}
+
+#[test]
+fn new_rewrite_does_not_adopt_the_old_state() {
+    let (machine, new) = misdirected_rewrite();
+    let opened = machine.call_store(|store| open_at(&store.shared, InitialState::Sealed.volume(), new));
+    assert!(matches!(opened, Ok(Opened::Broken(broken)) if broken.reason.contains("another incarnation")));
 }
