@@ -105,6 +105,8 @@ const OFFLINE_COMMANDS: &str = "\
 
 fn field_names(path: &str, value: &Value, names: &mut BTreeSet<String>) {
     for (field, inner) in value.as_object().into_iter().flatten() {
+        // This map's keys are server ids, which differ in every run.
+        let field = if path.ends_with(".server_usage") { "ID" } else { field };
         names.insert(format!("{path}.{field}"));
         field_names(&format!("{path}.{field}"), inner, names);
     }
