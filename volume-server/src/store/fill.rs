@@ -76,7 +76,8 @@ impl Store {
             );
             return Err(StoreError::NotFillable { volume: id, reason });
         }
-        if !is_healthy {
+        // An unresolved rewrite refuses the rebuild. A later switch would discard needles filled in place.
+        if !is_healthy || self.unresolved_rewrites.read().contains_key(&id) {
             return rebuild();
         }
         self.check_space_for_fill(id, size_bytes, volume.content.read().end)?;

@@ -181,7 +181,8 @@ pub(super) fn resolve_rewrites(
 }
 
 fn resolve_rewrite(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), StoreError> {
-    match finished_rewrite_state(disk, dir, id)? {
+    // Read twice, because the disk may return wrong bytes only once.
+    match finished_rewrite_state(disk, dir, id).or_else(|_| finished_rewrite_state(disk, dir, id))? {
         Some(state) => rename_into_place(disk, dir, &state),
         None if is_only_remaining_copy(disk, dir, id)? => Err(StoreError::Unusable {
             path: VolumePaths::rewrite(dir, id).data,
@@ -211,17 +212,17 @@ pub(super) fn finished_rewrite_state(
     let unusable = |reason: String| StoreError::Unusable { path: path.clone(), reason };
     let state = State::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
     match state.volume == id {
-        // Check twice, because the disk may also return wrong bytes for the other files.
-        true if (0..2).all(|_| is_foreign_state(disk, dir, &state)) => {
-            Err(unusable("the disk returned the state of another incarnation of the volume".to_owned()))
+        true if is_foreign_state(disk, dir, &state) => {
+            Err(unusable("the file belongs to another incarnation of the volume".to_owned()))
         }
         true => Ok((!state.filling || is_disabled(Rule::CompleteCopySurvives)).then_some(state)),
         false => Err(unusable(format!("the file belongs to volume {}", state.volume))),
     }
 }
 
-/// Whether the other files show that `state` is not the rewrite's own. A misdirected read or write can supply the old
-/// file's state, which would pass for a finished rewrite. The new data file may not exist yet, or any longer.
+/// Whether the other files show that `state` is not the rewrite's own. A misdirected read or write can
+/// supply the old file's state, which would pass for a finished rewrite. The new data file may not exist yet,
+/// or any longer.
 fn is_foreign_state(disk: &dyn Disk, dir: &Path, state: &State) -> bool {
     let new_superblock = || {
         let file = disk.open(&VolumePaths::rewrite(dir, state.volume).data, OpenMode::Read).ok()?;

@@ -147,6 +147,10 @@ impl Store {
             // The fill would copy them back from its sources.
             return Err(AppendError::Filling(id).into());
         }
+        if let Some(reason) = self.unresolved_rewrites.read().get(&id).cloned() {
+            // The next startup may switch to the rewritten file, which would still have the needles.
+            return Err(AppendError::ReadOnly { volume: id, reason }.into());
+        }
         let (done, deleted) = mpsc::sync_channel(1);
         let mut names = names;
         if volume.state.load().sealed.is_none() {

@@ -45,12 +45,13 @@ pub(super) fn repair(
             Some(Fix::Inventory) => recreate_inventory,
             _ => false,
         };
+        finding.is_error |= finding.fix == Some(Fix::Rewrite) && !finding.fixed;
     }
-    for volume_report in report
-        .volumes
-        .iter_mut()
-        .filter(|volume_report| volume_report.findings.iter().any(|finding| finding.fix.is_some()))
-    {
+    // A state file made for a half-finished switch would make the rewrite's own state look foreign.
+    for volume_report in report.volumes.iter_mut().filter(|volume_report| {
+        !unresolved_rewrites.contains_key(&volume_report.id)
+            && volume_report.findings.iter().any(|finding| finding.fix.is_some())
+    }) {
         let Some(cluster) = volume_report.cluster else { continue };
         let config = StoreConfig::new(dir, cluster);
         let space = FreeSpace::new(disk.clone(), dir.to_owned(), config.reserve_bytes).at(dir)?;

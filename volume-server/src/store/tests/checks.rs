@@ -437,6 +437,17 @@ async fn leftovers_are_explained() {
     assert!(unusable.exists());
 }
 
+#[tokio::test]
+async fn repair_leaves_a_volume_whose_rewrite_is_unresolved() {
+    let dir = prepared_directory(false).await;
+    for name in ["00000007.state", "00000007.anew.state"] {
+        fs::write(dir.path().join(name), "x").unwrap();
+    }
+    let before = files(dir.path());
+    assert!(!errors(&repair(dir.path())).is_empty());
+    assert_eq!(changed(&before, &files(dir.path())), Vec::<PathBuf>::new());
+}
+
 /// Simulates a crash between the renames that put a rewritten copy in place.
 #[tokio::test]
 async fn finished_rewrite_is_checked_instead_of_the_old_file() {
