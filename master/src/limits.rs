@@ -82,8 +82,9 @@ pub const GROWTH_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 pub const GROWTH_BACKOFF_DECAY_MIN: Duration = Duration::from_secs(60);
 /// Interval at which the leader counts the volumes that need attention.
 pub const SURVEY_EVERY: Duration = Duration::from_secs(10);
-/// Volumes examined in one survey step, so that a map of a million volumes does not delay heartbeats.
-pub const SURVEY_STEP_VOLUMES: usize = 16 * 1024;
+/// Volumes examined in one survey step, so that a map of a million volumes does not delay heartbeats. The
+/// planner takes up to three steps in a row. A delayed heartbeat makes the survey recheck that server's volumes.
+pub const SURVEY_STEP_VOLUMES: usize = 8 * 1024;
 /// Maximum volumes in one page of faults.
 pub const FAULT_PAGE_VOLUMES_MAX: usize = 1_000;
 /// Maximum characters of a server's message that the reason of a fault quotes, which bounds a page's size.

@@ -64,6 +64,8 @@ pub(crate) struct Planner {
     last_survey: Duration,
     /// When the last run finished planning. A long gap after that means that the process has stalled.
     last_planned: Option<Duration>,
+    /// How long the leader's last run took.
+    last_run_time: Duration,
 }
 
 /// State that is discarded when the leadership changes.
@@ -87,6 +89,7 @@ impl Job for Planner {
     type Error = PlannerError;
 
     async fn run(&mut self, progress: &Progress) -> Result<Next, PlannerError> {
+        let started = self.core.clock.monotonic();
         self.detect_stall();
         self.update_term();
         // Resets the soft state if this is the first call in a new term.
@@ -110,14 +113,15 @@ impl Job for Planner {
         let now = self.core.clock.monotonic();
         self.last_planned = Some(now);
         let next = self.survey_if_due(now, progress).await;
+        self.last_run_time = self.core.clock.monotonic().saturating_sub(started);
         configured.map_err(PlannerError::Configure)?;
         executed?;
         let has_more = has_more_shards? || is_healing || matches!(next, Next::Continue);
-        Ok(if has_more { plan_pause(&self.core).map_or(Next::Continue, Next::Throttle) } else { next })
+        Ok(if has_more { self.pause().map_or(Next::Continue, Next::Throttle) } else { next })
     }
 
     async fn wakeup(&mut self) {
-        if let Some(pause) = plan_pause(&self.core) {
+        if let Some(pause) = self.pause() {
             tokio::time::sleep(pause).await;
         }
         // The leadership channel closes when the Raft group stops. The job then stays on standby.
@@ -143,8 +147,15 @@ impl Planner {
             term_state: TermState::default(),
             last_survey: core.clock.monotonic(),
             last_planned: None,
+            last_run_time: Duration::ZERO,
             core,
         }
+    }
+
+    /// The pause between two runs. A large cluster's leader pauses for as long as it has worked, so that a survey
+    /// or a slow CPU leaves heartbeats half of the time.
+    fn pause(&self) -> Option<Duration> {
+        plan_pause(&self.core).map(|pause| pause.max(self.last_run_time).min(HEARTBEAT_INTERVAL))
     }
 
     /// Restarts the heartbeat timeouts if this process was paused, so that servers are not declared dead for
@@ -226,7 +237,7 @@ impl Planner {
 /// How long the leader must serve heartbeats and leases between two plans.
 fn plan_pause(core: &MasterCore) -> Option<Duration> {
     let open = u32::try_from(core.shared.state.read().open_volumes().count()).unwrap_or(u32::MAX);
-    Some((PLAN_PAUSE_PER_OPEN_VOLUME * open).min(HEARTBEAT_INTERVAL)).filter(|pause| *pause >= PLAN_PAUSE_MIN)
+    Some(PLAN_PAUSE_PER_OPEN_VOLUME * open).filter(|pause| *pause >= PLAN_PAUSE_MIN)
 }
 
 /// Plans and executes until there is nothing left to propose, a pause is due, or a command fails.

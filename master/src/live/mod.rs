@@ -408,9 +408,9 @@ impl LiveState {
     /// Whether a server has sent a full report and a very recent heartbeat. An open stream is not enough,
     /// because a paused or partitioned server has one too.
     pub fn is_responsive(&self, node: NodeId, now: Duration) -> bool {
-        let is_recent =
-            |live_node: &LiveNode| now.saturating_sub(live_node.last_heartbeat) < HEARTBEAT_DISCONNECT_GRACE;
-        self.is_reporting(node, now) && self.nodes.get(&node).is_some_and(is_recent)
+        self.reporting(node, now).is_some_and(|live_node| {
+            now.saturating_sub(live_node.last_heartbeat) < HEARTBEAT_DISCONNECT_GRACE
+        })
     }
 
     /// Whether a server is responsive and not suspected. Such servers are preferred for new volumes and in
@@ -460,11 +460,11 @@ impl LiveState {
     /// Whether a server is considered alive. No server counts as dead until a full timeout has passed in this
     /// term.
     pub fn alive(&self, node: NodeId, now: Duration) -> bool {
-        let last_heartbeat = self
-            .nodes
-            .get(&node)
-            .map_or(self.timeouts_start, |live_node| live_node.last_heartbeat.max(self.timeouts_start));
-        now.saturating_sub(last_heartbeat) < HEARTBEAT_TIMEOUT
+        self.is_within_timeout(self.last_seen(node), now)
+    }
+
+    fn is_within_timeout(&self, last_heartbeat: Duration, now: Duration) -> bool {
+        now.saturating_sub(last_heartbeat.max(self.timeouts_start)) < HEARTBEAT_TIMEOUT
     }
 
     /// The time of a server's last heartbeat, or the start of this term if it has sent none.
@@ -484,7 +484,14 @@ impl LiveState {
 
     /// Whether a server is alive and has sent a complete full report.
     pub fn is_reporting(&self, node: NodeId, now: Duration) -> bool {
-        self.nodes.get(&node).is_some_and(|live_node| live_node.has_full_report) && self.alive(node, now)
+        self.reporting(node, now).is_some()
+    }
+
+    /// A server that [is reporting](Self::is_reporting). The survey calls this for every replica.
+    pub fn reporting(&self, node: NodeId, now: Duration) -> Option<&LiveNode> {
+        let live_node = self.nodes.get(&node)?;
+        (live_node.has_full_report && self.is_within_timeout(live_node.last_heartbeat, now))
+            .then_some(live_node)
     }
 
     /// Whether a server has reported a volume, even if the server is now dead.
@@ -494,10 +501,7 @@ impl LiveState {
 
     /// A server's report of a volume, if the server is alive and has sent a full report.
     pub fn report(&self, node: NodeId, volume: VolumeId, now: Duration) -> Option<&VolumeReport> {
-        self.nodes
-            .get(&node)
-            .filter(|_| self.is_reporting(node, now))
-            .and_then(|live_node| live_node.volumes.get(volume))
+        self.reporting(node, now)?.volumes.get(volume)
     }
 
     /// The servers that have reported in this term.

@@ -139,10 +139,10 @@ enum ServerStatus {
 
 impl ServerStatus {
     fn of(view: &View<'_>, node: NodeId) -> Self {
-        match view.live.node(node) {
-            Some(live_node) if view.live.is_reporting(node, view.now) => Self::Reporting(live_node.session),
-            _ if view.live.alive(node, view.now) => Self::AwaitingReport,
-            _ => Self::Dead,
+        match view.live.reporting(node, view.now) {
+            Some(live_node) => Self::Reporting(live_node.session),
+            None if view.live.alive(node, view.now) => Self::AwaitingReport,
+            None => Self::Dead,
         }
     }
 }

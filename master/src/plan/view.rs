@@ -155,12 +155,13 @@ impl View<'_> {
     /// Whether a replica was rolled back: it is shorter than previously reported, or is the index of an earlier
     /// stripe. The server is unaware of this and reports it as complete.
     pub(crate) fn is_rolled_back(&self, node: NodeId, id: VolumeId) -> bool {
-        self.live.report(node, id, self.now).is_some_and(|report| {
+        let Some(LiveNode { volumes, .. }) = self.live.reporting(node, self.now) else { return false };
+        volumes.get(id).is_some_and(|report| {
             report
                 .tiering
                 .stripe
                 .is_some_and(|own| self.state.stripe(id).is_some_and(|stripe| own < stripe.id))
-                || self.live.node(node).is_some_and(|live_node| live_node.volumes.is_rolled_back(id))
+                || volumes.is_rolled_back(id)
         })
     }
 

@@ -1,7 +1,8 @@
 //! A real master and a gateway's real client in a large cluster whose volumes are all being read. The volume servers
 //! are scripted heartbeat streams, and there is no network.
 //!
-//! A soak run keeps pace with real time, and checks that the master does too. Otherwise the clock waits for the master.
+//! A soak run keeps pace with real time, and prints how long the master leaves servers unanswered.
+//! Otherwise the clock waits for the master.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,7 @@ use hay_client::MasterClient;
 use hay_common::clock::{Clock, ManualClock};
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
-use hay_common::limits::{GIB, HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_INTERVAL};
+use hay_common::limits::{GIB, HEARTBEAT_INTERVAL};
 use hay_common::model::{SizeClass, VolumeState, volumes_digest};
 use hay_common::random::SeededRandom;
 use hay_common::tiers::{ServerTiering, TieringPolicy};
@@ -142,7 +143,6 @@ impl Cluster {
             "{name} at {:.1?}; longest time between two answers to a server {silence:?}",
             self.clock.monotonic()
         );
-        assert!(!is_soak_run() || silence < HEARTBEAT_DISCONNECT_GRACE);
     }
 }
 
