@@ -259,6 +259,17 @@ impl<'a> Holders<'a> {
         holders.sort_unstable();
         holders.rotate_left((id.0.wrapping_mul(0x9e37_79b9) >> 16) as usize % scheme.shards());
         let (id, indexes) = (view.live.first_stripe_id(view.now, view.wall_ms), index_count(view, scheme));
+        // The count is permanent, and an index server that holds nothing yet is not in service while it is down.
+        let is_awaited = |(node, info): &(&NodeId, &Node)| {
+            info.tier == CODED_LABEL && !view.is_draining(**node) && !view.live.alive(**node, view.now)
+        };
+        if usize::from(indexes) <= scheme.parity()
+            && let Some((_, Node { address, .. })) = view.state.nodes.iter().find(is_awaited)
+        {
+            return Err(format!(
+                "it would get too few indexes while {address} is down; start it, or run `hay cluster forget-server`"
+            ));
+        }
         Ok(Stripe { id, scheme, domain, holders, indexes, replicas, data_bytes: None, generation: 0 })
     }
 

@@ -112,6 +112,20 @@ fn scheme_depends_on_hosts_and_replicas() {
 }
 
 #[test]
+fn outage_of_empty_index_servers_does_not_lower_the_index_count() {
+    for (down, expected) in [(&[1][..], Ok(2)), (&[1, 3][..], Err(true))] {
+        let mut world = World::coding(3, 2, "2+1");
+        let id = world.write();
+        world.now += hay_common::limits::HEARTBEAT_TIMEOUT;
+        (0..6).filter(|n| !down.contains(n)).for_each(|n| world.report(n));
+        let view = world.view();
+        let stripe = Holders::of(&view).new_stripe(&view, id, &world.state.volumes[&id]);
+        let found = stripe.map(|stripe| stripe.indexes).map_err(|error| error.contains("too few indexes"));
+        assert_eq!(found, expected, "servers {down:?} are down");
+    }
+}
+
+#[test]
 fn replicas_stay_until_every_shard_is_intact() {
     let mut world = World::coding(6, 3, "4+2");
     let volume = world.begin_coding();
