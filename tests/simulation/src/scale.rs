@@ -112,7 +112,13 @@ impl Cluster {
         let (mut pace, is_real_time) = (tokio::time::interval(Duration::from_millis(1)), is_soak_run());
         for n in (0..self.servers).cycle() {
             pace.tick().await;
-            self.clock.advance(HEARTBEAT_INTERVAL / self.servers as u32);
+            let step = HEARTBEAT_INTERVAL / self.servers as u32;
+            if !is_real_time && self.is_first_server_down.load(Relaxed) {
+                // The planner pauses in real time. On a faster clock, it would take that for a stall and restart
+                // the server's timeout.
+                pace.reset_after(step);
+            }
+            self.clock.advance(step);
             if n > 0 || !self.is_first_server_down.load(Relaxed) {
                 if !is_real_time {
                     self.answered[n].notified().await;
