@@ -359,17 +359,21 @@ pub(super) fn best_transfers(
         requested_target.is_none_or(|requested_target| requested_target == *node)
             && can_receive(view, *node, &goal.tier)
             && !volume.has_member(*node)
-            && !view.live.holds(*node, id)
             && !view.state.moves.releases.contains_key(&(id, *node))
             && available_bytes(view, *node) >= bytes
     };
-    let mut found = Vec::new();
+    let (mut found, mut stale_holder) = (Vec::new(), None);
     for target in view.state.nodes.keys().copied().filter(is_eligible) {
         for &source in leaving_members {
             let mut members_after: Vec<NodeId> =
                 members.iter().copied().filter(|node| *node != source).collect();
             let Some(info) = view.state.nodes.get(&target) else { continue };
             if members_after.iter().any(|node| view.live.fail_together(*node, target)) {
+                continue;
+            }
+            // A cancelled copy deletes the target's file, which may hold needles that the members lack.
+            if view.live.holds(target, id) {
+                stale_holder = Some(&info.address);
                 continue;
             }
             let shared =
@@ -383,12 +387,18 @@ pub(super) fn best_transfers(
     }
     found.sort_by_key(|(rank, available, _)| (*rank, *available));
     let Some(best) = found.first().map(|(rank, ..)| *rank) else {
-        let tier = tier_name(&goal.tier);
-        return Err(format!(
-            "no server of the {tier} tier can take it: one must be healthy, have {} MiB free, and hold no file of \
-             this volume; see `hay tier status`",
-            bytes.div_ceil(1 << 20)
-        ));
+        return Err(match stale_holder {
+            Some(address) => format!(
+                "{address} can take it once its stale replica file of this volume is deleted; see `hay cluster \
+                 status`"
+            ),
+            None => format!(
+                "no server of the {} tier can take it: one must be healthy, have {} MiB free, and hold no file of \
+                 this volume; see `hay tier status`",
+                tier_name(&goal.tier),
+                bytes.div_ceil(1 << 20)
+            ),
+        });
     };
     Ok(found.into_iter().filter(|(rank, ..)| *rank == best).map(|(.., transfer)| transfer).collect())
 }

@@ -153,6 +153,19 @@ fn server_is_not_empty_until_its_files_are_deleted() {
 }
 
 #[test]
+fn drain_names_the_stale_file_on_its_only_target() {
+    let mut world = World::with_data(2, 1);
+    let files = world.servers[&0].volumes.clone();
+    world.start_drain(0);
+    world.settle();
+    world.servers.get_mut(&1).unwrap().volumes.extend(files);
+    world.report(1);
+    assert_eq!(plan_drain(&world.view(), usize::MAX), []);
+    let problem = drain_problem(&world.view(), node_id(0)).unwrap();
+    assert!(problem.contains("server-1") && problem.contains("stale replica file"), "{problem}");
+}
+
+#[test]
 fn dead_draining_server_is_left_to_repair() {
     let mut world = World::with_data(3, 2);
     world.start_drain(0);
