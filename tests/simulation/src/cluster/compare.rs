@@ -29,7 +29,7 @@ pub fn names(server: &VolumeServer, volume: VolumeId) -> Option<Names> {
     Some(page.names.into_iter().collect())
 }
 
-fn server(world: &World, node: NodeId) -> Option<Arc<VolumeServer>> {
+pub fn server(world: &World, node: NodeId) -> Option<Arc<VolumeServer>> {
     let running = world.servers.iter().filter_map(|machine| machine.server.lock().clone());
     running.into_iter().find(|server| server.node() == node)
 }
@@ -46,10 +46,10 @@ pub fn healthy_needle_count(world: &World, node: NodeId, volume: VolumeId) -> Op
     is_healthy.then_some(replica.needles)
 }
 
-/// Whether an automatic run has taken the volume off this server, according to the newest map of any master.
+/// Whether the masters have taken the volume off this server, according to the newest map of any of them.
 pub fn has_left(world: &World, node: NodeId, volume: VolumeId) -> bool {
     let states = world.masters.iter().filter_map(|machine| Some(machine.master.lock().as_ref()?.state()));
-    let newest = states.max_by_key(|state| state.read().version).filter(|_| world.layout.is_automatic);
+    let newest = states.max_by_key(|state| state.read().version);
     newest.is_some_and(|state| {
         let state = state.read();
         let mut members = state.volumes.get(&volume).into_iter().flat_map(|volume| &volume.members);

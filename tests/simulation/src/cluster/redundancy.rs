@@ -15,7 +15,7 @@ use hay_master::state::{Job, MemberRole, State, Transfer};
 
 use super::World;
 use super::clients::Client;
-use super::compare::{healthy_needle_count, names};
+use super::compare::{healthy_needle_count, names, server};
 use super::machine::Machine;
 use super::shards::{self, Stripes, has_whole_stripe, shard_files, shard_id};
 
@@ -23,6 +23,8 @@ use super::shards::{self, Stripes, has_whole_stripe, shard_files, shard_id};
 const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Time limit for the masters to finish all repairs and moves once the faults have ended.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The operator leaves stale files to the masters for this long.
+const STALE_FILE_PATIENCE: Duration = Duration::from_secs(60);
 /// The cluster has converged once nothing has been left to do for this long.
 const CONVERGED_AFTER: Duration = Duration::from_secs(2);
 
@@ -217,6 +219,36 @@ async fn follow_request(world: &World, client: &Client) {
     world.trace.record(format_args!("checker: volume {id} gives up its lost member: {result:?}"));
 }
 
+/// Deletes each stale file that a move or a drain says it waits for, as the manual tells an operator to. The masters
+/// may keep such a file only if it has more needles than the members.
+async fn delete_blocking_files(world: &World) {
+    let Some(leader) = leader(world) else { return };
+    let moves = leader.job_list(false).map(|list| list.jobs).unwrap_or_default();
+    let mut problems: Vec<_> = moves
+        .iter()
+        .filter_map(|job| Some(format!("volume {}: {}", job.volume, job.problem.as_ref()?)))
+        .collect();
+    let draining = leader.state().read().maintenance.draining.clone();
+    for node in draining {
+        problems
+            .extend(leader.drain(&node.to_string(), false, true).await.ok().and_then(|drain| drain.problem));
+    }
+    let state = leader.state();
+    let state = state.read();
+    let count = |node, id| server(world, node).and_then(|server| names(&server, id)).map(|names| names.len());
+    for (id, volume) in &state.volumes {
+        for node in state.nodes.keys().copied().filter(|node| !volume.has_member(*node)) {
+            let request = format!("volume {id}: {} can take it once its stale", state.peer(node).address);
+            if problems.iter().any(|problem| problem.starts_with(&request))
+                && volume.replicas().all(|member| count(member, *id) < count(node, *id))
+            {
+                let result = server(world, node).map(|server| server.store().release(*id, volume.epoch));
+                world.trace.record(format_args!("checker: stale file of volume {id} on {node}: {result:?}"));
+            }
+        }
+    }
+}
+
 /// Waits until every volume has exactly its number of healthy replicas, drained servers are empty, a
 /// lost server is forgotten, and balancing has ended.
 pub async fn check_convergence(world: &World, client: &Client) {
@@ -228,6 +260,9 @@ pub async fn check_convergence(world: &World, client: &Client) {
                 return world.history.violation(format_args!("the cluster did not repair itself: {work}"));
             }
             follow_request(world, client).await;
+            if last_busy - started > STALE_FILE_PATIENCE {
+                delete_blocking_files(world).await;
+            }
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
