@@ -132,7 +132,7 @@ impl Job for Planner {
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {
-        RETRY_DELAY
+        self.pause().unwrap_or_default().max(RETRY_DELAY)
     }
 }
 
@@ -152,8 +152,8 @@ impl Planner {
         }
     }
 
-    /// The pause between two runs. A large cluster's leader pauses for as long as it has worked, so that a survey
-    /// or a slow CPU leaves heartbeats half of the time.
+    /// The pause between two runs. A large cluster's leader pauses for as long as it has worked, up to a limit,
+    /// so that a survey or a slow CPU leaves time for heartbeats.
     fn pause(&self) -> Option<Duration> {
         plan_pause(&self.core).map(|pause| pause.max(self.last_run_time).min(HEARTBEAT_INTERVAL))
     }
