@@ -39,9 +39,14 @@ pub(super) fn repair(
         }
         layout::write_inventory(disk.as_ref(), dir, &created)?;
     }
+    let is_unresolved = |file: &str| {
+        unresolved_rewrites
+            .keys()
+            .any(|id| VolumePaths::rewrite(dir, *id).all().any(|path| path.ends_with(file)))
+    };
     for finding in &mut report.findings {
         finding.fixed |= match finding.fix {
-            Some(Fix::Rewrite) => unresolved_rewrites.is_empty(),
+            Some(Fix::Rewrite) => !is_unresolved(&finding.file),
             Some(Fix::Inventory) => recreate_inventory,
             _ => false,
         };

@@ -448,6 +448,37 @@ async fn repair_leaves_a_volume_whose_rewrite_is_unresolved() {
     assert_eq!(changed(&before, &files(dir.path())), Vec::<PathBuf>::new());
 }
 
+#[tokio::test]
+async fn unresolved_rewrite_does_not_fail_the_repair_of_another() {
+    let dir = prepared_directory(false).await;
+    for name in ["00000007.anew.state", "00000008.anew.vol"] {
+        fs::write(dir.path().join(name), "x").unwrap();
+    }
+    let report = repair(dir.path());
+    assert!(matches!(&errors(&report)[..], [one] if one.file == "00000007.anew.state"), "{report:#?}");
+    assert!(report.findings.iter().any(|finding| finding.file == "00000008.anew.vol" && finding.fixed));
+}
+
+/// Follows docs/formats/volume.md after a crash that left the new data file with the old state.
+#[tokio::test]
+async fn half_finished_switch_without_its_state_can_be_repaired() {
+    let dir = prepared_directory(false).await;
+    let file = |ending: &str| dir.path().join(format!("00000007.{ending}"));
+    let mut old_state = hay_needle::State::decode(&fs::read(file("state")).unwrap()).unwrap();
+    old_state.incarnation = hay_common::ids::Incarnation::from_random(1);
+    fs::write(file("state"), old_state.encode()).unwrap();
+    fs::write(file("anew.state"), "x").unwrap();
+    repair(dir.path());
+    assert_eq!(open(dir.path()).broken().len(), 1);
+
+    for ending in ["anew.state", "state", "checkpoint", "tombstones"] {
+        fs::remove_file(file(ending)).unwrap();
+    }
+    repair(dir.path());
+    let store = open(dir.path());
+    assert!(store.broken().is_empty() && store.infos()[0].needles > 0, "{:?}", store.infos());
+}
+
 /// Simulates a crash between the renames that put a rewritten copy in place.
 #[tokio::test]
 async fn finished_rewrite_is_checked_instead_of_the_old_file() {
