@@ -362,7 +362,7 @@ pub(super) fn best_transfers(
             && !view.state.moves.releases.contains_key(&(id, *node))
             && available_bytes(view, *node) >= bytes
     };
-    let (mut found, mut stale_holder) = (Vec::new(), None);
+    let (mut found, mut holder) = (Vec::new(), None);
     for target in view.state.nodes.keys().copied().filter(is_eligible) {
         for &source in leaving_members {
             let mut members_after: Vec<NodeId> =
@@ -373,7 +373,7 @@ pub(super) fn best_transfers(
             }
             // A cancelled copy deletes the target's file, which may hold needles that the members lack.
             if view.live.holds(target, id) {
-                stale_holder = Some(&info.address);
+                holder = Some(&info.address);
                 continue;
             }
             let shared =
@@ -387,10 +387,10 @@ pub(super) fn best_transfers(
     }
     found.sort_by_key(|(rank, available, _)| (*rank, *available));
     let Some(best) = found.first().map(|(rank, ..)| *rank) else {
-        return Err(match stale_holder {
+        return Err(match holder {
+            // The file may be stale, or another volume with the same id. The status tells them apart.
             Some(address) => format!(
-                "{address} can take it once its stale replica file of this volume is deleted; see `hay cluster \
-                 status`"
+                "{address} could take it, but already has a file with this volume id; see `hay cluster status`"
             ),
             None => format!(
                 "no server of the {} tier can take it: one must be healthy, have {} MiB free, and hold no file of \

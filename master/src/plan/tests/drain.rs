@@ -162,7 +162,7 @@ fn drain_names_the_stale_file_on_its_only_target() {
     world.report(1);
     assert_eq!(plan_drain(&world.view(), usize::MAX), []);
     let problem = drain_problem(&world.view(), node_id(0)).unwrap();
-    assert!(problem.contains("server-1") && problem.contains("stale replica file"), "{problem}");
+    assert!(problem.contains("server-1") && problem.contains("already has a file"), "{problem}");
 }
 
 #[test]

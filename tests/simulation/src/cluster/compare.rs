@@ -46,11 +46,13 @@ pub fn healthy_needle_count(world: &World, node: NodeId, volume: VolumeId) -> Op
     is_healthy.then_some(replica.needles)
 }
 
-/// Whether the masters have taken the volume off this server, according to the newest map of any of them.
+/// Whether the masters have taken the volume off this server, according to the newest map of any of them. In
+/// a manual run, its file must be gone too.
 pub fn has_left(world: &World, node: NodeId, volume: VolumeId) -> bool {
     let states = world.masters.iter().filter_map(|machine| Some(machine.master.lock().as_ref()?.state()));
     let newest = states.max_by_key(|state| state.read().version);
-    newest.is_some_and(|state| {
+    let has_file = server(world, node).is_some_and(|server| server.store().state(volume).is_some());
+    newest.filter(|_| world.layout.is_automatic || !has_file).is_some_and(|state| {
         let state = state.read();
         let mut members = state.volumes.get(&volume).into_iter().flat_map(|volume| &volume.members);
         !members.any(|member| member.node == node && member.role.serves_reads())

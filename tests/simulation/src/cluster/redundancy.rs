@@ -238,7 +238,7 @@ async fn delete_blocking_files(world: &World) {
     let count = |node, id| server(world, node).and_then(|server| names(&server, id)).map(|names| names.len());
     for (id, volume) in &state.volumes {
         for node in state.nodes.keys().copied().filter(|node| !volume.has_member(*node)) {
-            let request = format!("volume {id}: {} can take it once its stale", state.peer(node).address);
+            let request = format!("volume {id}: {} could take it, but", state.peer(node).address);
             if problems.iter().any(|problem| problem.starts_with(&request))
                 && volume.replicas().all(|member| count(member, *id) < count(node, *id))
             {
