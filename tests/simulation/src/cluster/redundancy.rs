@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hay_common::ids::{NodeId, VolumeId};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{CODED_LABEL, MoveReason, ShardId};
 use hay_master::MasterCore;
@@ -21,8 +21,9 @@ use super::shards::{self, Stripes, has_whole_stripe, shard_files, shard_id};
 
 /// Interval at which the disks are checked for deleted replicas.
 const DISK_CHECK_EVERY: Duration = Duration::from_millis(200);
-/// Time limit for the masters to finish all repairs and moves once the faults have ended.
-const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time limit for the masters to finish all repairs and moves once the faults have ended. A server that is
+/// suspected for the fourth time receives no copy for 240 s, and each server starts one catch-up every 10 s.
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The operator leaves stale files to the masters for this long.
 const STALE_FILE_PATIENCE: Duration = Duration::from_secs(60);
 /// The cluster has converged once nothing has been left to do for this long.
@@ -242,7 +243,8 @@ async fn delete_blocking_files(world: &World) {
             if problems.iter().any(|problem| problem.starts_with(&request))
                 && volume.replicas().all(|member| count(member, *id) < count(node, *id))
             {
-                let result = server(world, node).map(|server| server.store().release(*id, volume.epoch));
+                let result =
+                    server(world, node).map(|server| server.store().release(*id, Epoch(volume.epoch.0 + 1)));
                 world.trace.record(format_args!("checker: stale file of volume {id} on {node}: {result:?}"));
             }
         }

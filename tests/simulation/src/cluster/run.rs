@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// Duration of the fault phase.
 const FAULT_PHASE: Duration = Duration::from_secs(40);
 /// Time limit for the checker, counted from the end of the fault phase.
-const CHECKER_TIMEOUT: Duration = Duration::from_secs(400);
+const CHECKER_TIMEOUT: Duration = Duration::from_secs(800);
 
 thread_local! {
     /// Whether a task panicked on this thread. tokio would otherwise hide it.
