@@ -150,7 +150,7 @@ If the new masters reused a volume id before they heard from the server with the
 volumes share that id, and the status reports one as left over. After adopting the other volumes, use
 --merge to combine the two. Their contents become readable immediately, and the replicas copy missing
 needles from each other. Repair replaces none of these replicas until they all match. --merge also
-includes stale replica files left by repairs, which only costs disk space.
+includes stale replica files left by repairs. From then on, the masters keep more such files.
 
 Never adopt volumes while the original masters still exist: start those instead of the new ones.")]
     AdoptVolumes(AdoptArgs),
