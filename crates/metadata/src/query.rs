@@ -14,7 +14,7 @@ use crate::presigned::{PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn};
 use crate::s3::{EntryTraits, TraitsQuery};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
-use crate::tenants::InitialItem;
+use crate::tenants::{InitialItem, TenantState};
 use crate::undo::{DeletedPage, DeletedQuery, SavedPage, SavedQuery, VersionsPage, VersionsQuery};
 
 /// A read from one snapshot, on behalf of a caller.
@@ -56,6 +56,11 @@ pub enum MetadataQuery {
     Traits(TraitsQuery),
     Deleted(DeletedQuery),
     Search(SearchQuery),
+    /// The states of these tenants, in order. Open to every gateway: the caller is ignored.
+    TenantStates(Vec<TenantId>),
+    /// The tenant whose bucket an unsigned request for this name reaches. Access is not checked, so the reply
+    /// must not leave the gateway.
+    BucketOwner(String),
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -77,6 +82,8 @@ pub enum MetadataReply {
     Traits(Vec<EntryTraits>),
     Deleted(DeletedPage),
     Search(SearchPage),
+    TenantStates(Vec<TenantState>),
+    BucketOwner(Option<TenantId>),
 }
 
 /// How a gateway chooses the filer for a request.

@@ -1,4 +1,4 @@
-//! Administrative changes, and tenants with their usage and quota.
+//! Administrative changes, and tenants with their usage, quota and rate limits.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{EntryId, KeyId, PrincipalId, TenantId};
@@ -10,6 +10,8 @@ use crate::keys::{Access, NewKey, NewSecret};
 use crate::namespaces::ChangeNamespace;
 use crate::policies::{SetChunking, SetEncryption};
 use crate::principals::PrincipalChange;
+
+pub use crate::limits::TENANT_STATES_MAX;
 
 /// An administrative command. Requires an administrator, or a tenant's manager for changes to its users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +86,8 @@ pub enum Change {
     CreateInitialBucket { name: String, entry_id: EntryId },
     /// Changes a webhook target or an event rule.
     Events(Box<EventChange>),
+    /// Replaces a tenant's rate limits.
+    SetRateLimits { tenant: TenantId, limits: RateLimits },
 }
 
 impl Change {
@@ -108,6 +112,7 @@ impl Change {
             | Self::Encryption(_)
             | Self::Chunking(_)
             | Self::Events(_)
+            | Self::SetRateLimits { .. }
             | Self::SetQuota { .. } => false,
         }
     }
@@ -138,6 +143,22 @@ impl Quota {
     pub fn is_hard(&self) -> bool {
         self.hard_bytes.is_some() || self.hard_objects.is_some()
     }
+}
+
+/// A tenant's optional rate limits. The filer only stores them. Each gateway enforces them on its own.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RateLimits {
+    pub requests_per_s: Option<u64>,
+    pub read_bytes_per_s: Option<u64>,
+    pub write_bytes_per_s: Option<u64>,
+}
+
+/// What a gateway must know about a tenant to pace its requests and to end its transfers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantState {
+    /// Also true for a deleted tenant, until its data has been removed.
+    pub is_suspended: bool,
+    pub limits: RateLimits,
 }
 
 /// Selects the tenants to list.

@@ -325,3 +325,8 @@ pub const PUBLIC_LINKS_PER_TENANT_MAX: usize = 5_000;
 pub const PUBLIC_LINKS_PAGE_MAX: usize = 100;
 /// Characters in a public link's label.
 pub const PUBLIC_LINK_LABEL_CHARS_MAX: usize = 100;
+
+/// The request rates to which a tenant can be limited. Changing this range needs a new state-machine version.
+pub const RATE_LIMIT_REQUESTS_PER_S: std::ops::RangeInclusive<u64> = 1..=10_000_000;
+/// The bandwidths to which a tenant can be limited. Changing this range needs a new state-machine version.
+pub const RATE_LIMIT_BYTES_PER_S: std::ops::RangeInclusive<u64> = 1 << 10..=1 << 40;

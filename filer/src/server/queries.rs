@@ -23,6 +23,7 @@ use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::shared_with_me;
 use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
+use hay_namespace::tenants::rate_limits::{bucket_owner, tenant_states};
 use hay_namespace::tenants::was_created;
 use hay_namespace::undo::query::{deleted, saved, versions};
 
@@ -109,6 +110,15 @@ impl Core {
             }
             MetadataQuery::Quota => {
                 let read = move |rows: &dyn Rows| quota_bytes(rows, caller).map(MetadataReply::Quota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::TenantStates(tenants) => {
+                let read =
+                    move |rows: &dyn Rows| tenant_states(rows, &tenants).map(MetadataReply::TenantStates);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::BucketOwner(name) => {
+                let read = move |rows: &dyn Rows| bucket_owner(rows, &name).map(MetadataReply::BucketOwner);
                 self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::Route { bucket } => Ok(MetadataReply::Route(match &self.backend {

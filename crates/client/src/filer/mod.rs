@@ -9,6 +9,7 @@ mod offsite_calls;
 mod queries;
 mod s3_calls;
 mod session;
+mod tenant_calls;
 mod undo_calls;
 
 use std::sync::Arc;

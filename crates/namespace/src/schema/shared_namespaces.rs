@@ -11,7 +11,7 @@ use hay_permissions::Relation;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, ID_BYTES, Key, key, under};
-use super::values::{Content, EntryRow, Row, TenantRow};
+use super::values::{Content, DeletedTenantRow, EntryRow, Row, TenantRow};
 
 /// The directory of each member's tree that holds all its mounts.
 pub const MOUNT_DIRECTORY: &str = "shared/";
@@ -79,6 +79,13 @@ pub struct MemberRow {
 
 impl TenantRow {
     /// Whether this row describes a shared namespace.
+    pub fn is_shared_namespace(&self) -> bool {
+        self.name.starts_with(MOUNT_DIRECTORY)
+    }
+}
+
+impl DeletedTenantRow {
+    /// See [`TenantRow::is_shared_namespace`].
     pub fn is_shared_namespace(&self) -> bool {
         self.name.starts_with(MOUNT_DIRECTORY)
     }

@@ -10,7 +10,7 @@ use super::keys::{Family, Key, key};
 use super::values::{Access, DecodeRowError, Meter, Row, decode_current};
 
 pub use hay_metadata::keys::EncryptedSecret;
-pub use hay_metadata::tenants::Quota;
+pub use hay_metadata::tenants::{Quota, RateLimits};
 
 /// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,7 @@ pub struct TenantRow {
     pub trash_keep_ms: Option<u64>,
     /// Whether a snapshot is being created: see [`super::saved::Capture`].
     pub is_capturing: bool,
+    pub limits: RateLimits,
 }
 
 impl TenantRow {
@@ -50,6 +51,7 @@ impl TenantRow {
             has_bucket_settings: false,
             trash_keep_ms: None,
             is_capturing: false,
+            limits: RateLimits::default(),
         }
     }
 }
@@ -79,13 +81,14 @@ impl TenantRow {
             has_bucket_settings: false,
             trash_keep_ms: None,
             is_capturing: false,
+            limits: RateLimits::default(),
         }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
-    const VERSION: u8 = 6;
+    const VERSION: u8 = 7;
     hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
@@ -102,10 +105,15 @@ impl Row for TenantRow {
             has_bucket_settings,
             trash_keep_ms,
             is_capturing,
+            limits,
         } = self;
         let v2_fields = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted, has_bucket_settings) {
-            _ if trash_keep_ms.is_some() || *is_capturing => postcard::to_extend(self, vec![Self::VERSION]),
+            _ if *limits != RateLimits::default() => postcard::to_extend(self, vec![Self::VERSION]),
+            _ if trash_keep_ms.is_some() || *is_capturing => {
+                let v5_fields = (v2_fields, suspended_ms, is_encrypted, has_bucket_settings);
+                postcard::to_extend(&(v5_fields, trash_keep_ms, is_capturing), vec![6])
+            }
             (None, false, false) => postcard::to_extend(&v2_fields, vec![2]),
             (Some(_), false, false) => postcard::to_extend(&(v2_fields, suspended_ms), vec![3]),
             (_, true, false) => postcard::to_extend(&(v2_fields, suspended_ms, is_encrypted), vec![4]),
@@ -146,6 +154,19 @@ impl Row for TenantRow {
                     has_bucket_settings,
                     ..Self::from_v2_fields(v2_fields, suspended_ms)
                 }),
+                Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+            },
+            Some((6, rest)) => match postcard::take_from_bytes(rest) {
+                Ok(((v5_fields, trash_keep_ms, is_capturing), [])) => {
+                    let (v2_fields, suspended_ms, is_encrypted, has_bucket_settings) = v5_fields;
+                    Ok(Self {
+                        is_encrypted,
+                        has_bucket_settings,
+                        trash_keep_ms,
+                        is_capturing,
+                        ..Self::from_v2_fields(v2_fields, suspended_ms)
+                    })
+                }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             _ => decode_current(bytes),

@@ -84,7 +84,9 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 13 adds actors in the change feed, event rules, imported keys and identities that are mapped by rule.
 ///
 /// Version 14 adds updates of user metadata ([`crate::user_metadata::SINCE`]). A native write keeps SSE-S3.
-pub const STATE_VERSION: u8 = 14;
+///
+/// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]).
+pub const STATE_VERSION: u8 = 15;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;
 

@@ -28,7 +28,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("client", "common metadata proto"),
     ("master", "common jobs proto consensus"),
     ("volume-server", "common jobs blocking bucket kv needle proto client"),
-    ("filer", "common fair jobs blocking kv permissions metadata namespace offsite tls proto client consensus"),
+    (
+        "filer",
+        "common fair jobs blocking kv permissions metadata namespace offsite tls proto client consensus",
+    ),
     ("api", "common"),
     ("gateway", "common api fair jobs proto client s3 tls"),
     ("http-client", "common api tls"),

@@ -9,7 +9,7 @@ use hay_metadata::policies::{SetChunking, SetEncryption};
 use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
 use hay_metadata::tenants::Quota;
 
-use super::{create, delete_tenant, imported, lifecycle, secrets};
+use super::{create, delete_tenant, imported, lifecycle, rate_limits, secrets};
 use crate::access::accounts::{is_user_key, tenant_not_found};
 use crate::access::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::{Context, TokenHash};
@@ -46,6 +46,7 @@ pub fn required_version(change: &Change) -> u8 {
         Change::Encryption(_) => encryption::SINCE,
         Change::Chunking(_) => chunking::SINCE,
         Change::Events(_) => events::SINCE,
+        Change::SetRateLimits { .. } => rate_limits::SINCE,
         Change::ImportKey { .. } | Change::CreateInitialBucket { .. } => imported::SINCE,
     }
 }
@@ -105,6 +106,7 @@ fn apply(
             context.update_usage(*tenant, |u| u.quota = *quota)?;
             Ok(Answer::Done)
         }
+        Change::SetRateLimits { tenant, limits } => rate_limits::set(context, *tenant, *limits),
         Change::SetCharging { mode } => {
             charging::set(context, *mode)?;
             Ok(Answer::Done)
@@ -137,6 +139,7 @@ pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
         | Change::Namespace(_)
         | Change::RevokeKey { .. }
         | Change::SetQuota { .. }
+        | Change::SetRateLimits { .. }
         | Change::CreateInitialBucket { .. }
         | Change::SetCharging { .. }
         | Change::Encryption(_)
@@ -246,6 +249,10 @@ fn change_event(
             (owner, event)
         }
         Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
+        Change::SetRateLimits { tenant, limits } => {
+            let detail = rate_limits::describe(limits);
+            (tenant, Event { detail, ..new_event(Action::SetQuota, name_of(tenant)?) })
+        }
         Change::SetQuota { tenant, quota } => {
             (tenant, Event { detail: describe_quota(quota), ..new_event(Action::SetQuota, name_of(tenant)?) })
         }

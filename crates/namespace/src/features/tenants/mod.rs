@@ -19,6 +19,7 @@ mod change;
 mod imported;
 mod lifecycle;
 pub mod query;
+pub mod rate_limits;
 mod reencryption;
 mod secrets;
 
