@@ -8,13 +8,24 @@ pub struct ReplicaAddresses {
     addresses: Arc<[String]>,
     /// The first `live` addresses belong to servers believed to be alive.
     live: usize,
+    is_cold: bool,
 }
 
 impl ReplicaAddresses {
     /// `dead` lists servers that the masters have not heard from recently. They may still answer.
     pub fn new(live: Vec<String>, dead: Vec<String>) -> Self {
         let count = live.len();
-        Self { addresses: live.into_iter().chain(dead).collect(), live: count }
+        Self { addresses: live.into_iter().chain(dead).collect(), live: count, is_cold: false }
+    }
+
+    /// Records whether the servers read the volume from a bucket.
+    pub(crate) fn with_cold(self, is_cold: bool) -> Self {
+        Self { is_cold, ..self }
+    }
+
+    /// Whether the volume is known to be in the cold tier.
+    pub fn is_cold(&self) -> bool {
+        self.is_cold
     }
 
     /// All addresses, live servers first.
@@ -42,7 +53,7 @@ impl From<&ReplicaAddresses> for ReplicaAddresses {
 /// Treats all servers as alive.
 impl From<&[String]> for ReplicaAddresses {
     fn from(addresses: &[String]) -> Self {
-        Self { addresses: addresses.into(), live: addresses.len() }
+        Self { addresses: addresses.into(), live: addresses.len(), is_cold: false }
     }
 }
 

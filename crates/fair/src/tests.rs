@@ -152,7 +152,7 @@ fn simulate(capacity: usize, loads: &[Load]) -> Vec<Outcome> {
             if let Client::Waiting { since_ms, wait } = client
                 && let Some(permit) = poll(wait)
             {
-                let hold_ms = loads[*tenant].hold_ms - random.next_u64() % (loads[*tenant].hold_ms / 5 + 1);
+                let hold_ms = loads[*tenant].hold_ms - random.u64() % (loads[*tenant].hold_ms / 5 + 1);
                 let outcome = &mut outcomes[*tenant];
                 outcome.held_ms += hold_ms;
                 outcome.wait_ms_max = outcome.wait_ms_max.max(now_ms - *since_ms);

@@ -14,7 +14,7 @@ use crate::presigned::{PublicLinkPage, PublicLinkQuery};
 use crate::principals::{SignIn, SignedIn};
 use crate::s3::{EntryTraits, TraitsQuery};
 use crate::shared_with_me::{SharedWithMePage, SharedWithMeQuery};
-use crate::tenants::{InitialItem, TenantState};
+use crate::tenants::{CallerTenant, InitialItem, TenantState};
 use crate::undo::{DeletedPage, DeletedQuery, SavedPage, SavedQuery, VersionsPage, VersionsQuery};
 
 /// A read from one snapshot, on behalf of a caller.
@@ -61,6 +61,9 @@ pub enum MetadataQuery {
     /// The tenant whose bucket an unsigned request for this name reaches. Access is not checked, so the reply
     /// must not leave the gateway.
     BucketOwner(String),
+    /// The caller's tenant, or `None` if its token is refused. No denial is audited, because the request that
+    /// the gateway is admitting will be.
+    CallerTenant,
 }
 
 /// The reply to the [`MetadataQuery`] of the same name.
@@ -84,6 +87,7 @@ pub enum MetadataReply {
     Search(SearchPage),
     TenantStates(Vec<TenantState>),
     BucketOwner(Option<TenantId>),
+    CallerTenant(Option<CallerTenant>),
 }
 
 /// How a gateway chooses the filer for a request.

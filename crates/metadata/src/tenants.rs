@@ -161,6 +161,15 @@ pub struct TenantState {
     pub limits: RateLimits,
 }
 
+/// The tenant that a gateway counts a caller's requests against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerTenant {
+    pub id: TenantId,
+    /// Whether the caller is a cluster administrator.
+    pub is_administrator: bool,
+    pub state: TenantState,
+}
+
 /// Selects the tenants to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TenantSelector {

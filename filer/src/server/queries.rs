@@ -23,7 +23,7 @@ use hay_namespace::schema::shares::ShareRow;
 use hay_namespace::shared_with_me;
 use hay_namespace::shares::query::list as list_shares;
 use hay_namespace::tenants::query::{TenantInfo, tenant_keys, tenants};
-use hay_namespace::tenants::rate_limits::{bucket_owner, tenant_states};
+use hay_namespace::tenants::rate_limits::{bucket_owner, caller_tenant, tenant_states};
 use hay_namespace::tenants::was_created;
 use hay_namespace::undo::query::{deleted, saved, versions};
 
@@ -110,6 +110,12 @@ impl Core {
             }
             MetadataQuery::Quota => {
                 let read = move |rows: &dyn Rows| quota_bytes(rows, caller).map(MetadataReply::Quota);
+                self.read_as(caller, Attempt::READ, Effort::Small, read).await
+            }
+            MetadataQuery::CallerTenant => {
+                let read = move |rows: &dyn Rows| {
+                    caller_tenant(rows, &caller.token).map(MetadataReply::CallerTenant)
+                };
                 self.read_as(caller, Attempt::READ, Effort::Small, read).await
             }
             MetadataQuery::TenantStates(tenants) => {

@@ -1,5 +1,6 @@
 //! Task-local request context: the request id and the number of internal calls made for it.
 
+use std::any::Any;
 use std::fmt;
 use std::future::Future;
 use std::str::FromStr;
@@ -57,12 +58,23 @@ impl FromStr for RequestId {
 pub struct RequestContext {
     id: RequestId,
     calls: Arc<AtomicU32>,
+    attachment: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl RequestContext {
     /// Creates a context with a call count of zero.
     pub fn new(id: RequestId) -> Self {
-        Self { id, calls: Arc::new(AtomicU32::new(0)) }
+        Self { id, calls: Arc::new(AtomicU32::new(0)), attachment: None }
+    }
+
+    /// Attaches a service's own state, which lives until the request's last task ends. Calls do not forward it.
+    pub fn with_attachment(self, attachment: Arc<dyn Any + Send + Sync>) -> Self {
+        Self { attachment: Some(attachment), ..self }
+    }
+
+    /// Returns the attachment of the current task's context, if it is a `T`.
+    pub fn attachment<T: Any + Send + Sync>() -> Option<Arc<T>> {
+        CURRENT.try_with(|context| context.attachment.clone()).ok()??.downcast().ok()
     }
 
     /// Returns the current task's context, if it has one.

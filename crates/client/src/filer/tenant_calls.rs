@@ -5,7 +5,7 @@ use hay_common::ids::TenantId;
 use hay_metadata::caller::Caller;
 use hay_metadata::query::{MetadataQuery, MetadataReply};
 use hay_metadata::s3::ANONYMOUS;
-use hay_metadata::tenants::TenantState;
+use hay_metadata::tenants::{CallerTenant, TenantState};
 
 use super::FilerClient;
 
@@ -14,6 +14,15 @@ fn invalid_reply() -> Failure {
 }
 
 impl FilerClient {
+    /// Returns the caller's tenant, or `None` if its token is refused. Unlike `whoami`, this audits no denial.
+    /// Fails with `overloaded`, without retries, if the filer is too old.
+    pub async fn caller_tenant(&self, caller: Caller) -> Result<Option<CallerTenant>, Failure> {
+        match self.query(caller, &MetadataQuery::CallerTenant).await? {
+            MetadataReply::CallerTenant(tenant) => Ok(tenant),
+            _ => Err(invalid_reply()),
+        }
+    }
+
     /// Returns the states of at most [`super::TENANT_STATES_MAX`] tenants, in order. An id that names no tenant
     /// is not suspended and has no limits. Fails with `overloaded`, without retries, if the filer is too old.
     pub async fn tenant_states(&self, tenants: &[TenantId]) -> Result<Vec<TenantState>, Failure> {

@@ -16,6 +16,7 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::LeasedVolume;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_common::tiers::Tier;
 use hay_proto::rpc::DynMaster;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -43,6 +44,7 @@ struct Server {
     address: String,
     /// Its state when the entry was received, for masters that do not stream it.
     was_alive: bool,
+    is_cold: bool,
 }
 
 /// The cached location of one volume.
@@ -225,7 +227,12 @@ impl Locations {
         // A lease has no map version. Its addresses are current, because members change only when the volume
         // is no longer leased.
         let version = cached.map_or(0, |cached| cached.version);
-        let server = |address: &String| Server { node: None, address: address.clone(), was_alive: true };
+        let server = |address: &String| Server {
+            node: None,
+            address: address.clone(),
+            was_alive: true,
+            is_cold: false,
+        };
         cache.insert(leased.volume, leased.replicas.iter().map(server), version, false);
     }
 
@@ -304,11 +311,13 @@ impl Locations {
 }
 
 fn readable_servers(info: VolumeInfo) -> impl Iterator<Item = Server> {
+    let is_cold = Tier::from_label(&info.tier) == Some(Tier::Cold);
     let readable = info.members.into_iter().filter(|member| !member.filling);
-    readable.map(|member| Server {
+    readable.map(move |member| Server {
         node: Some(member.node),
         address: member.address,
         was_alive: member.alive,
+        is_cold,
     })
 }
 
@@ -322,7 +331,8 @@ impl Cache {
             let servers = entry.servers.iter().filter(|server| is_alive(server) == alive);
             servers.map(|server| server.address.clone()).collect()
         };
-        ReplicaAddresses::new(select(true), select(false))
+        let is_cold = entry.servers.iter().any(|server| server.is_cold);
+        ReplicaAddresses::new(select(true), select(false)).with_cold(is_cold)
     }
 
     fn insert(
@@ -373,7 +383,12 @@ mod tests {
     fn full_cache_evicts_one_volume_at_a_time() {
         let mut cache = Cache::default();
         for id in (1..=70_000).chain([1, 2]) {
-            let server = Server { node: None, address: format!("server-{}", id % 10), was_alive: true };
+            let server = Server {
+                node: None,
+                address: format!("server-{}", id % 10),
+                was_alive: true,
+                is_cold: false,
+            };
             cache.insert(VolumeId(id), [server].into_iter(), 1, false);
             cache.evict_above(69_998);
         }

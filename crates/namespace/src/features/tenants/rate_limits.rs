@@ -8,13 +8,14 @@ use std::ops::RangeInclusive;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
 use hay_metadata::s3::is_bucket_name;
-use hay_metadata::tenants::{RateLimits, TENANT_STATES_MAX, TenantState};
+use hay_metadata::tenants::{CallerTenant, RateLimits, TENANT_STATES_MAX, TenantState};
 
 use crate::access::accounts::existing_tenant;
+use crate::access::authentication::authenticate;
 use crate::access::buckets::claimant;
-use crate::command::Context;
+use crate::command::{Context, TokenHash};
 use crate::limits::{RATE_LIMIT_BYTES_PER_S, RATE_LIMIT_REQUESTS_PER_S};
-use crate::rows::{OpResult, Rows, RowsError, read, refuse};
+use crate::rows::{OpResult, Refusal, Rows, RowsError, read, refuse};
 use crate::schema::keys;
 use crate::schema::values::{Answer, DeletedTenantRow, TenantRow};
 
@@ -66,6 +67,19 @@ pub fn tenant_states(rows: &dyn Rows, tenants: &[TenantId]) -> OpResult<Vec<Tena
     }
     rows.prefetch(tenants.iter().copied().map(keys::tenant).collect())?;
     Ok(tenants.iter().map(|tenant| state_of(rows, *tenant)).collect::<Result<_, _>>()?)
+}
+
+/// Returns the tenant of a token, or `None` if the token is refused.
+///
+/// # Errors
+/// Only if rows cannot be read.
+pub fn caller_tenant(rows: &dyn Rows, token: &TokenHash) -> OpResult<Option<CallerTenant>> {
+    let row = match authenticate(rows, token) {
+        Err(Refusal::Failure(_)) => return Ok(None),
+        row => row?,
+    };
+    let state = state_of(rows, row.tenant)?;
+    Ok(Some(CallerTenant { id: row.tenant, is_administrator: row.administrator, state }))
 }
 
 fn state_of(rows: &dyn Rows, tenant: TenantId) -> Result<TenantState, RowsError> {
