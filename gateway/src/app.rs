@@ -8,24 +8,26 @@ use hay_client::filer::s3::ANONYMOUS;
 use hay_client::filer::{Caller, MetadataQuery, MetadataReply, SignIn, SignedIn, TokenHash, Whoami};
 use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{CHANGES_LONG_POLLS_MAX, CHUNK_BYTES_MAX};
+use hay_common::limits::{CHUNK_BYTES_MAX, KIB};
+use hay_fair::FairPool;
 use hay_jobs::JobBoard;
 use hay_proto::rpc::secrets::SecretCipher;
 use http::HeaderMap;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::admission::AdmissionControl;
 use crate::auth::{Authenticated, bearer_token};
 use crate::chunk_codec::ChunkCodec;
 use crate::config::{GatewayConfig, GatewayDeps};
 use crate::download::cache::ReadCache;
+use crate::download::cold::ColdReads;
 use crate::download::weights::Weights;
 use crate::encryption::Secrets;
-use crate::fair_share::FairLimit;
 use crate::ingest::body::{BodyReader, BodyRules, ByteStream, EndDetection, SHUTDOWN_STALL_TIMEOUT};
 use crate::ingest::boundaries::{BoundaryFinder, GearTable};
 use crate::ingest::chunk::Chunker;
+use crate::limits::HTTP2_BACKLOG_BYTES;
 use crate::memory::archives::ArchiveMemory;
 use crate::memory::downloads::DownloadMemory;
 use crate::memory::gauge::BufferGauge;
@@ -46,13 +48,6 @@ use crate::tokens::Tokens;
 /// The time of a readiness check, and a (role, reason) pair for each role that was not ready.
 pub(crate) type Readiness = (Duration, Vec<(String, String)>);
 
-/// Per-tenant and per-token shares of the gateway's concurrency limits.
-pub(crate) struct FairLimits {
-    pub(crate) requests: FairLimit,
-    pub(crate) bodies: FairLimit,
-    pub(crate) watchers: FairLimit,
-}
-
 /// The components and memory budgets of one gateway.
 pub(crate) struct App {
     pub(crate) config: GatewayConfig,
@@ -62,6 +57,7 @@ pub(crate) struct App {
     pub(crate) uploads: UploadMemory,
     pub(crate) downloads: DownloadMemory,
     pub(crate) read_cache: Option<ReadCache>,
+    pub(crate) cold_reads: ColdReads,
     pub(crate) archives: ArchiveMemory,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) chunk_codec: Arc<ChunkCodec>,
@@ -73,15 +69,9 @@ pub(crate) struct App {
     pub(crate) meters: Meters,
     /// Bytes of partially received request headers.
     pub(crate) partial_headers: BufferGauge,
-    /// One permit per request in flight.
-    pub(crate) requests: Arc<Semaphore>,
-    /// One permit per upload being received. Separate from `requests`, so that slow senders do not block
-    /// other requests.
-    pub(crate) bodies: Arc<Semaphore>,
-    /// One permit per request waiting on the change feed.
-    pub(crate) watchers: Arc<Semaphore>,
-    /// Each caller's share of the three limits above.
-    pub(crate) fair_limits: FairLimits,
+    /// KiB of request data that HTTP/2 connections have received, and handlers have not read.
+    pub(crate) http2_backlog: FairPool,
+    pub(crate) admission: AdmissionControl,
     pub(crate) tenant_cache: TenantCache,
     /// How much each tenant's reads count towards promoting a content to a faster tier.
     pub(crate) weights: Weights,
@@ -121,34 +111,27 @@ impl App {
         stopping: CancellationToken,
     ) -> Arc<Self> {
         let buffers = BufferGauge::default();
-        let limits = [config.requests_max, config.bodies_max, CHANGES_LONG_POLLS_MAX];
-        let [requests, bodies, watchers] = limits.map(|limit| Arc::new(Semaphore::new(limit)));
-        let fair_limits = FairLimits {
-            requests: FairLimit::new(&requests, config.requests_max),
-            bodies: FairLimit::new(&bodies, config.bodies_max),
-            watchers: FairLimit::new(&watchers, CHANGES_LONG_POLLS_MAX),
-        };
+        let (clock, backlog_kib) = (&deps.clock, HTTP2_BACKLOG_BYTES / KIB);
         Arc::new(Self {
             uploads: UploadMemory::new(config.ledger(), deps.clock.clone(), buffers.clone(), spill),
-            downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone()),
+            downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone(), clock),
             read_cache: ReadCache::new(config.read_cache_bytes),
-            archives: ArchiveMemory::default(),
-            response_memory: ResponseMemory::new(config.response_budget_bytes, buffers.clone()),
-            chunk_codec: ChunkCodec::new(&config, buffers.clone()),
+            cold_reads: ColdReads::new(clock.clone()),
+            archives: ArchiveMemory::new(clock),
+            response_memory: ResponseMemory::new(config.response_budget_bytes, buffers.clone(), clock),
+            chunk_codec: ChunkCodec::new(&config, buffers.clone(), clock),
             secrets: Secrets::new(config.master_keys.clone(), deps.clock.clone()),
             writer: Writer::new(deps.master.clone(), deps.volumes.clone(), deps.random.clone()),
             buffers,
             meters: Meters::new(),
             partial_headers: BufferGauge::default(),
-            requests,
-            bodies,
-            watchers,
-            fair_limits,
+            http2_backlog: FairPool::elastic(backlog_kib, backlog_kib, clock.clone()),
+            admission: AdmissionControl::new(&config, &deps),
             tenant_cache: TenantCache::default(),
             weights: Weights::new(&config),
-            rereads: Rereads::default(),
+            rereads: Rereads::new(clock.clone()),
             patch_locks: PathLocks::default(),
-            passwords: Passwords::default(),
+            passwords: Passwords::new(clock),
             tokens: Tokens::new(&deps.key),
             url_signer: UrlSigner::new(&deps.key),
             audited_downloads: AuditedDownloads::default(),

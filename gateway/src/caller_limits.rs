@@ -1,20 +1,16 @@
-//! Per-caller accounting: the caller's tenant, its share of each limit and the weight of its reads.
+//! Per-caller accounting: the caller's tree, the memory of its responses and the weight of its reads.
 //!
-//! The tenant is looked up only when needed, such as when permits are scarce. An API key's tenant is cached.
-//! An external identity can be reassigned, so it is looked up every time.
+//! An API key's tenant is cached. An external identity can be reassigned, so it is looked up every time.
 
 use hay_client::filer::{Caller, TokenHash};
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::error::Failure;
 use hay_common::ids::TenantId;
 use http::Method;
-use tokio::sync::OwnedSemaphorePermit;
 
+use crate::admission::{Admission, RequestKind};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::fair_share::{FairLimit, SharePermit, try_acquire};
-use crate::limits::{DOWNLOAD_PIECE_BYTES, WEIGHT_CACHE_TTL, WEIGHT_LOOKUP_TIMEOUT};
-use crate::memory::downloads::attach_guard;
-use crate::memory::responses::ResponseReservation;
+use crate::limits::{WEIGHT_CACHE_TTL, WEIGHT_LOOKUP_TIMEOUT};
 use crate::reply::Reply;
 
 impl App {
@@ -39,101 +35,27 @@ impl App {
         }
     }
 
-    /// Takes one permit from the caller's share of a limit.
+    /// Accounts for a response that the client may read slowly.
     ///
     /// # Errors
-    /// Returns `overloaded` if the token or its tenant has used up its share, and `unauthenticated` or
-    /// `forbidden` if the filer rejects the token.
-    pub(crate) async fn acquire_share(
+    /// Returns `overloaded` if the tenant has its share of unread responses, or of transfers.
+    pub(crate) fn charge_response(
         &self,
-        limit: &FairLimit,
-        caller: &Authenticated,
-    ) -> Result<SharePermit, Failure> {
-        self.acquire_shares(limit, caller, 1).await
-    }
-
-    /// Takes `permits` permits.
-    ///
-    /// # Errors
-    /// See [`App::acquire_share`].
-    pub(crate) async fn acquire_shares(
-        &self,
-        limit: &FairLimit,
-        caller: &Authenticated,
-        permits: usize,
-    ) -> Result<SharePermit, Failure> {
-        let mut tenant = None;
-        // All anonymous callers count as one token without a tenant.
-        if limit.is_scarce() && !caller.is_anonymous() {
-            match self.tenant(caller).await {
-                Ok(found) => tenant = Some(found),
-                Err(error) if matches!(error.code, ErrorCode::Unauthenticated | ErrorCode::Forbidden) => {
-                    return Err(caller.explain_failure(error));
-                }
-                // The request will either hit the same error or succeed without the filer.
-                Err(_) => {}
-            }
-        }
-        limit.take(caller.token_hash(), tenant, permits)
-    }
-
-    /// Takes a request permit, to be held until the file is written even if the client disconnects. Otherwise
-    /// a client could start unlimited work without waiting for it.
-    ///
-    /// # Errors
-    /// Returns `overloaded` if no permit is available.
-    pub(crate) async fn acquire_request_permit(
-        &self,
-        caller: &Authenticated,
-    ) -> Result<(OwnedSemaphorePermit, SharePermit), Failure> {
-        Ok((try_acquire(&self.requests)?, self.acquire_share(&self.fair_limits.requests, caller).await?))
-    }
-
-    /// Reserves memory for a response of `bytes`. Returns `None` if the response is short, or reports a
-    /// change that has already taken effect and so cannot be rejected.
-    ///
-    /// # Errors
-    /// Returns `overloaded` if too many responses are unread, in total or by this caller. See also
-    /// [`App::acquire_shares`].
-    pub(crate) async fn reserve_response_memory(
-        &self,
-        caller: &Authenticated,
-        method: &Method,
-        bytes: usize,
-    ) -> Result<Option<ResponseReservation>, Failure> {
-        if bytes <= DOWNLOAD_PIECE_BYTES || !method.is_safe() {
-            return Ok(None);
-        }
-        self.reserve_buffer(caller, bytes).await.map(Some)
-    }
-
-    /// Reserves `bytes` of the budget for responses, which also covers the documents of S3 requests.
-    ///
-    /// # Errors
-    /// See [`App::reserve_response_memory`].
-    pub(crate) async fn reserve_buffer(
-        &self,
-        caller: &Authenticated,
-        bytes: usize,
-    ) -> Result<ResponseReservation, Failure> {
-        let permits = self.response_memory.permits_for(bytes);
-        let share = self.acquire_shares(&self.response_memory.limit, caller, permits).await?;
-        self.response_memory.reserve(bytes, share)
-    }
-
-    /// Attaches a reservation to the body of a fully buffered response.
-    ///
-    /// # Errors
-    /// See [`App::reserve_response_memory`].
-    pub(crate) async fn charge_response(
-        &self,
-        caller: &Authenticated,
+        admission: &Admission,
         method: &Method,
         reply: &mut Reply,
     ) -> Result<(), Failure> {
-        let Some(bytes) = reply.body_mut().buffered_mut() else { return Ok(()) };
-        if let Some(reservation) = self.reserve_response_memory(caller, method, bytes.len()).await? {
-            *bytes = attach_guard(std::mem::take(bytes), reservation);
+        let kind = admission.kind();
+        // The operator must get answers even if the own tenant's clients hold the memory.
+        if kind != RequestKind::Administration {
+            self.response_memory.charge(method, reply)?;
+        }
+        let body = reply.body_mut();
+        if kind == RequestKind::Read {
+            // A bandwidth limit can delay even a short response.
+            if body.is_streamed() || admission.has_rate_limits() {
+                self.admission.begin_transfer(admission, 1)?;
+            }
         }
         Ok(())
     }
@@ -168,6 +90,7 @@ impl App {
 
 #[cfg(test)]
 mod tests {
+    use hay_common::error::ErrorCode;
     use http::header::AUTHORIZATION;
     use http::{HeaderMap, HeaderValue};
 

@@ -6,13 +6,15 @@ mod encryption;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hay_common::clock::SharedClock;
 use hay_common::codec::{Decoder, Encoder, Part, stored_bytes_max};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::Codec;
+use hay_fair::{FairPool, Permit};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::admission::current_owner;
 use crate::config::GatewayConfig;
 use crate::encryption::format::ciphertext_bytes;
 use crate::ingest::chunk::BufferedChunk;
@@ -25,7 +27,7 @@ use crate::memory::uploads::MemoryGuard;
 const INLINE_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
 
 /// Memory reservations for a chunk's input and output.
-type Reservations = (Option<Arc<MemoryGuard>>, GaugeGuard, OwnedSemaphorePermit);
+type Reservations = (Option<Arc<MemoryGuard>>, GaugeGuard, Permit);
 
 /// Compresses, encrypts, decrypts and decompresses a gateway's chunks.
 pub(crate) struct ChunkCodec {
@@ -34,19 +36,19 @@ pub(crate) struct ChunkCodec {
     decoders: ContextPool<Decoder>,
     /// Budget for output buffers, in bytes. Waiters already have a complete chunk, and holders wait only for
     /// a thread, so chunks cannot deadlock.
-    output_budget: Arc<Semaphore>,
+    output_budget: FairPool,
     gauge: BufferGauge,
 }
 
 impl ChunkCodec {
     /// Sizes the output budget from `config`, with at least enough for one chunk.
-    pub(crate) fn new(config: &GatewayConfig, gauge: BufferGauge) -> Arc<Self> {
+    pub(crate) fn new(config: &GatewayConfig, gauge: BufferGauge, clock: &SharedClock) -> Arc<Self> {
         let output_budget = config.codec_output_bytes().max(ciphertext_bytes(CHUNK_BYTES_MAX));
         Arc::new(Self {
             compression_enabled: config.compress,
-            encoders: ContextPool::default(),
-            decoders: ContextPool::default(),
-            output_budget: Arc::new(Semaphore::new(output_budget)),
+            encoders: ContextPool::new(clock),
+            decoders: ContextPool::new(clock),
+            output_budget: FairPool::strict(output_budget, clock.clone()),
             gauge,
         })
     }
@@ -83,8 +85,7 @@ impl ChunkCodec {
             return Ok((work(&chunk.data), None));
         }
         let task_failed = || Failure::new(ErrorCode::Internal, "the task that encodes a chunk failed");
-        let output_budget = Arc::clone(&self.output_budget).acquire_many_owned(bytes as u32).await;
-        let output_budget = output_budget.map_err(|_| task_failed())?;
+        let output_budget = self.output_budget.take(current_owner(), bytes).await;
         let thread_permit = self.encoders.thread_permit().await;
         let data = chunk.data.clone();
         // Aborting an upload does not stop the thread, so input and output stay charged until it finishes.
@@ -122,16 +123,17 @@ impl ChunkCodec {
 /// its data.
 struct ContextPool<T> {
     idle_contexts: Mutex<Vec<T>>,
-    threads: Arc<Semaphore>,
-}
-
-impl<T> Default for ContextPool<T> {
-    fn default() -> Self {
-        Self { idle_contexts: Mutex::new(Vec::new()), threads: Arc::new(Semaphore::new(CODEC_CONTEXTS_MAX)) }
-    }
+    threads: FairPool,
 }
 
 impl<T: Default> ContextPool<T> {
+    fn new(clock: &SharedClock) -> Self {
+        Self {
+            idle_contexts: Mutex::new(Vec::new()),
+            threads: FairPool::strict(CODEC_CONTEXTS_MAX, clock.clone()),
+        }
+    }
+
     fn with_context<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
         let idle_contexts = self.idle_contexts.lock().pop();
         let mut context = idle_contexts.unwrap_or_default();
@@ -144,9 +146,8 @@ impl<T: Default> ContextPool<T> {
     }
 
     /// Takes a permit to be held while a thread works. Holders wait for nothing else.
-    async fn thread_permit(&self) -> Option<OwnedSemaphorePermit> {
-        // The semaphore is never closed.
-        Arc::clone(&self.threads).acquire_owned().await.ok()
+    async fn thread_permit(&self) -> Permit {
+        self.threads.take(current_owner(), 1).await
     }
 }
 
@@ -158,6 +159,7 @@ mod tests {
     use hay_common::clock::SystemClock;
 
     use super::*;
+    use crate::admission::testing::as_tenant;
     use crate::memory::uploads::UploadMemory;
 
     #[test]
@@ -168,7 +170,7 @@ mod tests {
         runtime.spawn_blocking(move || wait.recv());
         runtime.block_on(async {
             let (config, gauge) = (GatewayConfig::default(), BufferGauge::default());
-            let chunk_codec = ChunkCodec::new(&config, gauge.clone());
+            let chunk_codec = ChunkCodec::new(&config, gauge.clone(), &SystemClock::shared());
             let memory = UploadMemory::new(config.ledger(), SystemClock::shared(), gauge.clone(), None);
             let plain = vec![7_u8; 1_000_000];
             let mut allocation = memory.new_allocation();
@@ -177,11 +179,34 @@ mod tests {
             assert!(chunk_codec.compress(&mut chunk).now_or_never().is_none());
             drop(chunk);
             assert_eq!(gauge.held(), 1_000_000 + stored_bytes_max(1_000_000) as u64);
-            assert_eq!(chunk_codec.encoders.threads.available_permits(), CODEC_CONTEXTS_MAX - 1);
+            assert_eq!(chunk_codec.encoders.threads.status().held, 1);
             resume.send(()).unwrap();
             gauge.emptied().await;
-            let all = chunk_codec.output_budget.acquire_many(config.codec_output_bytes() as u32).await;
-            assert!(all.is_ok(), "the budget is released");
+            let all = chunk_codec.output_budget.take(current_owner(), usize::MAX).await;
+            assert_eq!(all.units(), config.codec_output_bytes(), "the budget is released");
         });
+    }
+
+    #[tokio::test]
+    async fn compression_does_not_wait_for_the_backlog_of_other_tenants() {
+        let codec =
+            ChunkCodec::new(&GatewayConfig::default(), BufferGauge::default(), &SystemClock::shared());
+        let compress = |tenant| {
+            let mut chunk = BufferedChunk::new(vec![7_u8; 1_000_000].into(), None, None);
+            let codec = &codec;
+            Box::pin(as_tenant(tenant, async move { codec.compress(&mut chunk).await }))
+        };
+        let mut held =
+            as_tenant(1, async { codec.output_budget.take(current_owner(), usize::MAX).await }).await;
+        let _other = as_tenant(2, async {
+            held.shrink_to(held.units() - 1);
+            codec.output_budget.take(current_owner(), 1).await
+        })
+        .await;
+        let mut waiting: Vec<_> = [1, 2, 1, 2, 3].map(compress).into();
+        assert!(waiting.iter_mut().all(|work| work.now_or_never().is_none()));
+        held.shrink_to(held.units() - stored_bytes_max(1_000_000));
+        let served = tokio::time::timeout(std::time::Duration::from_secs(30), waiting.pop().unwrap());
+        served.await.expect("the third tenant gets the only free buffer");
     }
 }

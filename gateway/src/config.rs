@@ -25,9 +25,9 @@ use crate::encryption::MasterKeys;
 use crate::limits::{
     BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
     BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
-    CHUNK_BUDGET_GROWING_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, RESPONSE_BUDGET_BYTES, SHUTDOWN_GRACE,
-    SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_STUCK_AFTER,
-    SPILL_WRITES_MAX, TLS_HANDSHAKE_TIMEOUT,
+    CHUNK_BUDGET_GROWING_PERCENT, HTTP_IDLE_TIMEOUT, HTTP_TRANSFERS_MAX, RESPONSE_BUDGET_BYTES,
+    SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE,
+    SPILL_STUCK_AFTER, SPILL_WRITES_MAX, TLS_HANDSHAKE_TIMEOUT,
 };
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
@@ -48,7 +48,7 @@ pub struct GatewayConfig {
     pub cors_origins: Vec<CorsOrigin>,
     /// External issuers whose tokens are accepted.
     pub oidc: OidcConfig,
-    /// Maximum requests in flight. Further requests get 503.
+    /// Requests that one tenant may have in progress on an idle gateway, apart from transfers.
     pub requests_max: usize,
     /// Maximum connections. A further connection evicts an idle one, or waits if all are busy.
     pub connections_max: usize,
@@ -80,8 +80,8 @@ pub struct GatewayConfig {
     pub body_bytes_per_s_min: u64,
     /// The span of waiting time over which that rate is measured.
     pub body_rate_window: Duration,
-    /// Maximum uploads being received at once. Further uploads get 503.
-    pub bodies_max: usize,
+    /// Uploads, streamed responses and long polls that one tenant may have in progress on an idle gateway.
+    pub transfers_max: usize,
     /// Deadline for the headers of a connection's first request. Later ones have `idle_timeout`.
     pub header_timeout: Duration,
     /// Time after which an idle connection is closed.
@@ -123,7 +123,7 @@ impl Default for GatewayConfig {
             response_budget_bytes: RESPONSE_BUDGET_BYTES,
             body_bytes_per_s_min: BODY_BYTES_PER_S_MIN,
             body_rate_window: BODY_RATE_WINDOW,
-            bodies_max: HTTP_BODIES_MAX,
+            transfers_max: HTTP_TRANSFERS_MAX,
             header_timeout: HTTP_HEADER_TIMEOUT,
             idle_timeout: HTTP_IDLE_TIMEOUT,
             shutdown_grace: SHUTDOWN_GRACE,
@@ -143,6 +143,7 @@ impl GatewayConfig {
             chunk_budget_bytes: memory.scale(CHUNK_BUDGET_BYTES),
             download_budget_bytes: memory.scale(DOWNLOAD_BUDGET_BYTES),
             response_budget_bytes: memory.scale(RESPONSE_BUDGET_BYTES),
+            transfers_max: memory.scale(HTTP_TRANSFERS_MAX),
             ..Self::default()
         }
     }

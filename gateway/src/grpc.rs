@@ -15,10 +15,10 @@ use hay_proto::api::v1::changes_server::{Changes as Service, ChangesServer};
 use hay_proto::rpc::{BoxStream, to_status};
 use http::Method;
 use http::header::CONTENT_TYPE;
-use hyper::body::Incoming;
 use tonic::codegen::Service as _;
 use tonic::{Request, Response, Status};
 
+use crate::admission::{Admission, RequestKind, Subject};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::{BODY_RATE_WINDOW, CHANGES_REQUEST_BYTES_MAX, CHANGES_WAIT_MAX};
@@ -27,6 +27,7 @@ use crate::request::conditions::entity_tag;
 use crate::request::path::TreePath;
 use crate::routes::changes::{encode_page, next_page, since};
 use crate::routes::tree;
+use crate::server::backlog::ClientBody;
 
 /// Whether a request is a gRPC call. It must be a POST, because an uploaded file may have any content type.
 pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {
@@ -38,35 +39,24 @@ pub(crate) fn is_call<B>(request: &http::Request<B>) -> bool {
 /// Handles a gRPC call, including a call of an unknown method.
 pub(crate) async fn answer(
     app: &Arc<App>,
+    admission: &Admission,
     connection: Connection,
-    request: http::Request<Incoming>,
+    request: http::Request<ClientBody>,
 ) -> Reply {
+    let call = transcode::find_call(request.uri().path());
+    let kind = call.as_ref().map_or(RequestKind::Other, transcode::Call::request_kind);
     // Authenticate before reading the body, so that an unauthenticated client costs no time or memory.
-    let caller = app.authenticate(request.headers()).await;
-    let admitted = match caller {
-        Ok(caller) => {
-            app.whoami(&caller).await.map(|_| caller).map_err(|failure| caller.explain_failure(failure))
-        }
-        Err(failure) => Err(failure),
+    let admitted = async {
+        let caller = app.authenticate(request.headers()).await?;
+        app.admission.admit(admission, Some(Subject::Caller(&caller)), kind).await?;
+        app.whoami(&caller).await.map_err(|failure| caller.explain_failure(failure))?;
+        Ok(caller.over(connection))
     };
-    let admitted = match admitted {
-        Ok(caller) => app
-            .acquire_share(&app.fair_limits.requests, &caller)
-            .await
-            .map(|tenant_permit| (tenant_permit, caller)),
-        Err(failure) => Err(failure),
-    };
-    let (tenant_permit, caller) = match admitted {
-        Ok(admitted) => admitted,
+    let caller = match admitted.await {
+        Ok(caller) => caller,
         Err(failure) => return error_reply(failure),
     };
-    let mut reply = run(app, caller.over(connection), request).await;
-    reply.body_mut().hold_tenant_permit(tenant_permit);
-    reply
-}
-
-async fn run(app: &Arc<App>, caller: Authenticated, request: http::Request<Incoming>) -> Reply {
-    if let Some(call) = transcode::find_call(request.uri().path()) {
+    if let Some(call) = call {
         return transcode::handle(app, caller, call, request).await;
     }
     let service = ChangesServer::new(ChangeFeed(app.clone(), caller));
@@ -87,6 +77,8 @@ struct ChangeFeed(Arc<App>, Authenticated);
 /// The state of a change feed stream between replies.
 struct Watcher {
     app: Arc<App>,
+    /// The stream is polled outside the request's context.
+    admission: Arc<Admission>,
     caller: Authenticated,
     /// Prepended to every path, such as `tenant:NAME/`. Empty for the caller's own tenant.
     tree_prefix: String,
@@ -96,8 +88,9 @@ struct Watcher {
 
 impl Watcher {
     async fn next(&mut self) -> Result<v1::WatchReply, Status> {
-        let page =
-            next_page(&self.app, &self.caller, self.query.clone(), self.wait).await.map_err(to_status)?;
+        let page = next_page(&self.app, &self.admission, &self.caller, self.query.clone(), self.wait)
+            .await
+            .map_err(to_status)?;
         self.caller.check_not_expired(self.app.deps.clock.as_ref()).map_err(to_status)?;
         self.query.since = Since::Cursor(page.next);
         let page =
@@ -121,8 +114,14 @@ impl Service for ChangeFeed {
             can_encrypt: true,
         };
         let wait = std::time::Duration::ZERO;
-        let mut watcher =
-            Watcher { app: self.0.clone(), caller, tree_prefix: prefix.tree_prefix(), query, wait };
+        let mut watcher = Watcher {
+            app: self.0.clone(),
+            admission: Admission::current(),
+            caller,
+            tree_prefix: prefix.tree_prefix(),
+            query,
+            wait,
+        };
         // Fetch the first page immediately. That rejects an invalid request early, and gives the client
         // a cursor even if no change has happened yet.
         let first = watcher.next().await?;

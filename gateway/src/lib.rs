@@ -1,13 +1,14 @@
 //! The gateway: a stateless, streaming HTTP server in front of the internal services.
 //!
-//! A request is admitted and given an ID and a span (`server`), routed and authenticated (`routes`, `auth`),
-//! and parsed and validated (`request`). A protocol-neutral operation (`operations`) then receives
-//! (`ingest`) or sends (`download`) data within the budgets of `memory`. The gateway asks the filer about
-//! files on every request, and caches no access decisions.
+//! A request is given an ID and a span (`server`), routed and authenticated (`routes`, `auth`), counted against
+//! its tenant (`admission`), and parsed and validated (`request`). A protocol-neutral operation (`operations`)
+//! then receives (`ingest`) or sends (`download`) data within the budgets of `memory`. The gateway asks the
+//! filer about files on every request, and caches no access decisions.
 //!
 //! `docs/ARCHITECTURE.md` defines the terms that all crates share. Each module defines its own.
 
 mod access_keys;
+mod admission;
 mod app;
 mod archive;
 mod auth;
@@ -19,7 +20,6 @@ mod config;
 mod cors;
 mod download;
 mod encryption;
-mod fair_share;
 #[cfg(test)]
 mod faults;
 mod fingerprint;
@@ -234,6 +234,7 @@ async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
         () = backups => {}
         () = certificate_reload => {}
         () = upkeep => {}
+        () = app.admission.refresh_periodically() => {}
         () = app.issuers.refresh_periodically() => {}
         () = encryption::rewrap_periodically(&app) => {}
         () = encryption::monitor(&app) => {}

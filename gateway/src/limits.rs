@@ -38,15 +38,16 @@ pub const RANGE_MERGE_GAP_BYTES: u64 = 128;
 pub const BATCH_PATHS_MAX: usize = 512;
 /// Size of a file in a batch read. A larger one gains nothing from a batch, and would delay the others.
 pub const BATCH_FILE_BYTES_MAX: u64 = MIB as u64;
-/// Files that a batch reads at once. It holds a request permit for each.
+/// Files that a batch reads at once. Each read holds a request permit while it runs.
 pub const BATCH_READS_IN_FLIGHT: usize = 16;
 /// Size of a batch read's JSON body.
 pub const BATCH_JSON_BYTES_MAX: usize = BATCH_READS_IN_FLIGHT * HTTP_JSON_BYTES_MAX;
-/// Archives that a gateway streams at once.
-pub const ARCHIVES_MAX: usize = 64;
+/// Transfer permits of an archive or a batch read, each of which buffers several small files.
+pub const MULTI_FILE_TRANSFER_PERMITS: usize = 4;
 /// Small files that each archive reads ahead.
 pub const ARCHIVE_PREFETCH_FILES: usize = 4;
-/// Total memory for the indexes of all zip archives in flight. Each entry takes about 100 bytes.
+/// Memory for the indexes of the zip archives in flight. Each entry takes about 100 bytes. Tenants within their
+/// equal share can take as much again.
 pub const ARCHIVE_INDEX_BYTES_MAX: usize = 16 * MIB;
 /// Minimum rate of a request body. A slower body loses its buffer.
 pub const BODY_BYTES_PER_S_MIN: u64 = 4 * KIB as u64;
@@ -93,6 +94,15 @@ pub const BODY_SPILL_AFTER_IDLE: Duration = Duration::from_millis(10);
 /// Size of the one buffer that any download may hold regardless of the budget. Shorter ranges are read at
 /// once.
 pub const DOWNLOAD_PIECE_BYTES: usize = 64 * KIB;
+/// A client that reads at least this fast may hold read-ahead memory. It takes a part within 100 ms.
+pub const DOWNLOAD_FAST_BYTES_PER_S: u64 = 10 * MIB as u64;
+/// A client that sends more slowly than this keeps its data on disk while others wait for memory.
+pub const UPLOAD_FAST_BYTES_PER_S: u64 = 4 * MIB as u64;
+/// Concurrent reads from one server of the cold tier, which is what that server sends to its bucket at once.
+pub const COLD_READS_MAX: usize = 64;
+/// Response data that the kernel accepts beyond what it has sent. Without this limit, it would buffer several MiB
+/// for each slow client, which would make that client look fast.
+pub const TCP_UNSENT_BYTES_MAX: u32 = 256 * KIB as u32;
 /// Default size of a separate gateway's read cache.
 pub const READ_CACHE_BYTES: usize = 64 * MIB;
 /// How long the read cache serves a needle before it reads it again.
@@ -120,8 +130,12 @@ pub const UNREAD_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 pub const DRAINED_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent HTTP/2 streams per connection.
 pub const HTTP2_STREAMS_MAX: u32 = 64;
-/// HTTP/2 flow-control window per stream.
-pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 64 * KIB as u32;
+/// HTTP/2 flow-control window per stream. It allows 100 MiB/s at a round trip of 40 ms.
+pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 4 * MIB as u32;
+/// Unread request data that any HTTP/2 connection may hold. More is charged to a pool, in steps of this size.
+pub const HTTP2_BACKLOG_STEP_BYTES: usize = 512 * KIB;
+/// The capacity of that pool, and also its reserve.
+pub const HTTP2_BACKLOG_BYTES: usize = 16 * MIB;
 
 // ---- keys, tokens and external issuers ----
 
@@ -171,15 +185,31 @@ pub const STS_BODY_BYTES_MAX: usize = OIDC_TOKEN_BYTES_MAX + 8 * KIB;
 pub const SHARE_TENANTS_MAX: usize = 64;
 /// Share passwords that a gateway hashes at once. Each takes a few tenths of a second of CPU time.
 pub const SHARE_PASSWORD_CONCURRENCY: usize = 1;
-/// Requests per gateway that are hashing a password or waiting to. Further requests get 503.
+/// Requests per gateway that are hashing a password or waiting to.
 pub const SHARE_PASSWORDS_WAITING_MAX: usize = 32;
 
 // ---- protection against clients that hold resources ----
 
 /// Tokens whose tenant a gateway caches.
 pub const CALLER_CACHE_ENTRIES_MAX: usize = 16 * 1024;
-/// Uploads being received at once. Further uploads get 503.
-pub const HTTP_BODIES_MAX: usize = 4_096;
+/// How long a token or a bucket's name is attributed to a tenant before the filer is asked again.
+pub const CALLER_TENANT_TTL: Duration = Duration::from_secs(60);
+/// Interval at which a gateway reads the limits and suspensions of its active tenants.
+pub const TENANT_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an administrative request waits for the lookup of its caller before it continues without a tenant.
+pub const ADMINISTRATOR_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a request waits for a permit, or for its turn under a rate limit, before it gets 503. The AWS SDK for
+/// C++ gives up after three seconds of silence.
+pub const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The reserve of a limit that only counts requests, as a multiple of its capacity. It covers the equal shares of
+/// about 25 tenants that each arrive at a full pool.
+pub const RESERVE_FACTOR: usize = 3;
+/// How long the status reports overload after a refusal.
+pub const OVERLOAD_REPORT_TIME: Duration = Duration::from_secs(60);
+/// The status also reports overload once no upload has been given memory for this long, although some wait.
+pub const BODY_MEMORY_OVERLOAD_AFTER: Duration = Duration::from_secs(5);
+/// Uploads, streamed responses and long polls in progress.
+pub const HTTP_TRANSFERS_MAX: usize = 5_000;
 /// Time after which an idle connection is closed.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// At the connection limit, a connection that has been idle for this long may be evicted for a new one.
@@ -200,8 +230,10 @@ pub const BODY_PRESSURE_WINDOW: Duration = Duration::from_secs(5);
 
 // ---- spilling to disk ----
 
-/// Bytes of partial chunks that a gateway may spill to disk.
-pub const SPILL_BYTES_MAX: usize = 1 << 30;
+/// Bytes of partial chunks that a gateway may spill to disk. That is a chunk for nearly every transfer.
+pub const SPILL_BYTES_MAX: usize = 64 << 30;
+/// Spill files take at most half of the usable disk space beyond this amount.
+pub const SPILL_UNCONDITIONAL_BYTES: usize = 1 << 30;
 /// Concurrent spill writes.
 pub const SPILL_WRITES_MAX: usize = 4;
 /// Smaller buffers are not spilled while larger ones are available.
@@ -253,7 +285,7 @@ const _: () = assert!(CDC_FILE_BYTES_MAX / CDC_CHUNK_BYTES_MIN as u64 <= FILE_CH
 /// Largest resumable or multipart upload that is reread and rechunked at completion.
 pub const RECHUNK_BYTES_MAX: u64 = 64 << 30;
 /// Uploads that a gateway rechunks at once, at most one per tenant. Others wait.
-pub const RECHUNK_CONCURRENCY: usize = 2;
+pub const RECHUNK_CONCURRENCY: usize = 8;
 /// Largest resumable upload that is reread at completion only for its MD5. That takes seconds, within the
 /// timeouts of proxies.
 pub const UPLOAD_MD5_BYTES_MAX: u64 = 2 << 30;

@@ -4,17 +4,17 @@
 //! not enough to guess passwords offline.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::limits::SHARE_PASSWORD_BYTES_MAX;
+use hay_fair::{FairPool, Owner};
 use ring::pbkdf2;
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
 
-use crate::fair_share::{PerCallerLimit, try_acquire};
-use crate::limits::{SHARE_PASSWORD_CONCURRENCY, SHARE_PASSWORDS_WAITING_MAX};
+use crate::admission::Limit;
+use crate::limits::{RESERVE_FACTOR, SHARE_PASSWORD_CONCURRENCY, SHARE_PASSWORDS_WAITING_MAX};
 
 /// PBKDF2-HMAC-SHA-256 iterations, as OWASP recommends. Changing this invalidates all stored passwords.
 const ROUNDS: NonZeroU32 = match NonZeroU32::new(600_000) {
@@ -24,26 +24,20 @@ const ROUNDS: NonZeroU32 = match NonZeroU32::new(600_000) {
 
 /// Hashes passwords with limited concurrency. Further requests wait.
 pub(crate) struct Passwords {
-    workers: Arc<Semaphore>,
-    /// One permit per waiting request. This is limited because each also holds one of the gateway's shared
-    /// request permits.
-    wait_permits: Arc<Semaphore>,
-    /// Each tenant's share of those permits.
-    tenant_shares: PerCallerLimit<TenantId>,
-}
-
-impl Default for Passwords {
-    fn default() -> Self {
-        let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        Self {
-            workers: semaphore(SHARE_PASSWORD_CONCURRENCY),
-            wait_permits: semaphore(SHARE_PASSWORDS_WAITING_MAX),
-            tenant_shares: PerCallerLimit::new(SHARE_PASSWORDS_WAITING_MAX),
-        }
-    }
+    workers: FairPool,
+    /// One permit per waiting request, which bounds the length of the wait.
+    pub(crate) limit: Limit,
 }
 
 impl Passwords {
+    pub(crate) fn new(clock: &SharedClock) -> Self {
+        let waiting = SHARE_PASSWORDS_WAITING_MAX;
+        Self {
+            workers: FairPool::strict(SHARE_PASSWORD_CONCURRENCY, clock.clone()),
+            limit: Limit::new("passwords", waiting, RESERVE_FACTOR * waiting, clock),
+        }
+    }
+
     /// Returns the hash that the filer stores for a share's password. The work counts against `tenant`.
     ///
     /// # Errors
@@ -59,18 +53,18 @@ impl Passwords {
             let message = format!("a password must have 1 to {SHARE_PASSWORD_BYTES_MAX} bytes");
             return Err(Failure::new(ErrorCode::InvalidArgument, message));
         }
-        let _share = self.tenant_shares.take(tenant, 1)?;
         let salt = Sha256::new().chain_update(b"haystore share password").chain_update(reference).finalize();
-        self.run_limited(move || pbkdf2_hash(&salt, password.as_bytes())).await
+        self.run_limited(Owner::tenant(tenant), move || pbkdf2_hash(&salt, password.as_bytes())).await
     }
 
     async fn run_limited<T: Send + 'static>(
         &self,
+        owner: Owner,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let _wait_permit = try_acquire(&self.wait_permits)?;
+        let _wait_permit = self.limit.try_take(owner, 1)?;
         let failed = || Failure::new(ErrorCode::Internal, "cannot hash the password");
-        let permit = Arc::clone(&self.workers).acquire_owned().await.map_err(|_| failed())?;
+        let permit = self.workers.take(owner, 1).await;
         // The permit moves into the job, so that a client disconnect does not let another hash start before
         // this one ends.
         let work = tokio::task::spawn_blocking(move || {
@@ -92,23 +86,29 @@ mod tests {
     use std::sync::mpsc;
 
     use futures::FutureExt;
+    use hay_common::clock::SystemClock;
 
     use super::*;
 
     #[tokio::test]
     async fn disconnect_does_not_free_the_worker_and_waiters_are_limited() {
-        let (passwords, (resume, wait)) = (Passwords::default(), mpsc::channel::<()>());
-        let mut first = Box::pin(passwords.run_limited(move || wait.recv()));
+        let (passwords, (resume, wait)) = (Passwords::new(&SystemClock::shared()), mpsc::channel::<()>());
+        let [busy, other] = [1, 2].map(|tenant| Owner::tenant(TenantId::from_random(tenant)));
+        let mut first = Box::pin(passwords.run_limited(busy, move || wait.recv()));
         assert!(first.as_mut().now_or_never().is_none());
         drop(first);
-        let mut waiting: Vec<_> =
-            (0..SHARE_PASSWORDS_WAITING_MAX).map(|n| Box::pin(passwords.run_limited(move || n))).collect();
+        let mut waiting: Vec<_> = (0..SHARE_PASSWORDS_WAITING_MAX)
+            .map(|n| Box::pin(passwords.run_limited(busy, move || n)))
+            .collect();
         for next in &mut waiting {
             assert!(next.now_or_never().is_none());
         }
-        assert_eq!(passwords.workers.available_permits(), 0, "the first hash is still running");
-        assert_eq!(passwords.run_limited(|| 0).await.unwrap_err().code, ErrorCode::Overloaded);
+        assert_eq!(passwords.workers.status().held, 1, "the first hash is still running");
+        assert_eq!(passwords.run_limited(busy, || 0).await.unwrap_err().code, ErrorCode::Overloaded);
+        let mut late = Box::pin(passwords.run_limited(other, || 7));
+        assert!(late.as_mut().now_or_never().is_none());
         resume.send(()).unwrap();
+        assert_eq!(late.await, Ok(7), "another tenant does not wait for the backlog");
         for (n, next) in waiting.into_iter().enumerate() {
             assert_eq!(next.await, Ok(n));
         }
@@ -116,7 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn hash_depends_on_the_share_reference() {
-        let passwords = Passwords::default();
+        let passwords = Passwords::new(&SystemClock::shared());
         let tenant = TenantId::from_random(1);
         let hash =
             async |password: &str, reference| passwords.hash(tenant, password.to_owned(), reference).await;

@@ -173,7 +173,7 @@ impl SpaceMeter {
         let (mut state, totals) = (self.0.lock(), volumes.with_metadata(filer, abandoned, offsite));
         let reading = Reading::after(state.last.map(|(last, _)| last), totals, app.deps.clock.monotonic());
         // A slow upload can hold unrecorded needles for a long time without changing anything.
-        let is_receiving = app.bodies.available_permits() < app.config.bodies_max;
+        let is_receiving = app.admission.has_uploads();
         let space = reading.totals.account(reading.is_settled() && !is_receiving);
         state.last = Some((reading, space));
         space

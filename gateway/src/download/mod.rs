@@ -2,9 +2,10 @@
 //! read-ahead.
 //!
 //! A *part* is the data of one internal RPC message. A *piece* is one buffer handed to the HTTP connection:
-//! a whole part, or a smaller copy from it when memory is scarce.
+//! a whole part for a fast client, and at most `DOWNLOAD_PIECE_BYTES` for a slow one or when memory is scarce.
 
 pub(crate) mod cache;
+pub(crate) mod cold;
 pub(crate) mod downloader;
 pub(crate) mod multipart;
 pub(crate) mod plan;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hay_common::limits::GC_GRACE;
 use hay_common::model::LocatedChunk;
-use tokio::sync::OwnedSemaphorePermit;
+use hay_fair::Permit;
 
 use super::plan::Plan;
 
@@ -23,7 +23,7 @@ pub(crate) struct PrefetchedPages {
 
 struct Page {
     chunks: Vec<LocatedChunk>,
-    _permits: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 impl PrefetchedPages {
@@ -40,9 +40,9 @@ impl PrefetchedPages {
         }
     }
 
-    /// Stores a page together with the permits that account for it.
-    pub(crate) fn push(&mut self, chunks: Vec<LocatedChunk>, permits: OwnedSemaphorePermit) {
-        self.pages.push_back(Page { chunks, _permits: permits });
+    /// Stores a page together with the permit that accounts for it.
+    pub(crate) fn push(&mut self, chunks: Vec<LocatedChunk>, permit: Permit) {
+        self.pages.push_back(Page { chunks, _permit: permit });
     }
 
     /// Takes the page that starts with chunk `number`, if it was prefetched, and discards earlier pages.

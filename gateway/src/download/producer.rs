@@ -10,11 +10,19 @@ use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::admission::Suspended;
+
 /// A body failed midway. The connection is aborted, so that the client cannot mistake the data for a complete
 /// body.
 #[derive(Debug, thiserror::Error)]
 #[error("the download was interrupted: {0}")]
 pub(crate) struct StreamError(pub(crate) String);
+
+impl From<Suspended> for StreamError {
+    fn from(suspended: Suspended) -> Self {
+        Self(suspended.to_string())
+    }
+}
 
 /// The parts of a streamed body, in order.
 pub(crate) type PartStream = Pin<Box<dyn Stream<Item = Result<Bytes, StreamError>> + Send>>;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use hay_client::VolumeClient;
 use hay_client::filer::{ChunkRange, HintUse, PlacedContent};
 use hay_client::volume::{Data, NeedleRange, Parts};
+use hay_client::{ReplicaAddresses, VolumeClient};
 use hay_common::codec::Frames;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
@@ -44,7 +44,7 @@ const DAMAGED_ATTEMPTS_MAX: u32 = 4;
 const DAMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a read stream stays open for a stalled receiver.
-const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(500);
+const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Identifies the file being downloaded, so that its chunks can be located again.
 #[derive(Debug, Clone)]
@@ -97,8 +97,10 @@ pub(crate) struct Reader<'a, C = Authenticated> {
     range: ChunkSlice,
     /// How many times the read counts towards the chunk's heat, the read frequency that decides its tier.
     weight: u32,
-    /// Set for a slow client: each part is fetched separately, and no read stream stays open.
+    /// Set once the reader has had to wait: each part is fetched separately, and no read stream stays open.
     fetch_by_part: bool,
+    /// If set, the next part is fetched separately and has at most this size.
+    part_bytes_max: Option<u32>,
     stream: Option<Parts>,
     /// `None` until the read cache has been asked. The reference is weak, so that a stalled client holds no memory.
     cached: Option<Weak<CachedNeedle>>,
@@ -123,6 +125,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
             range,
             weight: 0,
             fetch_by_part: false,
+            part_bytes_max: None,
             stream: None,
             cached: None,
             frames: None,
@@ -179,7 +182,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     }
 
     /// Memory needed to read the remainder. One read never uses more than one RPC part of it.
-    fn memory_needed(&self) -> usize {
+    pub(crate) fn memory_needed(&self) -> usize {
         let LocatedChunk { chunk, copy, .. } = &self.range.located;
         match copy.codec {
             Codec::PLAIN => self.remaining() as usize,
@@ -192,8 +195,7 @@ impl<'a, C: Downloader> Reader<'a, C> {
     /// data could block the readers that hold the memory.
     pub(crate) async fn reserve(&mut self) -> PartMemory {
         let (memory, bytes) = (&self.app.downloads, self.memory_needed());
-        // A task that has used up its time slice would otherwise seem to lack memory.
-        if let Some(reservation) = tokio::task::unconstrained(memory.reserve(bytes)).now_or_never() {
+        if let Some(reservation) = memory.reserve(bytes).now_or_never() {
             return reservation;
         }
         self.suspend();
@@ -213,6 +215,30 @@ impl<'a, C: Downloader> Reader<'a, C> {
         *is_slow = true;
         self.suspend();
         queue.reserve().await.ok()
+    }
+
+    /// Limits the next parts to `bytes`, which must be a power of two, and opens no stream for them. `None` lifts
+    /// the limit.
+    pub(crate) fn limit_parts(&mut self, bytes: Option<usize>) {
+        if bytes.is_some() && self.stream.is_some() {
+            self.suspend();
+        }
+        self.part_bytes_max = bytes.map(|bytes| bytes as u32);
+    }
+
+    fn part_bytes(&self) -> u32 {
+        self.part_bytes_max.unwrap_or(RPC_BULK_PART_BYTES as u32)
+    }
+
+    /// Whether each read of the chunk costs a request to a bucket.
+    pub(crate) async fn is_cold(&mut self) -> bool {
+        match self.range.located.copy.location {
+            Location::Volume { volume, .. } => {
+                self.app.deps.master.locate(volume).await.is_ok_and(|replicas| replicas.is_cold())
+            }
+            Location::Offsite(_) => true,
+            Location::Staged { .. } => false,
+        }
     }
 
     /// Takes the open read stream from the volume server.
@@ -246,18 +272,19 @@ impl<'a, C: Downloader> Reader<'a, C> {
         if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
             return Ok(bytes);
         }
-        let part_end = self.range.start.saturating_add(1).next_multiple_of(RPC_BULK_PART_BYTES as u32);
+        let part_end = self.range.start.saturating_add(1).next_multiple_of(self.part_bytes());
         if let Some(read) = self.read_offsite(self.range.start..part_end.min(self.range.end)) {
             return read.await;
         }
         if let Some(bytes) = self.cached_bytes(self.range.start..part_end.min(self.range.end)).await {
             return Ok(bytes);
         }
-        if self.fetch_by_part {
-            let part_end = self.range.start.saturating_add(RPC_BULK_PART_BYTES as u32);
-            let range = self.needle_range(self.range.start..part_end.min(self.range.end))?;
+        if self.fetch_by_part || self.part_bytes_max.is_some() {
+            // An aligned end spares the volume server from reading a checksummed block twice.
+            let end = if self.remaining() <= self.part_bytes() { self.range.end } else { part_end };
+            let range = self.needle_range(self.range.start..end)?;
             let replicas = self.app.deps.master.locate(range.volume).await?;
-            return self.volumes().read_whole(replicas, range).await;
+            return self.read_part(&replicas, range).await;
         }
         if self.stream.is_none() {
             let range = self.needle_range(self.range.start..self.range.end)?;
@@ -293,8 +320,13 @@ impl<'a, C: Downloader> Reader<'a, C> {
             return Ok(bytes);
         }
         let replicas = self.app.deps.master.locate(range.volume).await?;
-        let bytes = self.volumes().read_whole(&replicas, range).await?;
+        let bytes = self.read_part(&replicas, range).await?;
         self.check_length(bytes)
+    }
+
+    async fn read_part(&mut self, replicas: &ReplicaAddresses, range: NeedleRange) -> Result<Bytes, Failure> {
+        let _turn = self.app.cold_reads.take(replicas).await;
+        self.volumes().read_whole(replicas, range).await
     }
 
     fn check_length(&self, bytes: Bytes) -> Result<Bytes, Failure> {
@@ -484,7 +516,10 @@ impl<'a, C: Downloader> Reader<'a, C> {
 
 /// Reads a range of up to one RPC part in one call, and streams a larger one. No piece exceeds one part.
 async fn read(app: &App, volumes: VolumeClient, range: NeedleRange) -> Result<Data, Failure> {
-    volumes.read(&app.deps.master.locate(range.volume).await?, range).await
+    let replicas = app.deps.master.locate(range.volume).await?;
+    // A cold server has fetched the whole range by the time that it sends the first part.
+    let _turn = app.cold_reads.take(&replicas).await;
+    volumes.read(&replicas, range).await
 }
 
 /// Asks the filer for the chunk's current location.

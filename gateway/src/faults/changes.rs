@@ -7,6 +7,7 @@ use hay_proto::convert::WireId;
 
 use super::services::FakeState;
 use super::*;
+use crate::admission::Admission;
 use crate::routes::changes::next_page;
 
 /// Returns the cursor for position `at`.
@@ -52,7 +53,8 @@ async fn long_poll_skips_empty_pages() {
     let services = FakeServices::default();
     services.0.lock().changes.extend([(1, None), (2, None), (3, Some("a/file")), (4, Some("b"))]);
     let app = app(&services);
-    let page = next_page(&app, &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
+    let page =
+        next_page(&app, &Admission::current(), &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
     assert_eq!((page.changes[0].path.as_str(), page.next.to_wire()), ("a/file", cursor_at(3)));
     assert_eq!(services.0.lock().calls, ["changes from now on", "changes after 1", "changes after 2"]);
 }
@@ -62,10 +64,12 @@ async fn poll_returns_at_once_without_wait_or_during_shutdown() {
     let services = FakeServices::default();
     services.0.lock().changes.extend([(1, None), (2, None)]);
     let app = app(&services);
-    let page = next_page(&app, &caller(), changes_query(), Duration::ZERO).await.unwrap();
+    let page =
+        next_page(&app, &Admission::current(), &caller(), changes_query(), Duration::ZERO).await.unwrap();
     assert_eq!((page.changes.len(), page.next.to_wire()), (0, cursor_at(1)));
     app.stopping.cancel();
-    let page = next_page(&app, &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
+    let page =
+        next_page(&app, &Admission::current(), &caller(), changes_query(), TEST_TIMEOUT).await.unwrap();
     assert_eq!((page.changes.len(), page.next.to_wire()), (0, cursor_at(2)));
 }
 
@@ -73,10 +77,11 @@ async fn poll_returns_at_once_without_wait_or_during_shutdown() {
 async fn watchers_do_not_exhaust_request_permits() {
     let services = FakeServices::default();
     let app = app(&services);
-    let all = app.watchers.clone().try_acquire_many_owned(app.watchers.available_permits() as u32).unwrap();
-    let error = next_page(&app, &caller(), changes_query(), TEST_TIMEOUT).await.unwrap_err();
+    let all = app.admission.watchers.try_take(Admission::current().owner(), usize::MAX).unwrap();
+    let error =
+        next_page(&app, &Admission::current(), &caller(), changes_query(), TEST_TIMEOUT).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::Overloaded);
-    next_page(&app, &caller(), changes_query(), Duration::ZERO).await.unwrap();
+    next_page(&app, &Admission::current(), &caller(), changes_query(), Duration::ZERO).await.unwrap();
     drop(all);
 }
 

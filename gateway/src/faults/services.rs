@@ -18,7 +18,6 @@ use hay_proto::v1::upload_op::Op as UploadOp;
 use hay_proto::v1::volume_server::Volume;
 use hay_proto::v1::{self, SizeClass, VolumeState};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::memory::gauge::BufferGauge;
@@ -86,6 +85,7 @@ pub(super) struct FakeState {
     pub(super) required_encryption: Option<v1::RequiredEncryption>,
     /// The secret of all the tenant's existing copies.
     pub(super) existing_copy_secret: Option<v1::WrappedKey>,
+    pub(super) tenant_states: BTreeMap<hay_common::ids::TenantId, hay_client::filer::TenantState>,
     /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
 }
@@ -103,10 +103,6 @@ fn absent() -> Failure {
 
 fn unimplemented_call<T>() -> RpcResult<T> {
     Err(Status::unimplemented("not implemented by the fake"))
-}
-
-fn valid_token_hash() -> Bytes {
-    Bytes::copy_from_slice(&Sha256::digest(b"t"))
 }
 
 impl FakeServices {
@@ -206,7 +202,12 @@ fn entry(put: &v1::PutFile, content: &Content) -> v1::Entry {
 impl Filer for FakeServices {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> RpcResult<v1::WhoamiReply> {
         self.0.lock().calls.push("whoami");
-        if request.get_ref().caller.as_ref().is_none_or(|c| c.token_hash != valid_token_hash()) {
+        if request
+            .get_ref()
+            .caller
+            .as_ref()
+            .is_none_or(|c| super::fairness::tenant_of(&c.token_hash).is_none())
+        {
             return Err(to_status(failure(ErrorCode::Unauthenticated)));
         }
         let id = Bytes::from_static(&[2; 16]);
@@ -333,8 +334,9 @@ impl Filer for FakeServices {
     async fn encryption(&self, _: Request<v1::EncryptionRequest>) -> RpcResult<v1::EncryptionReply> {
         unimplemented_call()
     }
-    async fn query(&self, _: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
-        unimplemented_call()
+    async fn query(&self, request: Request<v1::QueryRequest>) -> RpcResult<v1::QueryReply> {
+        let reply = super::fairness::answer(&mut self.0.lock(), request.get_ref());
+        reply.map_or_else(unimplemented_call, |reply| Ok(Response::new(reply)))
     }
     async fn query_s3(&self, _: Request<v1::QueryS3Request>) -> RpcResult<v1::QueryS3Reply> {
         unimplemented_call()

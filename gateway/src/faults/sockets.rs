@@ -45,7 +45,7 @@ impl TestServer {
         read_until_closed(&mut stream).await
     }
 
-    async fn status(&self, head: &str, body: &[u8]) -> u16 {
+    pub(super) async fn status(&self, head: &str, body: &[u8]) -> u16 {
         let response = self.request(head, body).await;
         response.get(9..12).unwrap_or_default().parse().unwrap_or_else(|_| panic!("{head}: {response:?}"))
     }
@@ -62,7 +62,7 @@ pub(super) async fn read_until_closed(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-async fn wait_until(condition: impl Fn() -> bool) {
+pub(super) async fn wait_until(condition: impl Fn() -> bool) {
     let polling = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -144,7 +144,7 @@ async fn reset_uploads_hold_permits_until_their_tasks_end() {
     // A quarter of the budget is for small bodies. That fits exactly one, which `other` holds.
     let chunk_budget_bytes = 5 * SMALL_BODY_BYTES_MAX;
     let server =
-        server(GatewayConfig { bodies_max: 4, chunk_budget_bytes, ..GatewayConfig::default() }).await;
+        server(GatewayConfig { transfers_max: 3, chunk_budget_bytes, ..GatewayConfig::default() }).await;
     let mut other = server.app.uploads.new_allocation();
     other.grow(SMALL_BODY_BYTES_MAX).await.unwrap();
     let length = h2_field("content-length", "100000");
@@ -159,15 +159,11 @@ async fn reset_uploads_hold_permits_until_their_tasks_end() {
     let count_with_handlers = Arc::strong_count(&server.app);
     stream.write_all(&streams.map(|n| frame(3, 0, n, &NO_ERROR)).concat()).await.unwrap();
     wait_until(|| Arc::strong_count(&server.app) <= count_with_handlers - streams.len()).await;
-    assert_eq!(server.app.bodies.available_permits(), 1);
+    assert_eq!(server.app.admission.transfers.held(), 3);
     let next = format!("{PUT}\r\nContent-Length: 3");
-    assert_eq!(
-        server.status(&next, b"abc").await,
-        503,
-        "the caller has used its share, although permits are free"
-    );
+    assert_eq!(server.status(&next, b"abc").await, 503, "the tenant has used its share");
     drop(other);
-    wait_until(|| server.app.bodies.available_permits() == 4).await;
+    wait_until(|| server.app.admission.transfers.held() == 0).await;
     assert_eq!(server.status(&next, b"abc").await, 201);
 }
 
@@ -258,7 +254,8 @@ async fn recursive_delete_spares_a_recreated_directory() {
 
 #[tokio::test]
 async fn stalled_and_unauthenticated_uploads_do_not_block_requests() {
-    let server = server(GatewayConfig { requests_max: 1, bodies_max: 3, ..GatewayConfig::default() }).await;
+    let server =
+        server(GatewayConfig { requests_max: 1, transfers_max: 3, ..GatewayConfig::default() }).await;
     let stalled = |head: &str| format!("{head}\r\nContent-Length: 10\r\n\r\nabc").into_bytes();
     let mut unauthenticated = Vec::new();
     for _ in 0..3 {
@@ -282,38 +279,6 @@ async fn stalled_and_unauthenticated_uploads_do_not_block_requests() {
 }
 
 #[tokio::test]
-async fn one_caller_cannot_take_all_permits() {
-    let server = server(GatewayConfig { requests_max: 4, ..GatewayConfig::default() }).await;
-    let request_head = |path: &str, token: &str| {
-        format!("GET /api/nfs/{path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}")
-    };
-    let mut waiting = Vec::new();
-    for _ in 0..3 {
-        waiting
-            .push(server.open(format!("{}\r\n\r\n", request_head("changes?wait=60", "t")).as_bytes()).await);
-    }
-    let wait_for_requests = async {
-        while server.app.requests.available_permits() > 1 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, wait_for_requests).await.unwrap();
-    assert_eq!(server.status(&request_head("whoami", "t"), b"").await, 503);
-    assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 503);
-    let call = request_head("x", "t").replace("GET", "POST");
-    let call =
-        format!("{call}\r\nContent-Type: application/grpc\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-    let error = read_until_closed(&mut server.open(call.as_bytes()).await).await;
-    assert!(error.contains("this%20caller%20has%20too%20many%20requests"), "{error}");
-    assert_eq!(
-        server.status(&request_head("whoami", "unknown"), b"").await,
-        401,
-        "another caller is admitted"
-    );
-    drop(waiting);
-}
-
-#[tokio::test]
 async fn token_is_verified_before_100_continue() {
     let server = server(GatewayConfig::default()).await;
     let expect = "Content-Length: 3\r\nExpect: 100-continue";
@@ -330,8 +295,12 @@ async fn token_is_verified_before_100_continue() {
 #[tokio::test]
 async fn small_put_takes_three_calls() {
     let server = server(GatewayConfig::default()).await;
-    assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 201);
-    assert_eq!(server.services.0.lock().calls, ["begin", "append", "put"]);
+    assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"xyz").await, 201);
+    assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 200);
+    assert_eq!(
+        server.services.0.lock().calls,
+        ["caller_tenant", "begin", "append", "put", "begin", "append", "put"]
+    );
 }
 
 #[tokio::test]

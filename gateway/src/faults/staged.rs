@@ -88,10 +88,10 @@ async fn appended_copy_is_committed_after_a_disconnect() {
         () = wait_until_stored => {}
     }
     assert!(services.0.lock().files.is_empty(), "the commit happened too early");
-    assert_eq!(app.requests.available_permits(), app.config.requests_max - 1, "the permit is still held");
+    assert_eq!(app.admission.requests.held(), 1, "the permit is still held");
     app.tasks.close();
     app.tasks.wait().await;
-    assert_eq!(app.requests.available_permits(), app.config.requests_max);
+    assert_eq!(app.admission.requests.held(), 0);
     let fake_state = services.0.lock();
     let Some(Content::Chunk(reference)) = fake_state.files.get(b"a/file".as_slice()) else {
         panic!("no file")

@@ -11,7 +11,6 @@ use hay_proto::api::{DESCRIPTORS, RawCodec};
 use hay_proto::rpc::to_status;
 use http::{HeaderName, Request};
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
@@ -20,6 +19,7 @@ use tonic::server::{Grpc, UnaryService};
 use tonic::{Response, Status};
 
 use super::error_reply;
+use crate::admission::RequestKind;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::limits::HTTP_JSON_BYTES_MAX;
@@ -31,6 +31,7 @@ use crate::request::json;
 use crate::request::unread::RequestBody;
 use crate::routes::table::{BodyType, HttpRequest, Operation};
 use crate::routes::{TABLE, dispatch_authenticated};
+use crate::server::backlog::ClientBody;
 
 /// The protobuf descriptors of the public API. `None` if they do not decode, which a test rules out; only the
 /// `Changes` service would then be available.
@@ -43,6 +44,12 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 pub(super) struct Call {
     method: MethodDescriptor,
     operation: &'static Operation,
+}
+
+impl Call {
+    pub(super) fn request_kind(&self) -> RequestKind {
+        self.operation.request_kind()
+    }
 }
 
 /// Looks up a method by its path, such as `/haystore.api.v1.Accounts/ListUsers`.
@@ -60,7 +67,7 @@ pub(super) async fn handle(
     app: &Arc<App>,
     caller: Authenticated,
     call: Call,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Reply {
     let (head, body) = request.into_parts();
     let (body, _) = RequestBody::new(body, &head);
@@ -96,8 +103,7 @@ impl UnaryService<Bytes> for Transcoder {
         Box::pin(async move {
             let result = async {
                 let message = run(&app, caller, &call, request).await?;
-                let reservation =
-                    app.reserve_response_memory(&caller, &call.operation.method, message.len()).await?;
+                let reservation = app.response_memory.reserve_for(&call.operation.method, message.len())?;
                 let mut response = Response::new(message);
                 if let Some(reservation) = reservation {
                     // Pass on the memory reservation, which `handle` attaches to the encoded bytes.

@@ -11,7 +11,10 @@ use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::{Admission, Suspended};
+use crate::limits::UPLOAD_FAST_BYTES_PER_S;
 use crate::memory::buffer::{BufferError, ChunkBuffer};
+use crate::memory::pace::{ClientPace, Speed};
 use crate::memory::rate::{PressureFloor, RateFloor, RateLimits};
 use crate::memory::uploads::Reclaim;
 
@@ -41,6 +44,8 @@ pub(crate) enum BodyError {
     /// The body stalled during shutdown.
     #[error("the server is shutting down; nothing was stored, send the request again")]
     Stopping,
+    #[error("{}", Suspended)]
+    Suspended,
 }
 
 impl From<BodyError> for Failure {
@@ -49,6 +54,7 @@ impl From<BodyError> for Failure {
             BodyError::TooSlow(_) => ErrorCode::TooSlow,
             BodyError::Incomplete { .. } => ErrorCode::IncompleteBody,
             BodyError::TooLarge => ErrorCode::TooLarge,
+            BodyError::Suspended => ErrorCode::Forbidden,
             BodyError::OutOfMemory => ErrorCode::Overloaded,
             BodyError::SpillLost | BodyError::Stopping => ErrorCode::Unavailable,
         };
@@ -95,6 +101,7 @@ pub(crate) struct BodyReader<B> {
     body: B,
     floor: RateFloor,
     pressure: PressureFloor,
+    pace: ClientPace,
     rules: BodyRules,
     clock: SharedClock,
     declared_length: Option<u64>,
@@ -109,7 +116,8 @@ where
     /// `declared_length` is the `Content-Length`, if any.
     pub(crate) fn new(body: B, declared_length: Option<u64>, rules: BodyRules, clock: SharedClock) -> Self {
         let (floor, pressure) = (RateFloor::new(rules.rate), PressureFloor::new(rules.pressure));
-        Self { body, floor, pressure, rules, clock, declared_length, received: 0, ended: false }
+        let pace = ClientPace::new(UPLOAD_FAST_BYTES_PER_S);
+        Self { body, floor, pressure, pace, rules, clock, declared_length, received: 0, ended: false }
     }
 
     /// Bytes remaining, if the length is known.
@@ -160,6 +168,10 @@ where
                     if self.received > FILE_BYTES_MAX {
                         return Err(BodyError::TooLarge);
                     }
+                    self.pace.record(data.len(), Duration::ZERO);
+                    if let Some(buffer) = buffer.as_deref_mut() {
+                        buffer.set_lagging(self.pace.speed() == Speed::Slow);
+                    }
                     if !data.is_empty() {
                         return Ok(Some(data));
                     }
@@ -175,7 +187,8 @@ where
         mut buffer: Option<&mut ChunkBuffer>,
     ) -> Result<Option<NextFrame<B>>, BodyError> {
         let started = self.clock.monotonic();
-        let time_left = self.floor.time_left();
+        let pacing_delay = Admission::current().pacing_delay();
+        let time_left = self.floor.time_left() + pacing_delay;
         if let Some(buffer) = buffer.as_deref_mut() {
             buffer.mark_idle();
         }
@@ -207,6 +220,9 @@ where
             // Trust the timeout, even if the injected clock disagrees.
             waited = waited.max(time_left);
         }
+        self.pace.record(0, waited);
+        // The tenant's bandwidth limit is not the client's fault.
+        let waited = waited.saturating_sub(pacing_delay);
         let is_slow = self.pressure.record(bytes, waited);
         if let Some(buffer) = buffer {
             let outcome = match reclaim {
@@ -238,6 +254,9 @@ where
     }
 
     fn incomplete(&self) -> BodyError {
+        if Admission::current().is_suspended() {
+            return BodyError::Suspended;
+        }
         let length_suffix = self.declared_length.map(|length| format!(" of {length}")).unwrap_or_default();
         BodyError::Incomplete { received: self.received, length_suffix }
     }

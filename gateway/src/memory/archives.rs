@@ -1,69 +1,57 @@
-//! Limits on concurrent archives and on the memory for zip indexes.
+//! Limits the memory for the indexes of zip archives.
 
 use std::sync::Arc;
 
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KIB;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hay_fair::Permit;
 
-use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVES_MAX};
+use crate::admission::{Limit, current_owner};
+use crate::limits::ARCHIVE_INDEX_BYTES_MAX;
 
-/// A gateway's archive permits and index budget.
+/// A gateway's budget for zip indexes.
 pub(crate) struct ArchiveMemory {
-    permits: Arc<Semaphore>,
-    /// One permit per KiB.
-    index: Arc<Semaphore>,
+    /// Its units are KiB.
+    pub(crate) limit: Arc<Limit>,
 }
 
-/// The permit and index memory of one archive, released on drop.
-pub(crate) struct ArchivePermit {
-    _permit: OwnedSemaphorePermit,
-    index: Arc<Semaphore>,
-    reserved: Option<OwnedSemaphorePermit>,
-}
-
-impl Default for ArchiveMemory {
-    fn default() -> Self {
-        let permits = |count| Arc::new(Semaphore::new(count));
-        Self { permits: permits(ARCHIVES_MAX), index: permits(ARCHIVE_INDEX_BYTES_MAX / KIB) }
-    }
+/// The index memory of one archive, released on drop.
+pub(crate) struct IndexReservation {
+    limit: Arc<Limit>,
+    permits: Vec<Permit>,
+    reserved_kib: usize,
 }
 
 impl ArchiveMemory {
-    /// Takes a permit for an archive, with no index memory yet.
-    ///
-    /// # Errors
-    /// Returns `overloaded` if none is free.
-    pub(crate) fn acquire(&self) -> Result<ArchivePermit, Failure> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let full =
-            |_| Failure::new(ErrorCode::Overloaded, "too many archives are being sent; try again later");
-        Ok(ArchivePermit { _permit: permit.map_err(full)?, index: Arc::clone(&self.index), reserved: None })
+    pub(crate) fn new(clock: &SharedClock) -> Self {
+        let kib = ARCHIVE_INDEX_BYTES_MAX / KIB;
+        Self { limit: Arc::new(Limit::new("zip_indexes", kib, kib, clock)) }
+    }
+
+    /// Returns an empty reservation.
+    pub(crate) fn new_index(&self) -> IndexReservation {
+        IndexReservation { limit: Arc::clone(&self.limit), permits: Vec::new(), reserved_kib: 0 }
     }
 }
 
-impl ArchivePermit {
-    /// Grows the index reservation to `bytes`.
+impl IndexReservation {
+    /// Grows the reservation to `bytes`.
     ///
     /// # Errors
-    /// Returns `too_large` if that exceeds the whole budget, and `overloaded` if other archives hold the
-    /// memory.
+    /// Returns `too_large` if no archive may have that much, and `overloaded` if other archives hold the memory.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
         if bytes > ARCHIVE_INDEX_BYTES_MAX {
             let message = "the directory has too many files for a zip archive; use the tar format";
             return Err(Failure::new(ErrorCode::TooLarge, message));
         }
-        let held = self.reserved.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing = u32::try_from(bytes.div_ceil(KIB).saturating_sub(held)).unwrap_or(u32::MAX);
-        if missing == 0 {
-            return Ok(());
-        }
-        let text = "other zip archives are using the index memory; try again later, or use the tar format";
-        let more = Arc::clone(&self.index).try_acquire_many_owned(missing);
-        let more = more.map_err(|_| Failure::new(ErrorCode::Overloaded, text))?;
-        match &mut self.reserved {
-            Some(reserved) => reserved.merge(more),
-            None => self.reserved = Some(more),
+        let missing_kib = bytes.div_ceil(KIB).saturating_sub(self.reserved_kib);
+        if missing_kib > 0 {
+            let text =
+                "other zip archives are using the index memory; try again later, or use the tar format";
+            let permit = self.limit.try_take(current_owner(), missing_kib);
+            self.permits.push(permit.map_err(|_| Failure::new(ErrorCode::Overloaded, text))?);
+            self.reserved_kib += missing_kib;
         }
         Ok(())
     }
@@ -71,12 +59,15 @@ impl ArchivePermit {
 
 #[cfg(test)]
 mod tests {
+    use hay_common::clock::SystemClock;
+
     use super::*;
+    use crate::admission::testing::as_tenant;
 
     #[test]
     fn zip_archives_share_the_index_budget() {
-        let memory = ArchiveMemory::default();
-        let (mut one, mut two) = (memory.acquire().unwrap(), memory.acquire().unwrap());
+        let memory = ArchiveMemory::new(&SystemClock::shared());
+        let (mut one, mut two) = (memory.new_index(), memory.new_index());
         one.reserve(1).unwrap();
         one.reserve(ARCHIVE_INDEX_BYTES_MAX - KIB).unwrap();
         two.reserve(KIB).unwrap();
@@ -86,12 +77,16 @@ mod tests {
         two.reserve(ARCHIVE_INDEX_BYTES_MAX).unwrap();
     }
 
-    #[test]
-    fn concurrent_archives_are_limited() {
-        let memory = ArchiveMemory::default();
-        let all: Vec<_> = (0..ARCHIVES_MAX).map(|_| memory.acquire().unwrap()).collect();
-        assert_eq!(memory.acquire().err().map(|f| f.code), Some(ErrorCode::Overloaded));
-        drop(all);
-        memory.acquire().unwrap();
+    #[tokio::test]
+    async fn each_tenant_gets_its_share_of_a_full_index_budget() {
+        let memory = ArchiveMemory::new(&SystemClock::shared());
+        let mut indexes = Vec::new();
+        for tenant in 1..=3 {
+            let mut index = memory.new_index();
+            let share = ARCHIVE_INDEX_BYTES_MAX / tenant as usize;
+            as_tenant(tenant, async { index.reserve(share).unwrap() }).await;
+            assert!(as_tenant(tenant, async { memory.new_index().reserve(KIB).is_err() }).await);
+            indexes.push(index);
+        }
     }
 }

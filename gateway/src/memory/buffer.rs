@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use hay_common::limits::{CHUNK_BYTES_MAX, KIB, MIB};
+use hay_fair::Permit;
 
 use super::spill::{SpillError, SpillFile};
 use super::uploads::{Allocation, Evicted, GrowError, Reclaim, UploadMemory, reusable_capacity};
@@ -73,6 +74,14 @@ impl ChunkBuffer {
         expected: Option<usize>,
     ) -> Result<(), BufferError> {
         let count = limit.saturating_sub(self.len()).min(bytes.len());
+        // Memory has been scarce, so a slow client keeps only a small buffer until its chunk is complete.
+        if self.spilled.is_some()
+            && !self.tail.is_empty()
+            && self.tail.len() + count > SMALL_BODY_BYTES_MAX.max(self.tail.capacity())
+            && let Some(turn) = self.allocation.spill_turn().await
+        {
+            self.spill_with(Some(turn)).await?;
+        }
         let needed = self.tail.len() + count;
         if needed > self.tail.capacity() {
             let first_step = self.spilled.as_ref().map(|_| SPILL_TAIL_BYTES);
@@ -114,6 +123,11 @@ impl ChunkBuffer {
         self.allocation.mark_active(is_slow)
     }
 
+    /// Records whether the client is too slow to fill a chunk soon.
+    pub(crate) fn set_lagging(&mut self, is_lagging: bool) {
+        self.allocation.set_lagging(is_lagging);
+    }
+
     /// Resolves when other uploads need this buffer's memory.
     pub(crate) async fn reclaim_request(&self) -> Reclaim {
         self.allocation.reclaim_request().await
@@ -124,6 +138,10 @@ impl ChunkBuffer {
     /// # Errors
     /// Fails only if the data is lost.
     pub(crate) async fn spill(&mut self) -> Result<(), BufferError> {
+        self.spill_with(None).await
+    }
+
+    async fn spill_with(&mut self, turn: Option<Permit>) -> Result<(), BufferError> {
         let Some(spill_dir) = self.allocation.spill_dir() else {
             self.allocation.spill_failed();
             return Ok(());
@@ -131,8 +149,10 @@ impl ChunkBuffer {
         let (tail, mut spilled) = (std::mem::take(&mut self.tail), self.spilled.take());
         // If this future is dropped, the memory stays charged until the thread finishes.
         let memory_guard = self.allocation.memory_guard();
+        let total_bytes = self.allocation.total_spilled_bytes();
         let written = tokio::task::spawn_blocking(move || {
-            let written = spill_dir.append(&mut spilled, &tail);
+            let _turn = turn;
+            let written = spill_dir.append(&mut spilled, &tail, total_bytes);
             (tail, spilled, written, memory_guard)
         });
         let (tail, spilled, written, _memory_guard) = written.await.map_err(|_| BufferError::SpillLost)?;

@@ -1,36 +1,36 @@
 //! Read-ahead memory for downloads, which is reserved for one part (the data of one RPC message) at a time.
 //!
-//! When stalled clients hold most of it, a download continues in a separate *transit* pool. There it holds
-//! only one part, which is copied out in small pieces as the client reads, and dropped if the client stalls.
-
-use std::sync::Arc;
+//! A client that stalls keeps its read-ahead. When stalled clients hold all of it, a fast download continues in a
+//! separate *transit* pool. There it holds only one part, which is copied out in small pieces as the client
+//! reads, and dropped if the client stalls.
 
 use bytes::Bytes;
+use hay_common::clock::SharedClock;
 use hay_common::limits::{KIB, RPC_BULK_PART_BYTES};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hay_fair::{FairPool, Permit};
 
 use super::gauge::{BufferGauge, GaugeGuard};
+use crate::admission::current_owner;
 use crate::limits::DOWNLOAD_PREFETCH_CHUNKS_MAX;
 
-/// Granularity of the budget.
-const UNIT_BYTES: usize = 64 * KIB;
 /// Percentage of the budget reserved for transit.
 const TRANSIT_PERCENT: usize = 25;
+/// Percentage of the budget that is read-ahead for tenants within their equal share.
+const RESERVE_PERCENT: usize = 15;
 
-/// A gateway's read-ahead budget. Cheap to clone.
-#[derive(Clone)]
+/// A gateway's read-ahead budget. The units of its memory pools are KiB.
 pub(crate) struct DownloadMemory {
-    read_ahead: Arc<Semaphore>,
-    transit: Arc<Semaphore>,
-    /// One permit per prefetched manifest entry.
-    chunks: Arc<Semaphore>,
+    read_ahead: FairPool,
+    transit: FairPool,
+    /// One unit per prefetched manifest entry.
+    chunks: FairPool,
     gauge: BufferGauge,
 }
 
 /// A memory reservation, released on drop.
 pub(crate) struct Reservation {
-    _units: Option<OwnedSemaphorePermit>,
-    _gauge_guard: GaugeGuard,
+    permit: Option<Permit>,
+    gauge_guard: GaugeGuard,
 }
 
 /// The reservation for one part.
@@ -44,48 +44,69 @@ pub(crate) enum PartMemory {
 impl Reservation {
     /// Shrinks the reservation to `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
-        if let Some(units) = &mut self._units {
-            drop(units.split(units.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES))));
+        if let Some(permit) = &mut self.permit {
+            permit.shrink_to(bytes.div_ceil(KIB));
         }
-        self._gauge_guard.resize(bytes);
+        self.gauge_guard.resize(bytes);
     }
 }
 
 impl DownloadMemory {
     /// Creates a budget of `bytes`.
-    pub(crate) fn new(bytes: usize, gauge: BufferGauge) -> Self {
-        let part = RPC_BULK_PART_BYTES / UNIT_BYTES;
-        let total = (bytes / UNIT_BYTES).max(2 * part);
+    pub(crate) fn new(bytes: usize, gauge: BufferGauge, clock: &SharedClock) -> Self {
+        let part = RPC_BULK_PART_BYTES / KIB;
+        let total = (bytes / KIB).max(2 * part);
         let transit = (total * TRANSIT_PERCENT / 100).max(part);
-        let semaphore = |units| Arc::new(Semaphore::new(units));
-        let chunks = semaphore(DOWNLOAD_PREFETCH_CHUNKS_MAX);
-        Self { read_ahead: semaphore(total - transit), transit: semaphore(transit), chunks, gauge }
+        let reserve = (total * RESERVE_PERCENT / 100).min(total - transit - part);
+        Self {
+            read_ahead: FairPool::elastic(total - transit - reserve, reserve, clock.clone()),
+            transit: FairPool::strict(transit, clock.clone()),
+            chunks: FairPool::elastic(
+                DOWNLOAD_PREFETCH_CHUNKS_MAX,
+                DOWNLOAD_PREFETCH_CHUNKS_MAX / 2,
+                clock.clone(),
+            ),
+            gauge,
+        }
     }
 
     /// Reserves memory for a part of `bytes` from whichever pool is free first. Transit memory is held only
     /// briefly, so the wait is short.
     pub(crate) async fn reserve(&self, bytes: usize) -> PartMemory {
-        let bytes = bytes.min(RPC_BULK_PART_BYTES);
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(1);
-        let read_ahead = Arc::clone(&self.read_ahead).acquire_many_owned(units);
-        let transit = Arc::clone(&self.transit).acquire_many_owned(units);
-        let reservation =
-            |permit: Result<_, _>| Reservation { _units: permit.ok(), _gauge_guard: self.gauge.hold(bytes) };
+        let (owner, bytes) = (current_owner(), bytes.min(RPC_BULK_PART_BYTES));
+        let kib = bytes.div_ceil(KIB);
         tokio::select! {
             biased;
-            permit = read_ahead => PartMemory::ReadAhead(reservation(permit)),
-            permit = transit => PartMemory::Transit(reservation(permit)),
+            permit = self.read_ahead.take(owner, kib) => PartMemory::ReadAhead(self.reservation(permit, bytes)),
+            permit = self.transit.take(owner, kib) => PartMemory::Transit(self.reservation(permit, bytes)),
         }
     }
 
+    /// Reserves read-ahead memory for a part of `bytes`, if it is free.
+    pub(crate) fn try_read_ahead(&self, bytes: usize) -> Option<Reservation> {
+        let bytes = bytes.min(RPC_BULK_PART_BYTES);
+        let permit = self.read_ahead.try_take(current_owner(), bytes.div_ceil(KIB)).ok()?;
+        Some(self.reservation(permit, bytes))
+    }
+
+    /// Whether more than half of the read-ahead memory is free.
+    pub(crate) fn is_plentiful(&self) -> bool {
+        let status = self.read_ahead.status();
+        status.held < status.capacity / 2
+    }
+
+    fn reservation(&self, permit: Permit, bytes: usize) -> Reservation {
+        Reservation { permit: Some(permit), gauge_guard: self.gauge.hold(bytes) }
+    }
+
     /// Reserves `count` prefetched manifest entries, if the budget allows.
-    pub(crate) fn try_reserve_chunks(&self, count: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.chunks).try_acquire_many_owned(u32::try_from(count).ok()?).ok()
+    pub(crate) fn try_reserve_chunks(&self, count: usize) -> Option<Permit> {
+        self.chunks.try_take(current_owner(), count).ok()
     }
 
     /// Accounts for the small piece that any download may hold. It is counted but not limited.
     pub(crate) fn count_piece(&self, bytes: usize) -> Reservation {
-        Reservation { _units: None, _gauge_guard: self.gauge.hold(bytes) }
+        Reservation { permit: None, gauge_guard: self.gauge.hold(bytes) }
     }
 }
 
@@ -108,12 +129,13 @@ pub(crate) fn attach_guard<K: Send + 'static>(data: Bytes, guard: K) -> Bytes {
 mod tests {
     use super::*;
     use futures::FutureExt;
+    use hay_common::clock::SystemClock;
 
     const PART: usize = RPC_BULK_PART_BYTES;
 
     #[tokio::test]
     async fn memory_is_released_with_the_last_slice() {
-        let memory = DownloadMemory::new(2 * PART, BufferGauge::default());
+        let memory = DownloadMemory::new(2 * PART, BufferGauge::default(), &SystemClock::shared());
         let reservation = memory.reserve(PART).await;
         assert!(matches!(reservation, PartMemory::ReadAhead(_)));
         let bytes = attach_guard(Bytes::from_static(b"hello"), reservation);
@@ -131,7 +153,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_piece_is_allowed_when_the_budget_is_full() {
-        let memory = DownloadMemory::new(2 * PART, BufferGauge::default());
+        let memory = DownloadMemory::new(2 * PART, BufferGauge::default(), &SystemClock::shared());
         let _all = (memory.reserve(PART).await, memory.reserve(PART).await);
         let (one, two) = (memory.count_piece(10), memory.count_piece(10));
         assert_eq!(memory.gauge.held(), 2 * PART as u64 + 20);

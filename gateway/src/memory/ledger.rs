@@ -7,22 +7,31 @@
 //! - **slots**: used when the growing pool is full. A slot fits a whole chunk, so its holder needs no more
 //!   memory to finish, and partial chunks cannot deadlock.
 //!
-//! A body that keeps sending never loses its memory. While another body waits, a buffer whose client is
-//! briefly idle or very slow is *spilled*: its data moves to a file without loss, and its memory is released.
-//! Only a few spills run at once.
+//! Free memory goes to the waiting tenant that holds least. While a body waits, others are *spilled*: their data
+//! moves to a file without loss, and their memory is released. That applies to a buffer whose client is briefly
+//! idle or slow, and to one whose tenant holds more than the waiter's. Only a few spills run at once.
 //!
 //! Spilling can be unavailable: not configured, out of space, after a failed write, or while a write has been
 //! pending for `stuck_after`. An idle body in a slot moves back to the growing pool if it fits. As a
 //! last resort, a buffer is evicted: first one that only trickles, which is never idle for long and could
-//! hold its memory forever, and then the one idle longest beyond `evict_after_idle`. A *complete* buffer,
-//! which holds a chunk that is being stored, is never spilled or evicted, because it will be released anyway.
+//! hold its memory forever, then the one idle longest beyond `evict_after_idle`, and then a slow one of a tenant
+//! that holds more than the waiter's. A *complete* buffer, which holds a chunk that is being stored, is never
+//! spilled or evicted, because it will be released anyway.
 
 mod idle;
+mod queue;
+mod reclaim;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use hay_common::ids::TenantId;
+
 use idle::IdleIndex;
+use queue::WaitQueue;
+
+/// `None` stands for the gateway itself and for unidentified callers.
+pub(crate) type Tenant = Option<TenantId>;
 
 /// Pool sizes, in bytes unless stated otherwise, and timeouts.
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +85,7 @@ enum Pool {
 /// The account of one buffer.
 #[derive(Debug, Clone, Copy)]
 struct Holder {
+    tenant: Tenant,
     pool: Pool,
     bytes: usize,
     /// The size that it is waiting to grow to.
@@ -83,6 +93,8 @@ struct Holder {
     idle_since: Option<Duration>,
     /// When its client fell below the minimum rate under memory pressure.
     slow_since: Option<Duration>,
+    /// Whether its client takes seconds to fill a chunk. That is a reason to spill it, but not to evict it.
+    is_lagging: bool,
     is_complete: bool,
     /// When it was chosen for a spill that has not finished yet.
     spilling_since: Option<Duration>,
@@ -103,6 +115,13 @@ impl Holder {
     fn spill_charge(&self) -> usize {
         self.spilled_bytes + if self.spilling_since.is_some() { self.bytes } else { 0 }
     }
+}
+
+/// What a buffer or a tenant holds. A slot counts as a whole chunk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Holding {
+    bytes: usize,
+    slots: usize,
 }
 
 /// The buffers affected by a call to `rebalance`.
@@ -129,11 +148,15 @@ pub(crate) struct Ledger {
     /// Spilling is suspended until this time.
     spill_suspended_until: Duration,
     holders: HashMap<HolderId, Holder>,
+    /// Only tenants that hold memory have an entry.
+    holdings: HashMap<Tenant, Holding>,
+    /// Until then, the last free slot is kept for tenants that hold none.
+    slot_reserved_until: Option<Duration>,
     idle: IdleIndex,
     /// Each waiter is in exactly one of the two queues, and nothing else is. A stale entry would block all
     /// later ones.
-    small_queue: VecDeque<HolderId>,
-    large_queue: VecDeque<HolderId>,
+    small_queue: WaitQueue,
+    large_queue: WaitQueue,
     next_id: u64,
 }
 
@@ -150,17 +173,21 @@ impl Ledger {
             spill_suspended_until: Duration::ZERO,
             holders: HashMap::new(),
             idle: IdleIndex::default(),
-            small_queue: VecDeque::new(),
-            large_queue: VecDeque::new(),
+            holdings: HashMap::new(),
+            slot_reserved_until: None,
+            small_queue: WaitQueue::default(),
+            large_queue: WaitQueue::default(),
             next_id: 0,
         }
     }
 
     /// Registers an empty buffer.
-    pub(crate) fn register(&mut self) -> HolderId {
+    pub(crate) fn register(&mut self, tenant: Tenant) -> HolderId {
         let id = HolderId(self.next_id);
         self.next_id += 1;
         let holder = Holder {
+            tenant,
+            is_lagging: false,
             pool: Pool::Small,
             bytes: 0,
             requested: None,
@@ -178,7 +205,9 @@ impl Ledger {
     fn update(&mut self, id: HolderId, change: impl FnOnce(&mut Holder)) {
         let Some(mut holder) = self.holders.get(&id).copied() else { return };
         self.subtract_from_totals(id, &holder);
+        let before = self.charge(&holder);
         change(&mut holder);
+        self.change_holding(holder.tenant, before, self.charge(&holder));
         match holder.pool {
             Pool::Small => self.small_used += holder.bytes,
             Pool::Growing => self.growing_used += holder.bytes,
@@ -188,6 +217,37 @@ impl Ledger {
         self.pending_spills.extend(holder.spilling_since.map(|since| (since, id)));
         self.idle.insert(id, &holder);
         self.holders.insert(id, holder);
+    }
+
+    fn charge(&self, holder: &Holder) -> Holding {
+        match holder.pool {
+            Pool::Slot => Holding { bytes: holder.bytes.max(self.limits.spill.buffer_max), slots: 1 },
+            Pool::Small | Pool::Growing => Holding { bytes: holder.bytes, slots: 0 },
+        }
+    }
+
+    fn change_holding(&mut self, tenant: Tenant, before: Holding, after: Holding) {
+        if before == after {
+            return;
+        }
+        let total = self.holdings.entry(tenant).or_default();
+        total.bytes = total.bytes - before.bytes + after.bytes;
+        total.slots = total.slots - before.slots + after.slots;
+        if *total == Holding::default() {
+            self.holdings.remove(&tenant);
+        }
+    }
+
+    fn held_bytes(&self, tenant: Tenant) -> usize {
+        self.holdings.get(&tenant).map_or(0, |holding| holding.bytes)
+    }
+
+    fn queue(&self, is_small: bool) -> &WaitQueue {
+        if is_small { &self.small_queue } else { &self.large_queue }
+    }
+
+    fn queue_mut(&mut self, is_small: bool) -> &mut WaitQueue {
+        if is_small { &mut self.small_queue } else { &mut self.large_queue }
     }
 
     fn subtract_from_totals(&mut self, id: HolderId, holder: &Holder) {
@@ -218,24 +278,19 @@ impl Ledger {
         }
         let is_small = to <= self.limits.small_buffer_max && holder.pool == Pool::Small;
         // Requests do not overtake waiters, except that a slot already covers a whole chunk.
-        let queue_empty = if is_small { self.small_queue.is_empty() } else { self.large_queue.is_empty() };
-        if (queue_empty || holder.pool == Pool::Slot) && self.try_grant(id) {
+        if (self.queue(is_small).is_empty() || holder.pool == Pool::Slot) && self.try_grant(id) {
             return true;
         }
-        if is_small {
-            self.small_queue.push_back(id)
-        } else {
-            self.large_queue.push_back(id)
-        }
+        self.queue_mut(is_small).push(holder.tenant, id);
         false
     }
 
     /// Cancels a pending request. The buffer keeps its current memory.
     pub(crate) fn cancel_request(&mut self, id: HolderId) {
-        if self.holders.get(&id).is_some_and(|h| h.requested.is_some()) {
+        if let Some(tenant) = self.holders.get(&id).filter(|h| h.requested.is_some()).map(|h| h.tenant) {
             self.update(id, |h| h.requested = None);
-            self.small_queue.retain(|q| *q != id);
-            self.large_queue.retain(|q| *q != id);
+            self.small_queue.remove(tenant, id);
+            self.large_queue.remove(tenant, id);
         }
     }
 
@@ -284,7 +339,9 @@ impl Ledger {
         if self.growing_used - own_bytes + requested <= self.limits.growing_bytes {
             return Some(Pool::Growing);
         }
-        (self.slots_used < self.limits.slots).then_some(Pool::Slot)
+        let has_slot = || self.holdings.get(&holder.tenant).is_some_and(|holding| holding.slots > 0);
+        let reserved_slots = usize::from(self.slot_reserved_until.is_some() && has_slot());
+        (self.slots_used + reserved_slots < self.limits.slots).then_some(Pool::Slot)
     }
 
     /// Records that a buffer is waiting for its client.
@@ -299,6 +356,11 @@ impl Ledger {
             (h.idle_since, h.spilling_since) = (None, None);
             h.slow_since = is_slow.then(|| h.slow_since.unwrap_or(now));
         });
+    }
+
+    /// Records whether the client is too slow to fill a chunk soon.
+    pub(crate) fn set_lagging(&mut self, id: HolderId, is_lagging: bool) {
+        self.update(id, |h| h.is_lagging = is_lagging);
     }
 
     /// Records a finished spill: the buffer is empty, and its file has grown by `bytes`.
@@ -332,7 +394,15 @@ impl Ledger {
         self.cancel_request(id);
         if let Some(holder) = self.holders.remove(&id) {
             self.subtract_from_totals(id, &holder);
+            self.change_holding(holder.tenant, self.charge(&holder), Holding::default());
         }
+    }
+
+    /// Returns the tenant of a waiter that has been first in line for at least `time`.
+    pub(crate) fn starved_tenant(&self, now: Duration, time: Duration) -> Option<Tenant> {
+        let mut blocked = [true, false].into_iter().filter_map(|is_small| self.queue(is_small).blocked(now));
+        let (id, _) = blocked.find(|(_, waited)| *waited >= time)?;
+        self.holders.get(&id).map(|holder| holder.tenant)
     }
 
     /// Whether any request is waiting.
@@ -349,98 +419,25 @@ impl Ledger {
     /// release, and periodically while there are waiters.
     pub(crate) fn rebalance(&mut self, now: Duration) -> Changes {
         let mut changes = Changes::default();
+        self.slot_reserved_until.take_if(|until| *until <= now);
         for is_small in [true, false] {
-            self.drain_queue(is_small, &mut changes);
-            while self.waiter_count(is_small) > 0 && self.reclaim(is_small, now, &mut changes) {
-                self.drain_queue(is_small, &mut changes);
+            self.drain_queue(is_small, now, &mut changes);
+            while self.reclaim(is_small, now, &mut changes) {
+                self.drain_queue(is_small, now, &mut changes);
             }
         }
         changes
     }
 
-    fn waiter_count(&self, is_small: bool) -> usize {
-        if is_small { self.small_queue.len() } else { self.large_queue.len() }
-    }
-
-    fn drain_queue(&mut self, is_small: bool, changes: &mut Changes) {
-        loop {
-            let queue = if is_small { &self.small_queue } else { &self.large_queue };
-            let Some(first) = queue.front().copied() else { return };
-            if !self.try_grant(first) {
+    fn drain_queue(&mut self, is_small: bool, now: Duration, changes: &mut Changes) {
+        while let Some((tenant, id)) = self.queue(is_small).next(|tenant| self.held_bytes(tenant)) {
+            if !self.try_grant(id) {
+                self.queue_mut(is_small).mark_blocked(id, now);
                 return;
             }
-            if is_small {
-                self.small_queue.pop_front()
-            } else {
-                self.large_queue.pop_front()
-            };
-            changes.granted.push(first);
+            self.queue_mut(is_small).remove(tenant, id);
+            changes.granted.push(id);
         }
-    }
-
-    /// Tries to reclaim memory. Returns true if some was freed immediately.
-    fn reclaim(&mut self, is_small: bool, now: Duration, changes: &mut Changes) -> bool {
-        let pools: &'static [Pool] = if is_small { &[Pool::Small] } else { &[Pool::Growing, Pool::Slot] };
-        if !is_small && self.vacate_idle_slot(now) {
-            return true;
-        }
-        if !self.may_spill(now) {
-            return self.evict(now, pools, changes);
-        }
-        // One spill per waiter is enough. It frees memory soon, and then the next one starts.
-        let concurrency = self.limits.spill.concurrency.min(self.waiter_count(is_small));
-        while self.pending_spills.len() < concurrency && self.may_spill(now) {
-            let Some(id) = self.choose_for_spill(now, pools) else { break };
-            self.update(id, |h| h.spilling_since = Some(now));
-            changes.to_spill.push(id);
-        }
-        false
-    }
-
-    fn may_spill(&self, now: Duration) -> bool {
-        let SpillLimits { bytes, buffer_max, .. } = self.limits.spill;
-        bytes > 0
-            && now >= self.spill_suspended_until
-            && self.spill_used + buffer_max <= bytes
-            && !self.is_stuck(now)
-    }
-
-    /// Whether a spill has been pending too long to wait for. No further spills start then: a hung disk would
-    /// end up holding every buffer, whereas eviction frees them.
-    fn is_stuck(&self, now: Duration) -> bool {
-        self.pending_spills
-            .first()
-            .is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.spill.stuck_after)
-    }
-
-    fn choose_for_spill(&self, now: Duration, pools: &'static [Pool]) -> Option<HolderId> {
-        let idle_cutoff = now.checked_sub(self.limits.spill_after_idle);
-        let is_preferred = |id: &HolderId| {
-            let holder = self.holders.get(id);
-            holder.is_some_and(|h| h.pool == Pool::Slot || h.bytes >= self.limits.spill.preferred_min)
-        };
-        let mut reclaimable = self.idle.reclaimable(pools, idle_cutoff);
-        let first = reclaimable.next()?;
-        Some(if is_preferred(&first) { first } else { reclaimable.find(is_preferred).unwrap_or(first) })
-    }
-
-    /// Moves one idle body from its slot to the growing pool.
-    fn vacate_idle_slot(&mut self, now: Duration) -> bool {
-        let Some(idle_cutoff) = now.checked_sub(self.limits.spill_after_idle) else { return false };
-        let free = self.limits.growing_bytes.saturating_sub(self.growing_used);
-        let fits = |id: &HolderId| self.holders.get(id).is_some_and(|h| h.bytes <= free);
-        let Some(id) = self.idle.idle_in(Pool::Slot, idle_cutoff).find(fits) else { return false };
-        self.update(id, |h| h.pool = Pool::Growing);
-        true
-    }
-
-    /// Evicts one slow or idle buffer.
-    fn evict(&mut self, now: Duration, pools: &'static [Pool], changes: &mut Changes) -> bool {
-        let idle_cutoff = now.checked_sub(self.limits.evict_after_idle);
-        let Some(id) = self.idle.reclaimable(pools, idle_cutoff).next() else { return false };
-        self.release(id);
-        changes.evicted.push(id);
-        true
     }
 
     /// Total bytes in all three pools, counting each slot as its buffer's size.

@@ -2,105 +2,107 @@
 //! which ends the request even if the client reads nothing. The bytes therefore stay charged until they are
 //! written.
 
-use std::sync::Arc;
-
-use hay_common::error::{ErrorCode, Failure};
+use hay_common::clock::SharedClock;
+use hay_common::error::Failure;
 use hay_common::limits::KIB;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use hay_fair::Permit;
+use http::Method;
 
+use super::downloads::attach_guard;
 use super::gauge::{BufferGauge, GaugeGuard};
-use crate::fair_share::{FairLimit, SharePermit};
+use crate::admission::{Limit, current_owner};
+use crate::limits::DOWNLOAD_PIECE_BYTES;
+use crate::reply::Reply;
+
+/// Percentage of the budget that is kept for tenants within their equal share.
+const RESERVE_PERCENT: usize = 40;
 
 /// A gateway's budget for buffered responses.
 pub(crate) struct ResponseMemory {
-    /// One permit per KiB.
-    budget: Arc<Semaphore>,
-    permits: usize,
-    /// Each caller's share of the budget.
-    pub(crate) limit: FairLimit,
+    /// Its units are KiB.
+    pub(crate) limit: Limit,
     gauge: BufferGauge,
 }
 
 /// The reservation for one response, released on drop.
 pub(crate) struct ResponseReservation {
-    _permit: OwnedSemaphorePermit,
-    _share: SharePermit,
+    _permit: Permit,
     _gauge_guard: GaugeGuard,
 }
 
 impl ResponseMemory {
-    pub(crate) fn new(budget_bytes: usize, gauge: BufferGauge) -> Self {
-        let permits = budget_bytes / KIB;
-        let budget = Arc::new(Semaphore::new(permits));
-        Self { limit: FairLimit::new(&budget, permits), budget, permits, gauge }
+    pub(crate) fn new(budget_bytes: usize, gauge: BufferGauge, clock: &SharedClock) -> Self {
+        let total = budget_bytes / KIB;
+        let reserve = total * RESERVE_PERCENT / 100;
+        Self { limit: Limit::new("responses", total - reserve, reserve, clock), gauge }
     }
 
-    /// The number of permits that a response of `bytes` needs.
-    pub(crate) fn permits_for(&self, bytes: usize) -> usize {
-        bytes.div_ceil(KIB).min(self.permits)
-    }
-
-    /// Reserves memory for a response that is already counted against its caller's `share`.
+    /// Reserves `bytes` for the current request. The budget also covers large documents in requests.
     ///
     /// # Errors
-    /// Returns `overloaded` if the budget is exhausted.
-    pub(crate) fn reserve(&self, bytes: usize, share: SharePermit) -> Result<ResponseReservation, Failure> {
-        let permit = Arc::clone(&self.budget).try_acquire_many_owned(self.permits_for(bytes) as u32);
-        let message = "too many responses are waiting for slow clients; try again later";
-        let permit = permit.map_err(|_| Failure::new(ErrorCode::Overloaded, message))?;
-        Ok(ResponseReservation { _permit: permit, _share: share, _gauge_guard: self.gauge.hold(bytes) })
+    /// Returns `overloaded` if the tenant has its share of the budget.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<ResponseReservation, Failure> {
+        let permit = self.limit.try_take(current_owner(), bytes.div_ceil(KIB))?;
+        Ok(ResponseReservation { _permit: permit, _gauge_guard: self.gauge.hold(bytes) })
+    }
+
+    /// Reserves memory for a response of `bytes`. Returns `None` if the response is short, or reports a
+    /// change that has already taken effect and so cannot be rejected.
+    ///
+    /// # Errors
+    /// See [`ResponseMemory::reserve`].
+    pub(crate) fn reserve_for(
+        &self,
+        method: &Method,
+        bytes: usize,
+    ) -> Result<Option<ResponseReservation>, Failure> {
+        (bytes > DOWNLOAD_PIECE_BYTES && method.is_safe()).then(|| self.reserve(bytes)).transpose()
+    }
+
+    /// Attaches a reservation to the body of a fully buffered response.
+    ///
+    /// # Errors
+    /// See [`ResponseMemory::reserve`].
+    pub(crate) fn charge(&self, method: &Method, reply: &mut Reply) -> Result<(), Failure> {
+        let Some(bytes) = reply.body_mut().buffered_mut() else { return Ok(()) };
+        if let Some(reservation) = self.reserve_for(method, bytes.len())? {
+            *bytes = attach_guard(std::mem::take(bytes), reservation);
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use http::{HeaderMap, HeaderValue, StatusCode};
-    use http_body_util::BodyExt;
-
-    use http::Method;
+    use hay_common::clock::SystemClock;
+    use hay_common::limits::MIB;
+    use http::StatusCode;
 
     use super::*;
-    use crate::app::App;
-    use crate::auth::Authenticated;
+    use crate::admission::testing::as_tenant;
     use crate::reply;
 
-    async fn caller(app: &App, token: &'static str) -> Authenticated {
-        let token = HeaderValue::from_static(token);
-        app.authenticate(&HeaderMap::from_iter([(http::header::AUTHORIZATION, token)])).await.unwrap()
-    }
-
     #[tokio::test]
-    async fn unread_responses_are_bounded_per_caller() {
-        let app = crate::faults::test_app();
-        let (idle, busy) = (caller(&app, "Bearer t").await, caller(&app, "Bearer other").await);
-        let page = "x".repeat(3 << 20);
+    async fn unread_responses_of_one_or_two_tenants_leave_memory_for_others() {
+        let gauge = BufferGauge::default();
+        let memory = ResponseMemory::new(10 * MIB, gauge.clone(), &SystemClock::shared());
+        let page = "x".repeat(MIB / 4);
         // Take the whole body and drop the request, as a connection does.
-        let respond = async |method: Method, caller: &Authenticated| -> Result<Bytes, Failure> {
-            let mut reply = reply::json(StatusCode::OK, &page);
-            app.charge_response(caller, &method, &mut reply).await?;
-            Ok(reply.into_body().frame().await.unwrap().unwrap().into_data().unwrap())
+        let respond = |method: &Method| -> Option<Bytes> {
+            let mut reply = reply::text(StatusCode::OK, "text/plain", page.clone());
+            memory.charge(method, &mut reply).ok()?;
+            reply.body_mut().buffered_mut().cloned()
         };
-        let mut waiting = Vec::new();
-        let error = loop {
-            match respond(Method::GET, &idle).await {
-                Ok(bytes) => waiting.push(bytes),
-                Err(error) => break error,
-            }
-        };
-        assert_eq!(error.code, ErrorCode::Overloaded);
-        assert!(
-            waiting.len() * page.len() <= crate::limits::RESPONSE_BUDGET_BYTES && waiting.len() > 8,
-            "{}",
-            waiting.len()
-        );
-        assert!(app.buffers.held() >= (waiting.len() * page.len()) as u64);
-        app.tenant_cache.insert(busy.token_hash(), hay_common::ids::TenantId::from_random(7));
-        assert!(respond(Method::GET, &busy).await.is_ok(), "another tenant is answered");
-        assert!(respond(Method::POST, &idle).await.is_ok(), "a completed change is always reported");
-        waiting.pop();
-        assert!(respond(Method::GET, &idle).await.is_ok(), "a consumed response frees its memory");
-        drop(waiting);
-        assert_eq!(app.buffers.held(), 0);
+        let mut unread = Vec::new();
+        for tenant in 1..=3 {
+            let fill = async { std::iter::from_fn(|| respond(&Method::GET)).collect::<Vec<_>>() };
+            unread.push(as_tenant(tenant, fill).await);
+        }
+        assert_eq!(unread.iter().map(Vec::len).collect::<Vec<_>>(), [24, 12, 4]);
+        assert_eq!(gauge.held(), 10 * MIB as u64);
+        assert!(respond(&Method::POST).is_some(), "a completed change is always reported");
+        drop(unread);
+        assert_eq!((gauge.held(), memory.limit.held()), (0, 0));
     }
 }

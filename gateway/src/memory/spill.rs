@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hay_common::disk::{DiskFile, OpenMode, SharedDisk, read_exact_at};
 use hay_common::limits::KIB;
 
-use crate::limits::SPILL_HEADROOM_BYTES;
+use crate::limits::{SPILL_HEADROOM_BYTES, SPILL_UNCONDITIONAL_BYTES};
 use cipher::{Piece, SpillCipher};
 use closer::Closer;
 
@@ -69,13 +69,20 @@ impl SpillDir {
         Ok(Self { disk, dir, reserve_bytes, next_number, closer, cipher })
     }
 
-    /// Appends `bytes` to `file`, creating it if it is `None`. After an error, `file` is unchanged. Blocks.
+    /// Appends `bytes` to `file`, creating it if it is `None`. `total_bytes` is the size of all spill files.
+    /// After an error, `file` is unchanged. Blocks.
     ///
     /// # Errors
     /// See [`SpillError`].
-    pub(crate) fn append(&self, file: &mut Option<SpillFile>, bytes: &[u8]) -> Result<(), SpillError> {
-        let needed =
-            self.reserve_bytes.saturating_add(SPILL_HEADROOM_BYTES).saturating_add(bytes.len() as u64);
+    pub(crate) fn append(
+        &self,
+        file: &mut Option<SpillFile>,
+        bytes: &[u8],
+        total_bytes: usize,
+    ) -> Result<(), SpillError> {
+        // Stored data, which may share the disk, keeps as much space as the spill files have grown by.
+        let kept_bytes = SPILL_HEADROOM_BYTES + total_bytes.saturating_sub(SPILL_UNCONDITIONAL_BYTES) as u64;
+        let needed = self.reserve_bytes.saturating_add(kept_bytes).saturating_add(bytes.len() as u64);
         if self.disk.space(&self.dir)?.free < needed {
             return Err(SpillError::NearlyFull);
         }

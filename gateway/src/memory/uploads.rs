@@ -9,17 +9,25 @@ use bytes::Bytes;
 use hay_common::buffers::Buffers;
 use hay_common::clock::SharedClock;
 use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_fair::{FairPool, Permit};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::gauge::{BufferGauge, GaugeGuard};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
 use super::spill::SpillDir;
-use crate::limits::{CHUNK_BUFFER_REUSED_BYTES_MIN, CHUNK_BUFFERS_SPARE_BYTES_MAX, CHUNK_BUFFERS_SPARE_TTL};
+use crate::admission::{Overload, current_owner};
+use crate::limits::{
+    BODY_MEMORY_OVERLOAD_AFTER, CHUNK_BUFFER_REUSED_BYTES_MIN, CHUNK_BUFFERS_SPARE_BYTES_MAX,
+    CHUNK_BUFFERS_SPARE_TTL,
+};
 
 /// While bodies wait, one task rechecks the ledger at this interval, since idle timeouts expire without an
 /// event.
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How long a slow body waits for its turn to spill, before it asks for more memory instead.
+const SPILL_TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The buffer was evicted because its client was idle or slow while others waited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +71,8 @@ struct Inner {
     wait_max: Duration,
     spill: Option<Arc<SpillDir>>,
     spill_count: AtomicU64,
+    /// Limits the spills that buffers start themselves.
+    spill_turns: FairPool,
     /// Total budget in bytes. `allocated_bytes` is the part in use.
     budget: usize,
     allocated_bytes: AtomicUsize,
@@ -117,6 +127,7 @@ impl UploadMemory {
         };
         let inner = Inner {
             state: Mutex::new(state),
+            spill_turns: FairPool::strict(limits.spill.concurrency, clock.clone()),
             clock,
             gauge,
             wait_max,
@@ -129,15 +140,15 @@ impl UploadMemory {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Returns an empty reservation.
+    /// Returns an empty reservation for the current request.
     pub(crate) fn new_allocation(&self) -> Allocation {
-        let signal = Arc::new(Signal::default());
+        let (signal, tenant) = (Arc::new(Signal::default()), current_owner().tenant);
         let mut state = self.inner.state.lock();
-        let id = state.ledger.register();
+        let id = state.ledger.register(tenant);
         state.wakers.insert(id, Arc::clone(&signal));
         drop(state);
         let memory_guard = MemoryGuard { inner: Arc::clone(&self.inner), id, bytes: AtomicUsize::new(0) };
-        Allocation { memory_guard: Arc::new(memory_guard), signal, idle: false }
+        Allocation { memory_guard: Arc::new(memory_guard), signal, idle: false, is_lagging: false }
     }
 
     /// Accounts for bytes that no allocation covers.
@@ -148,6 +159,12 @@ impl UploadMemory {
     /// Bytes currently spilled.
     pub(crate) fn spilled_bytes(&self) -> usize {
         self.inner.state.lock().ledger.spilled_bytes()
+    }
+
+    pub(crate) fn overload(&self) -> Option<Overload> {
+        let now = self.inner.clock.monotonic();
+        let tenant = self.inner.state.lock().ledger.starved_tenant(now, BODY_MEMORY_OVERLOAD_AFTER)?;
+        Some(Overload { limit: "upload_memory", tenant })
     }
 
     /// Total number of spills.
@@ -254,6 +271,7 @@ pub(crate) struct Allocation {
     memory_guard: Arc<MemoryGuard>,
     signal: Arc<Signal>,
     idle: bool,
+    is_lagging: bool,
 }
 
 impl Allocation {
@@ -372,6 +390,27 @@ impl Allocation {
             }
         }
         if self.decision() == EVICTED { Err(Evicted) } else { Ok(()) }
+    }
+
+    /// Records whether the client is too slow to fill a chunk soon.
+    pub(crate) fn set_lagging(&mut self, is_lagging: bool) {
+        if std::mem::replace(&mut self.is_lagging, is_lagging) != is_lagging {
+            self.inner().state.lock().ledger.set_lagging(self.memory_guard.id, is_lagging);
+        }
+    }
+
+    /// Waits for a turn to spill unasked. Returns `None` if the client is fast, or the disk is unusable or busy.
+    pub(crate) async fn spill_turn(&self) -> Option<Permit> {
+        let inner = self.inner();
+        if !self.is_lagging || !inner.state.lock().ledger.may_spill(inner.clock.monotonic()) {
+            return None;
+        }
+        tokio::time::timeout(SPILL_TURN_TIMEOUT, inner.spill_turns.take(current_owner(), 1)).await.ok()
+    }
+
+    /// Total bytes that all buffers have spilled.
+    pub(crate) fn total_spilled_bytes(&self) -> usize {
+        self.inner().state.lock().ledger.spilled_bytes()
     }
 
     /// Resolves when other uploads need this buffer's memory.

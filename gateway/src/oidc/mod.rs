@@ -28,9 +28,8 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::identity::Identity;
 use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::fair_share::try_acquire;
 use crate::limits::{
     OIDC_FETCH_INTERVAL_MIN, OIDC_FETCH_TIMEOUT, OIDC_KEYS_TTL, OIDC_REFRESH_INTERVAL, OIDC_TOKEN_BYTES_MAX,
     OIDC_WAITING_MAX,
@@ -288,4 +287,10 @@ impl Issuers {
         let identity = Identity { issuer: jwt.claims.iss, subject: jwt.claims.sub };
         Ok(Some(Verified { identity, expires_ms, claims: jwt.document }))
     }
+}
+
+/// Takes a permit to wait for an issuer. The caller's tenant is not known yet, so all callers share the limit.
+fn try_acquire(limit: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
+    let message = "too many requests are waiting for the identity provider; try again later";
+    Arc::clone(limit).try_acquire_owned().map_err(|_| Failure::new(ErrorCode::Overloaded, message))
 }

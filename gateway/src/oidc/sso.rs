@@ -26,7 +26,6 @@ use tokio::sync::Semaphore;
 
 use super::fetch::{self, FetchError};
 use super::{Issuers, OidcConfig, Verified};
-use crate::fair_share::try_acquire;
 use crate::limits::{OIDC_LEEWAY, OIDC_REFRESH_INTERVAL, OIDC_WAITING_MAX, SSO_REQUEST_TIMEOUT};
 use crate::outbound::{self, CaBundle, trusted};
 
@@ -282,7 +281,7 @@ impl Sso {
     }
 
     async fn call<T>(&self, request: impl Future<Output = Result<T, FetchError>>) -> Result<T, Failure> {
-        let _permit = try_acquire(&self.permits)?;
+        let _permit = super::try_acquire(&self.permits)?;
         match tokio::time::timeout(SSO_REQUEST_TIMEOUT, request).await {
             Ok(result) => result.map_err(|error| self.unavailable(&error)),
             Err(_) => Err(self.unavailable(&"the request timed out")),

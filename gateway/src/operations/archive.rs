@@ -17,12 +17,15 @@ use hay_common::name_clashes::{NAME_CLASH, NameClashes};
 use tokio::sync::mpsc;
 
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up, read_range, refuse_ciphertext};
+use crate::admission::Admission;
 use crate::app::{App, token};
 use crate::archive::{Archive, ArchiveEntry, entry_name, index_bytes};
 use crate::auth::Authenticated;
 use crate::download::producer::{PartStream, StreamItem, forward, send, spawn_producer};
-use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_PREFETCH_FILES, DOWNLOAD_PIECE_BYTES};
-use crate::memory::archives::ArchivePermit;
+use crate::limits::{
+    ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_PREFETCH_FILES, DOWNLOAD_PIECE_BYTES, MULTI_FILE_TRANSFER_PERMITS,
+};
+use crate::memory::archives::IndexReservation;
 use crate::reply::ReplyBody;
 
 /// Starts the archive of a directory. `report_omitted` gets the number of omitted files before the stream ends.
@@ -33,17 +36,18 @@ pub(crate) async fn archive_directory(
     format: ArchiveFormat,
     report_omitted: impl FnOnce(u64) + Send + 'static,
 ) -> Result<PartStream, Failure> {
-    let mut permit = app.archives.acquire()?;
+    app.admission.begin_transfer(&Admission::current(), MULTI_FILE_TRANSFER_PERMITS)?;
+    let mut index_memory = app.archives.new_index();
     // A link to the directory is followed here, once, because no file is opened through a link.
     let found = look_up(app, Lookup::new(directory.clone(), caller), ChunkPage::at(0).limit(0)).await?;
     let (caller, directory) = found.map_or((caller, directory), |found| (found.caller, found.path));
     let source = Arc::new(ArchiveSource { app: Arc::clone(app), caller, directory });
     let first_page = source.list(None, LIST_PAGE_INLINE_MAX).await?;
     if format == ArchiveFormat::Zip {
-        permit.reserve(source.index_size(format, &first_page).await?)?;
+        index_memory.reserve(source.index_size(format, &first_page).await?)?;
     }
     let (archive, omitted, renamed) = (Archive::new(format), Report::default(), Report::default());
-    let writer = ArchiveWriter { source, format, archive, permit, index_size: 0, omitted, renamed };
+    let writer = ArchiveWriter { source, format, archive, index_memory, index_size: 0, omitted, renamed };
     spawn_producer(1, |sender| writer.run(first_page, sender, report_omitted)).await
 }
 
@@ -193,7 +197,7 @@ struct ArchiveWriter {
     source: Arc<ArchiveSource>,
     format: ArchiveFormat,
     archive: Archive,
-    permit: ArchivePermit,
+    index_memory: IndexReservation,
     /// Current size of the in-memory index, in bytes.
     index_size: usize,
     /// Files omitted from the archive.
@@ -302,7 +306,7 @@ impl ArchiveWriter {
         let archive_entry = ArchiveEntry { name: &name, ..archive_entry };
         // Files may have been added since the index size was computed.
         self.index_size += index_bytes(self.format, archive_entry.name);
-        self.permit.reserve(self.index_size)?;
+        self.index_memory.reserve(self.index_size)?;
         Ok(self.archive.entry_header(archive_entry))
     }
 

@@ -126,16 +126,11 @@ async fn resolve_upload(
 
 /// Copies a file or a range of it, even if the client disconnects. The content type and user metadata are
 /// inherited unless `target` sets them.
-pub(crate) async fn copy_file(
-    app: &Arc<App>,
-    caller: Authenticated,
-    source: CopySource,
-    target: Target,
-) -> Result<Put, Failure> {
+pub(crate) async fn copy_file(app: &Arc<App>, source: CopySource, target: Target) -> Result<Put, Failure> {
     let task_app = Arc::clone(app);
     let work = async move {
         let (app, overrides) = (&task_app, &target.put.attributes());
-        let _permit = app.acquire_request_permit(&caller).await?;
+        let _permit = app.admission.request_permit().await?;
         let attempt = || async {
             let (entry, segment, version) = source.resolve(app).await?;
             let attributes = Attributes {
@@ -157,14 +152,13 @@ pub(crate) async fn copy_file(
 /// Builds a file from `parts`, even if the client disconnects.
 pub(crate) async fn concatenate_files(
     app: &Arc<App>,
-    caller: Authenticated,
     parts: Vec<Part>,
     target: Target,
 ) -> Result<Put, Failure> {
     let task_app = Arc::clone(app);
     let work = async move {
         let app = &task_app;
-        let _permit = app.acquire_request_permit(&caller).await?;
+        let _permit = app.admission.request_permit().await?;
         let attempt = || async {
             let (mut segments, mut versions) = (Vec::new(), Vec::new());
             for part in &parts {

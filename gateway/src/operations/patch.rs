@@ -206,7 +206,7 @@ async fn apply_patch(
         None => None,
     };
     let target = target(app, destination, path, position, data.size(), content)?;
-    let _permit = app.acquire_request_permit(&target.caller).await?;
+    let _permit = app.admission.request_permit().await?;
     let tree = app.tree_of(&target.caller).await?;
     let _file_lock = app.patch_locks.acquire((tree, path.to_owned())).await;
     Box::pin(retry_on_conflict(app, &target, || try_patch(app, &target, position, data))).await

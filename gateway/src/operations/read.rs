@@ -23,7 +23,7 @@ use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::memory::downloads::attach_guard;
 
 /// Reads up to this size are not charged to the download memory budget.
-const UNCOUNTED_BYTES_MAX: usize = 16 * KIB;
+pub(crate) const UNCOUNTED_BYTES_MAX: usize = 16 * KIB;
 
 /// A path to look up, and the caller who reads it.
 #[derive(Clone)]

@@ -75,7 +75,7 @@ pub(crate) async fn store_file<W: FileWrite>(
                 StoreError { stream_abandoned: !is_denied, ..failure.into() }
             })?;
         if let Start::Small(buffered) = start {
-            let permit = app.acquire_request_permit(write.caller()).await?;
+            let permit = app.admission.request_permit().await?;
             app.meters.received_bytes.increment(buffered.data.len() as u64);
             return Ok(store_small(app, write, buffered, options.sha256, permit).await?);
         }

@@ -7,18 +7,17 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
+use crate::admission::{Admission, Meter};
 use crate::download::producer::{PartStream, StreamError};
-use crate::fair_share::SharePermit;
 use crate::server::activity::InFlight;
 
 /// A response body. Its length is known, except for archives, batch reads and gRPC replies.
 pub(crate) struct ReplyBody {
     inner: Inner,
-    /// The request counts as in flight until the body is dropped.
-    _permit: Option<Arc<OwnedSemaphorePermit>>,
-    _tenant_permit: Option<Arc<SharePermit>>,
+    /// Set once the body goes to a client. The request then keeps its permit until the body is dropped.
+    meter: Option<Meter>,
     _in_flight: Option<InFlight>,
 }
 
@@ -47,22 +46,12 @@ impl Default for ReplyBody {
 
 impl ReplyBody {
     fn new(inner: Inner) -> Self {
-        Self { inner, _permit: None, _tenant_permit: None, _in_flight: None }
+        Self { inner, meter: None, _in_flight: None }
     }
 
-    /// Holds the gateway-wide request permit until the body is dropped.
-    pub(crate) fn keep(&mut self, permit: Option<Arc<OwnedSemaphorePermit>>) {
-        self._permit = permit;
-    }
-
-    /// Holds the caller's per-tenant concurrency permit until the body is dropped.
-    pub(crate) fn hold_tenant_permit(&mut self, tenant_permit: impl Into<Arc<SharePermit>>) {
-        self._tenant_permit = Some(tenant_permit.into());
-    }
-
-    /// Marks the connection as busy until the body is dropped.
-    pub(crate) fn hold_connection(&mut self, in_flight: InFlight) {
-        self._in_flight = Some(in_flight);
+    /// Marks the body as a client's. Its connection is busy until the body is dropped.
+    pub(crate) fn send_to_client(&mut self, in_flight: InFlight, admission: Arc<Admission>) {
+        (self._in_flight, self.meter) = (Some(in_flight), Some(Meter::for_response(admission)));
     }
 
     pub(crate) fn empty() -> Self {
@@ -112,6 +101,11 @@ impl ReplyBody {
         }
     }
 
+    /// Whether the data is produced while the client reads it.
+    pub(crate) fn is_streamed(&self) -> bool {
+        matches!(self.inner, Inner::Sized { .. } | Inner::Chunked { .. })
+    }
+
     /// Bytes remaining, or 0 if the length is unknown.
     pub(crate) fn length(&self) -> u64 {
         match &self.inner {
@@ -128,10 +122,37 @@ impl Body for ReplyBody {
     type Error = StreamError;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamError>>> {
-        match &mut self.inner {
+        let Self { inner, meter, .. } = self.get_mut();
+        match meter {
+            Some(meter) => meter.poll_frame(cx, |cx| inner.poll_frame(cx)),
+            None => inner.poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.is_end_stream() && self.meter.as_ref().is_none_or(Meter::is_empty)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let rest = match &self.inner {
+            // For HEAD, hyper uses the `Content-Length` header that is already set.
+            Inner::LengthOnly(_) => SizeHint::with_exact(0),
+            Inner::Chunked { .. } | Inner::Grpc(_) => SizeHint::default(),
+            _ => SizeHint::with_exact(self.length()),
+        };
+        match &self.meter {
+            Some(meter) => meter.size_hint(&rest),
+            None => rest,
+        }
+    }
+}
+
+impl Inner {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StreamError>>> {
+        match self {
             Inner::Full(bytes) => Poll::Ready(bytes.take().map(|b| Ok(Frame::data(b)))),
             Inner::LengthOnly(_) => Poll::Ready(None),
             Inner::Grpc(body) => {
@@ -160,21 +181,12 @@ impl Body for ReplyBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.inner {
+        match self {
             Inner::Full(bytes) => bytes.is_none(),
             Inner::Sized { remaining, .. } => *remaining == 0,
             Inner::LengthOnly(_) => true,
             Inner::Chunked { .. } => false,
             Inner::Grpc(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.inner {
-            // For HEAD, hyper uses the `Content-Length` header that is already set.
-            Inner::LengthOnly(_) => SizeHint::with_exact(0),
-            Inner::Chunked { .. } | Inner::Grpc(_) => SizeHint::default(),
-            _ => SizeHint::with_exact(self.length()),
         }
     }
 }

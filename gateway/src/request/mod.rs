@@ -14,10 +14,6 @@ pub(crate) mod query;
 pub(crate) mod range;
 pub(crate) mod unread;
 
-/// Marks a request that holds an upload permit instead of a request permit.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct IsUpload;
-
 use hay_common::error::{ErrorCode, Failure};
 
 pub(crate) fn invalid_argument(text: impl Into<String>) -> Failure {

@@ -13,18 +13,19 @@ use http::request::Parts;
 use http::{HeaderValue, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
 
-use crate::fair_share::SharePermit;
+use crate::admission::{Admission, Meter};
 use crate::limits::{DRAINED_BODY_BYTES_MAX, DRAINED_BODY_TIMEOUT, UNREAD_BODY_TIMEOUT};
 use crate::reply::Reply;
 use crate::server::activity::InFlight;
+use crate::server::backlog::ClientBody;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request body. If it is dropped before its end, the remainder goes to its `Unread`.
-pub(crate) struct RequestBody<B: Body = Incoming> {
+pub(crate) struct RequestBody<B: Body = ClientBody> {
     /// `None` for an in-memory body, and during drop.
     body: Option<B>,
     /// Whether the body has been polled, which sends `100 Continue` to a client that expects it.
@@ -33,18 +34,15 @@ pub(crate) struct RequestBody<B: Body = Incoming> {
     return_slot: Option<ReturnSlot<B>>,
     /// The data of an in-memory body that did not come from a connection.
     buffered: Option<Bytes>,
-    /// The request's concurrency permits.
-    _permits: Option<Permits>,
+    /// `None` unless data comes from a connection.
+    meter: Option<Meter>,
 }
-
-/// A gateway-wide permit, and the caller's share of that limit.
-type Permits = (Option<Arc<OwnedSemaphorePermit>>, Arc<SharePermit>);
 
 /// The slot that receives a dropped body, together with `was_polled`.
 type ReturnSlot<B> = Arc<Mutex<Option<(B, bool)>>>;
 
 /// Receives the unread remainder of a body.
-pub(crate) struct Unread<B = Incoming> {
+pub(crate) struct Unread<B = ClientBody> {
     return_slot: Option<ReturnSlot<B>>,
     /// Whether the client waits for `100 Continue` before it sends the body.
     expects_continue: bool,
@@ -63,17 +61,11 @@ impl<B: Body> RequestBody<B> {
             body: Some(body),
             was_polled: false,
             ended: false,
+            meter: return_slot.is_some().then(|| Meter::for_request(Admission::current())),
             return_slot,
             buffered: None,
-            _permits: None,
         };
         (request, unread)
-    }
-
-    /// Holds these permits until the body is dropped. A task that receives the body can outlive the handler
-    /// after a disconnect, so one client could otherwise leave unlimited uploads running.
-    pub(crate) fn hold_permits(&mut self, permits: Permits) {
-        self._permits = Some(permits);
     }
 }
 
@@ -81,37 +73,45 @@ impl RequestBody {
     /// Wraps a body that is already in memory.
     pub(crate) fn from_bytes(bytes: Bytes) -> Self {
         let buffered = Some(bytes).filter(|bytes| !bytes.is_empty());
-        Self { body: None, was_polled: false, ended: true, return_slot: None, buffered, _permits: None }
+        Self { body: None, was_polled: false, ended: true, return_slot: None, buffered, meter: None }
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for RequestBody<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RequestBody<B> {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         if let Some(bytes) = self.buffered.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
         self.was_polled = true;
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(body).poll_frame(cx));
+        let Self { body: Some(body), meter, .. } = &mut *self else { return Poll::Ready(None) };
+        let mut poll_body = |cx: &mut Context<'_>| Pin::new(&mut *body).poll_frame(cx).map_err(Into::into);
+        let frame = ready!(match meter {
+            Some(meter) => meter.poll_frame(cx, poll_body),
+            None => poll_body(cx),
+        });
         // No frame follows the end of the body or an error.
         self.ended = !matches!(frame, Some(Ok(_)));
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.buffered.is_none() && self.body.as_ref().is_none_or(Body::is_end_stream)
+        self.buffered.is_none()
+            && self.meter.as_ref().is_none_or(Meter::is_empty)
+            && self.body.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.buffered {
-            Some(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            None => self.body.as_ref().map(Body::size_hint).unwrap_or_default(),
+        let rest = self.body.as_ref().map(Body::size_hint).unwrap_or_default();
+        match (&self.buffered, &self.meter) {
+            (Some(bytes), _) => SizeHint::with_exact(bytes.len() as u64),
+            (None, Some(meter)) => meter.size_hint(&rest),
+            (None, None) => rest,
         }
     }
 }

@@ -4,33 +4,20 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
+use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{TenantId, UploadId};
+use hay_fair::{FairPool, Owner};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits::RECHUNK_CONCURRENCY;
-use crate::path_locks::PathLocks;
 
 /// The uploads being reread, each with a token that is cancelled when the read ends.
 pub(crate) struct Rereads {
     in_progress: Mutex<HashMap<UploadId, CancellationToken>>,
-    /// One permit per upload being rechunked.
-    rechunk_permits: Semaphore,
-    /// A per-tenant lock, taken before the permit. Otherwise a tenant that completes many uploads could block
-    /// all others for hours.
-    tenant_locks: PathLocks,
-}
-
-impl Default for Rereads {
-    fn default() -> Self {
-        Self {
-            in_progress: Mutex::default(),
-            rechunk_permits: Semaphore::new(RECHUNK_CONCURRENCY),
-            tenant_locks: PathLocks::default(),
-        }
-    }
+    /// One permit per upload being rechunked. That can take hours, so each tenant gets only one.
+    rechunk_permits: FairPool,
 }
 
 /// Registers an upload as being reread until dropped.
@@ -45,6 +32,13 @@ impl Drop for Registration<'_> {
 }
 
 impl Rereads {
+    pub(crate) fn new(clock: SharedClock) -> Self {
+        Self {
+            in_progress: Mutex::default(),
+            rechunk_permits: FairPool::elastic(1, RECHUNK_CONCURRENCY - 1, clock),
+        }
+    }
+
     /// Registers an upload. If it is already being reread, returns the token that signals the end of that
     /// read.
     fn register(&self, upload: UploadId) -> Result<Registration<'_>, CancellationToken> {
@@ -91,9 +85,7 @@ impl Rereads {
         work: impl Future<Output = T>,
     ) -> Result<Option<T>, Failure> {
         let limited = async {
-            let _tenant_lock = self.tenant_locks.acquire((tree, String::new())).await;
-            // The semaphore is never closed.
-            let _permit = self.rechunk_permits.acquire().await;
+            let _permit = self.rechunk_permits.take(Owner::tenant(tree), 1).await;
             work.await
         };
         self.run(upload, disconnected, limited).await
@@ -137,13 +129,14 @@ pub(super) fn client_disconnected() -> Failure {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use hay_common::clock::SystemClock;
 
     use super::*;
 
     #[tokio::test]
     async fn digest_check_is_exclusive_and_ends_on_disconnect() {
         let (rereads, upload, disconnected) =
-            (Rereads::default(), UploadId::from_random(1), CancellationToken::new());
+            (Rereads::new(SystemClock::shared()), UploadId::from_random(1), CancellationToken::new());
         let code = |result: Result<(), Failure>| result.map_err(|failure| failure.code);
         let nested = async {
             let again =
@@ -170,7 +163,8 @@ mod tests {
 
     #[tokio::test]
     async fn second_request_waits_for_rechunking() {
-        let (rereads, upload) = (Rereads::default(), (TenantId::from_random(1), UploadId::from_random(1)));
+        let (rereads, upload) =
+            (Rereads::new(SystemClock::shared()), (TenantId::from_random(1), UploadId::from_random(1)));
         let (connected, disconnected) = (CancellationToken::new(), CancellationToken::new());
         let (done, wait) = tokio::sync::oneshot::channel();
         let mut first = Box::pin(rereads.rechunk(upload.0, upload.1, &disconnected, wait));
@@ -194,12 +188,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_tenant_cannot_block_rechunking() {
-        let (rereads, connected) = (Rereads::default(), CancellationToken::new());
+    async fn two_tenants_cannot_block_rechunking() {
+        let (rereads, connected) = (Rereads::new(SystemClock::shared()), CancellationToken::new());
         let (tenant, upload) = (TenantId::from_random, UploadId::from_random);
         let mut many: Vec<_> = (0..2 * RECHUNK_CONCURRENCY as u128)
             .map(|n| {
-                Box::pin(rereads.rechunk(tenant(1), upload(n), &connected, std::future::pending::<()>()))
+                Box::pin(rereads.rechunk(tenant(n % 2), upload(n), &connected, std::future::pending::<()>()))
             })
             .collect();
         for rechunking in &mut many {

@@ -30,16 +30,21 @@ use tokio::sync::mpsc;
 use super::chunks::file_chunk_json;
 use super::table::{AccessLevel, HttpRequest, Operation, handler};
 use super::tree;
+use crate::admission::Admission;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::download::plan::end_of;
 use crate::download::producer::{StreamItem, forward, send, spawn_producer};
 use crate::limits::{
     BATCH_FILE_BYTES_MAX, BATCH_JSON_BYTES_MAX, BATCH_PATHS_MAX, BATCH_READS_IN_FLIGHT, DOWNLOAD_PIECE_BYTES,
-    HTTP_JSON_BYTES_MAX,
+    HTTP_JSON_BYTES_MAX, MULTI_FILE_TRANSFER_PERMITS,
 };
+use crate::memory::downloads::Reservation;
+use crate::memory::pace::Speed;
 use crate::meters::RouteLabel;
-use crate::operations::read::{ChunkPage, FileData, FoundEntry, look_up, read_range, refuse_ciphertext};
+use crate::operations::read::{
+    ChunkPage, FileData, FoundEntry, UNCOUNTED_BYTES_MAX, look_up, read_range, refuse_ciphertext,
+};
 use crate::reply::entry::{is_specified, sandbox};
 use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::conditions::entity_tag;
@@ -48,8 +53,7 @@ use crate::request::path::TreePath;
 
 const MEDIA_TYPE: &str = "application/x-haystore-batch";
 
-/// Files up to this size are read ahead, because they fit a download's queue. A larger one could hold transit
-/// memory that an earlier file of the batch is waiting for.
+/// Files up to this size are read ahead, if the client is not slow and memory is free.
 const READ_AHEAD_BYTES_MAX: u64 = 4 * DOWNLOAD_PIECE_BYTES as u64;
 
 /// How long finished records wait for the next one, so that they are sent together.
@@ -72,17 +76,14 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    // The request already holds one permit, which covers an ordinary JSON body and one read.
-    let body_bytes = request.body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64);
-    let mut permits = Vec::new();
-    for _ in 1..body_bytes.div_ceil(HTTP_JSON_BYTES_MAX as u64) {
-        permits.push(app.acquire_request_permit(&caller).await?);
-    }
+    app.admission.begin_transfer(&Admission::current(), MULTI_FILE_TRANSFER_PERMITS)?;
+    // The paths stay in memory until the last record has been sent.
+    let body_bytes =
+        request.body.size_hint().upper().unwrap_or(u64::MAX).min(BATCH_JSON_BYTES_MAX as u64) as usize;
+    let paths_memory =
+        (body_bytes > HTTP_JSON_BYTES_MAX).then(|| app.response_memory.reserve(body_bytes)).transpose()?;
     let api::BatchReadRequest { paths, cached } =
         json::read_up_to(request.body, BATCH_JSON_BYTES_MAX).await?;
-    while permits.len() + 1 < paths.len().min(BATCH_READS_IN_FLIGHT) {
-        permits.push(app.acquire_request_permit(&caller).await?);
-    }
     if paths.is_empty() {
         return Err(HttpError::new(ErrorCode::InvalidArgument, "`paths` is empty; name at least one file"));
     }
@@ -98,7 +99,7 @@ async fn read_batch(app: &Arc<App>, caller: Authenticated, request: HttpRequest)
         })?;
     let batch = Arc::new(Batch { app: Arc::clone(app), caller, cached });
     let stream = spawn_producer(1, |sender| async move {
-        let _permits = permits;
+        let _paths_memory = paths_memory;
         batch.send_records(paths, sender).await
     });
     let mut reply = Response::new(ReplyBody::streamed(stream.await?));
@@ -121,7 +122,7 @@ struct Record {
 /// A path whose turn in the response has not come yet.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Prepared {
-    Opened(Record),
+    Opened(Record, Option<Reservation>),
     Deferred { path: String, file: Box<FoundEntry> },
 }
 
@@ -145,7 +146,7 @@ impl Batch {
             };
             let record = match next {
                 None => return flush(&sender, &mut buffer).await,
-                Some(Ok(Prepared::Opened(record))) => Ok(record),
+                Some(Ok(Prepared::Opened(record, _memory))) => Ok(record),
                 Some(Ok(Prepared::Deferred { path, file })) => {
                     flush(&sender, &mut buffer).await?;
                     self.open(&path, *file).await
@@ -172,11 +173,21 @@ impl Batch {
     }
 
     async fn prepare(self: Arc<Self>, path: String) -> Result<Prepared, Failure> {
+        let admission = Admission::current();
+        let _permit = self.app.admission.requests.wait(admission.owner(), 1).await;
         let file = self.find(&path, HintUse::Accept).await?;
-        if file.entry.size > READ_AHEAD_BYTES_MAX {
-            return Ok(Prepared::Deferred { path, file: Box::new(file) });
+        let size = file.entry.size;
+        let mut memory = None;
+        if size > UNCOUNTED_BYTES_MAX as u64 {
+            // This covers one piece. A larger file's download reserves the rest itself, if it can.
+            if size <= READ_AHEAD_BYTES_MAX && admission.read_speed() != Speed::Slow {
+                memory = self.app.downloads.try_read_ahead((size as usize).min(DOWNLOAD_PIECE_BYTES));
+            }
+            if memory.is_none() {
+                return Ok(Prepared::Deferred { path, file: Box::new(file) });
+            }
         }
-        self.open(&path, file).await.map(Prepared::Opened)
+        Ok(Prepared::Opened(self.open(&path, file).await?, memory))
     }
 
     /// Checks access, and returns the file with all its chunks.

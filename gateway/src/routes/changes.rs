@@ -19,6 +19,7 @@ use http::request::Parts;
 
 use super::table::{AccessLevel, LIMIT, Operation, Parameter, handler};
 use super::tree;
+use crate::admission::Admission;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::limits::CHANGES_WAIT_MAX;
@@ -110,7 +111,8 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
         limit,
         can_encrypt: true,
     };
-    let page = next_page(app, &caller, feed_query, Duration::from_secs(wait as u64)).await?;
+    let page =
+        next_page(app, &Admission::current(), &caller, feed_query, Duration::from_secs(wait as u64)).await?;
     let tree_prefix = prefix.tree_prefix();
     let page = encode_page(app, page, |change, cursor| change_json(change, cursor, &tree_prefix));
     Ok(reply::json(StatusCode::OK, &page))
@@ -205,17 +207,19 @@ async fn read_page(
 /// because a long unanswered call would look like a dead filer.
 pub(crate) async fn next_page(
     app: &App,
+    admission: &Admission,
     caller: &Authenticated,
     mut feed_query: ChangesQuery,
     wait: Duration,
 ) -> Result<FeedPage, Failure> {
     let deadline = app.deps.clock.monotonic() + wait;
-    let _permits = match wait.is_zero() {
+    let _watcher_permit = match wait.is_zero() {
         true => None,
-        false => Some((
-            app.acquire_share(&app.fair_limits.watchers, caller).await?,
-            crate::fair_share::try_acquire(&app.watchers)?,
-        )),
+        false => {
+            let permit = app.admission.watchers.try_take(admission.owner(), 1)?;
+            app.admission.begin_transfer(admission, 1)?;
+            Some(permit)
+        }
     };
     loop {
         let remaining = deadline.saturating_sub(app.deps.clock.monotonic());

@@ -160,7 +160,7 @@ pub(super) async fn copy(
         range: range.map(parse_source_range).transpose()?,
         if_match: if_match.map(parse_etag).transpose()?,
     };
-    Ok(written_entry(Box::pin(copy_file(app, caller, source, target)).await?, &path))
+    Ok(written_entry(Box::pin(copy_file(app, source, target)).await?, &path))
 }
 
 /// Concatenates several files into one.
@@ -187,7 +187,7 @@ async fn concat(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> 
     }
     let fingerprint = fingerprint.with_attributes(&attributes);
     let target = destination.target(app, attributes, fingerprint);
-    Ok(written_entry(Box::pin(concatenate_files(app, caller, sources, target)).await?, &path))
+    Ok(written_entry(Box::pin(concatenate_files(app, sources, target)).await?, &path))
 }
 
 async fn parse_part(app: &App, caller: Authenticated, part: &api::ConcatSource) -> Result<Part, Failure> {

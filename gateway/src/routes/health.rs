@@ -129,9 +129,9 @@ pub(crate) fn sample_metrics(app: &App) {
     if let Some(cache) = &app.read_cache {
         gauge!("hay_gateway_read_cache_bytes").set(cache.used_bytes() as f64);
     }
-    let in_flight = app.config.requests_max.saturating_sub(app.requests.available_permits());
-    let receiving = app.config.bodies_max.saturating_sub(app.bodies.available_permits());
-    app.meters.requests.set((in_flight + receiving) as f64);
+    let admission = &app.admission;
+    let in_flight = admission.requests.held() + admission.transfers.held() + admission.administration.held();
+    app.meters.requests.set(in_flight as f64);
 }
 
 /// Renders the metrics in the Prometheus text format.

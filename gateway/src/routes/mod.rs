@@ -59,19 +59,17 @@ use std::sync::{Arc, LazyLock};
 
 use http::Request;
 use http::request::Parts;
-use hyper::body::Incoming;
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::app::{App, FairLimits};
+use crate::admission::{Admission, RequestKind, Subject};
+use crate::app::App;
 use crate::auth::Authenticated;
-use crate::fair_share::SharePermit;
 use crate::grpc;
 use crate::reply::{HttpError, Reply};
-use crate::request::IsUpload;
 use crate::request::envelope;
 use crate::request::unread::RequestBody;
-use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Route, RouteMatch, Table};
+use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Operation, Route, RouteMatch, Table};
 use crate::server::activity::InFlight;
+use crate::server::backlog::ClientBody;
 use hay_client::filer::Connection;
 use hay_common::error::{ErrorCode, Failure};
 
@@ -134,39 +132,37 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     ])
 });
 
-/// Handles any request. The first error determines the response. `permit` is the request's concurrency
-/// permit, held for as long as its body is in use.
+/// Handles any request. The first error determines the response.
 pub(crate) async fn answer(
     app: &Arc<App>,
     in_flight: &InFlight,
+    admission: &Admission,
     connection: Connection,
-    permit: Option<Arc<OwnedSemaphorePermit>>,
     found: Option<RouteMatch<'static, '_>>,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Reply {
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.
     if grpc::is_call(&request) {
-        return Box::pin(grpc::answer(app, connection, request)).await;
+        return Box::pin(grpc::answer(app, admission, connection, request)).await;
     }
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
     let method = head.method.clone();
     let mut request = HttpRequest { head, body };
     let result = match found {
+        // Health checks and the web pages' files need no permit, since they matter most under load.
         Some(found) if found.route.is_public(app.config.metrics_open) => {
             let HttpRequest { head, body } = request;
             // Dropping the body returns it to `unread_body`, which then drains what the client still sends.
             drop(body);
             dispatch_public(app, found.route, &head).await
         }
-        found => match admit(app, found, &mut request).await {
-            Ok((caller, tenant_permit)) => {
-                let (caller, tenant_permit) = (caller.over(connection), Arc::new(tenant_permit));
-                request.body.hold_permits((permit, Arc::clone(&tenant_permit)));
+        found => match admit(app, admission, found, &mut request).await {
+            Ok(caller) => {
+                let caller = caller.over(connection);
                 let handled = async {
                     let mut reply = dispatch_authenticated(app, caller, found, request).await?;
-                    app.charge_response(&caller, &method, &mut reply).await?;
-                    reply.body_mut().hold_tenant_permit(tenant_permit);
+                    app.charge_response(admission, &method, &mut reply)?;
                     Ok::<_, HttpError>(reply)
                 };
                 handled.await.map_err(|error| error.map_failure(|failure| caller.explain_failure(failure)))
@@ -182,19 +178,21 @@ pub(crate) async fn answer(
     reply
 }
 
-/// Authenticates the caller and takes one of its per-tenant concurrency permits.
+/// Authenticates the caller and admits the request.
 async fn admit(
     app: &App,
+    admission: &Admission,
     found: Option<RouteMatch<'static, '_>>,
     request: &mut HttpRequest,
-) -> Result<(Authenticated, SharePermit), Failure> {
+) -> Result<Authenticated, Failure> {
     let caller = match found {
         Some(found) if found.route.is_presigned() => presigned::authenticate(app, found.params.0, request)?,
         _ => app.authenticate(&request.head.headers).await?,
     };
-    let FairLimits { requests, bodies, .. } = &app.fair_limits;
-    let limit = if request.head.extensions.get::<IsUpload>().is_some() { bodies } else { requests };
-    Ok((caller, app.acquire_share(limit, &caller).await?))
+    let operation = found.and_then(|found| found.route.operation(&request.head.method));
+    let kind = operation.map_or(RequestKind::Other, Operation::request_kind);
+    app.admission.admit(admission, Some(Subject::Caller(&caller)), kind).await?;
+    Ok(caller)
 }
 
 async fn dispatch_public(app: &Arc<App>, route: &'static Route, head: &Parts) -> Result<Reply, HttpError> {

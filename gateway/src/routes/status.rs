@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
+use hay_client::filer::Usage;
 use hay_common::error::{ErrorCode, Failure};
 use http::StatusCode;
 
 use super::health::not_ready_reasons;
 use super::table::{AccessLevel, Operation, handler};
 use super::{s3_settings, webhooks};
+use crate::admission::{Limit, Overload};
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::backup_schedule::{backup_status, restore_warning};
@@ -184,11 +186,31 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     if let Some(reason) = unknown_losses.filter(|_| status.health == Some(api::Health::Healthy)) {
         (status.health, status.health_reasons) = (Some(api::Health::Degraded), vec![reason]);
     }
+    let overloads = overload_reasons(app, filer.map_or(&[], |status| &status.tenants));
+    if !overloads.is_empty() && status.health == Some(api::Health::Healthy) {
+        status.health = Some(api::Health::Degraded);
+    }
+    status.health_reasons.extend(overloads);
     let full = [cluster.map(|status| &status.storage_full), filer.map(|status| &status.storage_full)];
     full.into_iter().flatten().flatten().for_each(|cause| status.report_refused_writes(cause));
     let servers = cluster.into_iter().flat_map(|status| &status.nodes);
     let server_usage = servers.filter_map(|server| Some((server.node.to_string(), server.usage?))).collect();
     Ok(reply::json(StatusCode::OK, &api::ClusterReport { status, server_usage }))
+}
+
+/// Describes the limits of this gateway that requests are running into.
+fn overload_reasons(app: &App, tenants: &[Usage]) -> Vec<String> {
+    let others = [&app.response_memory.limit, &*app.archives.limit, &app.passwords.limit];
+    let limits = app.admission.limits().into_iter().chain(others);
+    let describe = |Overload { limit, tenant }| {
+        let name = |id| tenants.iter().find(|usage| usage.tenant == id).map(|usage| usage.name.clone());
+        let party = match tenant {
+            Some(id) => format!("tenant {}", name(id).unwrap_or_else(|| id.to_string())),
+            None => "unidentified callers".to_owned(),
+        };
+        format!("the gateway is overloaded: requests of {party} have reached the limit on {limit}")
+    };
+    limits.filter_map(Limit::overload).chain(app.uploads.overload()).map(describe).collect()
 }
 
 /// Limits a call to a group that may have no quorum. Its client would retry for much longer.

@@ -10,6 +10,7 @@ use http::request::Parts;
 use matchit::Router;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
+use crate::admission::RequestKind;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::meters::RouteLabel;
@@ -315,6 +316,20 @@ impl Operation {
     /// Sets the route label used in metrics.
     pub(crate) fn label(self, label: RouteLabel) -> Self {
         Self { label, ..self }
+    }
+
+    /// Returns which limits apply. `Administration` takes effect only if the caller is an administrator.
+    pub(crate) fn request_kind(&self) -> RequestKind {
+        let concerns_a_path = matches!(
+            self.access,
+            AccessLevel::Viewer | AccessLevel::Editor | AccessLevel::Owner | AccessLevel::Presigned
+        );
+        match self.label {
+            RouteLabel::Put => RequestKind::Upload,
+            RouteLabel::Get | RouteLabel::List => RequestKind::Read,
+            RouteLabel::Admin | RouteLabel::Operations if !concerns_a_path => RequestKind::Administration,
+            _ => RequestKind::Other,
+        }
     }
 
     /// Sets an undocumented alias of the path.

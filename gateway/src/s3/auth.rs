@@ -113,6 +113,8 @@ pub(super) async fn unverified_caller(app: &App, id: &str) -> Result<Authenticat
 }
 
 async fn fetch_secret(app: &App, id: &str) -> Result<StoredSecret, Failure> {
+    // The request has not been admitted yet.
+    let _permit = app.admission.request_permit().await?;
     let stored = match fetch(&app.deps.filer, &app.deps.key, key_id(id)).await {
         Ok(stored) => stored,
         Err(failure) if matches!(failure.code, ErrorCode::NotFound | ErrorCode::Unauthenticated) => {

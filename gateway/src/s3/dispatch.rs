@@ -24,11 +24,9 @@ pub(super) async fn dispatch(
         Operation::GetObject => return objects::get_object(request).boxed().await,
         Operation::PutObject => return objects::put_object(request, payload).boxed().await,
         Operation::UploadPart => return multipart::upload_part(request, payload).boxed().await,
-        Operation::CompleteMultipartUpload => {
-            payload.read_completion(&request.caller, LIST_DOCUMENT_BYTES_MAX).boxed()
-        }
-        Operation::DeleteObjects => payload.read_document(&request.caller, LIST_DOCUMENT_BYTES_MAX).boxed(),
-        _ => payload.read_document(&request.caller, DOCUMENT_BYTES_MAX).boxed(),
+        Operation::CompleteMultipartUpload => payload.read_completion(LIST_DOCUMENT_BYTES_MAX).boxed(),
+        Operation::DeleteObjects => payload.read_document(LIST_DOCUMENT_BYTES_MAX).boxed(),
+        _ => payload.read_document(DOCUMENT_BYTES_MAX).boxed(),
     };
     let document = &document.await?;
     let handler = match operation {

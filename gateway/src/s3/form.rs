@@ -21,9 +21,10 @@ use percent_encoding::utf8_percent_encode;
 use super::auth::verify;
 use super::objects::{new_object, new_settings, store_object};
 use super::payload::{Payload, Verdict};
-use super::request::{Permits, S3Request};
+use super::request::S3Request;
 use super::response::{self, set_header};
-use super::service::check_anonymous;
+use super::service::{check_anonymous, subject};
+use crate::admission::{Admission, RequestKind};
 use crate::auth::Authenticated;
 use crate::ingest::body::BodyReader;
 use crate::reply::Reply;
@@ -32,7 +33,6 @@ use crate::reply::Reply;
 pub(super) async fn post_object(
     post: &Arc<S3Request>,
     body: Payload,
-    mut permits: Permits,
     signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
     let decoder = FormDecoder::new(post.header("content-type")?.unwrap_or_default())?;
@@ -55,11 +55,10 @@ pub(super) async fn post_object(
         let policy = PostPolicy::parse(form.require("policy")?)?;
         policy.check(&form, &request.bucket, app.deps.clock.wall_ms())?;
         reader.sizes = policy.sizes;
-        // The request was admitted before its tenant was known.
-        permits.share = Arc::new(app.acquire_share(&app.fair_limits.bodies, &request.caller).await?);
     }
     check_anonymous(&request)?;
-    request.permits = Some(permits);
+    // The request was admitted before its tenant was known.
+    app.admission.admit(&Admission::current(), subject(&request), RequestKind::Upload).await?;
 
     // The POST's own headers are not covered by the policy, so they must not describe the object.
     request.headers = form.to_headers()?;

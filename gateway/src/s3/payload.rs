@@ -25,7 +25,6 @@ use http_body::{Body, Frame};
 
 use super::auth::Identity;
 use crate::app::App;
-use crate::auth::Authenticated;
 use crate::ingest::body::BodyReader;
 use crate::limits::{DOWNLOAD_PIECE_BYTES, SMALL_BODY_BYTES_MAX};
 use crate::memory::downloads::attach_guard;
@@ -216,16 +215,12 @@ impl Payload {
         (BodyReader::new(wrap(self), length, rules, clock), verdict)
     }
 
-    /// Reads the whole body. A large one counts against the caller's share of memory until it is dropped.
+    /// Reads the whole body. A large one counts against the tenant's share of memory until it is dropped.
     ///
     /// # Errors
     /// Returns `MaxMessageLengthExceeded` if it is longer than `bytes_max`, `overloaded` if no memory is free,
     /// or the error of a failed check.
-    pub(crate) async fn read_document(
-        self,
-        caller: &Authenticated,
-        bytes_max: usize,
-    ) -> Result<Bytes, Failure> {
+    pub(crate) async fn read_document(self, bytes_max: usize) -> Result<Bytes, Failure> {
         let check_length = |length: u64| match length <= bytes_max as u64 {
             true => Ok(()),
             false => Err(S3Code::MaxMessageLengthExceeded
@@ -239,7 +234,7 @@ impl Payload {
         while let Some(data) = reader.next(None).await.map_err(|error| verdict.explain(error.into()))? {
             check_length((document.len() + data.len()) as u64)?;
             if reservation.is_none() && document.len() + data.len() > DOWNLOAD_PIECE_BYTES {
-                reservation = Some(app.reserve_buffer(caller, length).await?);
+                reservation = Some(app.response_memory.reserve(length)?);
                 document.reserve_exact(length.saturating_sub(document.len()));
             }
             document.extend_from_slice(&data);
@@ -251,16 +246,12 @@ impl Payload {
     }
 
     /// Reads the body of CompleteMultipartUpload, whose checksum header describes the object instead.
-    pub(crate) async fn read_completion(
-        mut self,
-        caller: &Authenticated,
-        bytes_max: usize,
-    ) -> Result<Bytes, Failure> {
+    pub(crate) async fn read_completion(mut self, bytes_max: usize) -> Result<Bytes, Failure> {
         let declared = &mut self.0.digests.declared;
         if declared.checksum.take().is_some() {
             declared.algorithm = None;
         }
-        self.read_document(caller, bytes_max).await
+        self.read_document(bytes_max).await
     }
 }
 

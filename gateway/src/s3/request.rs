@@ -14,18 +14,9 @@ use hay_s3::limits::CONDITION_BYTES_MAX;
 use hay_s3::params::Params;
 use http::{HeaderMap, Method};
 use percent_encoding::utf8_percent_encode;
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::fair_share::SharePermit;
-
-/// A gateway-wide permit, and the caller's share of that limit.
-#[derive(Clone)]
-pub(super) struct Permits {
-    pub(super) permit: Arc<OwnedSemaphorePermit>,
-    pub(super) share: Arc<SharePermit>,
-}
 
 /// Headers that a policy condition can test.
 const CONDITION_HEADERS: [(&str, ConditionKey); 11] = [
@@ -64,8 +55,6 @@ pub(crate) struct S3Request {
     pub(crate) key: String,
     /// See [`S3Request::derive_context`].
     pub(crate) context: RequestContext,
-    /// Kept here because an upload or a copy continues in its own task after its client disconnects.
-    pub(super) permits: Option<Permits>,
 }
 
 impl S3Request {

@@ -11,33 +11,34 @@ use hay_s3::params::Params;
 use http::header::{HOST, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
-use hyper::body::Incoming;
 
 use super::auth::{Identity, authenticate};
 use super::payload::Payload;
-use super::request::{Permits, S3Request};
+use super::request::S3Request;
 use super::{buckets, cors, dispatch, form, response, sts};
+use crate::admission::{Admission, RequestKind, Subject};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::fair_share::try_acquire;
 use crate::reply::{HttpError, Reply};
 use crate::request::unread::RequestBody;
 use crate::routes::health;
 use crate::server::activity::InFlight;
+use crate::server::backlog::ClientBody;
 use crate::server::service::check_head;
 
 /// Answers any request on the S3 port.
 pub(crate) async fn answer(
     app: &Arc<App>,
     in_flight: &InFlight,
+    admission: &Admission,
     peer: Option<IpAddr>,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Reply {
     let checked = check_head(&request).map_err(HttpError::into_failure);
     let (head, body) = request.into_parts();
     let (body, unread_body) = RequestBody::new(body, &head);
     let result = match checked {
-        Ok(()) => admit(app, peer, head, body).await,
+        Ok(()) => admit(app, admission, peer, head, body).await,
         Err(failure) => {
             drop(body);
             S3Code::InvalidRequest.fail(failure.message)
@@ -50,6 +51,7 @@ pub(crate) async fn answer(
 
 async fn admit(
     app: &Arc<App>,
+    admission: &Admission,
     peer: Option<IpAddr>,
     mut head: Parts,
     body: RequestBody,
@@ -65,8 +67,6 @@ async fn admit(
         }
     }
     let params = Params::parse(head.uri.query().unwrap_or_default())?;
-    // Held until the operation is known, because authentication may call the filer.
-    let request_permit = try_acquire(&app.requests)?;
     if sts::is_call(&head.method, &address, &params) {
         return Ok(Box::pin(sts::answer(app, &head, body)).await);
     }
@@ -80,22 +80,6 @@ async fn admit(
         head.headers.extend(authority.as_str().parse().ok().map(|host| (HOST, host)));
     }
     let operation = Operation::of(&head.method, &address, &params, &head.headers);
-    let is_upload = operation.as_ref().is_ok_and(|operation| operation.is_upload());
-    let (permit, limit) = match is_upload {
-        // An upload takes a request permit again once its body has arrived.
-        true => {
-            drop(request_permit);
-            (try_acquire(&app.bodies)?, &app.fair_limits.bodies)
-        }
-        false => (request_permit, &app.fair_limits.requests),
-    };
-    let share = Arc::new(app.acquire_share(limit, &identity.caller).await?);
-    let permits = Permits { permit: Arc::new(permit), share };
-    // A form is the only holder of its permits, so that it can exchange its share for that of its signer.
-    let (permits, form_permits) = match operation {
-        Ok(Operation::PostObject) => (None, Some(permits)),
-        _ => (Some(permits), None),
-    };
     let payload = Payload::new(app, body, &head, &identity);
     let mut request = S3Request {
         app: Arc::clone(app),
@@ -108,8 +92,15 @@ async fn admit(
         bucket: address.bucket,
         key: address.key,
         context: RequestContext::default(),
-        permits,
     };
+    let kind = match operation {
+        Ok(operation) if operation.is_upload() => RequestKind::Upload,
+        _ if request.method == Method::GET => RequestKind::Read,
+        _ => RequestKind::Other,
+    };
+    // The sender of a form or a preflight request is not known yet.
+    let is_unknown = matches!(operation, Ok(Operation::PostObject)) || request.method == Method::OPTIONS;
+    app.admission.admit(admission, subject(&request).filter(|_| !is_unknown), kind).await?;
     request.derive_context()?;
     let request = Arc::new(request);
     // Rare paths are boxed, because a future is as large as its largest state and gets moved.
@@ -117,7 +108,7 @@ async fn admit(
         return Box::pin(cors::preflight(&request)).await;
     }
     let (is_head_bucket, mut form_signer) = (matches!(operation, Ok(Operation::HeadBucket)), None);
-    let handled = async { handle(&request, operation?, payload?, form_permits, &mut form_signer).await };
+    let handled = async { handle(&request, operation?, payload?, &mut form_signer).await };
     let mut reply = handled.await.unwrap_or_else(|failure| response::error(&request.describe(failure)));
     // SDKs find a bucket's region with an unsigned request, and read it from the refusal.
     if is_head_bucket && reply.status() == StatusCode::FORBIDDEN {
@@ -126,12 +117,7 @@ async fn admit(
     if request.headers.contains_key(ORIGIN) {
         Box::pin(cors::add_headers(&request, form_signer, &mut reply)).await;
     }
-    app.charge_response(&request.caller, &request.method, &mut reply).await?;
-    // Hold the permits until the last byte has been handed to the connection.
-    if let Some(Permits { permit, share }) = request.permits.clone() {
-        reply.body_mut().keep(Some(permit));
-        reply.body_mut().hold_tenant_permit(share);
-    }
+    app.charge_response(admission, &request.method, &mut reply)?;
     Ok(reply)
 }
 
@@ -139,18 +125,25 @@ async fn handle(
     request: &Arc<S3Request>,
     operation: Operation,
     payload: Payload,
-    form_permits: Option<Permits>,
     form_signer: &mut Option<Authenticated>,
 ) -> Result<Reply, Failure> {
-    if let Some(permits) = form_permits {
+    if matches!(operation, Operation::PostObject) {
         // A form carries its signature in its body.
-        return Box::pin(form::post_object(request, payload, permits, form_signer)).await;
+        return Box::pin(form::post_object(request, payload, form_signer)).await;
     }
     check_anonymous(request)?;
     if request.headers.contains_key(ORIGIN) {
         Box::pin(cors::check_write(request)).await?;
     }
     dispatch::dispatch(request, operation, payload).await
+}
+
+/// Returns what determines the request's tenant.
+pub(super) fn subject(request: &S3Request) -> Option<Subject<'_>> {
+    match request.is_anonymous {
+        true => request.app.config.s3.allow_anonymous.then_some(Subject::Bucket(&request.bucket)),
+        false => Some(Subject::Caller(&request.caller)),
+    }
 }
 
 /// Refuses an unsigned request, unless the operator has enabled anonymous access.

@@ -19,6 +19,7 @@ use super::auth::Identity;
 use super::payload::Payload;
 use super::response::{self, set_header};
 use super::sessions::access_key_id;
+use crate::admission::Admission;
 use crate::app::App;
 use crate::limits::{ISSUED_TOKEN_TTL_DEFAULT, OIDC_LEEWAY, STS_BODY_BYTES_MAX, STS_DURATION_SECONDS};
 use crate::oidc::{EXPIRED, INVALID_TOKEN, Verified};
@@ -95,8 +96,9 @@ pub(super) async fn answer(app: &Arc<App>, head: &Parts, body: RequestBody) -> R
 
 async fn assume_role(app: &Arc<App>, head: &Parts, body: RequestBody) -> Result<Reply, Failure> {
     let sender = Identity::anonymous();
-    let _share = app.acquire_share(&app.fair_limits.requests, &sender.caller).await?;
-    let form = Payload::new(app, body, head, &sender)?.read_document(&sender.caller, STS_BODY_BYTES_MAX);
+    // The client sets the pace until its token has arrived.
+    app.admission.begin_transfer(&Admission::current(), 1)?;
+    let form = Payload::new(app, body, head, &sender)?.read_document(STS_BODY_BYTES_MAX);
     let too_slow = |_| S3Code::RequestTimeout.failure("the request's body arrived too slowly; send it again");
     let form =
         tokio::time::timeout(Duration::from_millis(FORM_FIELDS_MS_MAX), form).await.map_err(too_slow)??;

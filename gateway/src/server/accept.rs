@@ -16,6 +16,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
+use super::backlog::{Backlog, BoundedStream};
 use super::connection_limit::ConnectionLimit;
 use super::service::{Port, serve};
 use super::stall::{MonitoredStream, StallTimer};
@@ -24,7 +25,7 @@ use crate::app::App;
 use crate::ingest::body::SHUTDOWN_STALL_TIMEOUT;
 use crate::limits::{
     HTTP_HEADER_BYTES_MAX, HTTP_SHUTDOWN_LINGER, HTTP_WRITE_STALL_TIMEOUT, HTTP2_STREAM_WINDOW_BYTES,
-    HTTP2_STREAMS_MAX,
+    HTTP2_STREAMS_MAX, TCP_UNSENT_BYTES_MAX,
 };
 
 /// Pause after a failed accept, which usually means that the process is out of file descriptors.
@@ -122,7 +123,8 @@ fn builder(idle_timeout: Duration) -> auto::Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .max_concurrent_streams(HTTP2_STREAMS_MAX)
         .initial_stream_window_size(HTTP2_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(HTTP2_STREAM_WINDOW_BYTES * 8)
+        // No stream can use up the window of the others. `Backlog` bounds the memory.
+        .initial_connection_window_size(HTTP2_STREAM_WINDOW_BYTES * HTTP2_STREAMS_MAX)
         .max_header_list_size(HTTP_HEADER_BYTES_MAX as u32)
         .max_send_buf_size(HTTP_HEADER_BYTES_MAX)
         // A synchronous client answers no ping while it is idle, so the ping interval and the ping timeout
@@ -171,6 +173,9 @@ async fn connection(
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
+    if let Err(error) = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(TCP_UNSENT_BYTES_MAX) {
+        tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+    }
     let is_remote = stream.peer_addr().is_ok_and(|peer| !peer.ip().to_canonical().is_loopback());
     let stall_timer = StallTimer::new(app.deps.clock.clone());
     let socket = MonitoredStream::new(stream, stall_timer.clone(), Arc::clone(&activity));
@@ -188,12 +193,15 @@ async fn connection(
             Either::Right(encrypted)
         }
     };
+    let backlog = Backlog::new(app.http2_backlog.clone());
+    let io = BoundedStream::new(io, Arc::clone(&backlog));
     let service = service_fn({
         let (app, activity) = (Arc::clone(app), Arc::clone(&activity));
         // The connection always reserves space for the handler's future. Boxing it keeps idle connections
         // small.
         move |request: Request<_>| {
             let is_last = app.is_stopping() && request.version() == Version::HTTP_11;
+            let request = backlog.track(request);
             Box::pin(serve(Arc::clone(&app), activity.begin(), port, request).map_ok(move |mut reply| {
                 if is_last {
                     reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

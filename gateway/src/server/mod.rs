@@ -2,6 +2,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod activity;
+pub(crate) mod backlog;
 pub(crate) mod connection_limit;
 pub(crate) mod request_id;
 pub(crate) mod service;

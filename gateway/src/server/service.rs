@@ -1,4 +1,4 @@
-//! Wraps every request with admission control, an ID, a tracing span, metrics and the common response
+//! Wraps every request with an admission record, an ID, a tracing span, metrics and the common response
 //! headers.
 
 use std::convert::Infallible;
@@ -11,20 +11,18 @@ use futures::future::Either;
 use hay_client::filer::Connection;
 use hay_common::error::ErrorCode;
 use hay_proto::rpc::RequestContext;
-use http::header::{CACHE_CONTROL, CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
+use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, HOST, TRAILER, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
-use hyper::body::Incoming;
 use tracing::Instrument;
 
 use super::activity::InFlight;
+use super::backlog::ClientBody;
 use super::request_id::{REQUEST_ID, id_digits, request_id};
+use crate::admission::Admission;
 use crate::app::App;
-use crate::fair_share::try_acquire;
 use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
 use crate::meters::RouteLabel;
 use crate::reply::{HttpError, Reply};
-use crate::request::IsUpload;
-use crate::request::unread::RequestBody;
 use crate::routes::TABLE;
 use crate::routes::table::RouteMatch;
 use crate::{cors, grpc, routes, s3};
@@ -44,7 +42,7 @@ pub(crate) async fn serve(
     app: Arc<App>,
     in_flight: InFlight,
     port: Port,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Result<Reply, Infallible> {
     let started = app.deps.clock.monotonic();
     let id = request_id(request.headers(), app.deps.random.as_ref());
@@ -60,32 +58,30 @@ pub(crate) async fn serve(
         None if is_native => fallback_label,
         None => RouteLabel::of_s3(request.method()),
     };
-    // Health checks and the web pages' files are always admitted, since they matter most under load.
-    let always_admit = label == RouteLabel::Operations;
-    let context = RequestContext::new(id);
+    let (Port::Native { peer } | Port::S3 { peer }) = port;
+    let admission = Admission::new(Some(peer));
+    let context = RequestContext::new(id).with_attachment(admission.clone());
+    let version = request.version();
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
-    let is_upload = label == RouteLabel::Put || request.method() == Method::PUT;
     let cors_origin = cors::matching(&app.config.cors_origins, request.headers());
     let mut reply = {
         // Pinned, so that the wrappers move a pointer instead of the whole future.
         let reply = pin!(match port {
             Port::Native { peer } => {
                 let connection = Connection { peer, is_tls: app.config.certificate.is_some() };
-                Either::Left(admit_and_route(
-                    &app,
-                    &in_flight,
-                    connection,
-                    always_admit,
-                    is_upload,
-                    found,
-                    request,
-                ))
+                Either::Left(check_and_route(&app, &in_flight, &admission, connection, found, request))
             }
-            Port::S3 { peer } => Either::Right(s3::answer(&app, &in_flight, Some(peer), request).boxed()),
+            Port::S3 { peer } =>
+                Either::Right(s3::answer(&app, &in_flight, &admission, Some(peer), request).boxed()),
         });
         context.clone().scope(reply).instrument(span.clone()).await
     };
-    reply.body_mut().hold_connection(in_flight);
+    // Clients that keep retrying must not occupy every connection.
+    if admission.is_refused() && version < Version::HTTP_2 {
+        reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    let is_rate_limited = admission.is_rate_limited();
+    reply.body_mut().send_to_client(in_flight, admission);
     if is_head {
         into_length_only(&mut reply);
     }
@@ -100,7 +96,9 @@ pub(crate) async fn serve(
         reply.headers_mut().insert(if is_native { REQUEST_ID } else { S3_REQUEST_ID }, value);
     }
     let elapsed = app.deps.clock.monotonic().saturating_sub(started);
-    app.meters.record_request(label, reply.status(), elapsed, context.calls());
+    // A limit that the operator has set must not raise the alert for server errors.
+    let status = if is_rate_limited { StatusCode::TOO_MANY_REQUESTS } else { reply.status() };
+    app.meters.record_request(label, status, elapsed, context.calls());
     let _entered = span.enter();
     // S3 clients probe for features, and every server is unready while it starts. Neither is a fault.
     let is_probe = match reply.status() {
@@ -108,7 +106,7 @@ pub(crate) async fn serve(
         StatusCode::SERVICE_UNAVAILABLE => path == if is_native { "/readyz" } else { "/_readyz" },
         _ => false,
     };
-    if reply.status().is_server_error() && !is_probe {
+    if status.is_server_error() && !is_probe {
         tracing::warn!(
             status = reply.status().as_u16(),
             took_ms = elapsed.as_millis() as u64,
@@ -125,14 +123,13 @@ pub(crate) async fn serve(
     Ok(reply)
 }
 
-async fn admit_and_route(
+async fn check_and_route(
     app: &Arc<App>,
     in_flight: &InFlight,
+    admission: &Admission,
     connection: Connection,
-    always_admit: bool,
-    is_upload: bool,
     found: Option<RouteMatch<'static, '_>>,
-    mut request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Reply {
     if let Err(refusal) = check_head(&request) {
         return refusal.into_reply();
@@ -141,27 +138,7 @@ async fn admit_and_route(
     if let Some(reply) = cors::preflight(&app.config.cors_origins, &request) {
         return reply;
     }
-    // An upload takes a request permit only once its body has arrived. Until then, the client sets the pace.
-    let limit = if is_upload { &app.bodies } else { &app.requests };
-    if is_upload {
-        request.extensions_mut().insert(IsUpload);
-    }
-    let permit = match try_acquire(limit) {
-        Ok(permit) => Some(Arc::new(permit)),
-        Err(_) if always_admit => None,
-        Err(failure) => {
-            let (head, body) = request.into_parts();
-            let (body, unread) = RequestBody::new(body, &head);
-            drop(body);
-            let mut reply = HttpError::from(failure).into_reply();
-            unread.drain_or_close(&mut reply, &app.tasks, in_flight).await;
-            return reply;
-        }
-    };
-    let mut reply = routes::answer(app, in_flight, connection, permit.clone(), found, request).await;
-    // Hold the permit until the last byte has been handed to the connection.
-    reply.body_mut().keep(permit);
-    reply
+    routes::answer(app, in_flight, admission, connection, found, request).await
 }
 
 /// Checks the limits and framing of a request's headers.

@@ -154,14 +154,17 @@ fn archives_release_permits_on_disconnect() {
         });
         raw
     };
-    // Reach the gateway's limit of concurrent archives with clients that never read.
-    let stalled_downloads: Vec<RawConnection> = (0..64).map(|_| request_archive()).collect();
-    let refused = server.raw(&head, body).unwrap();
-    assert_eq!((refused.status, refused.error_code().as_str()), (503, "overloaded"));
-    drop(stalled_downloads);
-    let full_response = eventually("another archive is accepted", START_TIMEOUT, || {
-        let response = server.raw(&head, body).map_err(|error| error.to_string())?;
-        if response.status == 200 { Ok(response) } else { Err(response.text()) }
-    });
+    let in_flight = || server.metrics().sum("hay_http_requests_in_flight");
+    let idle = in_flight();
+    // Clients that never read do not keep another one from its archive, even in the same tenant.
+    let stalled_downloads: Vec<RawConnection> = (0..100).map(|_| request_archive()).collect();
+    assert!(in_flight() >= 100.0);
+    let full_response = server.raw(&head, body).unwrap();
+    assert_eq!(full_response.status, 200);
     assert!(full_response.body.len() > 64 << 20, "{} bytes", full_response.body.len());
+    drop(stalled_downloads);
+    eventually("the permits are released", START_TIMEOUT, || match in_flight() {
+        held if held <= idle => Ok(()),
+        held => Err(format!("{held} are held")),
+    });
 }

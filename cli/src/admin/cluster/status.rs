@@ -17,7 +17,8 @@ use crate::limits::{STATUS_OUTAGE_WAIT, STATUS_SAVINGS_WAIT};
 pub async fn cluster_status(context: Context) -> Result<Exit, CommandError> {
     let mut report = tokio::select! {
         status = context.client.cluster_report() => match status {
-            Err(error @ ApiError::Server { status: 503 | 504, .. }) => {
+            // An overloaded gateway says nothing about the filers.
+            Err(error @ ApiError::Server { status: 503 | 504, .. }) if error.code() != Some(ErrorCode::Overloaded) => {
                 let reason = context.client.ready().await.err().unwrap_or(error);
                 return report_outage(&reason.to_string(), &context);
             }

@@ -20,7 +20,7 @@ use crate::limits::DOWNLOAD_PIECE_BYTES;
 const DECRYPT_BYTES_MAX: u32 = (RPC_BULK_PART_BYTES - 2 * DOWNLOAD_PIECE_BYTES) as u32 / 2;
 
 impl<C: Downloader> Reader<'_, C> {
-    /// Returns the next decoded bytes: as many as fit one RPC part together with their stored form.
+    /// Returns the next decoded bytes: as many as fit one part together with their stored form, and at least a frame.
     pub(super) async fn next_decoded(&mut self) -> Result<Bytes, Failure> {
         match self.read_and_decode().await {
             Ok((bytes, frames)) => {
@@ -45,7 +45,7 @@ impl<C: Downloader> Reader<'_, C> {
     async fn read_and_decode(&mut self) -> Result<(Bytes, Option<Frames>), Failure> {
         if self.range.located.copy.codec.inner() == Codec::PLAIN {
             let Range { start, end } = self.range.start..self.range.end;
-            let limit = start.saturating_add(DECRYPT_BYTES_MAX);
+            let limit = start.saturating_add(DECRYPT_BYTES_MAX.min(self.part_bytes()));
             let end = if limit < end { frame_aligned_end(start..limit) } else { end };
             return Ok((self.read_stored(start..end).await?, None));
         }
@@ -53,7 +53,7 @@ impl<C: Downloader> Reader<'_, C> {
             Some(frames) => frames,
             None => self.read_frames().await?,
         };
-        let part = frames.part(self.range.start..self.range.end, RPC_BULK_PART_BYTES);
+        let part = frames.part(self.range.start..self.range.end, self.part_bytes() as usize);
         let stored = self.read_stored(part.stored.clone()).await?;
         Ok((self.app.chunk_codec.decode(stored, part).await?, Some(frames)))
     }
@@ -102,7 +102,7 @@ impl<C: Downloader> Reader<'_, C> {
         }
         let range = self.needle_range(stored)?;
         let replicas = self.replicas(range.volume).await?;
-        self.volumes().read_whole(replicas, range).await
+        self.read_part(&replicas, range).await
     }
 
     /// Returns the replicas to read from. After data that passed its server's checksum fails to decode,

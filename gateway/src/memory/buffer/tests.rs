@@ -272,3 +272,20 @@ async fn buffers_are_rounded_up_only_while_half_of_the_pool_is_free() {
     let capacities: Vec<_> = buffers.iter().map(|buffer| buffer.tail.capacity()).collect();
     assert_eq!(capacities, [2 * MIB, 2 * MIB, BODY, BODY, BODY]);
 }
+
+#[tokio::test]
+async fn slow_sender_keeps_only_a_small_buffer_once_it_has_been_spilled() {
+    let tight_budget = tight_budget();
+    let (mut buffer, mut sent) = (ChunkBuffer::new(&tight_budget.memory), Vec::new());
+    buffer.set_lagging(true);
+    for n in 0..100 {
+        let mut frame = Bytes::from(vec![n; 2_900]);
+        sent.extend_from_slice(&frame);
+        buffer.fill_from(&mut frame, CHUNK, None).await.unwrap();
+        if n == 0 {
+            buffer.spill().await.unwrap();
+        }
+    }
+    assert_eq!(tight_budget.gauge.peak(), SMALL_BODY_BYTES_MAX as u64);
+    assert!(buffer.finish().await.unwrap().0 == sent);
+}

@@ -39,13 +39,13 @@ fn at(ms: u64) -> Duration {
 fn requests_are_granted_at_once_without_pressure() {
     let mut ledger = Ledger::new(LIMITS);
     for _ in 0..4 {
-        let id = ledger.register();
+        let id = ledger.register(None);
         for size in [KIB, 2 * KIB, 8 * KIB, CHUNK] {
             assert!(ledger.grow(id, size));
         }
     }
     // The growing pool is full, so further buffers take slots.
-    let fifth = ledger.register();
+    let fifth = ledger.register(None);
     assert!(ledger.grow(fifth, CHUNK));
     assert_eq!((ledger.growing_used, ledger.slots_used), (4 * CHUNK, 1));
     ledger.release(fifth);
@@ -55,10 +55,10 @@ fn requests_are_granted_at_once_without_pressure() {
 #[test]
 fn try_grow_never_overtakes_waiters() {
     let mut ledger = Ledger::new(LIMITS);
-    let (slot, growing) = (ledger.register(), ledger.register());
+    let (slot, growing) = (ledger.register(None), ledger.register(None));
     assert!(ledger.grow(growing, 48 * KIB) && ledger.try_grow(growing, 49 * KIB));
     assert!(ledger.grow(slot, CHUNK) && ledger.slots_used == 1);
-    let others: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    let others: Vec<_> = (0..4).map(|_| ledger.register(None)).collect();
     let granted: Vec<_> = others.iter().map(|id| ledger.grow(*id, CHUNK)).collect();
     assert_eq!(granted, [true, true, true, false]);
     // The free memory is reserved for the waiter, but a slot holder can always grow.
@@ -69,13 +69,13 @@ fn try_grow_never_overtakes_waiters() {
 #[test]
 fn slot_holder_can_always_finish() {
     let mut ledger = Ledger::new(LIMITS);
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 64 * KIB));
-    let slots: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    let slots: Vec<_> = (0..4).map(|_| ledger.register(None)).collect();
     for id in &slots {
         assert!(ledger.grow(*id, 2 * KIB));
     }
-    let late = ledger.register();
+    let late = ledger.register(None);
     assert!(!ledger.grow(late, 2 * KIB));
     for id in &slots {
         assert!(ledger.grow(*id, CHUNK));
@@ -88,9 +88,9 @@ fn slot_holder_can_always_finish() {
 #[test]
 fn waiters_are_served_in_order() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 60 * KIB));
-    let (first, second) = (ledger.register(), ledger.register());
+    let (first, second) = (ledger.register(None), ledger.register(None));
     assert!(!ledger.grow(first, CHUNK));
     // This would fit, but an earlier request is waiting.
     assert!(!ledger.grow(second, 2 * KIB));
@@ -101,9 +101,9 @@ fn waiters_are_served_in_order() {
 #[test]
 fn repeated_request_leaves_no_stale_queue_entry() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 64 * KIB));
-    let (first, second) = (ledger.register(), ledger.register());
+    let (first, second) = (ledger.register(None), ledger.register(None));
     // The two never fit together.
     assert!(!ledger.grow(first, 40 * KIB) && !ledger.grow(second, 40 * KIB));
     assert!(!ledger.grow(first, 50 * KIB));
@@ -113,7 +113,7 @@ fn repeated_request_leaves_no_stale_queue_entry() {
         ledger.release(id);
         served.push(id);
     }
-    let newcomer = ledger.register();
+    let newcomer = ledger.register(None);
     assert!(ledger.grow(newcomer, 40 * KIB), "no holder remains");
     assert_eq!(served, [second, first]);
 }
@@ -121,25 +121,25 @@ fn repeated_request_leaves_no_stale_queue_entry() {
 #[test]
 fn idle_slot_moves_to_the_growing_pool() {
     let mut ledger = Ledger::new(LIMITS);
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 60 * KIB));
-    let stalled: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    let stalled: Vec<_> = (0..4).map(|_| ledger.register(None)).collect();
     for id in &stalled {
         assert!(ledger.grow(*id, 5 * KIB));
     }
     ledger.release(pool_filler);
-    let second_filler = ledger.register();
+    let second_filler = ledger.register(None);
     assert!(ledger.grow(second_filler, 64 * KIB));
-    let active = ledger.register();
+    let active = ledger.register(None);
     assert!(!ledger.grow(active, 2 * KIB));
     ledger.release(second_filler);
-    let third_filler = ledger.register();
+    let third_filler = ledger.register(None);
     ledger.holders.get_mut(&third_filler).unwrap().requested = Some(62 * KIB);
     assert!(ledger.try_grant(third_filler));
     stalled.iter().for_each(|id| ledger.mark_idle(*id, at(0)));
     // The remaining 2 KiB of the growing pool fit the waiter.
     assert_eq!(ledger.rebalance(at(5)).granted, [active]);
-    let next_waiter = ledger.register();
+    let next_waiter = ledger.register(None);
     assert!(!ledger.grow(next_waiter, 2 * KIB));
     ledger.release(third_filler);
     ledger.rebalance(at(11));
@@ -149,14 +149,14 @@ fn idle_slot_moves_to_the_growing_pool() {
 #[test]
 fn longest_idle_is_evicted_only_under_pressure() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let old = ledger.register();
-    let young = ledger.register();
+    let old = ledger.register(None);
+    let young = ledger.register(None);
     assert!(ledger.grow(old, 32 * KIB));
     assert!(ledger.grow(young, 32 * KIB));
     ledger.mark_idle(old, at(0));
     ledger.mark_idle(young, at(1));
     assert_eq!(ledger.rebalance(at(60_000)), Changes::default(), "there are no waiters");
-    let waiter = ledger.register();
+    let waiter = ledger.register(None);
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(2_999)), Changes::default(), "not idle for long enough");
     assert_eq!(
@@ -168,14 +168,14 @@ fn longest_idle_is_evicted_only_under_pressure() {
 #[test]
 fn complete_and_active_buffers_are_never_evicted() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let (complete, active) = (ledger.register(), ledger.register());
+    let (complete, active) = (ledger.register(None), ledger.register(None));
     assert!(ledger.grow(complete, 32 * KIB));
     assert!(ledger.grow(active, 32 * KIB));
     ledger.mark_idle(complete, at(0));
     ledger.mark_complete(complete);
     ledger.mark_idle(active, at(0));
     ledger.mark_active(active, false, at(1));
-    let waiter = ledger.register();
+    let waiter = ledger.register(None);
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(60_000)), Changes::default());
 }
@@ -183,9 +183,9 @@ fn complete_and_active_buffers_are_never_evicted() {
 #[test]
 fn cancelled_request_leaves_the_queue() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 64 * KIB));
-    let (released, next) = (ledger.register(), ledger.register());
+    let (released, next) = (ledger.register(None), ledger.register(None));
     assert!(!ledger.grow(released, CHUNK));
     assert!(!ledger.grow(next, CHUNK));
     ledger.release(released);
@@ -197,15 +197,15 @@ fn cancelled_request_leaves_the_queue() {
 #[test]
 fn small_bodies_do_not_wait_for_large_ones() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let pool_filler = ledger.register();
+    let pool_filler = ledger.register(None);
     assert!(ledger.grow(pool_filler, 64 * KIB));
-    let waiter = ledger.register();
+    let waiter = ledger.register(None);
     assert!(!ledger.grow(waiter, CHUNK));
-    let small = ledger.register();
+    let small = ledger.register(None);
     assert!(ledger.grow(small, KIB));
-    let many: Vec<_> = (0..7).map(|_| ledger.register()).collect();
+    let many: Vec<_> = (0..7).map(|_| ledger.register(None)).collect();
     many.iter().for_each(|id| assert!(ledger.grow(*id, KIB)));
-    let ninth = ledger.register();
+    let ninth = ledger.register(None);
     assert!(!ledger.grow(ninth, KIB));
     ledger.release(small);
     assert_eq!(ledger.rebalance(at(0)).granted, [ninth]);
@@ -221,7 +221,7 @@ fn active_bodies_finish_among_stalled_ones() {
         let mut evicted = std::collections::HashSet::new();
         let mut active: HashMap<HolderId, usize> = HashMap::new();
         for _ in 0..60 {
-            let id = ledger.register();
+            let id = ledger.register(None);
             if random.u32().is_multiple_of(3) {
                 active.insert(id, 0);
             } else {
@@ -275,12 +275,12 @@ fn active_bodies_finish_among_stalled_ones() {
 /// Returns a ledger without slots whose growing pool is full of stalled 16 KiB buffers, plus one waiter.
 fn full_ledger(stalled: usize, limits: LedgerLimits) -> (Ledger, Vec<HolderId>, HolderId) {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, growing_bytes: stalled * CHUNK, ..limits });
-    let ids: Vec<_> = (0..stalled).map(|_| ledger.register()).collect();
+    let ids: Vec<_> = (0..stalled).map(|_| ledger.register(None)).collect();
     for (n, id) in ids.iter().enumerate() {
         assert!(ledger.grow(*id, CHUNK));
         ledger.mark_idle(*id, at(n as u64));
     }
-    let waiter = ledger.register();
+    let waiter = ledger.register(None);
     assert!(!ledger.grow(waiter, CHUNK));
     (ledger, ids, waiter)
 }
@@ -322,7 +322,7 @@ fn resumed_client_cancels_its_spill() {
 fn concurrent_spills_are_limited() {
     let (mut ledger, ids, _) = full_ledger(8, LIMITS_WITH_SPILLING);
     for _ in 0..5 {
-        let other = ledger.register();
+        let other = ledger.register(None);
         assert!(!ledger.grow(other, CHUNK));
     }
     assert_eq!(ledger.rebalance(at(1_000)).to_spill, ids[..2]);
@@ -342,15 +342,15 @@ fn slow_buffer_is_spilled_first() {
 #[test]
 fn larger_buffers_are_spilled_first() {
     let mut ledger = Ledger::new(LIMITS_WITH_SPILLING);
-    let tiny = ledger.register();
+    let tiny = ledger.register(None);
     assert!(ledger.grow(tiny, 10));
     ledger.mark_idle(tiny, at(0));
-    let large: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    let large: Vec<_> = (0..4).map(|_| ledger.register(None)).collect();
     large.iter().for_each(|id| assert!(ledger.grow(*id, CHUNK)));
-    let slots: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    let slots: Vec<_> = (0..4).map(|_| ledger.register(None)).collect();
     slots.iter().for_each(|id| assert!(ledger.grow(*id, KIB + 1)));
     slots.iter().for_each(|id| ledger.mark_idle(*id, at(1)));
-    let waiter = ledger.register();
+    let waiter = ledger.register(None);
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(100)).to_spill, [slots[0]], "a slot is spilled regardless of its size");
     assert_eq!(ledger.rebalance(at(100)).to_spill, [], "small buffers are not spilled for large waiters");
@@ -365,7 +365,7 @@ fn longest_idle_is_evicted_without_spilling() {
     assert_eq!(ledger.spilled_bytes(), 0);
     let changes = ledger.rebalance(at(5_999));
     assert_eq!(changes, Changes { granted: vec![waiter], evicted: vec![ids[0]], to_spill: vec![] });
-    let other = ledger.register();
+    let other = ledger.register(None);
     assert!(!ledger.grow(other, CHUNK));
     assert_eq!(ledger.rebalance(at(6_000)).to_spill, [ids[1]]);
     // The spill limit is reached.
@@ -374,7 +374,7 @@ fn longest_idle_is_evicted_without_spilling() {
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, [ids[0]]);
     ledger.record_spill(ids[0], CHUNK);
     assert_eq!(ledger.rebalance(at(5_000)).granted, [waiter]);
-    let next_waiter = ledger.register();
+    let next_waiter = ledger.register(None);
     assert!(!ledger.grow(next_waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(5_000)).evicted, [ids[1]]);
 }
@@ -382,7 +382,7 @@ fn longest_idle_is_evicted_without_spilling() {
 #[test]
 fn longest_idle_is_evicted_while_a_spill_hangs() {
     let (mut ledger, ids, first) = full_ledger(8, LIMITS_WITH_SPILLING);
-    let second = ledger.register();
+    let second = ledger.register(None);
     assert!(!ledger.grow(second, CHUNK));
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, ids[..2]);
     assert_eq!(ledger.rebalance(at(8_999)), Changes::default(), "pending spills may still finish");
@@ -392,14 +392,14 @@ fn longest_idle_is_evicted_while_a_spill_hangs() {
     assert_eq!(changes.to_spill, [], "no spill starts on a hung disk");
     // One spill finishes, but the other still marks the disk as stuck.
     ledger.record_spill(ids[0], CHUNK);
-    let (third, fourth) = (ledger.register(), ledger.register());
+    let (third, fourth) = (ledger.register(None), ledger.register(None));
     assert!(ledger.grow(third, CHUNK));
     assert!(!ledger.grow(fourth, CHUNK));
     let changes = ledger.rebalance(at(9_000));
     assert_eq!(changes, Changes { granted: vec![fourth], evicted: vec![ids[4]], to_spill: vec![] });
     // Its client resumes, which cancels the spill and makes spilling available again.
     ledger.mark_active(ids[1], false, at(9_000));
-    let fifth = ledger.register();
+    let fifth = ledger.register(None);
     assert!(!ledger.grow(fifth, CHUNK));
     assert_eq!(ledger.rebalance(at(9_000)).to_spill, [ids[5]]);
 }
@@ -407,9 +407,93 @@ fn longest_idle_is_evicted_while_a_spill_hangs() {
 #[test]
 fn small_buffers_overflow_into_other_pools() {
     let mut ledger = Ledger::new(LIMITS_WITH_SPILLING);
-    let ids: Vec<_> = (0..16).map(|_| ledger.register()).collect();
+    let ids: Vec<_> = (0..16).map(|_| ledger.register(None)).collect();
     ids.iter().for_each(|id| assert!(ledger.grow(*id, KIB / 2)));
     ids.iter().for_each(|id| assert!(ledger.grow(*id, KIB), "the small buffers are deadlocked"));
+}
+
+fn tenant(number: u128) -> Tenant {
+    Some(TenantId::from_random(number))
+}
+
+/// Fills every slot with senders of `heavy_tenants` tenants that are slow but never pause for long, and queues
+/// as many again.
+fn ledger_of_steady_senders(
+    limits: LedgerLimits,
+    heavy_tenants: u128,
+    now: Duration,
+) -> (Ledger, Vec<HolderId>) {
+    let spill = SpillLimits { buffer_max: CHUNK, ..limits.spill };
+    let mut ledger = Ledger::new(LedgerLimits { growing_bytes: 0, spill, ..limits });
+    let mut ids: Vec<_> = (0..8).map(|n| ledger.register(tenant(n % heavy_tenants))).collect();
+    for id in &ids {
+        ledger.set_lagging(*id, true);
+        if ledger.grow(*id, CHUNK) {
+            ledger.mark_idle(*id, now);
+        }
+    }
+    ids.truncate(limits.slots);
+    (ledger, ids)
+}
+
+#[test]
+fn free_memory_goes_to_the_tenant_that_holds_least() {
+    for heavy_tenants in [1, 2] {
+        let (mut ledger, holders) = ledger_of_steady_senders(LIMITS, heavy_tenants, at(0));
+        let light = ledger.register(tenant(9));
+        assert!(!ledger.grow(light, CHUNK));
+        ledger.release(holders[0]);
+        assert_eq!(ledger.rebalance(at(0)).granted, [light]);
+    }
+}
+
+#[test]
+fn steady_slow_senders_are_spilled_even_for_their_own_tenant() {
+    let (mut ledger, holders) = ledger_of_steady_senders(LIMITS_WITH_SPILLING, 1, at(0));
+    assert_eq!(ledger.rebalance(at(1)).to_spill, holders[..2]);
+}
+
+#[test]
+fn fast_senders_are_spilled_only_for_a_tenant_that_holds_less() {
+    let (mut ledger, holders) = ledger_of_steady_senders(LIMITS_WITH_SPILLING, 1, at(0));
+    holders.iter().for_each(|id| ledger.set_lagging(*id, false));
+    assert_eq!(ledger.rebalance(at(1)), Changes::default());
+    let light = ledger.register(tenant(9));
+    assert!(!ledger.grow(light, CHUNK));
+    assert_eq!(ledger.rebalance(at(1)).to_spill, holders[..2]);
+}
+
+#[test]
+fn without_spilling_one_eviction_frees_a_slot_that_stays_free_for_light_tenants() {
+    for heavy_tenants in [1, 2] {
+        let (mut ledger, holders) = ledger_of_steady_senders(LIMITS, heavy_tenants, at(0));
+        for now in [0, 1_000] {
+            assert_eq!(ledger.rebalance(at(now)), Changes::default(), "equals do not evict each other");
+        }
+        assert!(ledger.starved_tenant(at(1_000), at(1_000)).is_some());
+        let mut evicted = Vec::new();
+        for _ in 0..5 {
+            let light = ledger.register(tenant(9));
+            assert!(!ledger.grow(light, CHUNK));
+            let (first, later) = (ledger.rebalance(at(1_000)), ledger.rebalance(at(1_200)));
+            assert_eq!(([first.granted, later.granted].concat(), first.evicted), (vec![light], vec![]));
+            evicted.extend(later.evicted);
+            ledger.release(light);
+            assert_eq!(ledger.rebalance(at(1_200)), Changes::default());
+        }
+        assert!(evicted.len() == 1 && holders.contains(&evicted[0]), "{evicted:?}");
+    }
+}
+
+#[test]
+fn paused_upload_of_a_light_tenant_is_not_evicted_for_a_heavy_one() {
+    let (mut ledger, holders) = ledger_of_steady_senders(LIMITS, 1, at(60_000));
+    let light = ledger.register(tenant(9));
+    assert!(!ledger.grow(light, CHUNK));
+    ledger.release(holders[0]);
+    assert_eq!(ledger.rebalance(at(0)).granted, [light]);
+    ledger.mark_idle(light, at(0));
+    assert_eq!(ledger.rebalance(at(60_000)), Changes::default());
 }
 
 /// Randomised model test. The totals stay correct and within the limits, every body is eventually served, and
@@ -448,7 +532,7 @@ fn random_operations_keep_totals_and_serve_all() {
             ledger.pending_spills.len(),
         );
         assert_eq!(totals, (0, 0, 0, 0, 0), "seed {seed}");
-        assert!(ledger.idle.is_empty() && !ledger.has_waiters(), "seed {seed}");
+        assert!(ledger.idle.is_empty() && ledger.holdings.is_empty() && !ledger.has_waiters(), "seed {seed}");
     }
 }
 
@@ -478,7 +562,8 @@ impl Model {
     /// its chunk or spill, and 8 releases it.
     fn apply(&mut self, action: usize, index: usize, bytes: usize, now: Duration) {
         if action == 0 || self.bodies.is_empty() {
-            let id = self.ledger.register();
+            let id = self.ledger.register(tenant(bytes as u128 % 3));
+            self.ledger.set_lagging(id, bytes.is_multiple_of(2));
             self.bodies.push(Body { id, bytes: 0, state: State::Active });
             return;
         }

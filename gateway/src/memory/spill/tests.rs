@@ -141,8 +141,8 @@ fn spill_file_round_trips_and_is_unlinked() {
     use std::os::unix::fs::PermissionsExt;
     let (spill_dir, _, dir) = spill_dir();
     let mut file = None;
-    spill_dir.append(&mut file, b"first, ").unwrap();
-    spill_dir.append(&mut file, b"then").unwrap();
+    spill_dir.append(&mut file, b"first, ", 0).unwrap();
+    spill_dir.append(&mut file, b"then", 0).unwrap();
     assert_eq!(read(&file).unwrap(), b"first, then");
     let spill = dir.path().join("gateway/spill");
     assert!(std::fs::read_dir(&spill).unwrap().next().is_none());
@@ -156,7 +156,7 @@ fn leftover_spill_files_are_removed_at_startup() {
     std::fs::write(spill.join("aside-0"), "left over").unwrap();
     let spill_dir = SpillDir::open(RealDisk::shared(), spill.clone(), 0).unwrap();
     assert!(std::fs::read_dir(&spill).unwrap().next().is_none());
-    spill_dir.append(&mut None, b"x").unwrap();
+    spill_dir.append(&mut None, b"x", 0).unwrap();
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn unrelated_entries_are_kept() {
     let before = RealDisk.read_dir(&spill).unwrap();
     let spill_dir = SpillDir::open(RealDisk::shared(), spill.clone(), 0).unwrap();
     let mut file = None;
-    spill_dir.append(&mut file, b"x").unwrap();
+    spill_dir.append(&mut file, b"x", 0).unwrap();
     assert_eq!(read(&file).unwrap(), b"x");
     let mut after = RealDisk.read_dir(&spill).unwrap();
     after.push("aside-2".into());
@@ -203,7 +203,7 @@ fn files_are_closed_on_one_blocking_thread() {
     let (spill_dir, disk, _dir) = spill_dir();
     let spill_file = || {
         let mut file = None;
-        spill_dir.append(&mut file, b"x").unwrap();
+        spill_dir.append(&mut file, b"x", 0).unwrap();
         file
     };
     let test_thread = std::thread::current().id();
@@ -237,15 +237,15 @@ fn files_are_closed_on_one_blocking_thread() {
 fn corruption_is_detected_and_failed_write_changes_nothing() {
     let (spill_dir, disk, _dir) = spill_dir();
     let mut file = None;
-    spill_dir.append(&mut file, b"first, ").unwrap();
+    spill_dir.append(&mut file, b"first, ", 0).unwrap();
     for fault in [Fault::Write, Fault::Free(1000 + SPILL_HEADROOM_BYTES + 6)] {
         disk.set(fault);
-        assert!(spill_dir.append(&mut file, b"failing").is_err(), "{fault:?}");
+        assert!(spill_dir.append(&mut file, b"failing", 0).is_err(), "{fault:?}");
         disk.set(Fault::None);
         assert_eq!(read(&file).unwrap(), b"first, ");
     }
     disk.set(Fault::Free(1000 + SPILL_HEADROOM_BYTES + 4));
-    spill_dir.append(&mut file, b"then").unwrap();
+    spill_dir.append(&mut file, b"then", 0).unwrap();
     disk.set(Fault::None);
     assert_eq!(read(&file).unwrap(), b"first, then");
     disk.set(Fault::Flip);
@@ -253,7 +253,15 @@ fn corruption_is_detected_and_failed_write_changes_nothing() {
     disk.set(Fault::Short);
     assert!(matches!(read(&file), Err(SpillError::Io(_))));
     disk.set(Fault::Open);
-    assert!(matches!(spill_dir.append(&mut None, b"x"), Err(SpillError::Io(_))));
+    assert!(matches!(spill_dir.append(&mut None, b"x", 0), Err(SpillError::Io(_))));
+}
+
+#[test]
+fn large_spills_leave_as_much_free_space_as_they_take() {
+    let (spill_dir, disk, _dir) = spill_dir();
+    disk.set(Fault::Free(10 << 30));
+    spill_dir.append(&mut None, b"x", 10 << 30).unwrap();
+    assert!(matches!(spill_dir.append(&mut None, b"x", 11 << 30), Err(SpillError::NearlyFull)));
 }
 
 #[test]
@@ -261,8 +269,8 @@ fn spilled_data_is_encrypted_on_disk() {
     let (spill_dir, _, _dir) = spill_dir();
     let text = "confidential upload data ".repeat(20_000);
     let mut file = None;
-    spill_dir.append(&mut file, text.as_bytes()).unwrap();
-    spill_dir.append(&mut file, text.as_bytes()).unwrap();
+    spill_dir.append(&mut file, text.as_bytes(), 0).unwrap();
+    spill_dir.append(&mut file, text.as_bytes(), 0).unwrap();
     let mut stored = vec![0; 2 * text.len()];
     read_exact_at(file.as_ref().unwrap().handle().unwrap(), &mut stored, 0).unwrap();
     assert!(!stored.windows(12).any(|part| part == b"confidential"));

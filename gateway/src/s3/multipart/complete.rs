@@ -20,7 +20,6 @@ use hay_s3::{checksum, headers};
 use super::part_list::{ClaimedParts, write_digests};
 use super::rechunk::{self, Parts};
 use super::{query, upload_ref};
-use crate::fair_share::try_acquire;
 use crate::reply::Reply;
 use crate::resumable::rechunk::is_out_of_space;
 use crate::s3::request::S3Request;
@@ -43,14 +42,8 @@ pub(in crate::s3) async fn complete_upload(
         may_have_version: Arc::new(AtomicBool::new(true)),
     };
     let may_have_version = Arc::clone(&completion.may_have_version);
-    // The task outlives a client that disconnects, so it needs permits of its own.
-    let app = &request.app;
-    let permits =
-        (try_acquire(&app.bodies)?, app.acquire_share(&app.fair_limits.bodies, &request.caller).await?);
-    let task = async move {
-        let _permits = permits;
-        Ok(result_reply(&completion.request, completion.run().await?))
-    };
+    request.app.admission.mark_upload();
+    let task = async move { Ok(result_reply(&completion.request, completion.run().await?)) };
     keep_alive::respond(request, task, || may_have_version.load(Ordering::Relaxed)).await
 }
 

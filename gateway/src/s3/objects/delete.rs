@@ -126,7 +126,7 @@ pub(crate) async fn delete_objects(request: &Arc<S3Request>, document: &[u8]) ->
     // Any caller can get a large report of errors, so it is charged like a read. A batch that has deleted
     // something must not fail, because its retry would add more delete markers.
     if results.iter().all(|(_, result)| result.is_err()) {
-        request.app.charge_response(&request.caller, &Method::GET, &mut reply).await?;
+        request.app.response_memory.charge(&Method::GET, &mut reply)?;
     }
     Ok(reply)
 }

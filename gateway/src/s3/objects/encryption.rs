@@ -254,7 +254,6 @@ mod tests {
                 bucket: String::new(),
                 key: String::new(),
                 context: RequestContext::default(),
-                permits: None,
             };
             require_private_connection(&request).is_ok()
         };

@@ -1,0 +1,137 @@
+//! Finds the tenant of a request, and keeps the accounts of active tenants current.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_client::FilerClient;
+use hay_client::filer::{Caller, CallerTenant, TENANT_STATES_MAX, TokenHash};
+use hay_common::clock::SharedClock;
+use hay_common::error::Failure;
+use hay_common::ids::TenantId;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+
+use super::accounts::Account;
+use crate::auth::Authenticated;
+use crate::limits::{CALLER_CACHE_ENTRIES_MAX, CALLER_TENANT_TTL, TENANT_REFRESH_INTERVAL};
+
+/// What determines the tenant of a request.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    Caller(&'a Authenticated),
+    /// An unsigned S3 request, which counts against the bucket's owner.
+    Bucket(&'a str),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum CacheKey {
+    Token([u8; 32]),
+    Bucket([u8; 32]),
+}
+
+impl Subject<'_> {
+    fn cache_key(self) -> CacheKey {
+        match self {
+            Self::Caller(caller) => CacheKey::Token(caller.token_hash()),
+            Self::Bucket(name) => CacheKey::Bucket(Sha256::digest(name).into()),
+        }
+    }
+
+    /// Distinguishes a tenant's callers. The holders of a key's URLs are not that key's own client.
+    pub(super) fn key(self) -> u64 {
+        let (CacheKey::Token(hash) | CacheKey::Bucket(hash)) = self.cache_key();
+        let is_presigned = matches!(self, Self::Caller(caller) if caller.is_presigned());
+        u64::from_le_bytes(hash.first_chunk().copied().unwrap_or_default()) ^ u64::from(is_presigned)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct KnownCaller {
+    pub(super) account: Arc<Account>,
+    pub(super) is_administrator: bool,
+    /// A token can be revoked, and an identity or a bucket's name can pass to another tenant.
+    expires_at: Duration,
+}
+
+pub(super) struct Callers {
+    filer: FilerClient,
+    clock: SharedClock,
+    known: Mutex<HashMap<CacheKey, KnownCaller>>,
+    /// The accounts that a known caller or a running request refers to.
+    accounts: Mutex<HashMap<TenantId, Arc<Account>>>,
+}
+
+impl Callers {
+    pub(super) fn new(filer: FilerClient, clock: SharedClock) -> Self {
+        Self { filer, clock, known: Mutex::default(), accounts: Mutex::default() }
+    }
+
+    pub(super) fn cached(&self, subject: Subject<'_>) -> Option<KnownCaller> {
+        let caller = self.known.lock().get(&subject.cache_key())?.clone();
+        (self.clock.monotonic() < caller.expires_at && !caller.account.is_suspended()).then_some(caller)
+    }
+
+    /// Asks the filer. Returns `None` unless the subject belongs to a tenant that is not suspended.
+    pub(super) async fn look_up(&self, subject: Subject<'_>) -> Result<Option<KnownCaller>, Failure> {
+        let found = match subject {
+            Subject::Caller(caller) => {
+                self.filer.caller_tenant(Caller::new(TokenHash(caller.token_hash()), None)).await?
+            }
+            Subject::Bucket(name) => self.bucket_tenant(name).await?,
+        };
+        let Some(tenant) = found.filter(|tenant| !tenant.state.is_suspended) else { return Ok(None) };
+        let account = self.active_account(tenant.id);
+        account.update(tenant.state);
+        let expires_at = self.clock.monotonic() + CALLER_TENANT_TTL;
+        let caller = KnownCaller { account, is_administrator: tenant.is_administrator, expires_at };
+        let mut known = self.known.lock();
+        if known.len() >= CALLER_CACHE_ENTRIES_MAX {
+            known.clear();
+        }
+        known.insert(subject.cache_key(), caller.clone());
+        Ok(Some(caller))
+    }
+
+    async fn bucket_tenant(&self, name: &str) -> Result<Option<CallerTenant>, Failure> {
+        let Some(id) = self.filer.bucket_owner(name).await? else { return Ok(None) };
+        let state = self.filer.tenant_states(&[id]).await?.pop();
+        Ok(state.map(|state| CallerTenant { id, is_administrator: false, state }))
+    }
+
+    fn active_account(&self, tenant: TenantId) -> Arc<Account> {
+        let mut accounts = self.accounts.lock();
+        if let Some(account) = accounts.get(&tenant).filter(|account| !account.is_suspended()) {
+            return Arc::clone(account);
+        }
+        let account = Arc::new(Account::new(tenant, self.clock.clone()));
+        accounts.insert(tenant, Arc::clone(&account));
+        account
+    }
+
+    pub(super) async fn refresh_periodically(&self) {
+        loop {
+            tokio::time::sleep(TENANT_REFRESH_INTERVAL).await;
+            // The accounts keep their last state while the filer is unreachable.
+            if let Err(failure) = self.refresh().await {
+                tracing::debug!(reason = failure.message, "cannot refresh the limits of tenants");
+            }
+        }
+    }
+
+    async fn refresh(&self) -> Result<(), Failure> {
+        let now = self.clock.monotonic();
+        self.known.lock().retain(|_, caller| now < caller.expires_at);
+        let active: Vec<_> = {
+            let mut accounts = self.accounts.lock();
+            accounts.retain(|_, account| Arc::strong_count(account) > 1 && !account.is_suspended());
+            accounts.values().cloned().collect()
+        };
+        for accounts in active.chunks(TENANT_STATES_MAX) {
+            let tenants: Vec<_> = accounts.iter().map(|account| account.tenant).collect();
+            let states = self.filer.tenant_states(&tenants).await?;
+            accounts.iter().zip(states).for_each(|(account, state)| account.update(state));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Admission control: counts each request against its tenant, and applies the gateway's limits and the
+//! tenant's own rate limits. `docs/design/fairness.md` gives the reasons.
+//!
+//! A request holds a *request permit* while the gateway sets its pace. It holds a *transfer permit* instead
+//! while the client does: during an upload, a streamed response or a long poll.
+//!
+//! Attribution affects only scheduling. The filer still authorises every request.
+
+mod accounts;
+mod callers;
+mod limit;
+mod meter;
+mod rate;
+mod request;
+#[cfg(test)]
+pub(crate) mod testing;
+
+use std::sync::Arc;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::CHANGES_LONG_POLLS_MAX;
+use hay_fair::{Owner, Permit};
+
+use crate::config::{GatewayConfig, GatewayDeps};
+use crate::limits::{ADMINISTRATOR_LOOKUP_TIMEOUT, RESERVE_FACTOR};
+use callers::{Callers, KnownCaller};
+
+pub(crate) use callers::Subject;
+pub(crate) use limit::{Limit, Overload};
+pub(crate) use meter::{Meter, Suspended};
+pub(crate) use request::{Admission, RequestKind, current_owner};
+
+/// The limits that all requests of a gateway share.
+pub(crate) struct AdmissionControl {
+    pub(crate) requests: Limit,
+    pub(crate) transfers: Limit,
+    /// Long polls of the change feed. Each also holds a transfer permit.
+    pub(crate) watchers: Limit,
+    /// Takes the place of `requests` for administration, so that no tenant can lock the operator out.
+    pub(crate) administration: Limit,
+    callers: Callers,
+    /// Each upload in progress holds a clone.
+    uploads: Arc<()>,
+}
+
+impl AdmissionControl {
+    pub(crate) fn new(config: &GatewayConfig, deps: &GatewayDeps) -> Self {
+        let counted = |name, capacity| Limit::new(name, capacity, RESERVE_FACTOR * capacity, &deps.clock);
+        // A transfer can occupy a connection. With the reserve, they leave a sixteenth of the connections free.
+        let transfers = config.transfers_max.min(config.connections_max.div_ceil(2));
+        Self {
+            requests: counted("requests", config.requests_max),
+            transfers: Limit::new("transfers", transfers, transfers * 7 / 8, &deps.clock),
+            watchers: counted("watchers", CHANGES_LONG_POLLS_MAX),
+            administration: counted("administration", config.requests_max),
+            callers: Callers::new(deps.filer.clone(), deps.clock.clone()),
+            uploads: Arc::default(),
+        }
+    }
+
+    /// Attributes a request to the tenant of `subject`, and waits briefly for its permit. A request may be
+    /// admitted again once more is known about its sender.
+    ///
+    /// A caller whose token is refused is admitted without a tenant. Its handler reports and audits the refusal.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if a limit is reached, or the error of an unreachable filer.
+    pub(crate) async fn admit(
+        &self,
+        admission: &Admission,
+        subject: Option<Subject<'_>>,
+        kind: RequestKind,
+    ) -> Result<(), Failure> {
+        let caller = match subject.map(|subject| (subject, self.callers.cached(subject))) {
+            None => None,
+            Some((_, Some(caller))) => Some(caller),
+            // Boxed, so that this rare call does not enlarge the future of every request.
+            Some((subject, None)) => Box::pin(self.look_up(admission, subject, kind)).await?,
+        };
+        let is_administrator = caller.as_ref().is_some_and(|caller| caller.is_administrator);
+        let kind = match kind {
+            RequestKind::Administration if !is_administrator => RequestKind::Other,
+            kind => kind,
+        };
+        let account = caller.map(|caller| caller.account);
+        let owner = match account.as_ref().zip(subject) {
+            Some((account, subject)) => Owner { tenant: Some(account.tenant), key: subject.key() },
+            None => admission.owner(),
+        };
+        if let Some(account) = account.as_ref().filter(|_| kind != RequestKind::Administration) {
+            let delay = account.admit(kind.direction()).inspect_err(|_| admission.mark_rate_limited())?;
+            if !delay.is_zero() {
+                Box::pin(tokio::time::sleep(delay)).await;
+            }
+        }
+        admission.attribute(owner, account, kind);
+        if kind == RequestKind::Upload {
+            admission.mark_upload(Arc::clone(&self.uploads));
+            return self.begin_transfer(admission, 1);
+        }
+        let permit =
+            self.request_limit(kind).take(owner, 1).await.inspect_err(|_| admission.mark_refused())?;
+        admission.hold_request_permit(permit);
+        Ok(())
+    }
+
+    async fn look_up(
+        &self,
+        admission: &Admission,
+        subject: Subject<'_>,
+        kind: RequestKind,
+    ) -> Result<Option<KnownCaller>, Failure> {
+        let permit = self.request_limit(kind).take(admission.owner(), 1).await;
+        let _permit = permit.inspect_err(|_| admission.mark_refused())?;
+        let lookup = self.callers.look_up(subject);
+        if kind == RequestKind::Administration {
+            // The status must report an unreachable filer within its own deadline.
+            let found = tokio::time::timeout(ADMINISTRATOR_LOOKUP_TIMEOUT, lookup).await;
+            return Ok(found.ok().and_then(Result::ok).flatten());
+        }
+        lookup.await.or_else(|failure| match failure.code {
+            // The handler would wait as long again for the same error.
+            ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::DeadlineExceeded => Err(failure),
+            // A filer of an earlier release cannot answer.
+            _ => Ok(None),
+        })
+    }
+
+    fn request_limit(&self, kind: RequestKind) -> &Limit {
+        if kind == RequestKind::Administration { &self.administration } else { &self.requests }
+    }
+
+    /// Exchanges the request's permit for `units` transfer permits, unless it is already a transfer. It does not
+    /// wait, because a waiting request would occupy a connection too.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if the tenant has its share of transfers.
+    pub(crate) fn begin_transfer(&self, admission: &Admission, units: usize) -> Result<(), Failure> {
+        if !admission.is_transfer() {
+            let permit = self.transfers.try_take(admission.owner(), units);
+            admission.hold_transfer_permit(permit.inspect_err(|_| admission.mark_refused())?);
+        }
+        Ok(())
+    }
+
+    /// Takes a request permit for a step of the current request that the gateway paces, such as a commit.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if none becomes free soon.
+    pub(crate) async fn request_permit(&self) -> Result<Permit, Failure> {
+        self.requests.take(current_owner(), 1).await
+    }
+
+    /// Counts the current request as an upload, because it stores data that it has not committed yet.
+    pub(crate) fn mark_upload(&self) {
+        Admission::current().mark_upload(Arc::clone(&self.uploads));
+    }
+
+    pub(crate) fn has_uploads(&self) -> bool {
+        Arc::strong_count(&self.uploads) > 1
+    }
+
+    pub(crate) fn limits(&self) -> [&Limit; 4] {
+        [&self.requests, &self.transfers, &self.watchers, &self.administration]
+    }
+
+    /// Keeps the limits and suspensions of active tenants current. Never returns.
+    pub(crate) async fn refresh_periodically(&self) {
+        self.callers.refresh_periodically().await;
+    }
+}

@@ -1,0 +1,42 @@
+//! Lets tenants take turns at reading from the cold tier.
+//!
+//! A cold server sends only a few requests to its bucket at once, and queues the rest in order of arrival. It
+//! knows no tenants, so the queue must form in the gateway.
+
+use std::collections::HashMap;
+
+use hay_client::ReplicaAddresses;
+use hay_common::clock::SharedClock;
+use hay_fair::{FairPool, Permit};
+use parking_lot::Mutex;
+
+use crate::admission::current_owner;
+use crate::limits::COLD_READS_MAX;
+
+pub(crate) struct ColdReads {
+    /// By the lowest address among a volume's servers.
+    pools: Mutex<HashMap<String, FairPool>>,
+    clock: SharedClock,
+}
+
+impl ColdReads {
+    pub(crate) fn new(clock: SharedClock) -> Self {
+        Self { pools: Mutex::default(), clock }
+    }
+
+    /// Waits for the turn of one read, if the volume is cold.
+    pub(crate) async fn take(&self, replicas: &ReplicaAddresses) -> Option<Permit> {
+        let server = replicas.all().iter().min().filter(|_| replicas.is_cold())?;
+        let pool = {
+            let mut pools = self.pools.lock();
+            if !pools.contains_key(server) {
+                // Addresses can change, so unused pools must not accumulate.
+                pools.retain(|_, pool| pool.status().held > 0);
+                pools.insert(server.clone(), FairPool::strict(COLD_READS_MAX, self.clock.clone()));
+            }
+            pools.get(server)?.clone()
+        };
+        // Boxed, so that it does not enlarge the future of every read.
+        Some(Box::pin(pool.take(current_owner(), 1)).await)
+    }
+}
