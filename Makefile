@@ -52,6 +52,7 @@ check: setup-tests ## Test and lint one crate with few seeds: make check P=filer
 
 test: lint-scripts ## Run the lints and tests that need only Debian, crates.io and PyPI
 	python3 -B -m unittest discover --quiet --start-directory bench/tests --top-level-directory .
+	python3 -B -m unittest discover --quiet --start-directory scripts/released_api/tests --top-level-directory .
 	@bash scripts/test.sh
 
 test-interop: setup-tests setup-interop ## Test against MinIO, Vault, CockroachDB, S3 clients and Helm, and lint the console, as CI does after make test

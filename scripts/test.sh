@@ -122,6 +122,8 @@ if [ "${1:-}" = interop ]; then
     finish $?
     exit
 fi
+# The same selection as the build's, so that cargo only reports where the libraries are.
+step "released API" .cache/python/bin/python -B -m scripts.released_api -- "${first[@]}" --bins --tests || exit
 echo "Running the end-to-end tests. The other tests write to $logs/crates.out, which is printed afterwards."
 run_beside crates end_to_end
 status=$?

@@ -1,0 +1,2 @@
+class ToolError(Exception):
+    """The check could not run, so nothing is known about compatibility."""
