@@ -10,11 +10,25 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from . import chart, fuse, machine, network, table
+from . import chart, fuse, internet, machine, network, table
 from .errors import BenchError
+from .internet_results import InternetResult, Load
 from .machine import progress
 from .results import Results, merge
-from .rows import BASELINE, GIB, MINIO_CLUSTER, MINIO_CODED, ROWS, SECTIONS, Row, disk_bytes_needed, resolve
+from .rows import (
+    BASELINE,
+    GIB,
+    INTERNET,
+    INTERNET_SYSTEMS,
+    MINIO_CLUSTER,
+    MINIO_CODED,
+    ROWS,
+    SECTIONS,
+    Row,
+    System,
+    disk_bytes_needed,
+    resolve,
+)
 from .runner import STOP_SIGNALS, Runner
 from .servers import postgres_programs
 
@@ -28,7 +42,7 @@ CHARTS = {
 
 
 def parse_arguments() -> argparse.Namespace:
-    names = [*SECTIONS, *(row.name for row in ROWS)]
+    names = [*SECTIONS, INTERNET, *(row.name for row in ROWS)]
     parser = argparse.ArgumentParser(
         prog="python3 -m bench", description="Compares Haystore with other stores under wrk."
     )
@@ -39,18 +53,46 @@ def parse_arguments() -> argparse.Namespace:
     option("--baseline", type=Path, help="an older hay binary to compare with")
     option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
     option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
-    option("--scale", type=float, default=1.0, help="multiply the file counts by this, for a smoke run")
+    option(
+        "--scale",
+        type=float,
+        default=1.0,
+        help="multiply the numbers of files and of slow clients by this, for a smoke run",
+    )
     option("--dir", type=Path, default=Path("/var/tmp"), help="where to keep the data (default: /var/tmp)")
     option("--no-docs", action="store_true", help="leave docs/ unchanged, as a scaled run does")
     option("--report", nargs="+", type=Path, metavar="JSON", help="measure nothing; combine saved results")
+    internet_options = parser.add_argument_group("the internet table")
+    for flag, default, unit, text in (
+        ("--slow-rate", Load.rate_bytes_per_s // 1000, "KB_PER_S", "rate of each slow client"),
+        ("--ramp", Load.ramp_seconds_max, "SECONDS", "time allowed for the uploads' head starts"),
+        ("--phase", Load.probe_seconds, "SECONDS", "length of the idle and of the loaded phase"),
+        ("--timeout", Load.timeout_seconds, "SECONDS", "time after which a measured request fails"),
+    ):
+        internet_options.add_argument(
+            flag, type=int, default=default, metavar=unit, help=f"{text} (default: {default})"
+        )
     arguments = parser.parse_args()
+    if min(arguments.slow_rate, arguments.ramp, arguments.phase, arguments.timeout) < 1:
+        parser.error("--slow-rate, --ramp, --phase and --timeout must be at least 1")
     if arguments.slice < 1 or arguments.pairs < 1 or not 0 < arguments.scale <= 10:
         parser.error("--slice and --pairs must be at least 1, and --scale above 0 and at most 10")
     return arguments
 
 
-def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Results]:
-    """Selects the rows, and checks the programs and the disk before anything starts."""
+def internet_load(arguments: argparse.Namespace) -> Load:
+    return Load(
+        downloads=max(1, round(Load.downloads * arguments.scale)),
+        uploads=max(1, round(Load.uploads * arguments.scale)),
+        rate_bytes_per_s=arguments.slow_rate * 1000,
+        ramp_seconds_max=arguments.ramp,
+        probe_seconds=arguments.phase,
+        timeout_seconds=arguments.timeout,
+    )
+
+
+def plan(arguments: argparse.Namespace) -> tuple[list[Row], list[System], dict[str, Path], Results]:
+    """Selects the rows and the internet table's systems, and checks the programs and the disk before anything starts."""
     programs = {
         "hay": arguments.hay.resolve(),
         "weed": ROOT / ".cache/seaweedfs/bin/weed",
@@ -60,9 +102,11 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
     }
     if arguments.baseline:
         programs["baseline"] = arguments.baseline.resolve()
-    names = arguments.rows or SECTIONS
+    names = arguments.rows or [*SECTIONS, INTERNET]
+    compared = set(programs)
+    internet_systems = [each for each in INTERNET_SYSTEMS if INTERNET in names and each.program in compared]
     rows = [
-        resolve(row, set(programs), arguments.scale)
+        resolve(row, compared, arguments.scale)
         for row in ROWS
         if row.name in names or (arguments.large if row.is_large else row.section in names)
     ]
@@ -87,14 +131,20 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
                 )
                 for row in rows
             ]
-    for program in {side.system.program for row in rows for side in row.sides}:
+    systems = [side.system for row in rows for side in row.sides] + internet_systems
+    for program in {system.program for system in systems}:
         machine.version(program, programs[program])
     tools = [
         machine.version("postgres", postgres_programs() / "postgres"),
         machine.version("wrk", Path("wrk")),
     ]
 
-    needed = max(disk_bytes_needed(row, arguments.pairs * arguments.slice) for row in rows)
+    needed = max((disk_bytes_needed(row, arguments.pairs * arguments.slice) for row in rows), default=0)
+    if internet_systems:
+        load = internet_load(arguments)
+        internet.require_unfinished_transfers(load)
+        internet.raise_descriptor_limit(load)
+        needed = max(needed, internet.disk_bytes_needed(load))
     if (free := shutil.disk_usage(arguments.dir).free) < needed:
         raise BenchError(
             f"{arguments.dir} has {free / GIB:.0f} GiB free and needs {needed / GIB:.0f}; free space or set --dir"
@@ -102,15 +152,27 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], dict[str, Path], Res
     setup = machine.describe(arguments.dir, tools, arguments.pairs, arguments.slice, arguments.scale)
     if setup.file_system == "tmpfs":
         raise BenchError(f"{arguments.dir} is in memory, where a sync costs nothing; set --dir to a disk")
-    return rows, programs, Results(setup, [])
+    return rows, internet_systems, programs, Results(setup, [])
 
 
 def measure(arguments: argparse.Namespace) -> Results:
-    rows, programs, results = plan(arguments)
+    rows, internet_systems, programs, results = plan(arguments)
     output = ROOT / "target/bench" / time.strftime("%Y%m%d-%H%M%S")
     output.mkdir(parents=True)
     progress(f"Results are saved in {output}")
     failures = []
+
+    def fail(name: str, error: BenchError) -> None:
+        """The remaining measurements are still worth having. They get new servers."""
+        failures.append(f"{name}: {error}")
+        progress(f"FAILED {failures[-1]}")
+        runner.save_logs(output / f"{name}-logs")
+        runner.keep_only([])
+
+    def save() -> None:
+        (output / "results.json").write_text(results.to_json())
+        (output / "table.md").write_text(table.render_sections(results), encoding="utf-8")
+
     # The unprivileged servers must reach their directories.
     os.umask(0o022)
     with tempfile.TemporaryDirectory(prefix="hay-bench-", dir=arguments.dir.resolve()) as directory:
@@ -121,14 +183,18 @@ def measure(arguments: argparse.Namespace) -> Results:
                 try:
                     results.rows.append(runner.measure(row))
                 except BenchError as error:
-                    # The remaining rows are still worth having. They get new servers.
-                    failures.append(f"{row.name}: {error}")
-                    progress(f"FAILED {failures[-1]}")
-                    runner.save_logs(output / f"{row.name}-logs")
-                    runner.keep_only([])
-                (output / "results.json").write_text(results.to_json())
-                (output / "table.md").write_text(table.render_sections(results), encoding="utf-8")
+                    fail(row.name, error)
+                save()
                 runner.keep_only(rows[index + 1 :])
+            measured = InternetResult(internet_load(arguments), [])
+            for system in internet_systems:
+                try:
+                    measured.systems.append(runner.measure_internet(system, measured.load))
+                    results = replace(results, internet=measured)
+                except BenchError as error:
+                    fail(INTERNET, error)
+                save()
+                runner.keep_only([])
         finally:
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
@@ -153,8 +219,18 @@ def write_docs(results: Results) -> None:
             name, description, draw = CHARTS[section]
             PAGE.with_name(name).write_text(draw(part), encoding="utf-8")
             text = f"![{description}]({name})\n\n{text}"
-        PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section, text), encoding="utf-8")
-        progress(f"Wrote the {section} section of {PAGE.relative_to(ROOT)}")
+        write_section(section, text)
+    if results.internet and not results.internet.load.is_shortened:
+        write_section(
+            INTERNET, table.render_internet(results.setup, results.internet.without(BASELINE.label))
+        )
+    else:
+        progress(f"The {INTERNET} section is unchanged, because it was not measured at full length")
+
+
+def write_section(section: str, text: str) -> None:
+    PAGE.write_text(table.insert(PAGE.read_text(encoding="utf-8"), section, text), encoding="utf-8")
+    progress(f"Wrote the {section} section of {PAGE.relative_to(ROOT)}")
 
 
 def main() -> int:

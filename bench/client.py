@@ -23,7 +23,8 @@ class Endpoint:
     # The access key id and secret with which S3 requests are signed.
     s3_key: tuple[str, str] | None = field(default=None, repr=False)
 
-    def headers(self, method: str, target: str, body: bytes) -> dict[str, str]:
+    def headers(self, method: str, target: str, body: bytes | None) -> dict[str, str]:
+        """Without `body`, an S3 signature leaves the payload unsigned."""
         if self.s3_key:
             return _sign(self.address, method, target, body, *self.s3_key)
         return {"Authorization": self.authorization} if self.authorization else {}
@@ -58,13 +59,13 @@ def exchange(
 
 
 def _sign(
-    address: str, method: str, target: str, body: bytes, access_key: str, secret_key: str
+    address: str, method: str, target: str, body: bytes | None, access_key: str, secret_key: str
 ) -> dict[str, str]:
     """Returns the headers of an AWS version 4 signature. The query must be in canonical form."""
     path, _, query = target.partition("?")
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope = [now[:8], "us-east-1", "s3", "aws4_request"]
-    digest = hashlib.sha256(body).hexdigest()
+    digest = "UNSIGNED-PAYLOAD" if body is None else hashlib.sha256(body).hexdigest()
     headers = {"host": address, "x-amz-content-sha256": digest, "x-amz-date": now}
     names = ";".join(headers)
     lines = [f"{name}:{value}" for name, value in headers.items()]

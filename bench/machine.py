@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from .errors import BenchError
+from .processes import parse_size_bytes
 from .results import Setup
 
 # For each program: its name in the report, its argument, and where the version is in its output.
@@ -57,6 +58,11 @@ def describe(directory: Path, tools: list[str], pairs: int, slice_seconds: int, 
         slice_seconds=slice_seconds,
         scale=scale,
     )
+
+
+def available_memory_share() -> float:
+    text = Path("/proc/meminfo").read_text()
+    return parse_size_bytes(text, "MemAvailable") / parse_size_bytes(text, "MemTotal")
 
 
 def steal_seconds() -> float:

@@ -3,6 +3,7 @@
 import os
 import pwd
 import random
+import re
 import shutil
 import signal
 import socket
@@ -147,6 +148,17 @@ class Group:
                     ticks += own_ticks
         return ticks / os.sysconf("SC_CLK_TCK")
 
+    def reset_peak_memory(self) -> None:
+        """Lowers each process's peak to its present resident size."""
+        for process in self.processes:
+            Path(f"/proc/{process.child.pid}/clear_refs").write_text("5")
+
+    def peak_memory_bytes(self) -> int:
+        """The sum of the processes' peak resident sizes, without their children."""
+        self.require_running()
+        statuses = (Path(f"/proc/{process.child.pid}/status").read_text() for process in self.processes)
+        return sum(parse_size_bytes(status, "VmHWM") for status in statuses)
+
     def remove(self) -> None:
         """Stops the processes without a clean shutdown, and deletes their data."""
         for process in reversed(self.processes):
@@ -189,6 +201,13 @@ def parse_stat(stat: bytes) -> tuple[int, int]:
     """Returns the parent and the CPU ticks from /proc/PID/stat, whose command name may contain any character."""
     fields = stat.rpartition(b")")[2].split()
     return int(fields[1]), sum(map(int, fields[11:15]))
+
+
+def parse_size_bytes(text: str, name: str) -> int:
+    """Returns a field of /proc/PID/status or /proc/meminfo."""
+    if match := re.search(rf"^{name}:\s*(\d+) kB$", text, re.MULTILINE):
+        return int(match[1]) * 1024
+    raise BenchError(f"/proc does not report {name}")
 
 
 def _unprivileged_user() -> pwd.struct_passwd | None:

@@ -5,6 +5,7 @@ from dataclasses import asdict, dataclass, replace
 from statistics import median
 
 from .errors import BenchError
+from .internet_results import InternetResult
 from .rows import ROWS, Metric
 
 
@@ -93,6 +94,7 @@ class Setup:
 class Results:
     setup: Setup
     rows: list[RowResult]
+    internet: InternetResult | None = None
 
     def to_json(self) -> str:
         return json.dumps(asdict(self), indent=1) + "\n"
@@ -107,7 +109,8 @@ class Results:
                 row["sides"] = [
                     SideResult(side["label"], side["version"], side["slices"]) for side in row["sides"]
                 ]
-            return Results(Setup(**data["setup"]), [RowResult(**row) for row in data["rows"]])
+            internet = InternetResult.from_dict(data["internet"]) if data.get("internet") else None
+            return Results(Setup(**data["setup"]), [RowResult(**row) for row in data["rows"]], internet)
         except (ValueError, KeyError, TypeError) as error:
             raise BenchError(f"not a results.json of this benchmark: {error!r}") from error
 
@@ -117,4 +120,5 @@ def merge(runs: list[Results]) -> Results:
     if any(run.setup != runs[0].setup for run in runs):
         raise BenchError("the runs differ in machine, pairs, slice length or scale, and cannot share a table")
     latest = {row.name: row for run in runs for row in run.rows}
-    return Results(runs[0].setup, [latest[row.name] for row in ROWS if row.name in latest])
+    internet = next((run.internet for run in reversed(runs) if run.internet), None)
+    return Results(runs[0].setup, [latest[row.name] for row in ROWS if row.name in latest], internet)

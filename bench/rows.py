@@ -13,6 +13,8 @@ Metric = Literal["throughput", "cpu", "p99", "coding"]
 Condition = Literal["warm", "cached", "busy", "restarted", "limited"]
 # The parts of docs/benchmarks.md. Each is rewritten when all of its rows have been measured.
 SECTIONS = ("server", "cluster", "disk", "erasure", "python", "mount", "other")
+# A further part, whose table is measured as a whole and has no `Row`.
+INTERNET = "internet"
 
 # A "busy" row is measured while other clients read large files.
 BUSY_CONNECTIONS = 64
@@ -56,6 +58,7 @@ MINIO_S3 = System("MinIO", "minio-s3", "minio")
 CODED = System("Haystore", "haystore-coded", "hay")
 SEAWEEDFS_CODED = System("SeaweedFS", "seaweedfs-coded", "weed")
 MINIO_CODED = System("MinIO", "minio-coded", "minio")
+INTERNET_SYSTEMS = HAYSTORE_S3, SEAWEEDFS_S3, MINIO_S3, System("Baseline", "haystore-s3", "baseline")
 
 
 @dataclass(frozen=True)

@@ -9,17 +9,18 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from . import contents, machine, page_cache
+from . import contents, internet, machine, page_cache
 from .coded_store import CodedStore
 from .erasure import CODERS
 from .errors import BenchError
+from .internet_results import Load, SystemResult
 from .machine import progress
 from .mount_store import MountStore
 from .processes import Group
 from .python_store import PythonStore
 from .results import RowResult, SideResult, Slice
-from .rows import MEMORY_LIMIT_BYTES, Row, Side
-from .servers import LAUNCHERS
+from .rows import INTERNET, MEMORY_LIMIT_BYTES, Row, Side, System
+from .servers import LAUNCHERS, second_tenant
 from .store import Store
 
 SETTLE_AFTER_FILL_SECONDS_MAX = 30
@@ -91,6 +92,17 @@ class Runner:
                     + (f", p99 {measured.p99_us / 1000:,.1f} ms" if measured.p99_us else "")
                 )
         return RowResult(row.name, title, row.size_bytes, row.metric, [result for _, result in sides])
+
+    def measure_internet(self, system: System, load: Load) -> SystemResult:
+        """Starts a new server, which runs until the next `keep_only`."""
+        progress(f"{INTERNET}: {system.label}")
+        name, program = store_name(Side(system, store=INTERNET)), self.programs[system.program]
+        with _blaming(system.label):
+            group = self.groups[name] = Group(self.directory / name)
+            first = LAUNCHERS[system.launcher](group, program)
+            busy = Store(system.label, group, first, self.pool_file, self.pool)
+            probed = Store(system.label, group, second_tenant(group, first), self.pool_file, self.pool)
+            return internet.measure(busy, probed, machine.version(system.program, program), load)
 
     def keep_only(self, rows: Iterable[Row]) -> None:
         """Removes the servers that none of `rows` uses."""

@@ -91,9 +91,23 @@ def haystore_s3(group: Group, hay: Path) -> Endpoint:
     return _s3_endpoint(group, address, (key["access_key_id"], key["token"]))
 
 
-def _s3_endpoint(group: Group, address: str, key: tuple[str, str]) -> Endpoint:
+def second_tenant(group: Group, first: Endpoint) -> Endpoint:
+    """Adds a tenant to a system with an S3 API. The peers have no tenants, and get a second bucket."""
+    name, key = "second", first.s3_key
+    assert key
+    if address := group.addresses.get("hay"):
+        authorization = haystore_endpoint(group, address).authorization
+        headers = {"Authorization": authorization, "Content-Type": "application/json"}
+        send(address, "POST", "/api/nfs/tenants", json.dumps({"name": name}).encode(), headers)
+        body = json.dumps({"name": "bench", "access": "write", "tenant": name}).encode()
+        created = json.loads(send(address, "POST", "/api/nfs/keys", body, headers))
+        key = created["access_key_id"], created["token"]
+    return _s3_endpoint(group, first.address, key, name)
+
+
+def _s3_endpoint(group: Group, address: str, key: tuple[str, str], bucket: str = "bench") -> Endpoint:
     """Creates the bucket."""
-    endpoint = Endpoint(address, "/bench", s3_key=key)
+    endpoint = Endpoint(address, f"/{bucket}", s3_key=key)
 
     def create() -> None:
         try:

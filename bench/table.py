@@ -2,8 +2,10 @@
 
 import textwrap
 
+from . import internet_table
 from .errors import BenchError
-from .results import Results, RowResult, SideResult
+from .internet_results import InternetResult
+from .results import Results, RowResult, Setup, SideResult
 from .rows import GIB, MIB, ROWS, SECTIONS
 
 
@@ -59,10 +61,27 @@ def render(results: Results) -> str:
     systems = [side.version.partition(" (")[0] for row in results.rows for side in row.sides]
     is_used = {"wrk": is_timed, "PostgreSQL": any("postgres" in row.name for row in results.rows)}
     versions = dict.fromkeys(systems + [tool for tool in setup.tools if is_used.get(tool.split()[0], True)])
+    return _with_caption(lines, setup, f"Slices: {slices}. {', '.join(versions)}.")
+
+
+def render_internet(setup: Setup, result: InternetResult) -> str:
+    columns = [internet_table.cells(system) for system in result.systems]
+    labels = [system.label for system in result.systems]
+    lines = [f"| Idle → under load | {' | '.join(labels)} |", "|---|" + "--:|" * len(labels)]
+    lines += [f"| {title} | {' | '.join(column[title] for column in columns)} |" for title in columns[0]]
+    load = result.load
+    versions = ", ".join(system.version.partition(" (")[0] for system in result.systems)
+    details = (
+        f"{load.downloads:,} downloads and {load.uploads:,} uploads at {load.rate_bytes_per_s / 1000:g} kB/s. "
+        f"Phases of {load.probe_seconds} s; a request fails after {load.timeout_seconds} s. {versions}."
+    )
+    return _with_caption(lines, setup, details)
+
+
+def _with_caption(lines: list[str], setup: Setup, details: str) -> str:
     caption = (
         f"{setup.cpu_model}, {setup.cores} cores, {setup.memory_bytes / GIB:.0f} GiB, Linux {setup.kernel}, "
-        f"{setup.file_system}. Slices: {slices}. "
-        f"{', '.join(versions)}."
+        f"{setup.file_system}. {details}"
     )
     return "\n".join([*lines, "", textwrap.fill(caption, 110, break_on_hyphens=False)]) + "\n"
 
@@ -71,7 +90,10 @@ def render_sections(results: Results) -> str:
     """One table for each section, because the sections compare different systems."""
     sections = {row.name: row.section for row in ROWS}
     parts = ([row for row in results.rows if sections[row.name] == section] for section in SECTIONS)
-    return "\n".join(render(Results(results.setup, rows)) for rows in parts if rows)
+    tables = [render(Results(results.setup, rows)) for rows in parts if rows]
+    if results.internet:
+        tables.append(render_internet(results.setup, results.internet))
+    return "\n".join(tables)
 
 
 def insert(page: str, section: str, text: str) -> str:
