@@ -51,6 +51,7 @@ def parse_arguments() -> argparse.Namespace:
     option("--large", action="store_true", help="add the rows with 1 and 5 million files")
     option("--hay", type=Path, default=ROOT / "target/release/hay", help="the binary to measure")
     option("--baseline", type=Path, help="an older hay binary to compare with")
+    option("--no-peers", action="store_true", help="measure only the hay binaries; implies --no-docs")
     option("--slice", type=int, default=3, metavar="SECONDS", help="length of a slice (default: 3)")
     option("--pairs", type=int, default=5, help="slices for each system and row (default: 5)")
     option(
@@ -103,7 +104,7 @@ def plan(arguments: argparse.Namespace) -> tuple[list[Row], list[System], dict[s
     if arguments.baseline:
         programs["baseline"] = arguments.baseline.resolve()
     names = arguments.rows or [*SECTIONS, INTERNET]
-    compared = set(programs)
+    compared = programs.keys() & {"hay", "baseline"} if arguments.no_peers else set(programs)
     internet_systems = [each for each in INTERNET_SYSTEMS if INTERNET in names and each.program in compared]
     rows = [
         resolve(row, compared, arguments.scale)
@@ -243,7 +244,7 @@ def main() -> int:
             print(table.render_sections(results), end="")
         else:
             results = measure(arguments)
-        if not arguments.no_docs and results.setup.scale == 1:
+        if not arguments.no_docs and not arguments.no_peers and results.setup.scale == 1:
             write_docs(results)
     except (BenchError, OSError) as error:
         print(f"error: {error}", file=sys.stderr)

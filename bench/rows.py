@@ -249,7 +249,7 @@ ROWS = (
         "GET",
         4 * KIB,
         "4k",
-        (Side(HAYSTORE), Side(SEAWEEDFS), Side(NGINX)),
+        (Side(HAYSTORE), Side(SEAWEEDFS), Side(NGINX), Side(BASELINE)),
         files=2_000,
     ),
     Row("put-4k", "4 KiB PUT", "PUT", 4 * KIB, "4k", (Side(HAYSTORE), Side(SEAWEEDFS), Side(BASELINE))),
