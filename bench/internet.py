@@ -14,7 +14,7 @@ from .rows import GIB, MIB
 from .slow_clients import Job, Request, SlowClients
 from .store import FIRST_WRITE, Store
 
-DOWNLOAD_FILES = 8
+DOWNLOAD_FILES = 4
 DOWNLOAD_BYTES = 32 * MIB
 UPLOAD_BYTES = 64 * MIB
 # The head starts are spread over this range, so that the uploads do not all complete a chunk at once.
