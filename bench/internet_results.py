@@ -65,6 +65,8 @@ class Report:
     uploads: Transfers
     # The share of one core that the clients used during the measurement.
     cpu_share: float
+    # The peak of `machine.tcp_memory_share` in that time, or 0 if it is unknown.
+    tcp_memory_share: float = 0
 
 
 @dataclass(frozen=True)
@@ -96,7 +98,7 @@ class InternetResult:
             }
             report = fields["clients"]
             downloads, uploads = Transfers(**report["downloads"]), Transfers(**report["uploads"])
-            parsed["clients"] = Report(downloads, uploads, report["cpu_share"])
+            parsed["clients"] = Report(downloads, uploads, report["cpu_share"], report["tcp_memory_share"])
             return SystemResult(**(fields | parsed))
 
         return InternetResult(Load(**data["load"]), [system(fields) for fields in data["systems"]])

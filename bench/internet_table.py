@@ -49,6 +49,8 @@ def cells(system: SystemResult) -> dict[str, str]:
     starts = system.clients.uploads.start_bytes
     column["Slow uploads, median head start"] = f"{median(starts) / MIB:.1f} MiB" if starts else "none left"
     column["CPU of the slow clients"] = f"{system.clients.cpu_share:.0%} of a core"
+    tcp_share = system.clients.tcp_memory_share
+    column["TCP memory, of the kernel's threshold"] = f"{tcp_share:.0%}" if tcp_share else ""
     column["Memory, idle → peak"] = (
         f"{system.idle_memory_bytes / MIB:,.0f} → {system.peak_memory_bytes / MIB:,.0f} MiB"
     )

@@ -24,6 +24,8 @@ VERSIONS = {
     "wrk": ("wrk", "--version", r"wrk \D*([\d.]+)"),
 }
 
+TCP_THRESHOLDS = Path("/proc/sys/net/ipv4/tcp_mem")
+
 _started = time.monotonic()
 
 
@@ -63,6 +65,15 @@ def describe(directory: Path, tools: list[str], pairs: int, slice_seconds: int, 
 def available_memory_share() -> float:
     text = Path("/proc/meminfo").read_text()
     return parse_size_bytes(text, "MemAvailable") / parse_size_bytes(text, "MemTotal")
+
+
+def tcp_memory_share() -> float:
+    """The memory of all TCP sockets, as a share of the amount at which Linux starts to restrict them."""
+    used = re.search(r"^TCP:.* mem (\d+)", Path("/proc/net/sockstat").read_text(), re.MULTILINE)
+    # Only the first network namespace shows the thresholds.
+    if not used or not TCP_THRESHOLDS.exists():
+        return 0
+    return int(used[1]) / int(TCP_THRESHOLDS.read_text().split()[1])
 
 
 def steal_seconds() -> float:

@@ -13,14 +13,17 @@ from multiprocessing.connection import Connection
 
 from .errors import BenchError
 from .internet_results import DROPPED, Report, Transfers
-from .machine import available_memory_share
+from .machine import available_memory_share, tcp_memory_share
 from .rows import KIB, MIB
 
 # Loopback's own segments of 64 KiB and its buffers of several MiB would hide a slow client from the server.
 SEGMENT_BYTES = 1460
-SOCKET_BUFFER_BYTES = 64 * KIB
-# Linux doubles the requested buffer size, so one system call never moves more than this.
-PIECE_BYTES_MAX = 2 * SOCKET_BUFFER_BYTES
+SEND_BUFFER_BYTES = 64 * KIB
+# A download's buffer holds this much of its rate. With a larger one, Linux grows the servers' send buffers
+# until a thousand of them exhaust its TCP memory, and it then drops the prober's packets too.
+RECEIVE_BUFFER_SECONDS = 0.16
+# Linux doubles the requested buffer size, so an upload never sends more than this at once.
+PIECE_BYTES_MAX = 2 * SEND_BUFFER_BYTES
 # Each client moves one piece in a round. The clients are spread over its steps, so that the load has no bursts.
 ROUND_SECONDS = 0.1
 STEPS_PER_ROUND = 20
@@ -68,6 +71,7 @@ class Client:
         self.status_line = b""
         self.moved_bytes = 0
         self.start_bytes = 0
+        self.owed_bytes = 0
         self.ending = ""
 
     @property
@@ -75,7 +79,7 @@ class Client:
         return not self.ending and self.moved_bytes < self.head_start_bytes
 
     def advance(self, due_bytes: int) -> None:
-        """Moves at most `due_bytes`. Like a slow link, a client cannot make up later for a server's delay."""
+        """Moves one round's bytes. Like a slow link, a client cannot make up later for a server's delay."""
         if self.ending or due_bytes == 0:
             return
         try:
@@ -94,8 +98,11 @@ class Client:
         if len(self.status_line) < STATUS_LINE_BYTES:
             self._read_status()
             return
+        wanted_bytes = min(due_bytes + self.owed_bytes, len(self.pool))
         # With MSG_TRUNC, Linux discards the data instead of copying it to the buffer.
-        received = self.connection.recv_into(self.pool, min(due_bytes, PIECE_BYTES_MAX), socket.MSG_TRUNC)
+        received = self.connection.recv_into(self.pool, wanted_bytes, socket.MSG_TRUNC)
+        # A small window reopens late, so a read can be short through no fault of the server.
+        self.owed_bytes = min(wanted_bytes - received, due_bytes)
         self.moved_bytes += received
         if received == 0:
             self._end(DROPPED)
@@ -135,13 +142,15 @@ def summarize(clients: Sequence[Client], seconds: float) -> Transfers:
     )
 
 
-def _connect(address: str) -> socket.socket:
+def _connect(job: Job) -> socket.socket:
     """Does not wait for the connection. A failure appears when the client sends its request."""
-    host, _, port = address.rpartition(":")
+    host, _, port = job.address.rpartition(":")
     connection = socket.socket()
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, SOCKET_BUFFER_BYTES)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+    connection.setsockopt(
+        socket.SOL_SOCKET, socket.SO_RCVBUF, round(job.rate_bytes_per_s * RECEIVE_BUFFER_SECONDS)
+    )
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
     connection.setblocking(False)
     connection.connect_ex((host, int(port)))
     return connection
@@ -171,14 +180,17 @@ class _Pacer:
         for client in self.clients:
             client.start_bytes = client.moved_bytes
         began, cpu_before = time.monotonic(), time.process_time()
+        tcp_share = tcp_memory_share()
         self._run_round()
         while not pipe.poll():
             self._run_round()
+            tcp_share = max(tcp_share, tcp_memory_share())
         seconds = time.monotonic() - began
         return Report(
             downloads=summarize([each for each in self.clients if not each.request.is_upload], seconds),
             uploads=summarize([each for each in self.clients if each.request.is_upload], seconds),
             cpu_share=(time.process_time() - cpu_before) / seconds,
+            tcp_memory_share=tcp_share,
         )
 
     def _run_round(self) -> None:
@@ -200,7 +212,7 @@ class _Pacer:
         requests = self.job.requests
         due = round(len(requests) * min(1, (now - self.started) / CONNECT_SECONDS))
         for number in range(len(self.clients), due):
-            self.clients.append(Client(requests[number], number, _connect(self.job.address), self.pool))
+            self.clients.append(Client(requests[number], number, _connect(self.job), self.pool))
 
 
 def _run(job: Job, pipe: Connection) -> None:
