@@ -17,6 +17,8 @@
 //! - Responses ignore unknown fields, so that an older client works with a newer server.
 //! - A field added to a response must be an `Option` or have `#[serde(default)]`, so that a newer client
 //!   works with an older server.
+//! - A released struct gains no fields, because programs build and destructure it. New fields go into a new
+//!   `#[non_exhaustive]` type that holds the released one with `#[serde(flatten)]`.
 
 mod audit;
 mod backups;
