@@ -253,6 +253,23 @@ pub const KEY_MAINTENANCE_BATCH_MAX: usize = 256;
 /// signed.
 pub const TENANT_BYTES_MAX: u64 = i64::MAX as u64;
 
+// ---- open uploads and the quota ----
+
+/// Open uploads by which a tree may exceed its quota of objects, if they can replace existing files.
+pub const REPLACING_UPLOADS_MAX: u64 = 32;
+/// Metadata of a tree's open uploads that does not count against its quota. Without it, an uploaded file could
+/// not fill the quota exactly. It holds any one upload with 512 parts.
+pub const UPLOAD_METADATA_FREE_BYTES: u64 = 256 * KIB as u64;
+/// The metadata that counts for a part or a short chunk, and for an upload's index rows.
+pub const UPLOAD_ITEM_BYTES: u64 = 256;
+
+// ---- rate limits ----
+
+/// The request rates to which a tenant can be limited.
+pub const RATE_LIMIT_REQUESTS_PER_S: std::ops::RangeInclusive<u64> = 1..=10_000_000;
+/// The bandwidths to which a tenant can be limited: 1 KiB to 1 TiB a second.
+pub const RATE_LIMIT_BYTES_PER_S: std::ops::RangeInclusive<u64> = (1 << 10)..=(1 << 40);
+
 // ---- location hints ----
 
 /// Entries whose location hints one command corrects. Each costs three lookups.
@@ -325,8 +342,3 @@ pub const PUBLIC_LINKS_PER_TENANT_MAX: usize = 5_000;
 pub const PUBLIC_LINKS_PAGE_MAX: usize = 100;
 /// Characters in a public link's label.
 pub const PUBLIC_LINK_LABEL_CHARS_MAX: usize = 100;
-
-/// The request rates to which a tenant can be limited. Changing this range needs a new state-machine version.
-pub const RATE_LIMIT_REQUESTS_PER_S: std::ops::RangeInclusive<u64> = 1..=10_000_000;
-/// The bandwidths to which a tenant can be limited. Changing this range needs a new state-machine version.
-pub const RATE_LIMIT_BYTES_PER_S: std::ops::RangeInclusive<u64> = 1 << 10..=1 << 40;

@@ -12,6 +12,7 @@ pub mod leaves;
 pub mod losses;
 pub(crate) mod manifest;
 pub mod merge;
+pub(crate) mod open_uploads;
 mod policy;
 pub(crate) mod quota;
 pub mod reconcile;

@@ -7,7 +7,7 @@ use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 use hay_metadata::tenants::Quota;
 
 use crate::command::Context;
-use crate::limits::TENANT_BYTES_MAX;
+use crate::limits::{TENANT_BYTES_MAX, UPLOAD_METADATA_FREE_BYTES};
 use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::keys;
 use crate::schema::values::{EntryRow, UsageRow};
@@ -21,14 +21,29 @@ pub(crate) fn usage(rows: &dyn Rows, tenant: TenantId) -> Result<UsageRow, RowsE
     Ok(read(rows, &keys::usage(tenant))?.unwrap_or_default())
 }
 
-/// The bytes that count against the quota: those of files and of uploads in progress.
+/// The bytes of files and of uploads in progress.
 pub(crate) fn bytes(usage: &UsageRow) -> u64 {
     usage.logical_bytes.saturating_add(usage.uploading_bytes)
 }
 
-/// The objects that count against the quota: files and directories, because each takes a metadata row.
-fn objects(usage: &UsageRow) -> u64 {
+/// The metadata of open uploads that counts against the hard limit on bytes.
+fn metadata_bytes(usage: &UsageRow) -> u64 {
+    usage.open.metadata_bytes.saturating_sub(UPLOAD_METADATA_FREE_BYTES)
+}
+
+/// The bytes that count against the hard limit.
+fn counted_bytes(usage: &UsageRow) -> u64 {
+    bytes(usage).saturating_add(metadata_bytes(usage))
+}
+
+/// The number of files and directories.
+pub(super) fn entries(usage: &UsageRow) -> u64 {
     usage.files.saturating_add(usage.directories)
+}
+
+/// The objects that count against the hard limit: entries and open uploads, because each takes a metadata row.
+fn counted_objects(usage: &UsageRow) -> u64 {
+    entries(usage).saturating_add(usage.open.uploads)
 }
 
 /// Returns a tenant's total file bytes after a file of `size` bytes replaces one of `replaced` bytes.
@@ -69,9 +84,9 @@ pub(crate) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before:
     let Quota { soft_bytes, soft_objects, .. } = usage_after.quota;
     let crossed = |max: Option<u64>, old, new| max.is_some_and(|max| old <= max && new > max);
     if crossed(soft_bytes, bytes(usage_before), bytes(&usage_after))
-        || crossed(soft_objects, objects(usage_before), objects(&usage_after))
+        || crossed(soft_objects, entries(usage_before), entries(&usage_after))
     {
-        let (bytes, objects) = (bytes(&usage_after), objects(&usage_after));
+        let (bytes, objects) = (bytes(&usage_after), entries(&usage_after));
         tracing::warn!(%tenant, bytes, objects, "soft quota exceeded");
     }
     Ok(())
@@ -80,36 +95,56 @@ pub(crate) fn enforce(context: &Context<'_, '_>, tenant: TenantId, usage_before:
 /// Fails with `quota_exceeded` if the step from `usage_before` to `usage_after` increases usage beyond a hard
 /// limit.
 pub(crate) fn check_hard_limits(usage_before: &UsageRow, usage_after: &UsageRow) -> OpResult<()> {
-    let exceeded = |max: Option<u64>, old, new| max.filter(|max| new > *max && new > old);
-    if let Some(max) = exceeded(usage_after.quota.hard_bytes, bytes(usage_before), bytes(usage_after)) {
-        let uploads = match usage_after.uploading_bytes {
-            0 => String::new(),
-            bytes => format!(" ({bytes} in uploads in progress)"),
-        };
-        let text = format!(
-            "the tenant's quota is {max} bytes, and this write would bring its usage to {}{uploads}",
-            bytes(usage_after)
-        );
-        return refuse(
-            ErrorCode::QuotaExceeded,
-            format!(
-                "{text}; delete files or ask for a higher quota \
-                 (snapshots and the trash count too: see `hay trash empty`)"
-            ),
-        );
-    }
-    if let Some(max) = exceeded(usage_after.quota.hard_objects, objects(usage_before), objects(usage_after)) {
-        let total = objects(usage_after);
-        return refuse(
-            ErrorCode::QuotaExceeded,
-            format!(
-                "the tenant's quota is {max} files and directories, and this write would bring it to \
-                 {total}; delete some or ask for a higher quota \
-                 (snapshots and the trash count too: see `hay trash empty`)"
-            ),
-        );
-    }
-    Ok(())
+    check_bytes(usage_before, usage_after)?;
+    check_objects(usage_before, usage_after)
+}
+
+/// Returns the limit `max` if `measure` grows beyond it.
+fn exceeded(
+    max: Option<u64>,
+    measure: fn(&UsageRow) -> u64,
+    before: &UsageRow,
+    after: &UsageRow,
+) -> Option<u64> {
+    max.filter(|max| measure(after) > *max && measure(after) > measure(before))
+}
+
+pub(super) fn check_bytes(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
+    let Some(max) = exceeded(after.quota.hard_bytes, counted_bytes, before, after) else { return Ok(()) };
+    let uploads = match (after.uploading_bytes, metadata_bytes(after)) {
+        (0, 0) => String::new(),
+        (data, 0) => format!(" ({data} in uploads in progress)"),
+        (data, metadata) => format!(" ({data} in uploads in progress, and {metadata} in their metadata)"),
+    };
+    let total = counted_bytes(after);
+    refuse(
+        ErrorCode::QuotaExceeded,
+        format!(
+            "the tenant's quota is {max} bytes, and this write would bring its usage to {total}{uploads}; \
+             delete files or ask for a higher quota (snapshots and the trash count too: see `hay trash empty`)"
+        ),
+    )
+}
+
+pub(super) fn check_objects(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
+    // Entries are also checked alone. An upload that was admitted beyond the limit to replace a file could
+    // otherwise become a new file, once the old one has been renamed.
+    let exceeded_by =
+        |measure: fn(&UsageRow) -> u64| exceeded(after.quota.hard_objects, measure, before, after);
+    let Some(max) = exceeded_by(counted_objects).or_else(|| exceeded_by(entries)) else { return Ok(()) };
+    let (uploads, advice) = match after.open.uploads {
+        0 => (String::new(), "delete some"),
+        count => (format!(", including {count} in open uploads"), "delete some, abort uploads"),
+    };
+    let total = counted_objects(after);
+    refuse(
+        ErrorCode::QuotaExceeded,
+        format!(
+            "the tenant's quota is {max} files and directories, and this write would bring it to \
+             {total}{uploads}; {advice} or ask for a higher quota \
+             (snapshots and the trash count too: see `hay trash empty`)"
+        ),
+    )
 }
 
 /// Whether this many more bytes and objects certainly fit the quota, even if they replace nothing.
@@ -121,8 +156,8 @@ pub(crate) fn fits(
 ) -> Result<bool, RowsError> {
     let usage = usage(rows, tenant)?;
     let fits = |max: Option<u64>, used: u64, more| max.is_none_or(|max| used.saturating_add(more) <= max);
-    Ok(fits(usage.quota.hard_bytes, bytes(&usage), more_bytes)
-        && fits(usage.quota.hard_objects, objects(&usage), more_objects))
+    Ok(fits(usage.quota.hard_bytes, counted_bytes(&usage), more_bytes)
+        && fits(usage.quota.hard_objects, counted_objects(&usage), more_objects))
 }
 
 /// The early quota check for a file of `size` bytes. Returns the tenant's usage with the file.

@@ -271,6 +271,36 @@ pub struct DeletedTenantRow {
     pub deleted_ms: u64,
 }
 
+/// What open resumable and multipart uploads count against a quota, besides their data. Each upload stores its
+/// own part of the tree's total. That is zero for an upload from before state-machine version 15.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct UploadUsage {
+    pub uploads: u64,
+    pub metadata_bytes: u64,
+}
+
+impl UploadUsage {
+    pub fn is_zero(&self) -> bool {
+        *self == Self::default()
+    }
+
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            uploads: self.uploads.saturating_add(other.uploads),
+            metadata_bytes: self.metadata_bytes.saturating_add(other.metadata_bytes),
+        }
+    }
+
+    #[must_use]
+    pub fn minus(self, other: Self) -> Self {
+        Self {
+            uploads: self.uploads.saturating_sub(other.uploads),
+            metadata_bytes: self.metadata_bytes.saturating_sub(other.metadata_bytes),
+        }
+    }
+}
+
 /// A tenant's usage and quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct UsageRow {
@@ -285,27 +315,28 @@ pub struct UsageRow {
     pub quota: Quota,
     /// Usage over time: see [`crate::features::charging`].
     pub meter: Option<Meter>,
+    pub open: UploadUsage,
 }
 
 impl Row for UsageRow {
     const NAME: &'static str = "usage";
-    const VERSION: u8 = 3;
+    const VERSION: u8 = 4;
     hot_row!(Usage);
 
-    /// A row without a meter is still encoded as version 2, so that older filers in the same group write
-    /// identical bytes.
+    /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
+    /// bytes.
     fn encode(&self) -> Vec<u8> {
-        let Self { logical_bytes, files, directories, uploading_bytes, quota, meter } = self;
+        let Self { logical_bytes, files, directories, uploading_bytes, quota, meter, open } = self;
         let start = |version| {
             let mut bytes = Vec::with_capacity(160);
             bytes.push(version);
             bytes
         };
+        let v2_fields = (logical_bytes, files, directories, uploading_bytes, quota);
         let encoded = match meter {
-            None => {
-                postcard::to_extend(&(logical_bytes, files, directories, uploading_bytes, quota), start(2))
-            }
-            Some(_) => postcard::to_extend(self, start(Self::VERSION)),
+            _ if !open.is_zero() => postcard::to_extend(self, start(Self::VERSION)),
+            None => postcard::to_extend(&v2_fields, start(2)),
+            Some(_) => postcard::to_extend(&(v2_fields, meter), start(3)),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
         encoded.unwrap_or_default()
@@ -322,7 +353,14 @@ impl Row for UsageRow {
             },
             Some((2, rest)) => match postcard::take_from_bytes(rest) {
                 Ok(((logical_bytes, files, directories, uploading_bytes, quota), [])) => {
-                    Ok(Self { logical_bytes, files, directories, uploading_bytes, quota, meter: None })
+                    Ok(Self { logical_bytes, files, directories, uploading_bytes, quota, ..Self::default() })
+                }
+                Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+            },
+            Some((3, rest)) => match postcard::take_from_bytes(rest) {
+                Ok(((logical_bytes, files, directories, uploading_bytes, quota, meter), [])) => {
+                    let open = UploadUsage::default();
+                    Ok(Self { logical_bytes, files, directories, uploading_bytes, quota, meter, open })
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },

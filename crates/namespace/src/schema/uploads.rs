@@ -10,7 +10,8 @@ use hay_metadata::files::PutFile;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key, under};
-use super::values::{Answer, Row};
+use super::tenants::UploadUsage;
+use super::values::{Answer, DecodeRowError, Row, decode_current};
 
 pub use hay_metadata::uploads::UploadMode;
 
@@ -95,6 +96,9 @@ pub struct UploadRow {
     pub expires_ms: u64,
     /// Number of times that received data was replaced.
     pub replaced: u64,
+    /// The upload's part of its tree's usage. Version 2 of the row appends it.
+    #[serde(skip)]
+    pub counted: UploadUsage,
 }
 
 /// The result of a completed upload.
@@ -114,6 +118,29 @@ pub struct UploadDoneRow {
 
 impl Row for UploadRow {
     const NAME: &'static str = "upload";
+    const VERSION: u8 = 2;
+
+    fn encode(&self) -> Vec<u8> {
+        let encoded = match self.counted.is_zero() {
+            true => postcard::to_extend(self, vec![1]),
+            false => postcard::to_extend(&(self, self.counted), vec![2]),
+        };
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
+        encoded.unwrap_or_default()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        let decoded = match bytes.split_first() {
+            Some((1, rest)) => postcard::take_from_bytes(rest),
+            Some((2, rest)) => postcard::take_from_bytes::<(Self, UploadUsage)>(rest)
+                .map(|((row, counted), rest)| (Self { counted, ..row }, rest)),
+            _ => return decode_current(bytes),
+        };
+        match decoded {
+            Ok((row, [])) => Ok(row),
+            Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+        }
+    }
 }
 
 impl Row for UploadDoneRow {

@@ -85,7 +85,8 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 14 adds updates of user metadata ([`crate::user_metadata::SINCE`]). A native write keeps SSE-S3.
 ///
-/// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]).
+/// Version 15 adds rate limits ([`crate::tenants::rate_limits::SINCE`]), and counts open uploads against the quota
+/// ([`crate::contents::open_uploads::SINCE`]).
 pub const STATE_VERSION: u8 = 15;
 /// First state-machine version with permissions.
 pub const PERMISSIONS_SINCE: u8 = 2;

@@ -43,6 +43,7 @@ mod prefetch;
 mod principals;
 mod public_links;
 mod quotas;
+mod rate_limits;
 mod refused;
 mod renames;
 mod revoked_imports;

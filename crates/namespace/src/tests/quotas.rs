@@ -36,6 +36,10 @@ impl World {
         }))
     }
 
+    pub(super) fn usage(&self) -> UsageRow {
+        crate::contents::quota::usage(&self.rows, tenant()).unwrap()
+    }
+
     /// The result of the early check for a put of `size` bytes.
     pub(super) fn check_early(&self, path: &str, size: u64) -> Result<(), ErrorCode> {
         match query::check_put(
@@ -142,7 +146,7 @@ fn tenant_bytes_cannot_overflow() {
     }
 }
 
-fn object_quota(hard: u64) -> Quota {
+pub(super) fn object_quota(hard: u64) -> Quota {
     Quota { hard_objects: Some(hard), ..Quota::default() }
 }
 

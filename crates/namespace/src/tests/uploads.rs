@@ -18,6 +18,8 @@ use crate::features::uploads::{
 use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
 use crate::schema::uploads::UploadMode;
 
+mod quota;
+
 const PIECE_BYTES: u32 = 256 << 10;
 const PIECES_MODE: UploadMode = UploadMode::Pieces { bytes: PIECE_BYTES };
 const HOUR_MS: u64 = 3_600_000;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::command::Context;
 use crate::contents::leaves::row_before;
-use crate::contents::{quota, references};
+use crate::contents::{open_uploads, quota, references};
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, refuse};
 use crate::schema::keys;
 use crate::schema::uploads::{UploadKey, UploadMode, UploadRow};
@@ -72,18 +72,25 @@ pub(super) fn add(
     context.update_usage(upload_key.tenant, |u| {
         u.uploading_bytes = (u.uploading_bytes + added_bytes).saturating_sub(replaced_bytes);
     })?;
-    quota::enforce(context, upload_key.tenant, &usage_before)?;
     let chunks = (chunks_before + added_count).saturating_sub(replaced_chunks.chunks.len() as u32);
-    store_totals(
-        context,
-        upload_key,
-        chunks,
-        (bytes_before + added_bytes).saturating_sub(replaced_bytes),
-        min_encryption,
-    );
+    let bytes = (bytes_before + added_bytes).saturating_sub(replaced_bytes);
+    let counted_before = row.counted;
+    // The short chunks of an upload that predates the counting were never added, so they cannot be subtracted.
+    if row.mode == UploadMode::Sequential && !counted_before.is_zero() {
+        let (added, removed) = (extra_chunks(chunks, bytes), extra_chunks(chunks_before, bytes_before));
+        open_uploads::count_items(context, upload_key.tenant, &mut row.counted, added, removed)?;
+    }
+    quota::enforce(context, upload_key.tenant, &usage_before)?;
+    store_totals(context, upload_key, chunks, bytes, min_encryption);
     row.replaced += u64::from(replaced_chunks.is_different);
-    renew(context, upload_key, &mut row, replaced_chunks.is_different);
+    let is_changed = replaced_chunks.is_different || row.counted != counted_before;
+    renew(context, upload_key, &mut row, is_changed);
     Ok(Answer::Added)
+}
+
+/// The chunks that a sequential upload has only because its last one arrived in several short appends.
+fn extra_chunks(chunks: u32, bytes: u64) -> u64 {
+    u64::from(chunks).saturating_sub(bytes.div_ceil(CHUNK_BYTES))
 }
 
 fn total_bytes(chunks: &[Chunk]) -> u64 {

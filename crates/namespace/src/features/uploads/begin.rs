@@ -6,17 +6,19 @@ use std::time::Duration;
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
 use hay_common::limits::{
     FILE_BYTES_MAX, FILE_CHUNKS_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 
 use super::{BeginUpload, chunks_of_piece, store_totals};
 use crate::command::{Context, NewContent, PutFile};
-use crate::contents::quota;
+use crate::contents::{open_uploads, quota};
 use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
 use crate::rows::{OpResult, Order, collect_keys, refuse};
+use crate::schema::tenants::UploadUsage;
 use crate::schema::uploads::{self, UploadKey, UploadMode, UploadRow};
-use crate::schema::values::{Answer, EmptyValue};
+use crate::schema::values::{Answer, EmptyValue, UsageRow};
 use crate::tree::put;
 
 pub(super) fn begin(
@@ -28,21 +30,7 @@ pub(super) fn begin(
         return refuse(ErrorCode::InvalidArgument, format!("id {} has already been used", upload_key.id));
     }
     check(request)?;
-    // A part for later concatenation has no path.
-    if request.file.path.is_empty() {
-        // It replaces no file and creates no directory.
-        quota::admit(context.batch, upload_key.tenant, None, 0, request.size, Chunking::Fixed)?;
-    } else {
-        let target = put::check_target(context.batch, upload_key.tenant, &request.file)?;
-        quota::admit(
-            context.batch,
-            upload_key.tenant,
-            target.existing.as_ref(),
-            target.missing.len(),
-            request.size,
-            Chunking::Fixed,
-        )?;
-    }
+    let may_replace = admit(context, upload_key.tenant, request)?;
     let principal_uploads = uploads::uploads(upload_key.tenant, Some(upload_key.principal));
     if collect_keys(context.batch, &principal_uploads, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
         == UPLOADS_PER_PRINCIPAL_MAX
@@ -53,7 +41,7 @@ pub(super) fn begin(
         return refuse(ErrorCode::TooLarge, text);
     }
     let expires_ms = context.expiry_after(Duration::from_millis(request.ttl_ms));
-    let row = UploadRow {
+    let mut row = UploadRow {
         file: PutFile { idempotency: None, content: NewContent::Empty, ..request.file.clone() },
         size: request.size,
         mode: request.mode,
@@ -63,12 +51,33 @@ pub(super) fn begin(
         ttl_ms: request.ttl_ms,
         expires_ms,
         replaced: 0,
+        counted: UploadUsage::default(),
     };
+    row.counted = open_uploads::open(context, upload_key.tenant, &upload_key.upload(), &row, may_replace)?;
     context.batch.put(upload_key.upload(), &row);
     context.batch.put(upload_key.expiry(expires_ms), &EmptyValue);
     store_totals(context, upload_key, 0, 0, Encryption::None);
     context.update_counters(|c| c.manifests_unpublished += 1)?;
     Ok(Answer::Upload { id: upload_key.id })
+}
+
+/// Checks the target, and that the declared size fits the quota. Returns whether the upload may replace a file.
+fn admit(context: &Context<'_, '_>, tenant: TenantId, request: &BeginUpload) -> OpResult<bool> {
+    if !request.file.path.is_empty() {
+        let target = put::check_target(context.batch, tenant, &request.file)?;
+        let existing = target.existing.as_ref();
+        quota::admit(context.batch, tenant, existing, target.missing.len(), request.size, Chunking::Fixed)?;
+        return Ok(existing.is_some());
+    }
+    // A part for later concatenation has no path, so only the concatenation shows whether it adds a file.
+    if context.version < open_uploads::SINCE {
+        quota::admit(context.batch, tenant, None, 0, request.size, Chunking::Fixed)?;
+    } else {
+        let usage = quota::usage(context.batch, tenant)?;
+        let logical_bytes = usage.logical_bytes.saturating_add(request.size.unwrap_or_default());
+        quota::check_hard_limits(&usage, &UsageRow { logical_bytes, ..usage })?;
+    }
+    Ok(true)
 }
 
 fn check(request: &BeginUpload) -> OpResult<()> {

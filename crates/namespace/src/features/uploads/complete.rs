@@ -13,9 +13,10 @@ use super::{
 };
 use crate::command::{ChunkRef, Context, NewContent, PutFile};
 use crate::contents::leaves::row_before;
-use crate::contents::{encryption, manifest, quota, references};
+use crate::contents::{encryption, manifest, open_uploads, quota, references};
 use crate::limits::UPLOAD_RESULT_RETENTION;
 use crate::rows::{OpResult, refuse};
+use crate::schema::tenants::UploadUsage;
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, EmptyValue, RefsRow, TokenRow};
 use crate::tree::put;
@@ -35,7 +36,8 @@ pub(super) fn complete(
     let only_chunk =
         last_refs.and_then(|refs| refs.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
-    let answer = publish_file(context, auth, upload_key.manifest(), &row.file, &content, min_encryption)?;
+    let answer =
+        publish_file(context, auth, upload_key.manifest(), &row.file, &content, min_encryption, row.counted)?;
     replace_with_result(context, &upload_key, row, answer);
     Ok(answer)
 }
@@ -71,6 +73,7 @@ pub(super) fn complete_rechunked(
     // Discarding the uploaded chunks lowers the quota usage. The file is checked against the usage before
     // that, so that the same bytes do not count as growth.
     let usage_before = quota::usage(context.batch, auth.tenant)?;
+    open_uploads::close(context, auth.tenant, row.counted)?;
     manifest::discard_unpublished(context, auth.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)?;
     let answer = put::put_with_usage_before(context, auth, &row.file, &request.content, &usage_before)?;
     replace_with_result(
@@ -162,7 +165,7 @@ pub(super) fn content_of(
 
 /// Commits the file. A file with at most one chunk needs no manifest, so the manifest is abandoned; its
 /// references are dropped later, after the file has its own. `min_encryption` is the encryption mode from
-/// [`received_totals`].
+/// [`received_totals`], and `counted` is the usage of the uploads that become the file.
 pub(super) fn publish_file(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
@@ -170,9 +173,11 @@ pub(super) fn publish_file(
     file: &PutFile,
     content: &NewContent,
     min_encryption: Encryption,
+    counted: UploadUsage,
 ) -> OpResult<Answer> {
     // The quota check compares with the usage before the manifest is discarded.
     let usage_before = quota::usage(context.batch, auth.tenant)?;
+    open_uploads::close(context, auth.tenant, counted)?;
     if !matches!(content, NewContent::Manifest { .. }) {
         manifest::discard_unpublished(context, auth.tenant, manifest, EXPIRES_WITH_UPLOAD)?;
     } else if min_encryption < encryption::required_mode(context.batch, auth.tenant, Some(&file.path))? {

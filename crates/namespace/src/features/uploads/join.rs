@@ -20,6 +20,7 @@ use crate::contents::manifest::STRICTEST_ENCRYPTION;
 use crate::limits::{UPLOAD_JOINED_ROWS_MAX, UPLOAD_PARTS_MAX};
 use crate::rows::{OpResult, Order, Rows, Walk, refuse};
 use crate::schema::keys::{self, Key};
+use crate::schema::tenants::UploadUsage;
 use crate::schema::uploads::{UploadDoneRow, UploadKey};
 use crate::schema::values::{Answer, RefsRow, Row, TokenRow};
 
@@ -47,11 +48,13 @@ pub(super) fn join(
     let (mut total, mut rows_left) =
         (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, UPLOAD_JOINED_ROWS_MAX);
     let mut min_encryption = STRICTEST_ENCRYPTION;
+    let mut counted = UploadUsage::default();
     for part in &request.parts {
-        let part_encryption;
-        (rows_left, part_encryption) =
+        let (part_encryption, part_counted);
+        (rows_left, part_encryption, part_counted) =
             append_part(context, &upload_key, &key_of(part.upload), &part.progress, &mut total, rows_left)?;
         min_encryption = min_encryption.min(part_encryption);
+        counted = counted.plus(part_counted);
     }
     if total.bytes > FILE_BYTES_MAX || total.chunks > FILE_CHUNKS_MAX {
         let text = format!("a file can have at most {FILE_BYTES_MAX} bytes and {FILE_CHUNKS_MAX} chunks");
@@ -61,13 +64,14 @@ pub(super) fn join(
     let last_row = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
     let only_chunk = last_row.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
     let content = content_of(&upload_key, only_chunk, &total, request.root);
-    let answer = publish_file(context, auth, upload_key.manifest(), &request.file, &content, min_encryption)?;
+    let answer =
+        publish_file(context, auth, upload_key.manifest(), &request.file, &content, min_encryption, counted)?;
     store_result(context, &upload_key, &request.file, request.client_metadata.clone(), answer);
     Ok(answer)
 }
 
-/// Moves a part's rows to the end of the file, whose totals are in `total`. Returns the remaining row budget
-/// and the part's weakest encryption mode.
+/// Moves a part's rows to the end of the file, whose totals are in `total`. Returns the remaining row budget,
+/// the part's weakest encryption mode, and what it counts against the quota.
 fn append_part(
     context: &mut Context<'_, '_>,
     upload_key: &UploadKey,
@@ -75,7 +79,7 @@ fn append_part(
     progress: &UploadProgress,
     total: &mut UploadProgress,
     rows_left: usize,
-) -> OpResult<(usize, Encryption)> {
+) -> OpResult<(usize, Encryption, UploadUsage)> {
     let row = load_in_progress(context.batch, part)?;
     let (chunks, bytes, min_encryption) = received_totals(context.batch, part)?;
     if !row.file.path.is_empty() {
@@ -119,5 +123,5 @@ fn append_part(
     context.batch.remove(part.expiry(row.expires_ms));
     // A client that retries after a lost reply finds the result through the part.
     store_result(context, part, &row.file, row.client_metadata, Answer::Upload { id: upload_key.id });
-    Ok((rows_left, min_encryption))
+    Ok((rows_left, min_encryption, row.counted))
 }

@@ -17,7 +17,7 @@ use hay_common::ids::TenantId;
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_BYTES_MAX};
 
 use crate::command::Context;
-use crate::contents::manifest;
+use crate::contents::{manifest, open_uploads};
 use crate::limits::UPLOAD_RENEWAL_MIN;
 use crate::rows::{OpResult, Order, Rows, RowsError, collect_keys, read, refuse};
 use crate::schema::keys::{self, Family};
@@ -164,6 +164,7 @@ fn discard_unpublished(
 ) -> Result<(), RowsError> {
     context.batch.remove(upload_key.upload());
     context.batch.remove(upload_key.expiry(row.expires_ms));
+    open_uploads::close(context, upload_key.tenant, row.counted)?;
     manifest::discard_unpublished(context, upload_key.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)
 }
 

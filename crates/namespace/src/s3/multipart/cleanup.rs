@@ -5,6 +5,7 @@ use hay_common::ids::{ManifestId, TenantId};
 use super::change_count;
 use crate::command::Context;
 use crate::contents::manifest::drop_content;
+use crate::contents::open_uploads;
 use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::s3::SINCE;
 use crate::schema::keys::{self, Family, Key};
@@ -15,13 +16,14 @@ fn tenant_in(key: &[u8]) -> Result<TenantId, RowsError> {
     schema::tenant_in(key).ok_or_else(|| RowsError::truncated_key(Family::Multipart))
 }
 
-/// Removes an open upload, takes its bytes off the quota and queues its parts for release.
+/// Removes an open upload, takes it off the quota and queues its parts for release.
 pub(super) fn close(context: &mut Context<'_, '_>, key: &[u8], row: &MultipartRow) -> Result<(), RowsError> {
     let tenant = tenant_in(key)?;
     let (_, id) = schema::upload_in(key).ok_or_else(|| RowsError::truncated_key(Family::Multipart))?;
     context.batch.remove(key.to_vec());
     context.batch.remove(schema::expiry(row.expires_ms, key));
     change_count(context, tenant, -1)?;
+    open_uploads::close(context, tenant, row.counted)?;
     if row.revision > 0 {
         context.update_usage(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(row.bytes))?;
         context.batch.put(schema::expiry(context.log_ms, &schema::parts(tenant, id).start), &EmptyValue);

@@ -20,6 +20,7 @@ use hay_metadata::s3::{
 use super::{AGREEMENT_SINCE, objects};
 use crate::access::buckets::{Bucket, Route};
 use crate::command::Context;
+use crate::contents::open_uploads;
 use crate::limits::{
     MULTIPART_CONDITION_BYTES_MAX, MULTIPART_IDLE_MAX, MULTIPART_PAGE_MAX, MULTIPART_UPLOADS_MAX,
 };
@@ -28,6 +29,7 @@ use crate::rows::{OpResult, Rows, RowsError, read, refuse};
 use crate::schema::keys::Key;
 use crate::schema::s3::multipart::{self as schema, MultipartCountRow, MultipartResultRow, MultipartRow};
 use crate::schema::s3::objects::ObjectAttributes;
+use crate::schema::tenants::UploadUsage;
 use crate::schema::values::EmptyValue;
 
 pub(crate) use cleanup::{abort_upload, clear, expire, on_manifest_removed};
@@ -223,7 +225,7 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
         entry_id: bucket.id,
         directory_seed: 0,
     };
-    objects::check_new_object(context.batch, bucket, &object)?;
+    let may_replace = objects::check_new_object(context.batch, bucket, &object)?.replaced().is_some();
     if object.key.ends_with('/') {
         let text = "a key that ends in a slash is a folder marker and cannot have data; use another key";
         return S3Code::InvalidArgument.fail(text);
@@ -247,7 +249,7 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
     if object.settings.encryption == ObjectEncryption::None && bucket.settings.is_encrypted {
         object.settings.encryption = ObjectEncryption::Server;
     }
-    let row = MultipartRow {
+    let mut row = MultipartRow {
         initiator: bucket.caller_id(context.batch)?,
         created_ms: context.wall_ms,
         checksum: request.checksum,
@@ -257,7 +259,9 @@ fn create(context: &mut Context<'_, '_>, bucket: &Bucket, request: &CreateUpload
         bytes: 0,
         revision: 0,
         source_share: None,
+        counted: UploadUsage::default(),
     };
+    row.counted = open_uploads::open(context, bucket.tenant, &key, &row, may_replace)?;
     let written = written(context, &row);
     Upload { key, row }.renew(context);
     Ok(written)

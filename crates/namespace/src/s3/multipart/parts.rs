@@ -12,7 +12,7 @@ use super::{Upload, written};
 use crate::access::buckets::Bucket;
 use crate::command::Context;
 use crate::contents::manifest::drop_content;
-use crate::contents::{leaves, quota};
+use crate::contents::{leaves, open_uploads, quota};
 use crate::limits::MULTIPART_DIGEST_BYTES_MAX;
 use crate::rows::{OpResult, Order, Rows, RowsError, Walk, read, refuse};
 use crate::s3::data::required_mode;
@@ -45,7 +45,10 @@ pub(crate) fn put_part(
         return S3Code::EntityTooLarge.fail(format_args!("a part can have at most {PART_BYTES_MAX} bytes"));
     }
     let key = schema::part(tenant, request.upload.id, request.number);
-    let replaced = context.read::<PartRow>(&key)?.map_or(Content::Empty, |row| row.content);
+    let replaced = context.read::<PartRow>(&key)?;
+    // Even an empty part takes a row.
+    open_uploads::count_items(context, tenant, &mut upload.row.counted, replaced.is_none().into(), 0)?;
+    let replaced = replaced.map_or(Content::Empty, |row| row.content);
     drop_content(context, tenant, &replaced)?;
     let adjusted = |bytes: u64| bytes.saturating_sub(replaced.size()).saturating_add(content.size());
     context.update_usage(tenant, |usage| usage.uploading_bytes = adjusted(usage.uploading_bytes))?;

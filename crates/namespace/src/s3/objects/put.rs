@@ -38,6 +38,11 @@ pub(crate) struct CheckedObject {
 }
 
 impl CheckedObject {
+    /// The entry that the write would remove.
+    pub fn replaced(&self) -> Option<&EntryRow> {
+        self.existing.as_ref().filter(|_| !self.keeps_versions)
+    }
+
     /// The early quota check. See [`quota::admit`].
     pub fn admit(
         &self,
@@ -45,8 +50,7 @@ impl CheckedObject {
         tenant: TenantId,
         data: (Option<u64>, Chunking),
     ) -> OpResult<UsageRow> {
-        let replaced = self.existing.as_ref().filter(|_| !self.keeps_versions);
-        quota::admit(rows, tenant, replaced, self.missing_parents, data.0, data.1)
+        quota::admit(rows, tenant, self.replaced(), self.missing_parents, data.0, data.1)
     }
 }
 

@@ -9,6 +9,7 @@ use hay_metadata::s3::{
 use serde::{Deserialize, Serialize};
 
 use crate::schema::keys::{Family, ID_BYTES, Key, key, under};
+use crate::schema::tenants::UploadUsage;
 use crate::schema::values::{Content, DecodeRowError, Row, decode_current};
 
 /// The common prefix of the keys of a bucket's open uploads whose object key starts with `prefix`.
@@ -99,6 +100,9 @@ pub struct MultipartRow {
     /// The revocable share from which the source of any part was imported. Version 2 of the row appends it.
     #[serde(skip)]
     pub source_share: Option<ShareId>,
+    /// The upload's part of its tree's usage. Version 3 of the row appends it.
+    #[serde(skip)]
+    pub counted: UploadUsage,
 }
 
 /// A part. It holds references to its content like an entry, until the row is removed.
@@ -154,10 +158,11 @@ impl PartList {
 
 impl Row for MultipartRow {
     const NAME: &'static str = "multipart";
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.source_share {
+            share if !self.counted.is_zero() => postcard::to_extend(&(self, share, self.counted), vec![3]),
             None => postcard::to_extend(self, vec![1]),
             Some(share) => postcard::to_extend(&(self, share), vec![2]),
         };
@@ -170,6 +175,8 @@ impl Row for MultipartRow {
             Some((1, rest)) => postcard::take_from_bytes(rest),
             Some((2, rest)) => postcard::take_from_bytes::<(Self, ShareId)>(rest)
                 .map(|((row, share), rest)| (Self { source_share: Some(share), ..row }, rest)),
+            Some((3, rest)) => postcard::take_from_bytes::<(Self, Option<ShareId>, UploadUsage)>(rest)
+                .map(|((row, source_share, counted), rest)| (Self { source_share, counted, ..row }, rest)),
             _ => return decode_current(bytes),
         };
         match decoded {

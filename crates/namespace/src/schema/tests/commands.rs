@@ -155,6 +155,11 @@ fn golden_commands() {
         administer(Change::SetQuota { tenant: tenant(), quota }),
         &format!("{head}060410{T}01ac0200000000"),
     );
+    let limits = crate::schema::tenants::RateLimits { read_bytes_per_s: Some(1_024), ..Default::default() };
+    check(
+        administer(Change::SetRateLimits { tenant: tenant(), limits }),
+        &format!("{head}0612 10{T} 00 018008 00 00").replace(' ', ""),
+    );
     let Op::Client(command) = client(Action::AbandonManifest { manifest: manifest() }).op else { panic!() };
     let in_other_tree = Proposal { wall_ms: 5, op: Op::ClientInTree { tree: tenant(), command } };
     check(in_other_tree, &format!("010509 10{T}{h}10{M}070210{M}").replace(' ', ""));
@@ -248,4 +253,6 @@ fn command_limits_are_fixed() {
         [100_000; 3]
     );
     assert_eq!((REFUSED_BYTES_WINDOW.as_secs(), REFUSED_BYTES_MIN), (3_600, 256 << 20));
+    assert_eq!([REPLACING_UPLOADS_MAX, UPLOAD_METADATA_FREE_BYTES, UPLOAD_ITEM_BYTES], [32, 256 << 10, 256]);
+    assert_eq!([RATE_LIMIT_REQUESTS_PER_S, RATE_LIMIT_BYTES_PER_S], [1..=10_000_000, 1_024..=(1 << 40)]);
 }

@@ -100,8 +100,12 @@ fn golden_uploads() {
         ttl_ms: 6,
         expires_ms: 7,
         replaced: 2,
+        counted: Default::default(),
     };
-    check(row, &format!("01 {sample_file} 01ac02 00ac02 00 016e 05 06 07 02").replace(' ', ""));
+    let fields = format!("{sample_file} 01ac02 00ac02 00 016e 05 06 07 02");
+    check(row.clone(), &format!("01 {fields}").replace(' ', ""));
+    let counted = crate::schema::tenants::UploadUsage { uploads: 1, metadata_bytes: 300 };
+    check(UploadRow { counted, ..row }, &format!("02 {fields} 01ac02").replace(' ', ""));
     let (answer, content_type) = (Answer::Upload { id }, Some("t".to_owned()));
     let done =
         UploadDoneRow { answer, path: "a".into(), content_type, client_metadata: "n".into(), expires_ms: 7 };

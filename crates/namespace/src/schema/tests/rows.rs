@@ -3,6 +3,7 @@
 //! In the expected hex, `{T}` is the sample tenant id, `{M}` the sample id of any other kind, and `{h}` the
 //! sample hash. `check` asserts a value's encoding and that it decodes again.
 
+use crate::schema::tenants::{RateLimits, UploadUsage};
 use crate::schema::tests::*;
 use crate::schema::{keys, principals};
 
@@ -29,6 +30,12 @@ fn golden_values() {
         TenantRow { is_encrypted: true, ..TenantRow::new("a", 5) },
         "04016105000000 00 01".replace(' ', "").as_str(),
     );
+    let limits =
+        RateLimits { requests_per_s: Some(9), read_bytes_per_s: None, write_bytes_per_s: Some(1_024) };
+    check(
+        TenantRow { limits, ..TenantRow::new("a", 5) },
+        "07016105000000 00 00 00 00 00 0109 00 018008".replace(' ', "").as_str(),
+    );
     // The version 1 encoding.
     let old = TenantRow::decode(b"\x01\x07default\x05").unwrap();
     assert_eq!(old, TenantRow { path_bytes_max: 1024, path_depth_max: 128, ..TenantRow::new("default", 5) });
@@ -50,8 +57,14 @@ fn golden_values() {
         principals::IdentityRow { user: sample_id(PrincipalId::from_random), identity, created_ms: 300 };
     check(row, &format!("0110{M}01690173ac02"));
     let quota = Quota { hard_bytes: Some(300), soft_objects: Some(1), ..Quota::default() };
-    let row =
-        UsageRow { logical_bytes: 300, files: 2, directories: 1, uploading_bytes: 4, quota, meter: None };
+    let row = UsageRow {
+        logical_bytes: 300,
+        files: 2,
+        directories: 1,
+        uploading_bytes: 4,
+        quota,
+        ..UsageRow::default()
+    };
     check(row, "02ac020201040 1ac020000 0101".replace(' ', "").as_str());
     let day = DailyUsage { stored: 300, ..DailyUsage::default() };
     let meter = Meter {
@@ -63,6 +76,8 @@ fn golden_values() {
     };
     let expected = "03ac02020104 01ac020000 0101 01 05 ac020000000000 0107 01 010206";
     check(UsageRow { meter: Some(meter), ..row }, expected.replace(' ', "").as_str());
+    let open = UploadUsage { uploads: 2, metadata_bytes: 300 };
+    check(UsageRow { open, ..row }, "04ac02020104 01ac020000 0101 00 02ac02".replace(' ', "").as_str());
     // The version 1 encoding.
     let old = UsageRow { logical_bytes: 300, files: 2, directories: 1, ..UsageRow::default() };
     assert_eq!(UsageRow::decode(&[1, 0xac, 2, 2, 1]).unwrap(), old);

@@ -41,7 +41,7 @@ use crate::schema::jobs::{CursorRow, queue_front};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::Part;
 use crate::schema::principals;
-use crate::schema::s3::multipart::PartRow;
+use crate::schema::s3::multipart::{MultipartRow, PartRow};
 use crate::schema::tenants::access_key;
 use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadRow};
 use crate::schema::values::*;
@@ -350,6 +350,13 @@ pub fn check_invariants(engine: &dyn Engine) -> Counters {
     }
     for (tenant, bytes) in multipart::audit_uploads(&all_rows) {
         usage.entry(tenant).or_default().uploading_bytes += bytes;
+    }
+    let resumable =
+        rows_of::<UploadRow>(&all_rows, Family::Upload).into_iter().map(|(key, row)| (key, row.counted));
+    let multipart = rows_of::<MultipartRow>(&all_rows, Family::Multipart);
+    for (key, counted) in resumable.chain(multipart.into_iter().map(|(key, row)| (key, row.counted))) {
+        let open = &mut usage.entry(tenant_in_key(&key)).or_default().open;
+        *open = open.plus(counted);
     }
     for (key, part) in rows_of::<Part>(&all_rows, Family::Refs) {
         match part {

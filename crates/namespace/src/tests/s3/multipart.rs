@@ -9,7 +9,10 @@ use hay_common::random::SeededRandom;
 use super::*;
 use crate::schema::keys::Family;
 use crate::schema::s3::multipart::MultipartRow;
+use crate::schema::tenants::UploadUsage;
 use crate::tests::quotas::{byte_quota, set_quota};
+
+mod quota;
 
 const DIGESTS: Digests = Digests { etag: ETag { digest: [1; 16], parts: 0 }, checksum: None, nonce: None };
 
@@ -167,16 +170,25 @@ fn rechunked_object_replaces_the_chunks_of_parts_that_fill_the_quota() {
 }
 
 #[test]
-fn upload_row_changes_its_encoding_only_for_a_share() {
+fn upload_row_has_the_oldest_encoding_that_can_hold_it() {
     let mut s3 = S3World::new();
     s3.start_upload("key");
-    let (_, plain) = s3.world.rows.range(keys::all(Family::Multipart)).next().unwrap();
-    let source_share = Some(ShareId::from_random(7));
-    let bound = MultipartRow { source_share, ..MultipartRow::decode(plain).unwrap() };
-    let bytes = bound.encode();
-    assert_eq!((plain[0], bytes[0], &bytes[1..plain.len()]), (1, 2, &plain[1..]));
-    assert_eq!(MultipartRow::decode(&bytes).unwrap(), bound);
-    assert!((0..bytes.len()).all(|length| MultipartRow::decode(&bytes[..length]).is_err()));
+    let (_, stored) = s3.world.rows.range(keys::all(Family::Multipart)).next().unwrap();
+    let counted = UploadUsage { uploads: 1, metadata_bytes: 300 };
+    let plain = MultipartRow { counted: UploadUsage::default(), ..MultipartRow::decode(stored).unwrap() };
+    let share = ShareId::from_random(7);
+    let bound = MultipartRow { source_share: Some(share), ..plain.clone() };
+    let (fields, share) = (&plain.encode()[1..], &[&[16][..], share.as_bytes()].concat()[..]);
+    for (row, expected) in [
+        (plain.clone(), [&[1], fields].concat()),
+        (bound.clone(), [&[2], fields, share].concat()),
+        (MultipartRow { counted, ..plain.clone() }, [&[3], fields, &[0, 1, 0xac, 2]].concat()),
+        (MultipartRow { counted, ..bound }, [&[3], fields, &[1], share, &[1, 0xac, 2]].concat()),
+    ] {
+        assert_eq!(row.encode(), expected);
+        assert_eq!(MultipartRow::decode(&expected).unwrap(), row);
+        assert!((0..expected.len()).all(|length| MultipartRow::decode(&expected[..length]).is_err()));
+    }
 }
 
 #[test]
