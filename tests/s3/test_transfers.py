@@ -47,6 +47,19 @@ def test_quota_stops_a_large_object_or_part(tenant, s3, bucket):
     assert tenant.keys(bucket) == ["fits"]
 
 
+def test_open_uploads_count_as_objects_but_can_replace_one(tenant, s3, bucket):
+    tenant.admin("PUT", f"tenants/{tenant.name}/quota", json={"hard_objects": 3})
+    s3.put_object(Bucket=bucket, Key="old", Body=b"old")
+    s3.create_multipart_upload(Bucket=bucket, Key="new")
+    with fails("QuotaExceeded"):
+        s3.create_multipart_upload(Bucket=bucket, Key="another")
+    upload = {"Bucket": bucket, "Key": "old"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    etag = s3.upload_part(**upload, PartNumber=1, Body=b"replaced")["ETag"]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    assert tenant.get(bucket, "old") == b"replaced"
+
+
 def test_denial_through_a_link_is_in_both_audit_logs(new_server):
     def denials(tenant):
         records = tenant.native("GET", "audit").json()["records"]

@@ -25,6 +25,7 @@ pub mod permissions;
 mod policies;
 pub mod public_links;
 mod quota;
+mod rate_limits;
 pub mod s3;
 pub mod shared_with_me;
 pub mod shares;

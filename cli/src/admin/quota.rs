@@ -4,7 +4,7 @@ use clap::Args;
 use hay_api as api;
 use hay_common::units::{UnitError, format_bytes, parse_size};
 
-/// A quota limit. `None` means unlimited.
+/// A quota or rate limit. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u64>);
 
@@ -25,7 +25,7 @@ pub struct QuotaArgs {
     /// Soft limit on stored bytes; exceeding it causes a warning in `hay usage` and `hay cluster status`
     #[arg(long, value_name = "SIZE", value_parser = parse_byte_limit)]
     pub soft_bytes: Option<Limit>,
-    /// Hard limit on the number of files and directories
+    /// Hard limit on the number of files, directories and unfinished uploads
     #[arg(long, value_name = "N", value_parser = parse_object_limit)]
     pub objects: Option<Limit>,
     /// Soft limit on the number of files and directories; exceeding it causes a warning

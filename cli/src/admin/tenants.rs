@@ -6,12 +6,14 @@ use clap::Subcommand;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::units::{format_bytes, has_unit, parse_seconds, pluralize};
+use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
 use super::paging::all_pages;
 use super::quota::{QuotaArgs, with_limits};
+use super::rate_limits::{self, RateLimitArgs};
 use super::usage::print_usage;
 use crate::prompt::{Confirmation, confirm, dry_run_help};
 
@@ -33,6 +35,12 @@ Examples:
         /// List only deleted tenants whose data is still being removed
         #[arg(long)]
         deleted: bool,
+    },
+    /// Show a tenant's usage, quota and rate limits
+    #[command(after_help = "Example:\n  hay tenant show acme")]
+    Show {
+        /// Tenant name
+        name: String,
     },
     /// Create a tenant with an empty tree
     #[command(after_help = "\
@@ -59,13 +67,30 @@ Examples:
 
 Bytes are logical file sizes, not disk usage, and include unfinished uploads, the trash and snapshots. A
 file that is being replaced by one larger than 8 MiB counts until the new file is complete. Objects are
-files and directories. Lowering a limit deletes nothing.")]
+files, directories and unfinished uploads. Lowering a limit deletes nothing.")]
     Quota {
         /// Tenant name
         name: String,
         /// The limits to set.
         #[command(flatten)]
         limits: QuotaArgs,
+    },
+    /// Show or set a tenant's limits on requests and bandwidth
+    #[command(after_help = "\
+Examples:
+  hay tenant limit acme
+  hay tenant limit acme --requests 500 --read-rate 100MB --write-rate 20MB
+  hay tenant limit acme --requests none
+
+Limits apply per gateway: through three gateways, a tenant can use three times as much. Transfers are
+slowed to the bandwidth. Excess requests wait briefly, and are then refused with 503, which clients retry.
+Omitted limits stay as they are. A change takes effect within about two seconds.")]
+    Limit {
+        /// Tenant name
+        name: String,
+        /// The limits to set.
+        #[command(flatten)]
+        limits: RateLimitArgs,
     },
     /// Suspend a tenant: reject its keys but keep its data
     #[command(after_help = "\
@@ -124,8 +149,10 @@ background, which can take a while and continues if this command is interrupted.
 pub async fn run(command: TenantCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         TenantCommand::List { deleted } => list(deleted, context).await,
+        TenantCommand::Show { name } => show(&name, context).await,
         TenantCommand::Create { name, trash } => create(&name, trash, context).await,
         TenantCommand::Quota { name, limits } => quota(&name, limits, context).await,
+        TenantCommand::Limit { name, limits } => rate_limits::run(&name, limits, context).await,
         TenantCommand::Suspend { name } => suspend(&name, context).await,
         TenantCommand::Resume { name } => resume(&name, context).await,
         TenantCommand::Rename { name, to } => rename(&name, &to, context).await,
@@ -157,6 +184,35 @@ async fn list(deleted: bool, context: Context) -> Result<Exit, CommandError> {
             ]
         })
     })
+}
+
+/// The JSON output of `hay tenant show`.
+#[derive(serde::Serialize)]
+struct ShownTenant {
+    #[serde(flatten)]
+    tenant: api::Tenant,
+    limits: api::RateLimits,
+}
+
+async fn show(name: &str, context: Context) -> Result<Exit, CommandError> {
+    let tenant = context.client.tenant(name).await?;
+    let limits = match context.client.rate_limits(&tenant.id.to_string()).await {
+        // A server of an earlier release has neither the route nor any limits.
+        Err(ApiError::Server { status: 404, .. }) => api::RateLimits::default(),
+        limits => limits?,
+    };
+    if context.out.json() {
+        context.out.value(&json!(ShownTenant { tenant, limits }))?;
+        return Ok(Exit::Ok);
+    }
+    print_usage("tenant", &tenant.usage, context.out)?;
+    context.out.line(rate_limits::describe(&limits))?;
+    context.out.line(format_args!("created       {}", tenant.created))?;
+    if let Some(since) = &tenant.suspended {
+        context.out.line(format_args!("suspended     {since}"))?;
+    }
+    context.out.line(format_args!("id            {}", tenant.id))?;
+    Ok(Exit::Ok)
 }
 
 /// Parses a trash period into seconds. A bare number is refused, because a user may mean days by it.
@@ -269,9 +325,11 @@ async fn wait_for_removal(tenant: &api::Tenant, context: &Context) -> Result<(),
 
 #[cfg(test)]
 mod tests {
+    use hay_common::error::ErrorCode;
+
     use super::*;
     use crate::admin::quota::Limit;
-    use crate::admin::testing::{MockGateway, TIME, YES, sample_usage, uuid};
+    use crate::admin::testing::{MockGateway, TIME, YES, error_body, sample_usage, uuid};
 
     #[tokio::test]
     async fn delete_uses_the_confirmed_id_and_waits() {
@@ -286,6 +344,14 @@ mod tests {
             (format!("DELETE /api/nfs/tenants/{}", uuid(1)), "GET /api/nfs/tenants?deleted=true");
         assert_eq!(gateway.requests(), ["DELETE /api/nfs/tenants/a?dry_run=true", &delete, poll, poll]);
         assert!(!gateway.has_idempotency_key(0) && gateway.has_idempotency_key(1));
+    }
+
+    #[tokio::test]
+    async fn show_works_with_a_server_without_rate_limits() {
+        let tenant = sample_usage(json!({ "tenant": uuid(1), "created": TIME }));
+        let gateway = MockGateway::start([tenant, error_body(ErrorCode::NotFound, "no such route")]).await;
+        assert_eq!(show("a", gateway.context()).await, Ok(Exit::Ok));
+        assert_eq!(gateway.requests()[1], format!("GET /api/nfs/tenants/{}/limits", uuid(1)));
     }
 
     #[tokio::test]

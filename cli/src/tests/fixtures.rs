@@ -11,6 +11,7 @@
 
 mod applications;
 mod entries;
+mod limits;
 mod public_links;
 mod s3;
 mod undo;
@@ -39,7 +40,7 @@ use crate::{admin, offline};
 const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
-const NEWEST: &str = "stores-12";
+const NEWEST: &str = "stores-13";
 const ENGINES: [&str; 3] = ["rocksdb", "leveldb", "memory"];
 /// The master key that wraps the stores' secrets.
 const MASTER_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
@@ -387,6 +388,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     applications::fill(store, "2026").await;
     entries::fill(store, "2026").await;
     public_links::fill(store, "2026").await;
+    limits::fill(store, "2026").await;
 
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
     let backup = dir.join("backup");
@@ -403,6 +405,7 @@ async fn fill(store: &mut Store, dir: &Path) {
     applications::fill(store, "2027").await;
     entries::fill(store, "2027").await;
     public_links::fill(store, "2027").await;
+    limits::fill(store, "2027").await;
 
     // An open invitation, and a denial in both tenants' audit logs.
     store
@@ -636,6 +639,7 @@ async fn open(packed: &Path, engine: &str) {
             let response = store.send("acme", &format!("GET {route}"), &[], Vec::new()).await;
             assert_eq!(response.status, if now_ms < CREATED_MS + DAY_MS { 200 } else { 401 });
         }
+        limits::assert_kept(&store, unexpired).await;
         continue_using(&store).await;
         let verify = AuditCommand::Verify { tenant: None, heads: Vec::new() };
         let verified = admin::audit::run(verify, store.server.context()).await.unwrap();
@@ -659,6 +663,7 @@ async fn open(packed: &Path, engine: &str) {
     store.assert_contents_unchanged(|call| !call.contains("2027") && !call.contains("table")).await;
     applications::assert_usable(&store, true).await;
     public_links::assert_usable(&store, &["2026"]).await;
+    limits::assert_kept(&store, &["2026"]).await;
     store.server.stop().await;
 }
 

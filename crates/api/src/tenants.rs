@@ -1,4 +1,4 @@
-//! Tenants and their quotas.
+//! Tenants, their quotas and their rate limits.
 
 use hay_common::ids::TenantId;
 use schemars::JsonSchema;
@@ -13,7 +13,7 @@ pub struct Quota {
     pub hard_bytes: Option<u64>,
     /// Size above which a warning is reported.
     pub soft_bytes: Option<u64>,
-    /// Maximum number of files and directories.
+    /// Maximum number of files, directories and open uploads.
     pub hard_objects: Option<u64>,
     /// Number of files and directories above which a warning is reported.
     pub soft_objects: Option<u64>,
@@ -103,4 +103,39 @@ pub struct SetQuotaRequest {
     pub soft_bytes: Option<u64>,
     pub hard_objects: Option<u64>,
     pub soft_objects: Option<u64>,
+}
+
+/// A tenant's rate limits, which each gateway enforces on its own. Null fields mean unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RateLimits {
+    /// Requests a second.
+    pub requests_per_s: Option<u64>,
+    /// Downloaded bytes a second.
+    pub read_bytes_per_s: Option<u64>,
+    /// Uploaded bytes a second.
+    pub write_bytes_per_s: Option<u64>,
+}
+
+/// A tenant's new rate limits. Omitted or null fields mean unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewRateLimits")]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SetRateLimitsRequest {
+    /// Requests a second, from 1 to 10,000,000.
+    pub requests_per_s: Option<u64>,
+    /// Downloaded bytes a second, or text such as `"10MB"`. From 1 KiB to 1 TiB.
+    #[serde(default, deserialize_with = "hay_common::units::json::size")]
+    pub read_bytes_per_s: Option<u64>,
+    /// Uploaded bytes a second, or text such as `"10MB"`. From 1 KiB to 1 TiB.
+    #[serde(default, deserialize_with = "hay_common::units::json::size")]
+    pub write_bytes_per_s: Option<u64>,
+}
+
+impl From<RateLimits> for SetRateLimitsRequest {
+    fn from(limits: RateLimits) -> Self {
+        let RateLimits { requests_per_s, read_bytes_per_s, write_bytes_per_s } = limits;
+        Self { requests_per_s, read_bytes_per_s, write_bytes_per_s }
+    }
 }

@@ -253,6 +253,11 @@ pub fn quota(tenant: &str) -> String {
     format!("{}/quota", self::tenant(tenant))
 }
 
+/// A tenant's rate limits.
+pub fn rate_limits(tenant: &str) -> String {
+    format!("{}/limits", self::tenant(tenant))
+}
+
 /// Keys (named bearer tokens).
 pub const IMPORTED_KEYS: &str = "/api/nfs/imported-keys";
 pub const KEYS: &str = "/api/nfs/keys";

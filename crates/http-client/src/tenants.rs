@@ -66,6 +66,20 @@ impl Client {
         self.mutate_with(Method::PUT, &routes::quota(tenant), quota).await
     }
 
+    /// Returns a tenant's rate limits.
+    pub async fn rate_limits(&self, tenant: &str) -> Result<api::RateLimits, ApiError> {
+        self.json(Method::GET, &routes::rate_limits(tenant)).await
+    }
+
+    /// Replaces a tenant's rate limits. Each gateway enforces them on its own.
+    pub async fn set_rate_limits(
+        &self,
+        tenant: &str,
+        limits: &api::SetRateLimitsRequest,
+    ) -> Result<api::RateLimits, ApiError> {
+        self.mutate_with(Method::PUT, &routes::rate_limits(tenant), limits).await
+    }
+
     /// Returns the page of a tenant's keys after the name `after`.
     pub async fn keys(&self, tenant: &str, after: &str) -> Result<api::KeyPage, ApiError> {
         let (tenant, after) = (encode_query(tenant), encode_query(after));

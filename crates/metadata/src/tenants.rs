@@ -132,9 +132,9 @@ pub struct Quota {
     pub hard_bytes: Option<u64>,
     /// Soft limit on the same bytes.
     pub soft_bytes: Option<u64>,
-    /// Hard limit on the number of files and directories.
+    /// Hard limit on the number of files, directories and open uploads.
     pub hard_objects: Option<u64>,
-    /// Soft limit on the same number.
+    /// Soft limit on the number of files and directories.
     pub soft_objects: Option<u64>,
 }
 

@@ -12,6 +12,7 @@ import { useQuery } from '../lib/query.js';
 import { me } from '../lib/session.js';
 import { QuotaDialog } from './account/quota-dialog.js';
 import { bytesOf, formatLikeLimit, isAtHardLimit, objectsOf } from './account/quota.js';
+import { RateLimits } from './account/rate-limits.js';
 import { useTenant } from './account/tenant-picker.js';
 
 const DAY_S = 86_400;
@@ -149,9 +150,15 @@ export const Usage = () => {
     administrator &&
     html`${picker}
     ${access !== 'read' && html`<${Button} icon="gauge" disabled=${!query.data} onClick=${edit}>Edit quota<//>`}`;
+  /** @type {(usage: Api.Usage) => View} */
+  const show = (usage) => html`
+    ${summary(usage)}
+    <${History} usage=${usage} days=${days} onDays=${setDays} />
+    ${administrator && html`<${RateLimits} tenant=${usage} />`}
+  `;
   return html`
     <${Page} title="Usage" description="Files count at their full size, before deduplication." actions=${actions}>
-      ${loaded(query, (usage) => html`${summary(usage)}<${History} usage=${usage} days=${days} onDays=${setDays} />`)}
+      ${loaded(query, show)}
     <//>
   `;
 };

@@ -1,7 +1,7 @@
 //! Converts tenants and their usage to the API's types.
 
 use hay_api as api;
-use hay_client::filer::{Tenant, Usage};
+use hay_client::filer::{RateLimits, Tenant, Usage};
 
 pub(crate) fn tree_usage_json(usage: &Usage) -> api::TreeUsage {
     api::TreeUsage {
@@ -32,6 +32,14 @@ pub(crate) fn tenant_json(tenant: &Tenant) -> api::Tenant {
         deleted: tenant.deleted_ms.map(api::Timestamp::from_unix_ms),
         suspended: tenant.suspended_ms.map(api::Timestamp::from_unix_ms),
     }
+}
+
+pub(crate) fn rate_limits_json(limits: RateLimits) -> api::RateLimits {
+    let mut json = api::RateLimits::default();
+    json.requests_per_s = limits.requests_per_s;
+    json.read_bytes_per_s = limits.read_bytes_per_s;
+    json.write_bytes_per_s = limits.write_bytes_per_s;
+    json
 }
 
 /// Returns a warning for each soft limit that the tenant exceeds.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, KeyQuery, Quota, TenantSelector, Whoami};
+use hay_client::filer::{Change, Idempotency, KeyQuery, Quota, RateLimits, TenantSelector, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{KEYS_PER_TENANT_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -15,7 +15,7 @@ use super::tree::find_tenant;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::fingerprint::Fingerprint;
-use crate::reply::tenant::tenant_json;
+use crate::reply::tenant::{rate_limits_json, tenant_json};
 use crate::reply::{self, HttpError, Reply};
 use crate::request::idempotency;
 use crate::request::query::Query;
@@ -64,6 +64,17 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_body::<api::SetQuotaRequest>()
             .json_response::<api::Tenant>(200)
             .summary("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
+            .errors([ErrorCode::NotFound]),
+        Operation::get("/api/nfs/tenants/{tenant}/limits", "getRateLimits", AccessLevel::Administrator)
+            .handler(handler!(call => show_rate_limits(call.app, &call.caller, call.params.0)))
+            .json_response::<api::RateLimits>(200)
+            .summary("Returns a tenant's rate limits.")
+            .errors([ErrorCode::NotFound]),
+        Operation::put("/api/nfs/tenants/{tenant}/limits", "setRateLimits", AccessLevel::Administrator)
+            .handler(handler!(call => set_rate_limits(call.app, &call.caller, call.params.0, call.request)))
+            .json_body::<api::SetRateLimitsRequest>()
+            .json_response::<api::RateLimits>(200)
+            .summary("Replaces a tenant's rate limits, which apply per gateway. Omitted or null fields mean unlimited.")
             .errors([ErrorCode::NotFound]),
         change_operation(
             "/api/nfs/tenants/{tenant}/suspend",
@@ -266,6 +277,34 @@ pub(super) async fn set_quota(
     app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
     Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
+}
+
+async fn show_rate_limits(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+) -> Result<Reply, HttpError> {
+    // The lookup by name requires an administrator. The query of the state checks no access.
+    let tenant = find_tenant(app, caller, &path::decode(encoded_name)?).await?.usage.tenant;
+    let states = app.deps.filer.tenant_states(&[tenant]).await?;
+    let limits = states.first().map(|state| state.limits).unwrap_or_default();
+    Ok(reply::json(StatusCode::OK, &rate_limits_json(limits)))
+}
+
+async fn set_rate_limits(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    let admin_id = app.administrator(caller).await?.principal.id;
+    let api::SetRateLimitsRequest { requests_per_s, read_bytes_per_s, write_bytes_per_s, .. } =
+        json::read(request.body).await?;
+    let limits = RateLimits { requests_per_s, read_bytes_per_s, write_bytes_per_s };
+    let tenant = find_tenant(app, caller, &path::decode(encoded_name)?).await?.usage.tenant;
+    app.deps.filer.administer(token(caller), Change::SetRateLimits { tenant, limits }, None).await?;
+    tracing::info!(by = %admin_id, %tenant, requests_per_s, read_bytes_per_s, write_bytes_per_s, "rate limits set");
+    Ok(reply::json(StatusCode::OK, &rate_limits_json(limits)))
 }
 
 /// Returns the ID of the named tenant, or by default the caller's. The caller must be a manager (see

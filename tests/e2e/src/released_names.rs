@@ -86,6 +86,7 @@ const COMMANDS: &str = "\
     archive /docs -o TMP/docs.tar; cp /docs/a /b; cp -r /docs /copy; concat /c /docs/a /b; mv /c /d; rm /d; \
     rm -r --dry-run /copy; rm -r --yes /copy; upload list; \
     tenant create acme; tenant quota acme --bytes 1GB --objects 1000; tenant list; tenant suspend acme; \
+    tenant limit acme --requests 1000 --read-rate 1GB --write-rate 1GB; tenant show acme; \
     tenant resume acme; user create acme ann; user list acme; group create acme staff; \
     group add acme staff user:ann; group list acme; key create acme laptop; key list acme; \
     key rotate acme laptop; key revoke acme laptop --dry-run; key revoke acme laptop --yes; key token; \

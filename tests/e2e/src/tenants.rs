@@ -268,3 +268,23 @@ async fn tenants_are_suspended_resumed_and_renamed() {
     run(&server, &["tenant", "rename", "status-a", "status-b"]).assert_fails_with(&["status-b"]);
     run(&server, &["tenant", "suspend", "default"]).assert_fails_with(&["administrator"]);
 }
+
+#[tokio::test]
+async fn tenants_rate_limits_are_set_shown_and_audited() {
+    let server = shared_server();
+    let own = tenant(&server, "limits-set");
+    let limit = |options: &[&str]| run(&server, &[&["tenant", "limit", "limits-set"], options].concat());
+    limit(&["--requests", "5000", "--read-rate", "10MB"]).ok();
+    let changed = limit(&["--write-rate", "2MiB/s", "--requests", "none", "--json"]).ok().json();
+    let expected =
+        json!({ "requests_per_s": null, "read_bytes_per_s": 10_000_000, "write_bytes_per_s": 2 << 20 });
+    assert_eq!(changed, expected);
+
+    limit(&["--requests", "0"]).assert_fails_with(&["request rate of 0", "suspend"]);
+    limit(&["--read-rate", "10"]).assert_fails_with(&["read rate of 10 bytes", "1024"]);
+    own.send(Method::PUT, "/api/nfs/tenants/limits-set/limits", &[], "{}").await.refused(403, "forbidden");
+    assert_eq!(run(&server, &["tenant", "show", "limits-set", "--json"]).ok().json()["limits"], expected);
+    assert!(limit(&[]).ok().text().contains("10 MB/s per gateway"));
+    let (_, audit) = get(&own, "/api/nfs/audit").await;
+    assert!(audit.contains("rate limits: requests_per_s 5000, read_bytes_per_s 10000000"), "{audit}");
+}

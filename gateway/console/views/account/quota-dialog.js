@@ -6,7 +6,7 @@ import { toast } from '../../components/toasts.js';
 import { messageOf, send } from '../../lib/api.js';
 import { plural } from '../../lib/format.js';
 import { html } from '../../lib/preact.js';
-import { bytesOf, formatLikeLimit, objectsOf } from './quota.js';
+import { bytesOf, exactSize, formatLikeLimit, objectsOf } from './quota.js';
 
 /** @type {[keyof Api.Quota, string][]} */
 const LIMITS = [
@@ -15,23 +15,6 @@ const LIMITS = [
   ['hard_objects', 'Objects, hard limit'],
   ['soft_objects', 'Objects, soft limit'],
 ];
-
-/**
- * Returns the shortest exact form of a size, such as `1.5 TB` or `500 GiB`.
- * @param {number} bytes
- * @returns {string}
- */
-function exactSize(bytes) {
-  const forms = [...'KMGTPE'].flatMap((prefix, index) =>
-    [1000, 1024].flatMap((base) => {
-      const hundredths = (bytes * 100) / base ** (index + 1);
-      const unit = `${prefix}${base === 1024 ? 'iB' : 'B'}`;
-      return Number.isInteger(hundredths) && hundredths >= 100 ? [{ value: String(hundredths / 100), unit }] : [];
-    }),
-  );
-  const [best = { value: bytes, unit: 'B' }] = forms.sort((a, b) => a.value.length - b.value.length);
-  return `${best.value} ${best.unit}`;
-}
 
 /**
  * Returns a tenant's current quota. Sizes are the digits that the server sent, because a number is rounded above 8 PiB.

@@ -28,3 +28,20 @@ export function formatLikeLimit(bytes, limit = bytes) {
   const power = powerOf(bytes, 1000);
   return `${Number((bytes / 1000 ** power).toFixed(2))}\u00a0${['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'][power]}`;
 }
+
+/**
+ * Returns the shortest exact form of a size, such as `1.5 TB` or `500 GiB`.
+ * @param {number} bytes
+ * @returns {string}
+ */
+export function exactSize(bytes) {
+  const forms = [...'KMGTPE'].flatMap((prefix, index) =>
+    [1000, 1024].flatMap((base) => {
+      const hundredths = (bytes * 100) / base ** (index + 1);
+      const unit = `${prefix}${base === 1024 ? 'iB' : 'B'}`;
+      return Number.isInteger(hundredths) && hundredths >= 100 ? [{ value: String(hundredths / 100), unit }] : [];
+    }),
+  );
+  const [best = { value: bytes, unit: 'B' }] = forms.sort((a, b) => a.value.length - b.value.length);
+  return `${best.value} ${best.unit}`;
+}

@@ -1,4 +1,4 @@
-//! The display of quotas.
+//! The display of quotas and rate limits.
 
 use super::{assert_no_browser_errors, open_view, run, sign_in};
 use crate::harness::{Browser, Server, StartOptions, cluster_permit};
@@ -9,9 +9,13 @@ async fn console_shows_a_quota_in_the_units_in_which_it_was_set() {
     let server = Server::start_with(StartOptions::default());
     let (url, api, browser) = (server.url(), server.api(), Browser::start().await);
     run(&url, &api, &["tenant", "quota", "default", "--bytes", "500GB", "--soft-bytes", "400GiB"]);
+    run(&url, &api, &["tenant", "limit", "default", "--write-rate", "250MB"]);
     browser.open(&url).await;
     sign_in(&browser, &api).await;
     open_view(&browser, "Usage").await;
     browser.until(r"return /of 500\sGB.*soft limit 400\sGiB/s.test(document.body.innerText)").await;
+    browser
+        .until(r"return /Downloads\s+No limit\s+Uploads\s+250\sMB per second/.test(document.body.innerText)")
+        .await;
     assert_no_browser_errors(&browser).await;
 }

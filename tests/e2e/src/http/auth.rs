@@ -24,6 +24,8 @@ const PROTECTED_ROUTES: &[(&str, &str)] = &[
     ("POST", "/api/nfs/rename"),
     ("GET", "/api/nfs/tenants"),
     ("DELETE", "/api/nfs/tenants/default"),
+    ("GET", "/api/nfs/tenants/default/limits"),
+    ("PUT", "/api/nfs/tenants/default/limits"),
     ("POST", "/api/nfs/tenants/default/suspend"),
     ("POST", "/api/nfs/tenants/default/rename"),
     ("GET", "/api/nfs/keys"),
