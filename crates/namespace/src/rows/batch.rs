@@ -31,6 +31,7 @@ pub struct Batch<'b> {
 }
 
 /// An undo record: the state before one change.
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each write of a hot row")]
 enum Undo {
     Change(Key, Option<Option<Vec<u8>>>),
     HotRow(usize, Slot),
