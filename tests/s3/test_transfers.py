@@ -60,6 +60,14 @@ def test_open_uploads_count_as_objects_but_can_replace_one(tenant, s3, bucket):
     assert tenant.get(bucket, "old") == b"replaced"
 
 
+def test_rate_limits_are_stored_and_replaced_together(tenant):
+    route = f"tenants/{tenant.name}/limits"
+    tenant.admin("PUT", route, json={"requests_per_s": 5000})
+    tenant.admin("PUT", route, json={"read_bytes_per_s": "1GB"})
+    expected = {"requests_per_s": None, "read_bytes_per_s": 10**9, "write_bytes_per_s": None}
+    assert tenant.admin("GET", route).json() == expected
+
+
 def test_denial_through_a_link_is_in_both_audit_logs(new_server):
     def denials(tenant):
         records = tenant.native("GET", "audit").json()["records"]
