@@ -22,6 +22,9 @@ pub const RPC_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const RPC_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Flow-control window of one HTTP/2 stream.
 pub const RPC_STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// The same for a reply to a read or a small call. An upload appends on several streams at once, but a download has
+/// one, and so do all multiplexed calls. Linux's default send buffer is no larger.
+pub const RPC_REPLY_STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Internal messages up to this size are queued on a connection without waiting for flow-control capacity.
 pub const RPC_UNPACED_BYTES_MAX: usize = 64 * KIB;
 /// Maximum HTTP/2 frame size for internal calls. With the default of 16 KiB, a chunk takes 512 frames, each
@@ -32,6 +35,8 @@ pub const RPC_FRAME_BYTES: u32 = 256 << 10;
 pub const RPC_REPLY_FRAME_BYTES: u32 = RPC_BULK_PART_BYTES as u32;
 /// Flow-control window of one HTTP/2 connection.
 pub const RPC_CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// The same for replies to reads and small calls. It bounds the unread data, and takes eight stalled streams to fill.
+pub const RPC_REPLY_CONNECTION_WINDOW_BYTES: u32 = 8 * RPC_REPLY_STREAM_WINDOW_BYTES;
 /// Maximum bytes of multiplexed calls queued for a connection. Further calls use their own stream.
 pub const RPC_MULTIPLEX_QUEUE_BYTES_MAX: usize = 4 * MIB;
 /// Maximum multiplexed calls per batch that a server polls inline. Further calls get their own tasks, which

@@ -32,8 +32,8 @@ use super::multiplex::{ConnectionDriver, StreamDriver};
 use super::tls::refusal;
 use super::transport::{AddressError, authority};
 use crate::limits::{
-    RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_KEEPALIVE, RPC_REPLY_FRAME_BYTES,
-    RPC_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
+    RPC_CONNECT_TIMEOUT, RPC_KEEPALIVE, RPC_REPLY_CONNECTION_WINDOW_BYTES, RPC_REPLY_FRAME_BYTES,
+    RPC_REPLY_STREAM_WINDOW_BYTES, RPC_UNPACED_BYTES_MAX,
 };
 
 /// A connection for unary calls. It opens on first use and reconnects after a failure. Clones share it.
@@ -182,9 +182,9 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
             refusal(&error).unwrap_or_else(|| Status::unavailable(format!("no connection: {error}")))
         })?;
         let mut builder = h2::client::Builder::new();
-        builder.enable_push(false).initial_window_size(RPC_STREAM_WINDOW_BYTES);
+        builder.enable_push(false).initial_window_size(RPC_REPLY_STREAM_WINDOW_BYTES);
         builder
-            .initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size(RPC_REPLY_CONNECTION_WINDOW_BYTES)
             .max_frame_size(RPC_REPLY_FRAME_BYTES);
         let (requests, mut connection) = builder.handshake(socket).await.map_err(connection_error)?;
         let pings = connection.ping_pong();
