@@ -51,6 +51,11 @@ impl FilerClient {
                 self.0.sessions.retire(session.id());
                 self.commit_file_with(caller, &self.session().await?.ticket(), action, md5).await
             }
+            // The command was queued, as bulk steps are, and thousands of ordinary commands overtook it.
+            Err(failure) if failure.code == ErrorCode::SequencePassed => {
+                let ticket = Box::pin(self.0.slow_sessions.session()).await?.ticket();
+                Box::pin(self.commit_file_with(caller, &ticket, action, md5)).await
+            }
             Err(failure) if is_unanswered(&failure) => {
                 let result = self.retry(command, |command| self.send(command), failure).await;
                 self.settle(caller, &ticket, result).await
@@ -141,6 +146,7 @@ impl FilerClient {
             && failure.code == ErrorCode::SessionExpired
         {
             self.0.sessions.retire(session);
+            self.0.slow_sessions.retire(session);
         }
         result
     }

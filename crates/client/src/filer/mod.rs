@@ -77,6 +77,8 @@ struct Inner {
     filer: DynFiler,
     random: SharedRandom,
     sessions: SessionPool,
+    /// For commands that wait in the filer for so long that a busy session's window passes them.
+    slow_sessions: SessionPool,
     retry: RetryPolicy,
     /// See [`FilerClient::stage_bytes_max`].
     stage_bytes_max: Arc<AtomicU32>,
@@ -122,8 +124,10 @@ impl FilerClient {
 
     fn with_retry(filer: DynFiler, clock: SharedClock, random: SharedRandom, retry: RetryPolicy) -> Self {
         let stage_bytes_max = Arc::<AtomicU32>::default();
-        let sessions = SessionPool::new(filer.clone(), clock, random.clone(), retry, stage_bytes_max.clone());
-        Self(Arc::new(Inner { filer, random, sessions, retry, stage_bytes_max }))
+        let pool =
+            || SessionPool::new(filer.clone(), clock.clone(), random.clone(), retry, stage_bytes_max.clone());
+        let (sessions, slow_sessions) = (pool(), pool());
+        Self(Arc::new(Inner { filer, random, sessions, slow_sessions, retry, stage_bytes_max }))
     }
 
     /// Returns a live ingest session. An upload takes one before its first append and uses it for all its

@@ -146,6 +146,17 @@ async fn rejection_after_lost_reply_reports_unknown_outcome() {
 }
 
 #[tokio::test]
+async fn overtaken_command_is_resent_in_a_session_of_its_own() {
+    let (filer, _, client) = fixture();
+    for path in ["a", "b"] {
+        inject_faults(&filer, &[Fault::Refused(ErrorCode::SequencePassed)]);
+        client.delete(TOKEN, delete(path), None).await.unwrap();
+    }
+    assert_eq!(*filer.applied.lock(), ["a", "b"]);
+    assert_eq!(filer.sessions.lock().len(), 2);
+}
+
+#[tokio::test]
 async fn command_without_copies_switches_session() {
     let (filer, _, client) = fixture();
     client.session().await.unwrap();
