@@ -6,6 +6,8 @@ pub mod convert;
 mod limits;
 pub mod rpc;
 
+pub use limits::RPC_FILER_CALLS_MAX;
+
 /// Generated messages and service traits. Use them only in a crate's `grpc` module.
 #[allow(
     unreachable_pub,

@@ -6,6 +6,9 @@ use hay_common::limits::{KIB, MIB, RPC_BULK_PART_BYTES, RPC_MESSAGE_BYTES_MAX};
 
 /// Maximum internal calls in flight per service. Further calls are rejected as overloaded.
 pub const RPC_CALLS_MAX: usize = 8_192;
+/// The same for a filer, which has this limit once for long polls and once for all other calls. The limit ignores
+/// tenants, so it must exceed what the filer's own queues admit.
+pub const RPC_FILER_CALLS_MAX: usize = 4 * RPC_CALLS_MAX;
 /// Lifetime of a role's credential.
 pub const CREDENTIAL_TTL: Duration = Duration::from_secs(300);
 

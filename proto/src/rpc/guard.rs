@@ -23,13 +23,14 @@ use super::permissions::{Lifetime, lifetime, roles};
 use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::tls::CertifiedRoles;
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
-use crate::limits::RPC_CALLS_MAX;
+use crate::limits::{RPC_CALLS_MAX, RPC_FILER_CALLS_MAX};
 
 /// Authenticates, authorises, limits, times and traces calls, whether in process or remote.
 pub struct Guard {
     verifier: CredentialVerifier,
     clock: SharedClock,
     calls_max: usize,
+    filer_calls_max: usize,
     calls: InFlight,
     call_metrics: ServerMetrics,
 }
@@ -40,6 +41,8 @@ pub struct Guard {
 struct InFlight {
     volume: Arc<AtomicUsize>,
     filer: Arc<AtomicUsize>,
+    /// Counted apart, because idle watchers must not keep other calls from the filer.
+    long_polls: Arc<AtomicUsize>,
     master: Arc<AtomicUsize>,
     raft: Arc<AtomicUsize>,
 }
@@ -48,6 +51,7 @@ impl InFlight {
     fn of(&self, rpc: Rpc) -> &Arc<AtomicUsize> {
         match rpc.service() {
             "volume" => &self.volume,
+            "filer" if rpc == Rpc::FilerChanges => &self.long_polls,
             "filer" => &self.filer,
             "raft" => &self.raft,
             _ => &self.master,
@@ -64,12 +68,13 @@ struct Caller {
 
 impl Guard {
     /// Creates a guard that accepts credentials signed by `key` and allows [`RPC_CALLS_MAX`] concurrent calls
-    /// per service.
+    /// per service, or [`RPC_FILER_CALLS_MAX`] for a filer.
     pub fn new(key: &ClusterKey, clock: SharedClock) -> Self {
         Self {
             verifier: CredentialVerifier::new(key.cluster(), key.public()),
             clock,
             calls_max: RPC_CALLS_MAX,
+            filer_calls_max: RPC_FILER_CALLS_MAX,
             calls: InFlight::default(),
             call_metrics: ServerMetrics::default(),
         }
@@ -77,7 +82,7 @@ impl Guard {
 
     /// Overrides the limit on concurrent calls per service.
     pub fn with_calls_max(self, calls_max: usize) -> Self {
-        Self { calls_max, ..self }
+        Self { calls_max, filer_calls_max: calls_max, ..self }
     }
 
     fn identify<Q>(&self, request: &mut Request<Q>) -> Result<Caller, Status> {
@@ -136,8 +141,9 @@ impl Guard {
         let caller = self.identify(request)?;
         authorize(rpc, caller.peer)?;
         check_message_size(rpc, request.get_ref().size())?;
-        let permit = CallPermit::take(self.calls.of(rpc), self.calls_max)
-            .ok_or_else(|| overloaded(rpc, self.calls_max))?;
+        let calls_max = if rpc.service() == "filer" { self.filer_calls_max } else { self.calls_max };
+        let permit =
+            CallPermit::take(self.calls.of(rpc), calls_max).ok_or_else(|| overloaded(rpc, calls_max))?;
         Ok((caller, permit))
     }
 }
@@ -339,6 +345,9 @@ mod tests {
         let read = || request_from(Role::Gateway, v1::ReadBatchRequest::default());
         let volume = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
         assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_err());
+        let poll = || request_from(Role::Gateway, v1::ChangesRequest::default());
+        let _long_poll = guard.admit(Rpc::FilerChanges, &mut poll()).unwrap();
+        assert!(guard.admit(Rpc::FilerChanges, &mut poll()).is_err());
         let mut whoami = request_from(Role::Gateway, v1::WhoamiRequest::default());
         let filer = guard.admit(Rpc::FilerWhoami, &mut whoami).unwrap();
         let mut lease = request_from(Role::Gateway, v1::LeaseWriteRequest::default());
